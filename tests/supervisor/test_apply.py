@@ -60,6 +60,7 @@ def test_apply_converges_host_and_is_idempotent(root: Root, tmp_path: Path) -> N
     file.write_text(DOCUMENT)
     with simulated(root) as host:
         host.load("t/other")
+        # A dry run lists the steps without performing them.
         dry_run = host.stead("apply", str(file), "--dry-run")
         assert dry_run.returncode == 12, dry_run.stderr
         assert (
@@ -73,6 +74,7 @@ def test_apply_converges_host_and_is_idempotent(root: Root, tmp_path: Path) -> N
         assert [row["service"] for row in host.send_command("status")] == ["other"], (
             "a dry run must not load"
         )
+        # The first apply configures and loads the services.
         result = host.stead("apply", str(file), "--wait", "30")
         assert result.returncode == 0, result.stderr
         assert "hunter2" not in result.stdout + result.stderr + dry_run.stdout
@@ -83,16 +85,19 @@ def test_apply_converges_host_and_is_idempotent(root: Root, tmp_path: Path) -> N
         }
         assert host.recorded_events("web") == ["start filed"], "the first start must be configured"
         pid = host.service_status("web")["pid"]
+        # A second apply does nothing, even though a newer release is installed.
         install_package(root, WEB_2)
         second_apply = host.stead("apply", str(file), "--wait", "30", "--json")
         assert (second_apply.returncode, json.loads(second_apply.stdout)["steps"]) == (0, [])
+        # An export matches the host, and includes secrets only when it is written to a file.
         exported = host.stead("export")
         assert "hunter2" not in exported.stdout
         assert "omitted secrets" in exported.stderr
         file.write_text(exported.stdout)
         assert host.stead("apply", str(file), "--dry-run").returncode == 0
         assert host.stead("export", "--output", str(file)).returncode == 0
-        assert (file.stat().st_mode & 0o777, "hunter2" in file.read_text()) == (0o600, True)
+        assert file.stat().st_mode & 0o777 == 0o600
+        assert "hunter2" in file.read_text()
         file.write_text(
             file.read_text().replace('ident = "t/web"\n', 'ident = "t/web"\nchannel = "dev"\n', 1)
         )
@@ -107,6 +112,7 @@ def test_apply_converges_host_and_is_idempotent(root: Root, tmp_path: Path) -> N
             WEB,
             "dev",
         )
+        # --prune unloads the services that the file does not list.
         pruned = host.stead(
             "apply",
             "-",
@@ -140,9 +146,12 @@ def test_file_is_validated_before_anything_is_changed(root: Root, tmp_path: Path
         ]:
             file.write_text(f'[service.web]\nident = "t/web"\n{invalid_section}')
             result = host.stead("apply", str(file))
-            assert (result.returncode, message in result.stderr) == (code, True), result.stderr
+            assert result.returncode == code, result.stderr
+            assert message in result.stderr
             assert host.send_command("status") == []
+            # `present` returns the host's current services and configuration.
             assert host.send_command("present")["config"] == {}
+        # The file still names the missing package, which a dry run does not try to download.
         missing = host.stead("apply", str(file), "--dry-run")
         assert (missing.returncode, "would be installed" in missing.stderr) == (12, True), (
             missing.stderr

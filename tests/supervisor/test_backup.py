@@ -69,6 +69,7 @@ def test_export_restores_lost_host_on_empty_root(tmp_path: Path) -> None:
         "--sys-ip-address=127.0.0.1",
         "--no-mdns",
     )
+    # Create every kind of state on the old host.
     with run_supervisor(old_root, *ring_options) as host:
         run(
             old_root,
@@ -102,6 +103,7 @@ def test_export_restores_lost_host_on_empty_root(tmp_path: Path) -> None:
             "30",
         )
         run(old_root, "svc", "load", "t/report", "--cron", "0 3 * * *", "--time-zone", "UTC")
+        # An export to stdout names the sensitive items that it omits. An export to a file has them.
         redacted_export = run(old_root, "export")
         assert "hunter2" not in redacted_export
         for omitted in (
@@ -118,9 +120,11 @@ def test_export_restores_lost_host_on_empty_root(tmp_path: Path) -> None:
         dry_run = run(old_root, "apply", str(file), "--dry-run")
         assert "nothing to do" in dry_run, dry_run
     install_releases(new_root, OLD, NEW, JOB)
+    # Without a supervisor, apply restores the keys and then exits with 7 (unavailable).
     without_supervisor = run(new_root, "apply", str(file), "--yes", code=7)
     assert "+ restore key fleet-" in without_supervisor
     assert "stead sup run --ring fleet" in without_supervisor
+    # With a supervisor, apply restores everything else.
     with run_supervisor(new_root, *ring_options) as host:
         output = run(new_root, "apply", str(file), "--yes", "--wait", "60")
         assert "hunter2" not in output

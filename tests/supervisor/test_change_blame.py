@@ -59,6 +59,7 @@ def get_fallback(host):
 
 
 def list_files(host):
+    """Return the names of the group's files. `upload` stores a file named "x"."""
     return [row["name"] for row in host.send_command("file list", group=GROUP)["rows"]]
 
 
@@ -85,6 +86,7 @@ def test_invalid_secret_fails_and_valid_replacement_waits_for_recovery(fleet):
     fleet.until_serving(release=release)
     fleet.wait(20)
     assert set_secret(host, "wrong", "--revoke-old").returncode == 11
+    # This value is shorter than the schema allows.
     assert set_secret(host, "tiny").returncode == 11
     assert set_secret(host, "right").returncode == 0
     assert host.serves(password="right")
@@ -105,6 +107,11 @@ def test_a_member_that_waits_for_a_bind_receives_a_secret_later(fleet):
 
 @pytest.mark.parametrize("grant_method", ["for", "add", "rule"])
 def test_secret_rollback_never_revokes_access_of_new_reader(fleet, grant_method):
+    """h2 becomes a reader while the new value is about to fail on h1.
+
+    If a rule grants the access, h2 can also read the previous value, so the rollback happens. After
+    `--for` or `add`, a rollback would lock h2 out, so the new value stays.
+    """
     (a,) = start_group(fleet, 1, "none")
     if grant_method == "rule":
         a.send_command("config secret-readers", group=GROUP, rules=SECRET_RULES)
@@ -141,6 +148,7 @@ def test_secret_known_to_removed_reader_is_not_kept_as_fallback(fleet):
 
 @pytest.mark.parametrize("is_locked", [False, True])
 def test_revocation_wins_over_concurrent_rollback(fleet, tmp_path, monkeypatch, is_locked):
+    """In a locked ring (cluster), changes must be signed by an operator."""
     (member,) = start_group(fleet, 1)
     operator = fleet.add_host(load=False)
     fleet.wait(5)
@@ -205,6 +213,7 @@ def test_the_survivor_of_two_hosts_receives_files_without_restarting(fleet, outa
 
 @pytest.mark.parametrize(("body", "code"), [(b'word = "right"', 6), (b"port = 81", 0)])
 def test_a_configuration_is_superseded_only_if_its_values_are_replaced(fleet, body, code):
+    """A concurrent change to `word` is a conflict, whereas a change to another key is not."""
     (host,) = start_group(fleet, 1, "none")
     send_later(host, 5, "config apply", group=GROUP, body=body, wait_s=0)
     assert host.stead("config", "apply", GROUP, "word=slow").returncode == code
@@ -217,6 +226,7 @@ def test_a_concurrent_removal_replaces_an_upload(fleet):
 
 
 def test_a_restore_continues_only_if_the_file_was_stored(monkeypatch):
+    """The first error means stored but unconfirmed, and the second means never stored."""
     codes = iter([ErrorCode.CHANGE_UNCONFIRMED, ErrorCode.SUPERVISOR_NOT_RUNNING])
 
     def send(*_):
@@ -257,6 +267,7 @@ def test_a_quarantine_does_not_hide_the_latest_update_message(fleet):
 
 
 def test_a_restart_is_validated_again_when_its_turn_begins(fleet):
+    """The service is stopped while its restart waits for the other host to give up the turn."""
     a, b = start_group(fleet)
     b.send_command("reserve turns", wait_s=30)
     send_later(a, 5, "stop", name="web", wait_s=0)

@@ -87,6 +87,7 @@ def test_the_same_situation_gives_the_same_exit_code(fleet, kind, strategy, loca
             assert member.serves(**before)
             assert kind != "file" or (member.root.service("web") / "files/x").read_text() == "right"
     is_refused = (kind, strategy) == ("release", "at-once")  # Each host follows its channel.
+    # A refused rollout exits with 6 (conflict) for every value.
     assert codes == (dict.fromkeys(EXIT_CODES, 6) if is_refused else EXIT_CODES)
 
 
@@ -103,6 +104,7 @@ def test_a_crash_soon_after_the_service_is_ready_fails_the_command(fleet, kind, 
 def test_a_wrong_secret_reaches_one_member_and_is_rolled_back(
     fleet, tmp_path, monkeypatch, strategy, is_locked
 ):
+    """In a locked ring (cluster), changes must be signed by an operator."""
     hosts = start_group(fleet, 3, strategy)
     if is_locked:
         people = OperatorAccounts(tmp_path / "people", monkeypatch)
@@ -119,6 +121,7 @@ def test_a_wrong_secret_reaches_one_member_and_is_rolled_back(
         assert all(
             host.serves(password=last_good) and read_secret(host) == last_good for host in hosts
         )
+        # Only one of the three members was restarted.
         assert sum(process.ended_at is not None for process in processes) == 1
         assert set_secret(hosts[1], "second").returncode == 0
         assert all(host.serves(password="second") for host in hosts)
@@ -129,6 +132,7 @@ def test_revoked_secret_is_never_restored(fleet):
     assert get_error_code(set_secret(hosts[0], "wrong", "--revoke-old")) == "change_failed"
     fleet.wait(60)
     assert read_secret(hosts[0]) == "wrong"
+    # The first member stays broken, and the other one is not restarted.
     assert sum(host.serves() for host in hosts) == 1
     assert set_secret(hosts[0], "right").returncode == 0
     assert all(host.serves(password="right") for host in hosts)
@@ -183,6 +187,7 @@ def test_a_host_that_returns_late_does_not_undo_a_rotation(fleet):
     b.power_off()
     fleet.wait(60)
     set_secret(a, "second", "--no-wait")
+    # The host returns more than ten minutes after the change.
     fleet.wait(620)
     b.stub_hook("web", "run", fails(1))
     b.power_on()
@@ -252,6 +257,7 @@ def test_a_wrong_file_reaches_one_member_of_a_rolling_group(fleet):
     assert upload(hosts[0], "right").returncode == 0
     assert get_error_code(upload(hosts[0], "wrong")) == "change_rolled_back"
     fleet.wait(30)
+    # All hosts ran the hook for the good file. One also ran it for the bad file and the revert.
     assert sorted(len(host.start_times("web", "file-updated")) for host in hosts) == [1, 1, 3]
 
 
@@ -284,6 +290,8 @@ def test_a_restart_of_all_hosts_stops_at_the_first_failure(fleet):
 @pytest.mark.parametrize("strategy", ["none", "at-once", "rolling"])
 def test_a_quarantine_is_reported_until_a_newer_release_succeeds(fleet, strategy):
     (host,) = start_group(fleet, 1, strategy)
+    # `expected` is (the update's exit code, the status check's exit code, the metric). Release 2
+    # crashes and is quarantined (not retried), so the check exits with 12. Release 3 works.
     for version, files, expected in ((2, CRASHES, (11, 12, 1)), (3, {}, (0, 0, 0))):
         release = fleet.publish(
             f"t/web/{version}", files, channel="stable" if strategy == "at-once" else "unstable"

@@ -79,6 +79,7 @@ def test_config_is_applied_from_standard_input_and_shown(host: RealSupervisor) -
         host.root, "config", "apply", "web.default", "1", "-", "--json", stdin='word = "cli"\n'
     )
     assert json.loads(result.stdout)["effects"][0]["effect"] == "restart"
+    # Version 1 is taken, so the error suggests version 2.
     repeated = stead(host.root, "config", "apply", "web.default", "1", stdin='word = "cli"\n')
     assert (repeated.returncode, "as version 2" in repeated.stderr) == (6, True)
     shown = stead(host.root, "config", "show", "web", "--origins")
@@ -89,6 +90,7 @@ def test_config_is_applied_from_standard_input_and_shown(host: RealSupervisor) -
         '"cli" → "typed words"'
         in stead(host.root, "config", "apply", "web", "word=typed words", "--dry-run").stdout
     )
+    # Assignments and a file cannot be combined.
     assert stead(host.root, "config", "apply", "web", "word=a", "b.toml").returncode == 2
 
 
@@ -111,6 +113,7 @@ def test_config_is_merged_explained_compared_and_reverted(
         in stead(host.root, "config", "apply", "web.blue", str(file)).stderr
     )
     assert (
+        # The current version is 3, so expecting 2 is a conflict.
         stead(host.root, "config", "apply", "web.blue", "--expect", "2", stdin="a = 1").returncode
         == 6
     )
@@ -120,6 +123,7 @@ def test_config_is_merged_explained_compared_and_reverted(
         == 2
     )
     assert stead(host.root, "config", "apply", "web.blue", "--unset", "password").returncode == 0
+    # The history lists the newest version first. `why` is the message given with -m.
     rows = json.loads(stead(host.root, "config", "history", "web.blue", "--json").stdout)["rows"]
     assert [(row["version"], row["why"], row["changed"]) for row in rows] == [
         (4, "", ["password"]),
@@ -162,6 +166,7 @@ def test_files_are_uploaded_listed_and_removed(host: RealSupervisor, tmp_path: P
     assert (
         "nothing to change" in stead(host.root, "file", "upload", "web.default", str(file)).stderr
     )
+    # An explicit version must be newer than the file's current one.
     assert stead(host.root, "file", "upload", "web.default", "1", str(file)).returncode == 6
     assert (
         stead(
@@ -188,7 +193,7 @@ def test_files_are_uploaded_listed_and_removed(host: RealSupervisor, tmp_path: P
         ["--name", ".x"],
         ["--name", "a/b"],
         ["--name", ""],
-        ["--name", "x" * 129],
+        ["--name", "x" * 129],  # Too long.
     ],
 )
 def test_file_name_is_validated_before_contacting_supervisor(
@@ -196,11 +201,9 @@ def test_file_name_is_validated_before_contacting_supervisor(
 ) -> None:
     (tmp_path / "x").write_text("")
     result = stead(Root(tmp_path), "file", "upload", "web.default", str(tmp_path / "x"), *arguments)
-    assert (result.returncode, "file name" in result.stderr, "Traceback" in result.stderr) == (
-        3,
-        True,
-        False,
-    )
+    assert result.returncode == 3
+    assert "file name" in result.stderr
+    assert "Traceback" not in result.stderr
 
 
 @pytest.mark.slow
@@ -250,11 +253,10 @@ def test_missing_service_user_error_suggests_applicable_commands(tmp_path: Path)
     """`sup run IDENT` accepts --own-user, but `svc load` does not."""
     install_package(Root(tmp_path), WEB, metafiles={"SVC_USER": "no-such-user"})
     result = stead(Root(tmp_path), "sup", "run", "t/web")
-    assert (
-        result.returncode,
-        "stead sup run t/web --own-user" in result.stderr,
-        "useradd" in result.stderr,
-    ) == (11, True, True), result.stderr
+    assert result.returncode == 11, result.stderr
+    assert "stead sup run t/web --own-user" in result.stderr
+    assert "useradd" in result.stderr
+    # This warning appears only if the machine lacks the default service account `hab`.
     assert ("packages without a user run as root" in result.stderr) == (
         find_missing_account_error("hab", "hab") is not None
     )

@@ -99,6 +99,7 @@ def test_members_return_to_the_content_that_was_healthy(fleet, people, strategy,
     heal_partition(fleet, admin)
     assert a.serves(word="good")
     assert b.serves(word="good")
+    # The history keeps both versions that have the number 2.
     assert list_versions(a).count(2) == 2
     reboot_alone(fleet, a)
 
@@ -160,6 +161,7 @@ def test_healthy_content_survives_history_pruning(fleet, strategy):
 @pytest.mark.parametrize(("keep", "word"), [("current", "no crash"), ("displaced", "good")])
 def test_conflict_can_be_resolved_either_way_while_displaced_version_runs(fleet, keep, word):
     a, _, admin = start_partitioned(fleet, "rolling")
+    # This healthy text contains "crash", so it wins the tie (see `fleet`).
     configure(admin, 'word = "no crash"')
     run(a, "config", "apply", GROUP, "word=good")
     heal_partition(fleet, admin)
@@ -178,6 +180,7 @@ def test_members_that_rolled_out_different_content_converge(fleet):
     fleet.wait(60)
     for host, other in ((a, b), (b, a)):
         configure(host, f'word = "{host.name}"')
+        # Each side finishes its rollout without the unreachable host.
         run(host, "rollout", "skip", GROUP, other.name)
     fleet.wait(30)
     assert all(host.serves(word=host.name) for host in (a, b))
@@ -199,6 +202,7 @@ def test_config_hashes_survive_rewrite_by_older_stead_version(fleet):
     a, _, admin = start_partitioned(fleet, "rolling")
     apply_conflicting_versions(fleet, a, admin)
     rollout = a.internals.rollouts.get_rollout(WEB)
+    # An older Stead version drops the hashes when it rewrites the rollout's record.
     target, base = (
         dataclasses.replace(state, config_hash="") for state in (rollout.target, rollout.base)
     )
@@ -223,6 +227,7 @@ def test_a_revert_stores_the_active_version_again_before_it_is_pruned(fleet):
     a, _, _ = start_partitioned(fleet, "rolling")
     for _ in range(RING_CONFIG_KEPT - 2):
         put_record(a, KEY, ConfigDocument(0, "crash = true", uses_rollout=True).encode_body())
+    # The history is full, so this change is refused: it would prune the active version 1.
     assert a.stead("config", "apply", GROUP, "word=next").returncode
     run(a, "config", "revert", GROUP, "1")
     run(a, "config", "apply", GROUP, "word=next")

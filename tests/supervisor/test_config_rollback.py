@@ -1,6 +1,8 @@
 """Tests for automatically rolling back a configuration that breaks its service.
 
-The rollback is stored as a new version, and the command that applied the change reports it.
+The rollback is stored as a new version, and the command that applied the change reports it. An
+error's `next` is the suggested next step. The sample service records each start and SIGHUP with its
+`word` setting (default "first"), and exits with code 7 if `crash` is set.
 """
 
 from __future__ import annotations
@@ -32,12 +34,13 @@ def test_failed_start_restores_last_working_configuration(
             "start good",
             0,
         ), "a configuration restart must not count as a failure"
+        # The rollbacks take the version numbers 3 and 5.
         for version in (2, 4):
             with pytest.raises(
                 ServiceError, match=rf"code 7.*rolled back as version {version + 1}"
             ) as caught:
                 host.apply(GROUP, version, "crash = true", wait_s=20)
-            assert caught.value.exit_code == 11
+            assert caught.value.exit_code == 11  # The service failed.
             assert "config revert" not in (caught.value.next or "")
             current = host.send_command("config show", target="web")
             assert (current["version"], current["config"].get("crash")) != (version, True), (

@@ -433,6 +433,7 @@ def find_leaks(readers: Iterable[Readings], value: re.Pattern[str]) -> list[str]
 
 def test_sensitive_values_are_visible_only_to_administrators(ring: Ring) -> None:
     administer = OperatorRole.ADMINISTER
+    # Administrators see the values, except for those that a schema marks as secret.
     for readings in (
         read_api(ring, administer),
         read_pages(ring, administer),
@@ -455,6 +456,7 @@ def test_sensitive_values_are_visible_only_to_administrators(ring: Ring) -> None
             )
             == []
         )
+    # Anonymous users, lower roles and world-readable files get no planted value at all.
     leaks = find_leaks([read_api(ring, None), read_pages(ring, None)], PLANTED)
     for role in (OperatorRole.VIEW, OperatorRole.OPERATE):
         leaks += find_leaks(

@@ -166,6 +166,7 @@ def test_pid_1_reaps_orphans_and_shuts_down_cleanly_on_sigterm(root: Root) -> No
             "the exited orphan is reaped",
             lambda: sum(bool(read_state(pid)) for pid in orphans) == 1,
         )
+        # No zombie is left.
         assert [pid for pid in list_descendants(init) if read_state(pid) == "Z"] == []
         os.kill(init, signal.SIGTERM)
         assert host.process.wait(timeout=60) == 0
@@ -184,6 +185,7 @@ def test_killed_container_restarts_on_same_volume(root: Root) -> None:
         os.kill(host.init, signal.SIGKILL)
         host.process.wait(timeout=DEADLINE_S)
         wait_for_exit(all_pids)
+    # Remove the readiness marker of the killed service.
     (root.service("web") / "data" / "up").unlink()
     with run_container(root) as host:
         programs = [

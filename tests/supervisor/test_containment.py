@@ -43,12 +43,14 @@ def test_package_and_operator_limits_are_merged_and_reported(root: Root) -> None
             "Max open files            300                  300"
             in Path(f"/proc/{row['pid']}/limits").read_text()
         )
+        # A private /tmp is unavailable exactly if it would hide Stead's own root directory.
         assert any("private /tmp" in line for line in row["less"]) == str(root.path).startswith(
             ("/tmp/", "/var/tmp/")
         )
         assert f"TMPDIR={root.service('web')}/tmp" in Path(
             f"/proc/{row['pid']}/environ"
         ).read_text().split("\0")
+        # The holder, the parent of all services, writes the logs and enforces their size limit.
         holder_record = json.loads((root.sup / "held" / "web.json").read_text())
         assert holder_record["log_keep"] == 2 * MIB
         with pytest.raises(FormatError, match="memory '5' is not between"):
@@ -56,6 +58,7 @@ def test_package_and_operator_limits_are_merged_and_reported(root: Root) -> None
         with pytest.raises(FormatError, match="'disk' is not a known limit"):
             host.load("t/web", force=True, limits=["disk=5"])
         assert host.service_status("web")["pid"] == row["pid"]
+        # An empty value resets `pids` to its default of 8192.
         restarted = host.load("t/web", force=True, limits=["pids=", "nofile=200"])
         assert restarted["pid"] != row["pid"]
         assert "nofile 200, pids 8192" in restarted["containment"]

@@ -31,6 +31,7 @@ def edit_both_spec_copies(host: SimulatedSupervisor, name: str, old: str, new: s
         host.root.sup / "running" / f"{name}.toml",
     ):
         text = path.read_text()
+        # The record embeds the spec as a string, in which quotes are escaped.
         for before, after in ((old, new), (old.replace('"', '\\"'), new.replace('"', '\\"'))):
             text = text.replace(before, after)
         assert new in text or new.replace('"', '\\"') in text
@@ -61,6 +62,7 @@ def test_unknown_spec_value_after_downgrade_leaves_services_unchanged(root: Root
         )
         assert "does not support update_strategy = 'blue-green'" in web["because"]
         assert "blue-green" in str(host.send_command("sup status")["complaints"])
+        # A crash, a stop and a start all work, and preserve the unknown value.
         host.exit("web", signal=9)
         host.until(
             "the service has restarted",
@@ -73,6 +75,7 @@ def test_unknown_spec_value_after_downgrade_leaves_services_unchanged(root: Root
         assert host.send_command("stop", name="web")["state"] == "down"
         assert host.send_command("start", name="web")["state"] == "ready"
         assert 'update_strategy = "blue-green"' in (root.sup / "specs" / "web.spec").read_text()
+        # An explicit load replaces the unknown value.
         host.load("t/web", force=True, strategy="at-once")
         assert 'update_strategy = "at-once"' in (root.sup / "specs" / "web.spec").read_text()
         assert "blue-green" not in host.service_status("web")["because"]
@@ -109,6 +112,7 @@ def test_service_with_unreadable_spec_is_not_started(root: Root) -> None:
         assert host.service_status("db")["state"] == "down"
         assert host.send_command("stop", name="web")["state"] == "down"
         assert not host.holder.is_alive(pids["web"])
+        # A crashed service cannot be started again.
         host.exit("api", signal=9)
         host.until(
             "the restart is refused",
@@ -119,6 +123,7 @@ def test_service_with_unreadable_spec_is_not_started(root: Root) -> None:
         for name in ("api", "db"):
             assert "blue" in (root.sup / "running" / f"{name}.toml").read_text()
         assert host.recorded_events("db") == ["start first", "term"]
+        # Repair the spec files.
         for name, text in specs.items():
             (root.sup / "specs" / f"{name}.spec").write_text(text)
         host.until_state("api", "ready")
@@ -207,10 +212,12 @@ def test_release_is_recovered_from_journal_or_explicit_load_without_backup(root:
     install_package(root, WEB_2)
     record = root.sup / "running" / "web.toml"
     record.with_suffix(".previous").unlink()
+    # The record is zeroed and has no backup, but the journal names the release.
     record.write_bytes(bytes(400))
     with simulated(root) as host:
         assert host.until_listed("web", "ready")["release"] == WEB
         assert f"assuming that the service ran {WEB}" in host.log()
+    # Without the journal too, the service stays down until a load names the release.
     for path in (record, record.with_suffix(".previous"), host.settings.journal):
         path.write_text("")
     for _ in range(2):  # The loss is remembered across restarts.

@@ -66,10 +66,12 @@ def test_bad_configuration_is_refused_and_nothing_changes(root: Root) -> None:
         pid = host.service_status("web")["pid"]
         for text, error, expected_text in [
             ("word = ", FormatError, "line 1"),
+            # The error suggests the correct key.
             ('wrod = "x"\n', ConfigError, "word"),
             ('word = "much too long"\n', ConfigError, "word"),
+            # Setting `optional` makes the template use the undefined key `missing`.
             ('optional = "x"\n', TemplateError, "missing"),
-            ("more = {deep = [1.0, nan]}\n", ConfigError, "more.deep.1"),
+            ("more = {deep = [1.0, nan]}\n", ConfigError, "more.deep.1"),  # NaN is not allowed.
         ]:
             with pytest.raises(error) as caught:
                 host.apply("web.default", 6, text)
@@ -129,12 +131,14 @@ def test_service_waits_for_bind_and_survives_restart_of_bound_service(root: Root
         )
         redis_pid = host.load("t/redis")["pid"]
         web_pid = host.until_state("web", "ready")["pid"]
+        # A crash of the bound service does not restart its client.
         host.exit("redis", signal=9)
         host.until_restarted("redis", redis_pid)
         host.until(
             "web is no longer degraded", lambda: host.service_status("web")["degraded"] is None
         )
         assert host.service_status("web")["pid"] == web_pid
+        # A changed export does.
         host.apply("redis.default", 1, 'word = "moved"\n')
         host.until(
             "web has restarted with the new export",
@@ -144,6 +148,7 @@ def test_service_waits_for_bind_and_survives_restart_of_bound_service(root: Root
             ),
         )
         assert '"redis": "moved"' in (root.service("web") / "config" / "service.json").read_text()
+        # Without the bound service, the client is degraded but keeps running.
         host.send_command("stop", name="redis")
         host.until(
             "web reports the lost bind",

@@ -1,7 +1,8 @@
 """Tests for draining a service before it receives the stop signal.
 
 The supervisor runs the `lb-out` (load balancer deregistration) and `pre-stop` hooks, and then polls
-the `drained` hook until it succeeds.
+the `drained` hook until it succeeds. The sample service records its start as "start first" and
+SIGTERM as "term". A status explains the state in `because` and lists past decisions in `why`.
 """
 
 from __future__ import annotations
@@ -105,7 +106,8 @@ def test_process_killed_while_draining_is_down_without_failure(root: Root) -> No
         host.exit("web", signal=9)
         row = host.until_state("web", "down")
         assert "was killed by SIGKILL" in row["because"]
-        assert (row["failures"], "term" in host.recorded_events("web")) == (0, False)
+        assert row["failures"] == 0
+        assert "term" not in host.recorded_events("web")
 
 
 def test_new_supervisor_resumes_drain(

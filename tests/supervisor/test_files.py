@@ -62,6 +62,7 @@ def test_record_round_trips(record: ServiceRecord) -> None:
     """Parsing marks the fallback release as good, because older records have no such field."""
     fallback = record.choice.fallback_release if record.choice is not None else None
     good = GoodStates(last_serving=GoodState(fallback)) if fallback is not None else record.good
+    # `thing` is the name that error messages would use for the input.
     assert ServiceRecord.parse(record.render(), thing="it") == replace(record, good=good)
 
 
@@ -133,6 +134,7 @@ def test_journal_rotates_and_counts_entries_lost_to_write_errors(tmp_path: Path)
     journal.path.write_bytes(b"x" * JOURNAL_MAX)
     journal.write("service", "web", "after rotation")
     assert (tmp_path / "journal.jsonl.1").stat().st_size == JOURNAL_MAX
+    # The first write fails for lack of a directory, and the next entry reports the loss.
     unwritable = Journal(tmp_path / "no" / "such" / "journal.jsonl")
     unwritable.write("service", "web", "lost")
     unwritable.path.parent.mkdir(parents=True)
@@ -145,6 +147,7 @@ def test_blocked_terminal_does_not_block_journal(tmp_path: Path) -> None:
     reader, writer = os.pipe()
     with os.fdopen(reader), os.fdopen(writer, "w") as terminal:
         journal = Journal(tmp_path / "journal.jsonl", echo=terminal)
+        # Write far more than the pipe can hold, and never read from it.
         for _ in range(100):
             journal.write("service", "web", "x" * 5000)
     assert len(journal.path.read_text().splitlines()) == 100
@@ -158,6 +161,7 @@ def test_settings_round_trip_through_command_line() -> None:
         ip="10.0.0.1",
     )
     assert settings.parse(original.to_arguments()) == original
+    # Update periods that are too short, not a number or too long are rejected.
     for period in (0.0, 0.5, float("nan"), 1e8):
         with pytest.raises(UsageError):
             Settings(root=Root(Path("/x")), update_period_s=period)

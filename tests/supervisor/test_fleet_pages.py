@@ -117,6 +117,7 @@ async def test_session_ends_on_sign_out_or_token_revocation(fleet: Fleet) -> Non
         "token"
     ]
     async with signed_in(fleet, "leaver") as page:
+        # Disable the event stream, so that the page refreshes only when the test asks for it.
         await page.route(
             "**/live",
             lambda route: route.fulfill(content_type="text/event-stream", body="retry: 600000\n\n"),
@@ -167,6 +168,7 @@ async def test_confirmation_stays_open_when_earlier_refresh_completes(
                 break
         assert "word = " in await page.locator("#in-force + pre").inner_text()
         await expect(page.locator("#now")).to_have_text("1 of 1 serving")
+        # Start a refresh, and open a confirmation before the response arrives.
         await page.evaluate("""() => {
             window.arrived = new Promise((done) => document.addEventListener("htmx:afterOnLoad", done));
             refresh();

@@ -41,6 +41,7 @@ def test_merged_logs_do_not_sort_future_lines_last(tmp_path: Path) -> None:
         "run": write_log(tmp_path / "a.log", first=-DAY_S, ahead=AHEAD_S),
         "second": write_log(tmp_path / "b.log", recent=-20, newest=-10),
     }
+    # `most` limits the result to the last lines.
     assert read_texts(logs, LogQuery(most=2)) == ["recent", "newest"]
     assert read_texts(logs, LogQuery(since=clock.wall() - 600)) == ["recent", "newest"]
     assert read_texts(logs, LogQuery()) == ["first", "ahead", "recent", "newest"]
@@ -76,6 +77,7 @@ def test_why_command_with_since_omits_future_lines(tmp_path: Path) -> None:
 
 
 def test_new_job_history_is_kept_over_future_dated_ones(tmp_path: Path) -> None:
+    # Fill the quota with future-dated histories, so that one more file forces a deletion.
     for number in range(JOB_HISTORIES_KEPT):
         (old := tmp_path / f"old-{number}.toml").touch()
         os.utime(old, (clock.wall() + AHEAD_S,) * 2)

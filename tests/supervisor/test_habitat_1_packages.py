@@ -8,6 +8,7 @@ from tests.support.supervisor.real_supervisor import DEFAULT_TOML, install_packa
 from tests.support.supervisor.simulated_supervisor import simulated
 
 pytestmark = pytest.mark.slow
+# The `~` on line 2 strips the preceding newline, which joins the setting to the comment.
 LINE_JOINING_TEMPLATE = "# A comment.\n{{~#if cfg.word}}\nrequirepass x\n{{~/if}}\n"
 
 
@@ -48,6 +49,7 @@ def test_an_upgrade_that_recognizes_an_old_hook_name_restarts_nothing(tmp_path, 
     root = Root(tmp_path / "root")
     install_package(root, "t/web/1.0/20260101000000", files={"hooks/post_run": "#!/bin/sh\n"})
     with simulated(root) as host:
+        # Load the service as an older Stead version that ignored the name `post_run`.
         with monkeypatch.context() as older_version:
             older_version.setattr(templates, "LEGACY_HOOKS", {})
             older_version.setattr(other_version, "build", lambda: "older")

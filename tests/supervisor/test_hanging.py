@@ -35,6 +35,7 @@ def test_hung_process_is_restarted_only_if_restart_after_is_set(tmp_path: Path) 
         )
         host.wait(300)
         assert host.service_status("web")["pid"] == pid
+        # From now on, repeated failed health checks restart the process. The load itself does not.
         assert host.load("t/web", force=True, wait_s=0, restart_after=2)["pid"] == pid
         host.until("the service is restarted", lambda: len(host.start_times("web")) == 2)
         host.stub_hook("web", "probe", Program())

@@ -106,6 +106,8 @@ def test_idle_service_adds_no_wakeups_and_few_calls(tmp_path: Path) -> None:
         few_calls, few_callbacks = measure_work(host)
     with idle_host(tmp_path / "many", 11) as host:
         calls, callbacks = measure_work(host)
+    # The bounds are regression budgets per second: for the whole host, for the ten extra services
+    # together, and for each extra service.
     assert few_callbacks < 12
     assert callbacks - few_callbacks < 0.5
     assert (calls - few_calls) / 10 < 10
@@ -130,6 +132,7 @@ def test_an_idle_host_notices_files_that_are_written_in_place_or_removed(tmp_pat
     with idle_host(tmp_path, 1) as host:
         user_config = host.root.user_config("s0")
         user_config.parent.mkdir(parents=True)
+        # Each change restarts the service, so the number of starts counts up from 2.
         for starts, change in enumerate(
             (
                 lambda: user_config.write_text('word = "a"'),
@@ -247,6 +250,7 @@ def project_host(
 @pytest.mark.simulation
 def test_an_idle_project_host_runs_few_callbacks(project_host: FleetHost) -> None:
     calls, callbacks = measure_work(project_host)
+    # The bounds are regression budgets per second.
     assert callbacks < 23
     assert calls < 750
 
@@ -262,14 +266,17 @@ def test_idle_project_host_reacts_to_kernel_changes_within_a_second(
     )
     # An idle poll could coincide with at most one of the two iterations.
     for protocol in (socket.IPPROTO_TCP, socket.IPPROTO_UDP):
+        # Deleted firewall rules are restored.
         ruleset, kernel.ruleset = kernel.ruleset, None
         kernel.add_guard_route.reset_mock()
         host.wait(1.1)
         assert kernel.ruleset == ruleset
         assert kernel.add_guard_route.called
+        # Another user's socket on the service's port changes the rules.
         kernel.sockets[protocol] = [foreign_socket]
         host.wait(1.1)
         assert kernel.ruleset != ruleset
+        # A tunnel error is reported after the grace period, and cleared within a second.
         write_tunnel_status(host, "broken")
         host.wait(GRACE_S - 2)
         assert not host.internals.network_problem

@@ -1,4 +1,8 @@
-"""Tests for running several named services from one package, and for service start order."""
+"""Tests for running several named services from one package, and for service start order.
+
+The status field `data` holds a warning about the service's data, or None. `because` explains the
+state, and an error's `next` is the suggested next step.
+"""
 
 from __future__ import annotations
 
@@ -55,6 +59,7 @@ def test_instances_have_their_own_directories_configuration_and_group(root: Root
             host.load("t/web", name="../a")
         with pytest.raises(NotFoundError, match="services that run this package: web-a, web-b"):
             host.send_command("stop", name="t/web")
+        # Reconfiguring and unloading web-a leaves web-b untouched.
         host.apply("web-a.default", 1, 'word = "third"\n')
         host.until(
             "web-a has restarted", lambda: host.recorded_events("web-a")[-1] == "start third"
@@ -91,6 +96,8 @@ def test_a_second_instance_never_writes_into_the_data_of_the_first(root: Root) -
     )
     with simulated(root) as host:
         assert host.load("t/web", group="blue")["data"] is None
+        # Every way to start a second instance is refused: directly, through a dependent package, as
+        # a job, in a bundle of services, and from a spec.
         message = "would write to the data of service web: app/orders.db in t/web"
         for ident in ("t/web", "t/tool"):
             with pytest.raises(ConflictError, match=message) as caught:
@@ -128,6 +135,7 @@ def test_service_already_sharing_data_keeps_running_with_warning(root: Root) -> 
             ),
         )
         assert host.until_state("second", "ready")["release"] == WEB
+        # Make the running release share the data, as if an older version had loaded it.
         link = root.package(Ident.parse_full(WEB)) / "orders.db"
         link.symlink_to(root.service("web") / "data" / "orders.db")
         host.kill_supervisor()
@@ -198,6 +206,7 @@ def test_service_starts_after_its_dependencies_and_stops_before_them(root: Root)
     lines = [
         line for line in (root.sup / "journal.jsonl").read_text().splitlines() if '"down"' in line
     ]
-    assert [next(name for name in ("web", "later", "db") if f'"{name}"' in line) for line in lines][
-        -1
-    ] == "db"
+    stop_order = [
+        next(name for name in ("web", "later", "db") if f'"{name}"' in line) for line in lines
+    ]
+    assert stop_order[-1] == "db"

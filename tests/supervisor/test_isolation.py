@@ -69,13 +69,16 @@ def test_service_cannot_see_other_services_or_supervisor_state(root: Root) -> No
     with run_supervisor(root) as host:
         bank, blog = (host.load(f"t/{name}", isolate=True) for name in (BANK, BLOG))
         assert get_owner(Path(f"/proc/{bank['pid']}")) == f"hab-{BANK}"
+        # The status field `isolation` lists warnings.
         assert blog["isolation"] == []
         listing = run_in(root, BLOG, f"cd ../..; ls -d * svc/* pkgs/t/* /proc/{bank['pid']}")
         assert set(listing.stdout.split()) == {"pkgs", "svc", f"svc/{BLOG}", f"pkgs/t/{BLOG}"}
+        # Search for the bank's secret. The brackets keep the pattern from matching itself.
         search = (
             f"grep -rlas 'secret-{BANK[:3]}[k]' {root.path} /proc/[0-9]*/environ; ls /tmp/note*"
         )
         assert run_in(root, BLOG, search).stdout == f"/tmp/note-{BLOG}\n"
+        # As a control, the bank finds its own secret in addition to its note.
         assert run_in(root, BANK, search).stdout.count("\n") > 1
         assert run_in(root, BLOG, f"kill -0 {bank['pid']}").returncode != 0
         assert run_in(root, BLOG, f"kill -0 {blog['pid']}").returncode == 0
@@ -191,6 +194,7 @@ def test_later_releases_and_restored_hosts_keep_the_user(root: Root) -> None:
         install_service(root, BANK, files={"hooks/install": hook}, version=2)
         host.load(f"t/{BANK}/2", force=True)
         assert get_owner(root.service(BANK) / "var/installed") == f"hab-{BANK}"
+    # Export the user, delete it, and recreate it as a restore would.
     ((entry_id, table),) = read_users([f"hab-{BANK}"])
     subprocess.run(["userdel", entry_id.name], check=True)
     for command in build_account_commands(entry_id.name, table, {}, ()):
@@ -223,6 +227,7 @@ def test_uninstall_removes_firewall_table_and_purge_removes_users(
 
     run(*STEAD, "sup", "uninstall", "--yes", f"--root={root.path}")
     assert run("nft", "list tables") == "table inet other\n"
+    # The user and its group remain.
     assert len(list_accounts()) == 2
     assert (root.service(BANK) / "data/note").exists()
 

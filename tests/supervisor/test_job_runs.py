@@ -95,6 +95,11 @@ def read_outcomes(host: RealSupervisor, name: str) -> list[str]:
 def test_run_once_exit_code_reflects_job_outcome(
     shared_host: RealSupervisor, arguments: tuple[str, ...], code: int, message: str
 ) -> None:
+    """The command passes on the job's exit code, or 128 plus the signal number.
+
+    As with timeout(1), 124 is a timeout, 125 an error in the command itself, and 126 a job that
+    could not start.
+    """
     result = stead(shared_host.root, "svc", "run-once", *arguments)
     assert (result.returncode, message in result.stderr) == (code, True), result.stderr
 
@@ -275,6 +280,7 @@ def test_background_child_is_killed_on_stop_unload_or_next_run(root: Root, actio
         mailer = root.service("job") / "data" / "mailer"
         assert stead(root, "svc", "run-once", "job").returncode == 3
         mailer_pid = int(mailer.read_text())
+        # Signal 0 raises an error unless the child is still alive.
         os.kill(mailer_pid, 0)
         if action == "run":
             assert stead(root, "svc", "run-once", "job").returncode == 3

@@ -1,7 +1,8 @@
 """End-to-end tests for zero-downtime updates, in which the old and new instances overlap.
 
-Each release of the sample HTTP service responds with its own word. With LISTEN, the supervisor
-opens the port and passes the socket to the service. Otherwise the service opens the port itself.
+`install_web_release(root, N, word, port)` installs version 1.N of a sample HTTP service that
+responds with `word`. With LISTEN, the supervisor opens the port and passes the socket to the
+service. Otherwise the service opens the port itself.
 """
 
 from __future__ import annotations
@@ -45,6 +46,7 @@ def test_no_request_fails_during_changes(tmp_path: Path, listen: str) -> None:
             install_web_release(root, 1, "two", port, listen=listen)
             host.load("t/web", force=True)
             host.until("the next release responds", lambda: responses["two"] > 20)
+            # The release "broken" crashes, and "sick" never becomes ready.
             install_web_release(root, 2, "broken", port, listen=listen)
             with pytest.raises(ServiceError, match="no such table"):
                 host.load("t/web", force=True)
@@ -55,6 +57,7 @@ def test_no_request_fails_during_changes(tmp_path: Path, listen: str) -> None:
             host.until(
                 "the good release still responds", lambda: responses["two"] > previous_count + 20
             )
+            # The supervisor crashes in the middle of an update.
             install_web_release(root, 4, "five", port, listen=listen)
             host.load("t/web", force=True, wait_s=0)
             host.kill_supervisor()
@@ -72,6 +75,7 @@ def test_no_request_fails_during_changes(tmp_path: Path, listen: str) -> None:
                 "the former release responds", lambda: responses["six"] > previous_count + 20
             )
             host.until("only one listener remains", lambda: count_listeners(port) == 1)
+        # An error or a response from a bad release would appear as another key.
         assert set(responses) <= {"one", "two", "five", "six", "seven"}, responses
         logs, _ = find_logs(root.service("web") / "logs", LogQuery())
         log_text = "".join(

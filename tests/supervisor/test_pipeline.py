@@ -35,6 +35,7 @@ def test_pipeline_combines_depot_channels_with_running_hosts(tmp_path: Path) -> 
             return forked.stead(*arguments, env={**env, **extra_env})
 
         def show_pipeline(**extra_env: str) -> tuple[list[Any], dict[str, str]]:
+            """Return (release, channels, host count) rows and the unavailable data sources."""
             result = run("pipeline", "show", "t/web", "--json", **extra_env)
             assert result.returncode == 0, result.stderr
             pipeline = json.loads(result.stdout)
@@ -44,6 +45,7 @@ def test_pipeline_combines_depot_channels_with_running_hosts(tmp_path: Path) -> 
             ]
             return rows, pipeline["missing"]
 
+        # At first only the depot is running.
         assert "no ring reports" in run("pkg", "where", "t/web").stderr
         published = [(NEW, ["beta"], 0), (OLD, ["stable"], 0)]
         rows, missing = show_pipeline()
@@ -53,9 +55,10 @@ def test_pipeline_combines_depot_channels_with_running_hosts(tmp_path: Path) -> 
             assert run("svc", "load", "t/web", "--wait", "60").returncode == 0
             assert show_pipeline() == ([published[0], (OLD, ["stable"], 1)], {})
             assert "ready since 20" in run("pipeline", "show", "t/web").stdout
+            # With an unreachable depot, only the running release is known.
             rows, missing = show_pipeline(STEAD_DEPOT_URL="http://127.0.0.1:1")
             assert (rows, list(missing)) == ([(OLD, [], 1)], ["depot"])
-            assert run("pipeline", "show", "t/none").returncode == 5
+            assert run("pipeline", "show", "t/none").returncode == 5  # Not found.
             host.until("the host has reported to the depot", lambda: find_hosts(depot_server, OLD))
             check_running_release_is_protected(depot_server, run)
             assert [
@@ -74,6 +77,7 @@ def find_hosts(depot_server: TestDepot, ident: str) -> list[Any]:
 def check_running_release_is_protected(depot_server: TestDepot, run: Any) -> None:
     """Check that the depot knows that OLD is running, and deletes it only with --running."""
     (row,) = find_hosts(depot_server, "t/web/1.0.0")
+    # `since` is a timestamp, so it starts with the century.
     assert (row["package"], row["needs"], row["since"][:2]) == (OLD, [OLD], "20")
     assert find_hosts(depot_server, NEW) == []
     assert (
@@ -82,6 +86,7 @@ def check_running_release_is_protected(depot_server: TestDepot, run: Any) -> Non
     )
     depot_server.demote(OLD)
     refused = run("pkg", "delete", OLD)
+    # Exit code 3 means invalid input.
     assert (refused.returncode, "runs on" in refused.stderr) == (3, True), refused.stderr
     assert f"stead pkg delete {OLD} --running" in refused.stderr
     assert run("pkg", "delete", OLD, "--running").returncode == 0

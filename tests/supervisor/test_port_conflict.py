@@ -76,6 +76,7 @@ def test_a_service_whose_port_is_taken_is_not_ready(tmp_path: Path, mode: str) -
             ),
         ) as caught:
             host.load("t/second", wait_s=15 if mode == "stubborn" else 60)
+        # The error's `next` suggests a command that selects another port.
         assert re.fullmatch(
             r"""echo 'port = "\d+"' \| stead config apply second.default""", caught.value.next
         )
@@ -105,8 +106,9 @@ def test_configuration_with_taken_port_is_rolled_back(
         host.load("t/second", strategy=strategy)
         with pytest.raises(ServiceError, match="rolled back as version 2") as caught:
             host.apply("second.default", 1, f'port = "{taken_port}"', wait_s=60)
-        assert caught.value.exit_code == 11
+        assert caught.value.exit_code == 11  # The service failed.
         assert f"port {taken_port} is in use by another process (" in str(caught.value)
+        # The error's `next` suggests a command that selects another port.
         assert re.fullmatch(
             r"""echo 'port = "\d+"' \| stead config apply second\.default""", str(caught.value.next)
         )

@@ -106,6 +106,7 @@ def test_service_is_ready_only_after_notification(root: Root, method: str) -> No
         )
         host.kill_supervisor()
         assert host.until_listed("web", "ready")["pid"] == pid
+        # After a stop, the next process must send its own notification.
         assert host.send_command("stop", name="web")["state"] == "down"
         get_data_path(host, "go").unlink()
         host.send_command("start", name="web", wait_s=0)

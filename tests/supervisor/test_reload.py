@@ -1,6 +1,7 @@
 """Tests for configuration keys that a package's schema marks with `"reload": true`.
 
-Changing such a key runs the reconfigure hook, which sends SIGHUP, instead of causing a restart.
+Changing such a key runs the reconfigure hook, which sends SIGHUP, instead of causing a restart. The
+sample service records each start and SIGHUP ("hup") with its `word` setting, initially "first".
 """
 
 from __future__ import annotations
@@ -57,6 +58,7 @@ def test_reloadable_key_reloads_and_other_key_restarts(
         host.until(
             "the service has reloaded", lambda: host.recorded_events("web")[-1] == "hup third"
         )
+        # The key `stubborn` is not marked as reloadable.
         effect = host.apply("web.default", 3, 'word = "third"\nstubborn = true\n')["effects"][0]
         assert effect["effect"] == "restart"
         assert "a change to stubborn requires a restart" in effect["because"]

@@ -2,6 +2,9 @@
 
 A request travels through the local supervisor or through a gateway (a supervisor's HTTP API).
 `fleet` has the local host h1 and the remote host h2, which runs the service `web`.
+
+Exit codes: 2 is a usage error, 5 not found, 6 a conflict, 7 unavailable, 8 denied, and 12 a failed
+check. `svc run-once` uses 124 for a timeout and 125 for its own errors.
 """
 
 from __future__ import annotations
@@ -144,6 +147,7 @@ def test_every_remote_command_requires_its_minimum_role(tmp_path: Path) -> None:
     }
     with two_hosts(tmp_path) as fleet:
         assert [problem for verb in COMMANDS for problem in check_command(fleet, verb)] == []
+        # The last command, `sup term`, has shut down h2.
         assert fleet.remote.process.wait(timeout=60) == 0
 
 

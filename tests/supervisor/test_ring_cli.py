@@ -1,6 +1,8 @@
 """Tests for the `stead ring` commands and the HTTP gateway, with real supervisors on loopback.
 
 A ring is a cluster of supervisors. Its census lists the members of each service group.
+
+Exit codes: 2 is a usage error, 3 invalid input, 6 a conflict, and 7 unavailable.
 """
 
 from __future__ import annotations
@@ -116,6 +118,7 @@ def test_join_times_out_if_no_member_responds(
 
 
 def test_depart_rejects_ambiguous_host_name(pair: tuple[RealSupervisor, RealSupervisor]) -> None:
+    """Both supervisors run on this machine, so they have the same host name."""
     result = stead(pair[0], "ring", "depart", get_ring_status(pair[1])["name"])
     assert result.returncode == 6
     assert all(get_ring_status(host)["member"] in result.stderr for host in pair)
@@ -192,6 +195,7 @@ def test_departure_removal_and_crash_are_shown_with_reasons(tmp_path: Path) -> N
         address, member_id = get_ring_status(first)["address"], get_ring_status(second)["member"]
         assert stead(second, "ring", "join", address).returncode == 0
 
+        # The second host leaves by itself, and remembers that across a restart.
         departure = stead(second, "ring", "depart", "--why", "new rack")
         assert (departure.returncode, "stead ring join" in departure.stderr) == (0, True)
         first.until(
@@ -209,6 +213,7 @@ def test_departure_removal_and_crash_are_shown_with_reasons(tmp_path: Path) -> N
             ),
         )
 
+        # The first host removes the second one.
         removal = stead(first, "ring", "depart", member_id[:8], "--why", "scaled in")
         assert (removal.returncode, "the host is still running" in removal.stderr) == (0, True)
         second.until(

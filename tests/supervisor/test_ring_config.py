@@ -79,6 +79,7 @@ def test_configuration_is_merged_accepted_by_all_and_reverted(tmp_path: Path) ->
     with two_hosts(tmp_path) as (host_a, host_b):
         for host in (host_a, host_b):
             host.load("t/web")
+        # Each of the two hosts publishes a host record and a service record.
         host_a.until("both members are published", lambda: len(list_member_records(host_a)) >= 4)
         result = host_a.send_command(
             "config apply",
@@ -87,6 +88,7 @@ def test_configuration_is_merged_accepted_by_all_and_reverted(tmp_path: Path) ->
             by="ann",
             why="first try",
         )
+        # `accepted` and `rendered` count hosts.
         assert (result["version"], result["accepted"], result["rendered"], result["failed"]) == (
             1,
             2,
@@ -100,6 +102,7 @@ def test_configuration_is_merged_accepted_by_all_and_reverted(tmp_path: Path) ->
         assert [
             (read_config(host)["word"], read_config(host)["stubborn"]) for host in (host_a, host_b)
         ] == [("second", True)] * 2
+        # Repeating a change creates no version, and expecting an outdated version is a conflict.
         repeated = host_a.send_command(
             "config apply", group="web.default", body=b"stubborn = true\n"
         )
@@ -109,6 +112,7 @@ def test_configuration_is_merged_accepted_by_all_and_reverted(tmp_path: Path) ->
                 "config apply", group="web.default", body=b"stubborn = false\n", expect=1
             )
         assert caught.value.data["current"] == 2
+        # Version 3 resets `word` to its default, and version 4 restores version 2.
         host_b.send_command("config apply", group="web.default", body=b"", unset=["word"])
         assert (read_config(host_a)["word"], read_config(host_a)["stubborn"]) == ("first", True)
         assert host_a.send_command("config revert", group="web.default", version=2)["version"] == 4
@@ -147,6 +151,7 @@ def test_member_that_rejects_version_keeps_previous_one_across_restarts(
     with two_hosts(tmp_path) as (host_a, host_b):
         for host in (host_a, host_b):
             host.load("t/web")
+        # Each of the two hosts publishes a host record and a service record.
         host_a.until("both members are published", lambda: len(list_member_records(host_a)) >= 4)
         host_a.send_command("config apply", group="web.default", body=b'word = "short"\n')
         pid = host_b.service_status("web")["pid"]
@@ -171,6 +176,7 @@ def test_member_that_rejects_version_keeps_previous_one_across_restarts(
             "configuration version 2 was not applied (using version 1)"
             in host_b.service_status("web")["degraded"]
         )
+        # The rejecting host stays on version 1 when its service and its supervisor restart.
         host_b.send_command("stop", name="web")
         assert host_b.send_command("start", name="web")["state"] == "ready"
         host_b.kill_supervisor()
@@ -219,6 +225,7 @@ def test_binds_follow_readiness_on_the_other_host(tmp_path: Path) -> None:
         host_b.until("one member is listed", lambda: read_config(host_b)["all"] == ["A"])
         host_a.send_command("stop", name="redis")
         host_b.until("no member is listed", lambda: read_config(host_b)["all"] == [])
+        # `first` keeps the last known member, and the client is not restarted.
         assert (read_config(host_b)["first"], host_b.service_status("web")["pid"]) == ("A", pid)
         assert "redis.default" in host_b.service_status("web")["degraded"]
         host_a.send_command("start", name="redis")
@@ -281,6 +288,7 @@ def test_supervisor_crash_causes_no_restart_or_reconfiguration(tmp_path: Path) -
             )
             host_a.until(
                 "all records are republished",
+                # There are two host records, two for web and one for redis.
                 lambda: all(len(list_member_records(peer)) == 5 for peer in both),
             )
             host_a.until(
@@ -423,6 +431,7 @@ def test_group_can_be_configured_before_it_has_members(tmp_path: Path) -> None:
             "the configuration is replicated",
             lambda: host_b.send_command("ring records", prefix="group/")["rows"],
         )
+        # This host does not have the package, so it knows no schema.
         assert host_a.send_command("config show", target="web.default")["schema"] is False
     with run_supervisor(Root(tmp_path / "two"), "--http-disable") as host_b:
         host_b.load("t/web")

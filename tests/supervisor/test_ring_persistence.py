@@ -155,6 +155,7 @@ async def test_departed_peer_is_forgotten_but_dead_peer_is_kept(
         await a.ring.close()
         await until_async("the peer is forgotten", lambda: b.saved_peers == [])
         assert peer.health is MemberHealth.DEPARTED
+        # Mark the same peer as dead instead of departed.
         b.ring.node.members.set_health(peer, MemberHealth.DEAD, 0, 0.0)
         b.ring._on_effect(MemberChanged(peer.id, MemberHealth.DEAD, "a test says so"))
         await until_async("the peer is saved", lambda: b.saved_peers == [a.public_key])
@@ -290,6 +291,7 @@ async def test_rejoin_fails_cleanly_on_disk_error_and_can_be_retried(
                     await a.ring.rejoin()
                 assert a.ring.departure_reason
                 assert a.ring._departed_path.exists()
+        # The epoch stays 0 until the host has rejoined successfully.
         assert a.ring.membership_epoch == 0
         await a.ring.rejoin()
         assert not a.ring.departure_reason
@@ -332,6 +334,7 @@ async def test_write_backlog_keeps_only_retained_revisions_in_any_arrival_order(
         backlog.put(make_record(revision))
     backlog.put(make_record(7, "group/b.default/config"))
     revisions = [(await backlog.get()).version.major for _ in range(len(backlog))]
+    # The two documents take turns, newest revision first. 7 belongs to the second document.
     assert revisions == [100, 7, *range(99, 100 - RING_CONFIG_KEPT, -1)]
 
 
@@ -355,6 +358,7 @@ async def test_a_document_that_arrived_during_a_disk_failure_is_stored_afterward
     async with task_group() as tasks:
         host = await InProcessMember(tmp_path, tasks).start()
         obstacle = host.store.path / "documents"
+        # A file in place of the directory makes writes fail.
         obstacle.touch()
         host.ring.driver.execute_effects([RecordAccepted(make_record(1))])
         await until_async("the write has failed", lambda: host.ring.last_disk_error)

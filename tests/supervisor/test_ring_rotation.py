@@ -53,6 +53,7 @@ def keep_applying_config(host: RealSupervisor, stop: Event) -> int:
     while not stop.is_set():
         version += 1
         result = host.apply("db.default", version, f"port = {7000 + version}\n")
+        # Both hosts that run the service must have applied the version.
         assert (result["accepted"], result["rendered"], result["failed"]) == (2, 2, [])
     return version
 
@@ -109,6 +110,7 @@ def test_rotation_during_config_changes_loses_no_member_or_change(
             }
             assert ": suspect: " not in host.log()
         (row,) = c.send_command("ring key list")["keys"]
+        # All three hosts use the new key, and none lacks it.
         assert (row["id"], len(row["used_by"]), row["lacking"]) == (new_key_id, 3, [])
         for name in ("a", "b"):
             assert (

@@ -1,6 +1,8 @@
 """End-to-end tests of the service lifecycle and of crash recovery, with real processes.
 
-The holder is the parent process of the supervisor and all services.
+The holder (`host.process`) is the parent process of the supervisor and all services. The sample
+service records its start as "start first" and SIGTERM as "term", which it ignores if `stubborn` is
+set. A status explains the state in `because` and lists past decisions in `why`.
 """
 
 from __future__ import annotations
@@ -107,6 +109,7 @@ def test_service_survives_supervisor_crash_and_is_adopted(root: Root) -> None:
     install_package(root, WEB)
     with run_supervisor(root, stead=STEAD) as host:
         first_pid = host.load("t/web")["pid"]
+        # Cause one restart, to check that the restart count survives too.
         os.kill(first_pid, signal.SIGKILL)
         pid = host.until_restarted("web", first_pid)["pid"]
         for _ in range(2):
@@ -154,7 +157,7 @@ def test_process_ignoring_sigterm_is_killed_before_post_stop_hook(root: Root) ->
             (root.service("web") / "logs" / "post-stop.log")
             .read_text()
             .splitlines()[0]
-            .endswith("Z gone")
+            .endswith("Z gone")  # "Z" ends the line's timestamp.
         )
 
 

@@ -30,6 +30,7 @@ PRINTED_SECRET, UNPRINTED_SECRET = (
 def host(
     tmp_path: Path, request: pytest.FixtureRequest, monkeypatch: pytest.MonkeyPatch
 ) -> Iterator[SimulatedSupervisor]:
+    """Yield a host that runs `web` with the update strategy given as the fixture's parameter."""
     root = Root(tmp_path / "root")
     monkeypatch.setenv("PLANTED", PLANTED)
     install_package(root, WEB)
@@ -54,6 +55,7 @@ def test_operator_cannot_add_secret_reference_through_config_commands(
     assert_denied(operator, "config apply", body=PRINTED_SECRET, dry_run=True)
     assert_denied(operator, "config apply", body=PRINTED_SECRET, replace=True)
     assert_denied(operator, "config revert", version=1)
+    # The client cannot claim privileges through a request field.
     assert_denied(operator, "config revert", version=1, unprivileged=False)
     assert (
         operator.send_command("config apply", group="web.default", body=b'word = "second"\n')[
@@ -82,6 +84,7 @@ def test_operator_cannot_add_secret_reference_through_rollout_commands(
     assert_denied(operator, "config revert", version=1)
     host.send_command("deploy rollback", group="web.default", wait_s=60)
     host.until("version 1 is active again", lambda: host.service_status("web")["config"] == 1)
+    # A retry would restore the reference in version 2, which the administrator rolls back here.
     host.send_command("deploy start", group="web.default", config=2, wait_s=60)
     host.send_command("deploy rollback", group="web.default", wait_s=60)
     assert_denied(operator, "deploy retry")
@@ -101,4 +104,5 @@ def test_logs_redact_previous_configuration_values(tmp_path: Path) -> None:
         administrator = RemoteOperator(host, "administer")
         host.until("the latest value is logged", lambda: "uses third" in administrator.logs("web"))
         viewer_logs = RemoteOperator(host, "view").logs("web")
-        assert (viewer_logs.count("uses "), "planted" in viewer_logs) == (3, False)
+        assert viewer_logs.count("uses ") == 3  # One line per configuration.
+        assert "planted" not in viewer_logs

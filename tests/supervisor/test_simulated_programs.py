@@ -10,6 +10,8 @@ import pytest
 
 from tests.support.supervisor.simulated_programs import Shell
 
+SHELL_PID = 7
+
 
 @pytest.mark.parametrize(
     "script",
@@ -33,7 +35,7 @@ def test_exit_code_and_output_match_real_shell(
         ["sh", "-c", script], cwd=tmp_path / "real", check=False, **capture_options
     )
     monkeypatch.chdir(tmp_path / "simulated")
-    program = Shell(7, lambda *_: None).run(script)
+    program = Shell(SHELL_PID, lambda *_: None).run(script)
     code = program.code if program.signal is None else -program.signal
     assert (code, program.output.splitlines()) == (
         real_result.returncode,
@@ -43,12 +45,12 @@ def test_exit_code_and_output_match_real_shell(
 
 def test_unsupported_command_raises() -> None:
     with pytest.raises(AssertionError, match="cannot do this: rsync"):
-        Shell(7, lambda *_: None).run("rsync a b")
+        Shell(SHELL_PID, lambda *_: None).run("rsync a b")
 
 
 def test_signals_reach_other_processes_and_sleep_takes_virtual_time() -> None:
     sent: list[tuple[int, int]] = []
-    program = Shell(7, lambda *signalled: sent.append(signalled)).run(
+    program = Shell(SHELL_PID, lambda *signalled: sent.append(signalled)).run(
         "sleep 60\nkill -HUP 8\nsleep 60"
     )
     assert (sent, program.after_s) == ([(8, signal.SIGHUP)], 120.0)

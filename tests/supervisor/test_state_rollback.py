@@ -67,6 +67,7 @@ def test_a_loaded_release_that_fails_is_rolled_back(
     assert V2 in str(caught.value)
     assert "exited with code 9" in str(caught.value)
     assert is_serving_v1(host)
+    # `present` returns the current specs. This one must not name the failed release.
     assert host.send_command("present")["services"]["web"].splitlines()[0] == 'ident = "t/web"'
 
 
@@ -121,7 +122,8 @@ def test_an_edited_spec_file_that_fails_is_replaced_by_the_last_good_one(
             "previously failed with these settings" in str(host.service_status("web")["spec_error"])
         ),
     )
-    assert (host.recorded_events("web").count("start first"), is_serving_v1(host)) == (starts, True)
+    assert host.recorded_events("web").count("start first") == starts
+    assert is_serving_v1(host)
 
 
 @pytest.mark.slow
@@ -136,17 +138,20 @@ def test_settings_that_break_service_are_rolled_back(real_host: RealSupervisor) 
         real_host.load("t/web", force=True, limits=["nofile=32"], channel="dev")
     assert is_serving_v1(real_host)
     text = real_host.send_command("present")["services"]["web"]
+    # The limit is rolled back, and the channel is kept.
     assert ("nofile" in text, 'channel = "dev"' in text) == (False, True)
 
 
 def test_releases_from_apply_and_from_bundle_are_rolled_back(host: SimulatedSupervisor) -> None:
     install_package(host.root, V2, files=CRASHES)
+    # `stead apply` sends a whole spec.
     document = host.send_command("present")["services"]["web"].replace(
         'ident = "t/web"', f'ident = "{V2}"'
     )
     with pytest.raises(ServiceError, match="rolled back"):
         host.send_command("load", spec=document, wait_s=20)
     host.send_command("unload", name="web")
+    # Load a bundle that lists V1, and then update it to one that lists V2.
     for number, release in enumerate((V1, V2)):
         bundle = {"bundle.toml": f'[service.web]\nident = "{release}"\n'}
         install_package(

@@ -22,6 +22,7 @@ OMITTED_FILES = {"config/service.json": "", "service.toml": ""}
     [
         ("exec web --port '80'\n", 'exec "$@"\n'),
         ("A='x y' B=2 exec web \\\n  --motd 'two\nlines'\n\n", "A='x y' B=2 exec \"$@\"\n"),
+        # An `exec` inside a quoted string is left alone.
         ("export A='\nexec trap\n'\nexec web", "export A='\nexec trap\n'\nexec \"$@\"\n"),
         ("exec web\necho after\n", None),
         ("web\n", None),
@@ -29,6 +30,10 @@ OMITTED_FILES = {"config/service.json": "", "service.toml": ""}
     ],
 )
 def test_only_the_last_exec_is_replaced(script_tail: str, expected: str | None) -> None:
+    """The result is the interpreter and the new script, or None without a final `exec`.
+
+    The line `exec 2>&1` is dropped, so that the command keeps its own stderr.
+    """
     assert rewrite_run_hook(f"#!/bin/sh\nexec 2>&1\ncd /\n{script_tail}") == (
         expected and (["/bin/sh"], f"#!/bin/sh\ncd /\n{expected}")
     )
@@ -59,11 +64,13 @@ def test_command_gets_working_directory_and_environment_of_service(tmp_path) -> 
         )
         assert (
             subprocess.run(
-                [*svc_exec, "--plain", "web", "printenv", "WORD"], check=False
+                # --plain skips the run hook, so WORD is unset and printenv fails.
+                [*svc_exec, "--plain", "web", "printenv", "WORD"],
+                check=False,
             ).returncode
             == 1
         )
         assert (
             subprocess.run([*svc_exec, "wbe", "true"], capture_output=True, check=False).returncode
-            == 5
+            == 5  # The misspelled service is not found.
         )

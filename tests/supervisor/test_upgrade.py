@@ -112,6 +112,8 @@ def test_upgrade_and_downgrade_lose_no_requests_or_log_lines(root: Root, tmp_pat
                 before = host.send_command("sup status")
                 result = upgrade(program, root)
                 assert result.returncode == 0, result.stderr
+                # The report has the new version, the same holder, two services and no exited
+                # process.
                 change = json.loads(result.stdout)
                 assert (
                     change["after"],
@@ -137,6 +139,7 @@ def test_upgrade_and_downgrade_lose_no_requests_or_log_lines(root: Root, tmp_pat
                         host.service_status(name)["pid"],
                         host.service_status(name)["restarts"],
                     ) == (row["pid"], 0)
+        # The lower bounds here and below only prove that there was activity during the upgrades.
         assert load.successes > 50
         assert load.failures == []
         host.send_command("stop", name="web")
@@ -179,6 +182,7 @@ def test_failed_upgrade_is_reported_and_changes_nothing(root: Root, tmp_path: Pa
     install_package(root, "t/db/1.0/20260101000000")
     with run_supervisor(root, stead=STEAD) as host:
         row, status = host.load("t/db"), host.send_command("sup status")
+        # Replace the new version's holder with a module that fails on import.
         supervisor = tmp_path / "9.1" / "supervisor"
         supervisor.unlink()
         (supervisor / "holder").mkdir(parents=True)

@@ -104,7 +104,7 @@ def test_drift_is_reported_and_repaired_without_restart(root: Root) -> None:
         )
         why_output = stead(root, "why", "web").stdout
         assert "rendered file config/service.json: has different content: restored" in why_output
-        assert stead(root, "verify", "nobody").returncode == 5
+        assert stead(root, "verify", "nobody").returncode == 5  # Not found.
 
 
 def test_drift_is_repaired_periodically(root: Root) -> None:
@@ -143,6 +143,7 @@ def test_package_that_cannot_be_reinstalled_is_reported(root: Root) -> None:
         (finding,) = json.loads(result.stdout)["findings"]
         assert (result.returncode, finding["outcome"]) == (12, "not repaired")
         assert "cannot reinstall the package" in finding["because"]
+        # Without the public key, drift cannot be determined. That is noted, but is not a failure.
         (root.keys / f"{KEY.key}.pub").unlink()
         result = stead(root, "verify", "--json")
         (finding,) = json.loads(result.stdout)["findings"]

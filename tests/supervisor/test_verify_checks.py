@@ -88,6 +88,7 @@ def test_the_checks_of_a_package_run_against_its_service(
     host.load("t/web")
     rendered = host.root.service("web") / "config" / "service.json"
     rendered.write_text(rendered.read_text() + " ")
+    # One check prints the password and deliberately expects other output.
     code, results, text = verify(host, "web", "--checks")
     assert code == 12
     assert {name: outcome for name, (outcome, _) in results.items()} == {
@@ -101,17 +102,20 @@ def test_the_checks_of_a_package_run_against_its_service(
     assert "opensesame" not in text
     assert rendered.read_text().endswith(" "), "--checks must not repair"
 
+    # --checks-from replaces the package's checks.
     custom_checks = tmp_path / "own.toml"
     custom_checks.write_text('[exec]\n"pwd" = "{{pkg.svc_path}}"\n')
     assert verify(host, "web", "--checks-from", str(custom_checks))[:2] == (
         0,
         {"service ready": ("passed", ""), "exec pwd": ("passed", "")},
     )
+    # Both entries are malformed, so the command exits with 3 (invalid input).
     custom_checks.write_text("[http]\nready = 200\n[port]\n80 = true\n")
     code, _, text = verify(host, "web", "--checks-from", str(custom_checks))
     assert code == 3
     assert "2 problems" in text
 
+    # The checks of a stopped service are skipped.
     host.send_command("stop", name="web")
     code, results, _ = verify(host, "web", "--checks")
     assert code == 0

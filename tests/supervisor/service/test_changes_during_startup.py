@@ -30,7 +30,7 @@ FILES = {
 def host(tmp_path):
     """Yield a simulated host with two peers, whose service is starting until `become_ready`."""
     with without_gossip(Root(tmp_path)) as host:
-        add_fake_members(host.internals, 2, 1)
+        add_fake_members(host.internals, count=2, services=1)
         install_package(host.root, f"t/{NAME}/1.0/20260101000000", files=FILES)
         host.load(f"t/{NAME}", wait_s=0)
         host.until_state(NAME, "starting")
@@ -59,7 +59,8 @@ def test_a_changed_member_is_applied_once_the_process_is_ready(host):
     host.wait(1)
     assert not host.start_times(NAME, "reconfigure")
     become_ready(host)
-    assert (len(host.start_times(NAME)), len(host.start_times(NAME, "reconfigure"))) == (1, 1)
+    assert len(host.start_times(NAME)) == 1, "the process must not restart"
+    assert len(host.start_times(NAME, "reconfigure")) == 1
 
 
 def test_a_change_that_is_undone_during_startup_leaves_the_original_files(host):

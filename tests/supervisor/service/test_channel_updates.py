@@ -46,6 +46,7 @@ def test_latest_release_is_installed_once_its_key_is_trusted(tmp_path: Path) -> 
         store.publish(V1)
         with pytest.raises(TrustError, match="is not in") as caught:
             host.load("t/web")
+        # An error's `next` is the suggested next step.
         assert "stead origin key download t" in caught.value.next
         store.install_key_in(host.root)
         assert host.load("t/web", **FOLLOW_STABLE)["release"] == V1
@@ -138,6 +139,7 @@ def test_status_shows_available_release_without_automatic_updates(
         )
         status = host.send_command("deploy status", group="web.default")
         assert f"stead svc load {V2} --force" in status["because"]
+        # `has` is the release that the member runs.
         assert [(member["has"], member["serves"]) for member in status["rows"]] == [
             (V1.removeprefix("t/web/"), True)
         ]
@@ -240,8 +242,10 @@ def test_quarantine_is_lifted_by_explicit_load_or_new_promotion(
             ),
         )
         (root.path / "mended").touch()
+        # V2 works while the file `mended` exists. An explicit load lifts its quarantine.
         assert host.load("t/web/1.1", force=True)["quarantined"] is None
         assert host.load("t/web/1.0", force=True)["release"] == V1
+        # Break V2 and have it quarantined again.
         (root.path / "mended").unlink()
         host.load("t/web", force=True, wait_s=0, **FOLLOW_STABLE)
         host.until(
@@ -252,6 +256,7 @@ def test_quarantine_is_lifted_by_explicit_load_or_new_promotion(
             ),
         )
         (root.path / "mended").touch()
+        # Removing V2 from the channel and promoting it again also lifts the quarantine.
         store.demote(V2)
         host.until("the quarantine ends", lambda: host.service_status("web")["quarantined"] is None)
         store.promote(V2)

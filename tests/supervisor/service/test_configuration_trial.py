@@ -1,7 +1,8 @@
 """Tests for choosing the configuration to roll back to when the newest one breaks a service.
 
 The functions take the stored versions (newest first), the active version, and the last version with
-which the service is known to have worked.
+which the service served. Version 0 is the empty configuration. `choose_rollback` also takes the
+last version that passed its whole health-check period, and returns the target's ID and document.
 """
 
 from __future__ import annotations
@@ -23,12 +24,22 @@ FIRST, SECOND, THIRD = (
 
 
 def test_rollback_target_is_last_working_version() -> None:
-    assert find_rollback_document([THIRD, SECOND, FIRST], ConfigId(3), ConfigId(1)) == FIRST
-    assert find_rollback_document([SECOND, FIRST], ConfigId(2), ConfigId(1)) == FIRST
+    assert (
+        find_rollback_document(
+            [THIRD, SECOND, FIRST], active_version=ConfigId(3), served_version=ConfigId(1)
+        )
+        == FIRST
+    )
+    assert (
+        find_rollback_document(
+            [SECOND, FIRST], active_version=ConfigId(2), served_version=ConfigId(1)
+        )
+        == FIRST
+    )
 
 
 def test_rollback_target_can_be_empty_configuration() -> None:
-    target = find_rollback_document([FIRST], ConfigId(1), ConfigId(0))
+    target = find_rollback_document([FIRST], active_version=ConfigId(1), served_version=ConfigId(0))
     assert target is not None
     assert (target.version, target.text) == (0, "")
 
@@ -75,13 +86,17 @@ def test_failure_of_previously_working_version_is_detected() -> None:
     still fails to start.
     """
     reverted = ConfigDocument(4, FIRST.text, reverted_version=3)
-    assert is_good_version_failing([FIRST], ConfigId(1), ConfigId(1))
-    assert is_good_version_failing([reverted, THIRD, SECOND, FIRST], ConfigId(4), ConfigId(1)), (
-        "version 4 has the same content as version 1"
+    assert is_good_version_failing([FIRST], active_version=ConfigId(1), served_version=ConfigId(1))
+    assert is_good_version_failing(
+        [reverted, THIRD, SECOND, FIRST], active_version=ConfigId(4), served_version=ConfigId(1)
+    ), "version 4 has the same content as version 1"
+    assert is_good_version_failing([], active_version=ConfigId(0), served_version=ConfigId(0))
+    assert not is_good_version_failing(
+        [SECOND, FIRST], active_version=ConfigId(2), served_version=ConfigId(1)
     )
-    assert is_good_version_failing([], ConfigId(0), ConfigId(0))
-    assert not is_good_version_failing([SECOND, FIRST], ConfigId(2), ConfigId(1))
-    assert not is_good_version_failing([SECOND, FIRST], ConfigId(2), None)
+    assert not is_good_version_failing(
+        [SECOND, FIRST], active_version=ConfigId(2), served_version=None
+    )
 
 
 def test_rollback_continues_past_version_that_worked_only_briefly() -> None:
@@ -90,28 +105,53 @@ def test_rollback_continues_past_version_that_worked_only_briefly() -> None:
     THIRD is applied before that and has the same defect.
     """
     first_rollback = ConfigDocument(4, SECOND.text, reverted_version=3)
-    assert choose_rollback([THIRD, SECOND, FIRST], ConfigId(3), ConfigId(2), ConfigId(1)) == (
+    assert choose_rollback(
+        [THIRD, SECOND, FIRST],
+        active_version=ConfigId(3),
+        served_version=ConfigId(2),
+        trial_passed_version=ConfigId(1),
+    ) == (
         ConfigId(2),
         SECOND,
     )
     assert choose_rollback(
-        [first_rollback, THIRD, SECOND, FIRST], ConfigId(4), ConfigId(2), ConfigId(1)
+        [first_rollback, THIRD, SECOND, FIRST],
+        active_version=ConfigId(4),
+        served_version=ConfigId(2),
+        trial_passed_version=ConfigId(1),
     ) == (ConfigId(1), FIRST)
     second_rollback = ConfigDocument(5, FIRST.text, reverted_version=4)
     assert choose_rollback(
         [second_rollback, first_rollback, THIRD, SECOND, FIRST],
-        ConfigId(5),
-        ConfigId(1),
-        ConfigId(1),
+        active_version=ConfigId(5),
+        served_version=ConfigId(1),
+        trial_passed_version=ConfigId(1),
     ) == (None, None), "the configuration is not the cause"
-    assert choose_rollback([SECOND, FIRST], ConfigId(2), None, None) == (None, None)
+    assert choose_rollback(
+        [SECOND, FIRST], active_version=ConfigId(2), served_version=None, trial_passed_version=None
+    ) == (None, None)
 
 
 def test_concurrent_documents_with_same_number_are_distinct_versions() -> None:
     concurrent = ConfigDocument(2, "crash = true")
-    assert choose_rollback([concurrent, SECOND], concurrent.id, SECOND.id, None) == (
+    assert choose_rollback(
+        [concurrent, SECOND],
+        active_version=concurrent.id,
+        served_version=SECOND.id,
+        trial_passed_version=None,
+    ) == (
         SECOND.id,
         SECOND,
     )
-    assert find_rollback_document([THIRD, concurrent, SECOND], THIRD.id, SECOND.id) == SECOND
-    assert find_rollback_document([THIRD, concurrent], THIRD.id, SECOND.id) is None
+    assert (
+        find_rollback_document(
+            [THIRD, concurrent, SECOND], active_version=THIRD.id, served_version=SECOND.id
+        )
+        == SECOND
+    )
+    assert (
+        find_rollback_document(
+            [THIRD, concurrent], active_version=THIRD.id, served_version=SECOND.id
+        )
+        is None
+    )

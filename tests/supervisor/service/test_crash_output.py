@@ -37,4 +37,4 @@ NO_STACK_TRACE = ["Error: the first attempt failed", "retrying", "connected", "o
 def test_stripping_stack_trace_leaves_error_message_as_last_line(
     lines: list[str], cause_index: int
 ) -> None:
-    assert strip_stack_trace(lines, 3)[-1] == lines[cause_index]
+    assert strip_stack_trace(lines, max_lines=3)[-1] == lines[cause_index]

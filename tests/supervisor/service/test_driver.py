@@ -47,8 +47,9 @@ async def test_a_service_leaves_the_census_before_it_is_signalled(tmp_path: Path
         service, effects = start_ready_service(host)
         service.send(Event.WANTED_DOWN, "stead svc stop")
         assert await host.changed.wait_until(
-            lambda: service.machine.state is ServiceState.STOPPING, 60
+            lambda: service.machine.state is ServiceState.STOPPING, timeout_s=60
         )
+        # The first entry is from the setup, when the service became ready.
         assert effects == ["published", "published at once", "signal"]
 
 
@@ -58,7 +59,10 @@ async def test_crashed_service_is_restarted_before_its_state_is_published(tmp_pa
         service, effects = start_ready_service(host)
         service.run.process.pid = None
         service.send(Event.EXITED, "the process was killed")
-        assert await host.changed.wait_until(lambda: service.is_idle and not service.serving, 60)
+        assert await host.changed.wait_until(
+            lambda: service.is_idle and not service.serving, timeout_s=60
+        )
+        # The first entry is from the setup. The second is the crash, which is not "at once".
         assert effects[:2] == ["published", "published"]
 
 
@@ -70,7 +74,7 @@ async def test_result_of_cancelled_operation_is_dropped(tmp_path: Path) -> None:
         service.current_operation.cancel()
         service.post_result(cancelled_number, Event.EXITED, "late")
         service.post_result(service.current_operation.number, Event.WANTED_DOWN, "in time")
-        assert await host.changed.wait_until(lambda: service.is_idle, 60)
+        assert await host.changed.wait_until(lambda: service.is_idle, timeout_s=60)
         assert (service.machine.state, service.machine.reason) == (
             ServiceState.STOPPING,
             "in time",
@@ -89,11 +93,11 @@ async def test_an_unexpected_error_in_one_event_does_not_end_the_loop(
                 lambda: (
                     "ZeroDivisionError" in service.error_boundary.recent_error and service.is_idle
                 ),
-                60,
+                timeout_s=60,
             )
         service.send(Event.WANTED_DOWN, "stead svc stop")
         assert await host.changed.wait_until(
-            lambda: service.machine.state is ServiceState.STOPPING, 60
+            lambda: service.machine.state is ServiceState.STOPPING, timeout_s=60
         )
 
 
@@ -107,12 +111,10 @@ async def test_failing_component_does_not_block_callbacks_of_other_components(
         monkeypatch.setattr(service.parts[-1], "before_stop", lambda: stopped.append(True))
         service.send(Event.WANTED_DOWN, "stead svc stop")
         assert await host.changed.wait_until(
-            lambda: service.machine.state is ServiceState.STOPPING, 60
+            lambda: service.machine.state is ServiceState.STOPPING, timeout_s=60
         )
-        assert (stopped, "ZeroDivisionError" in service.error_boundary.recent_error) == (
-            [True],
-            True,
-        )
+        assert stopped == [True]
+        assert "ZeroDivisionError" in service.error_boundary.recent_error
 
 
 async def test_stop_cancels_background_install(
@@ -132,6 +134,6 @@ async def test_stop_cancels_background_install(
         assert service.preparation.is_fetching
         service.send(Event.WANTED_DOWN, "unloaded")
         assert await host.changed.wait_until(
-            lambda: service.machine.state is ServiceState.STOPPING, 60
+            lambda: service.machine.state is ServiceState.STOPPING, timeout_s=60
         )
         assert (service.preparation.is_fetching, completions) == (False, [])

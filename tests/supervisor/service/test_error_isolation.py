@@ -23,6 +23,7 @@ def test_repeated_error_is_logged_once_until_it_clears(tmp_path: Path) -> None:
                     raise KeyError("planted")
                 processed.append(name)
     entries = [json.loads(line) for line in (tmp_path / "journal").read_text().splitlines()]
+    # The first and the fourth iteration are logged. `because` is an entry's message.
     assert [entry["subject"] for entry in entries] == ["web", "web"]
     assert "internal error in its lease: KeyError: 'planted'" in entries[0]["because"]
     assert processed.count("api") == 4
@@ -45,6 +46,7 @@ def test_lost_holder_connection_is_not_an_internal_error(tmp_path: Path) -> None
         journal=Journal(tmp_path / "journal"), changed=SimpleNamespace(notify_all=lambda: None)
     )
     boundary = ErrorBoundary(host, "web")
+    # The argument is an arbitrary label for the guarded work.
     with boundary.guard("the names of its copies"):
         raise holder_unavailable("closed the connection")
     assert boundary.recent_error == "the names of its copies: holder: closed the connection"

@@ -36,24 +36,33 @@ def by_name(*files: RingFile) -> dict[str, RingFile]:
 
 
 def test_only_changed_files_are_on_trial() -> None:
-    assert select_files_on_trial(by_name(SECOND, OTHER), by_name(FIRST, OTHER), {}) == {
-        "site.pem": FileOnTrial(SECOND, FIRST)
+    assert select_files_on_trial(
+        current=by_name(SECOND, OTHER), previous=by_name(FIRST, OTHER), open_trials={}
+    ) == {"site.pem": FileOnTrial(SECOND, rollback_target=FIRST)}
+    assert select_files_on_trial(current=by_name(FIRST), previous={}, open_trials={}) == {
+        "site.pem": FileOnTrial(FIRST, rollback_target=None)
     }
-    assert select_files_on_trial(by_name(FIRST), {}, {}) == {"site.pem": FileOnTrial(FIRST, None)}
-    assert select_files_on_trial(by_name(make_file(2, FIRST.data)), by_name(FIRST), {}) == {}, (
-        "unchanged content is not on trial"
+    assert (
+        select_files_on_trial(
+            current=by_name(make_file(2, FIRST.data)), previous=by_name(FIRST), open_trials={}
+        )
+        == {}
+    ), "unchanged content is not on trial"
+    assert select_files_on_trial(current={}, previous=by_name(FIRST), open_trials={}) == {}, (
+        "a removed file is not on trial"
     )
-    assert select_files_on_trial({}, by_name(FIRST), {}) == {}, "a removed file is not on trial"
 
 
 def test_rollback_target_is_revision_before_first_untested_one() -> None:
-    on_trial = {"site.pem": FileOnTrial(SECOND, FIRST)}
-    assert select_files_on_trial(by_name(THIRD), by_name(SECOND), on_trial) == {
-        "site.pem": FileOnTrial(THIRD, FIRST)
-    }
-    assert select_files_on_trial(by_name(SECOND, OTHER), by_name(SECOND), on_trial) == {
+    on_trial = {"site.pem": FileOnTrial(SECOND, rollback_target=FIRST)}
+    assert select_files_on_trial(
+        current=by_name(THIRD), previous=by_name(SECOND), open_trials=on_trial
+    ) == {"site.pem": FileOnTrial(THIRD, rollback_target=FIRST)}
+    assert select_files_on_trial(
+        current=by_name(SECOND, OTHER), previous=by_name(SECOND), open_trials=on_trial
+    ) == {
         **on_trial,
-        "list.txt": FileOnTrial(OTHER, None),
+        "list.txt": FileOnTrial(OTHER, rollback_target=None),
     }
 
 
@@ -63,22 +72,32 @@ def test_wire_format_keeps_latest_reports_and_drops_invalid_ones() -> None:
         for number in range(12)
     }
     decoded = from_wire(to_wire(reports))
+    # Only the last 8 of the 12 reports are sent.
     assert decoded == {f"{number}.pem": reports[f"{number}.pem"] for number in range(4, 12)}
-    assert from_wire({"a": [1, ""], "b": ["1", ""], "c": 3, 4: [1, ""]}) == {"a": FileReport(1)}
+    assert from_wire({"a": [1, ""], "b": ["1", ""], "c": 3, 4: [1, ""]}) == {
+        "a": FileReport(revision=1)
+    }
     assert from_wire(None) is None
 
 
 def test_members_are_counted_by_their_reports() -> None:
     members = [
-        member(hostname="h1", file_reports_by_name={"site.pem": FileReport(2)}),
+        member(hostname="h1", file_reports_by_name={"site.pem": FileReport(revision=2)}),
         member(
-            hostname="h2", file_reports_by_name={"site.pem": FileReport(2, "exited with code 1")}
+            hostname="h2",
+            file_reports_by_name={
+                "site.pem": FileReport(revision=2, hook_error="exited with code 1")
+            },
         ),
-        member(hostname="h3", file_reports_by_name={"site.pem": FileReport(3, "a later one")}),
+        member(
+            hostname="h3",
+            file_reports_by_name={"site.pem": FileReport(revision=3, hook_error="a later one")},
+        ),
         member(hostname="h4", file_reports_by_name={}),
         member(hostname="h5", file_reports_by_name=None),
     ]
-    assert tally_file_reports(members, "site.pem", 2) == Tally(
+    # h3's error concerns a later revision. h5 runs a Stead version that sends no reports.
+    assert tally_file_reports(members, "site.pem", revision=2) == Tally(
         accepted=("h1", "h3"),
         rendered=("h1", "h3"),
         too_old=("h5",),
@@ -102,18 +121,22 @@ def test_members_are_counted_by_their_reports() -> None:
 def test_rejection_message_describes_current_file(
     current_file: RingFile | None, expected: str
 ) -> None:
-    assert describe_rejection_outcome(2, current_file) == expected
+    assert describe_rejection_outcome(revision=2, current_file=current_file) == expected
 
 
 @pytest.mark.parametrize(
     ("age_s", "peer_reports", "is_kept"),
     [
-        (5.0, {"site.pem": FileReport(2)}, False),  # One rejection reverts a recent upload.
-        (7200.0, {"site.pem": FileReport(2)}, True),
+        (
+            5.0,
+            {"site.pem": FileReport(revision=2)},
+            False,
+        ),  # One rejection reverts a recent upload.
+        (7200.0, {"site.pem": FileReport(revision=2)}, True),
         (7200.0, None, True),  # The peer runs an older Stead version that sends no reports.
         # No peer has the file, because it was uploaded across the partition.
-        (7200.0, {"site.pem": FileReport(1)}, False),
-        (7200.0, {"site.pem": FileReport(2, "exited with code 1")}, False),
+        (7200.0, {"site.pem": FileReport(revision=1)}, False),
+        (7200.0, {"site.pem": FileReport(revision=2, hook_error="exited with code 1")}, False),
     ],
 )
 def test_reconnected_host_does_not_revert_file_that_peers_accepted_long_ago(
@@ -141,5 +164,6 @@ def test_reconnected_host_does_not_revert_file_that_peers_accepted_long_ago(
     trial.begin([FIRST], hook_will_run=True)
     trial.begin([replace(SECOND, at=clock.wall() - age_s)], hook_will_run=True)
     trial.finish("exited with code 1")
+    # A revert runs as a background task, so the file is kept if no task was spawned.
     assert (spawned == []) is is_kept
-    assert trial.reports == {"site.pem": FileReport(2, "exited with code 1")}
+    assert trial.reports == {"site.pem": FileReport(revision=2, hook_error="exited with code 1")}

@@ -93,6 +93,7 @@ async def test_a_flood_on_both_streams_is_capped_and_cannot_block(tmp_path: Path
     assert len(log) < HOOK_OUTPUT_MAX + 1000
     *kept, note = [strip_timestamp(line) for line in log.splitlines(keepends=True)]
     assert note.endswith(f"{outcome.dropped_bytes} bytes of output dropped\n".encode())
+    # Each of the 6,000,000 bytes is either logged or counted as dropped.
     assert sum(map(len, kept)) + outcome.dropped_bytes - 6_000_000 in (0, 1), (
         "at most one newline may be added before the note"
     )
@@ -122,12 +123,15 @@ async def test_number_of_lingering_pipes_is_limited(
     before = count_open_files()
     for _ in range(3):
         await run("(until test -e go; do sleep 0.02; done; echo >>ended) & exit 0", tmp_path)
+    # Only one of the three hooks may keep its descriptors open.
     assert count_open_files() <= before + 2
     (tmp_path / "go").touch()
     await until_async("the descriptors are closed", lambda: count_open_files() <= before)
     ended = tmp_path / "ended"  # The children would loop forever if tmp_path were deleted first.
     await until_async(
-        "all children have finished", lambda: ended.exists() and ended.stat().st_size == 3
+        # Each child appends one newline.
+        "all children have finished",
+        lambda: ended.exists() and ended.stat().st_size == 3,
     )
 
 

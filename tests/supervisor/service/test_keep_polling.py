@@ -65,8 +65,11 @@ async def test_services_are_polled_once_per_period_with_backoff_on_failure(
     monkeypatch.setattr(host.sync.services_notified, "wait_for_change_since", wait_without_change)
     with pytest.raises(asyncio.CancelledError):
         await keep_polling(host, lambda: services, start_poll)
+    # The test lasts 20 periods, and each delay has random jitter.
     assert 16 <= poll_counts["answered"] <= 25
+    # The delay grows after each poll to which the depot did not respond.
     assert 3 <= poll_counts["unanswered"] <= 6
+    # The first poll of this service never finishes.
     assert poll_counts["slow"] == 1
     assert poll_counts["broken"] > 20, "a poll that raises must stay due"
     assert all(0 < at <= PERIOD_S + 1 for at in first_poll_at.values())

@@ -28,7 +28,10 @@ def test_only_complete_lines_since_start_are_extracted() -> None:
     assert extract_lines_since(OLD + b"before\n", NEW.decode().strip(), is_truncated=False) == b""
     assert (
         extract_lines_since(
-            NEW + b"a part\n" + NEW + b"whole\n", NEW.decode().strip(), is_truncated=True
+            # The first line of truncated data may be incomplete, so it is dropped.
+            NEW + b"a part\n" + NEW + b"whole\n",
+            NEW.decode().strip(),
+            is_truncated=True,
         )
         == NEW + b"whole\n"
     )
@@ -47,6 +50,7 @@ def test_long_output_is_truncated_to_its_tail(tmp_path: Path) -> None:
     )
     lines = (tmp_path / "failed.log").read_bytes().splitlines()
     assert lines == [b"2026-01-31T12:00:01.000Z # t/web/1/2: exited with code 3", NEW + b"first"]
+    # Of about 1 MB of output, only the last complete lines are saved.
     log.write_bytes((NEW + b"x" * 1000 + b"\n") * 1000)
     save_failed_log(
         tmp_path,
@@ -58,7 +62,7 @@ def test_long_output_is_truncated_to_its_tail(tmp_path: Path) -> None:
     )
     saved = (tmp_path / "failed.log").read_bytes()
     assert b"killed; showing the last 64 KiB" in saved.splitlines()[0]
-    assert len(saved) < FAILED_START_MAX + 200
+    assert len(saved) < FAILED_START_MAX + 200  # Allow for the header line.
     assert all(line.startswith(NEW) for line in saved.splitlines()[1:])
 
 
@@ -72,6 +76,7 @@ def test_reason_is_saved_even_without_output(tmp_path: Path) -> None:
         reason="could not be started",
     )
     assert (tmp_path / "failed.log").read_text().endswith("# t/web/1/2: could not be started\n")
+    # A missing directory must not raise an error.
     save_failed_log(
         tmp_path / "none",
         "run",
@@ -109,6 +114,7 @@ def test_reason_is_saved_even_without_output(tmp_path: Path) -> None:
 def test_failure_cause_is_appended_to_reason(
     reason: str, conflict: str, lines: list[str], expected: str
 ) -> None:
+    """The cause is the port conflict, or else the last line of output. It is never repeated."""
     assert append_failure_cause(reason, conflict, lines) == expected
 
 
@@ -118,4 +124,7 @@ def test_supervisor_note_is_stripped_from_hook_output() -> None:
 
 
 def test_the_last_output_does_not_explain_an_oom_kill() -> None:
-    assert append_failure_cause("killed", "", ["listening"], out_of_memory=True) == "killed"
+    assert (
+        append_failure_cause("killed", conflict="", last_lines=["listening"], out_of_memory=True)
+        == "killed"
+    )

@@ -63,11 +63,11 @@ class DirectoryBalancer:
 
     async def register(self, service: BalancerHooks) -> LoadBalancerResult:
         (self.directory / "web").touch()
-        return LoadBalancerResult(True, "web is sent to")
+        return LoadBalancerResult(ok=True, reason="web is sent to")
 
     async def deregister(self, service: BalancerHooks) -> LoadBalancerResult:
         (self.directory / "web").unlink(missing_ok=True)
-        return LoadBalancerResult(True, "nobody new is sent to web")
+        return LoadBalancerResult(ok=True, reason="nobody new is sent to web")
 
 
 class UnreachableBalancer:
@@ -80,6 +80,7 @@ class UnreachableBalancer:
 
 
 def test_a_package_with_either_hook_has_the_kind_exec() -> None:
+    """The kind `exec` means that the package's own hooks talk to the load balancer."""
     assert (
         balancer_kind(frozenset({"run", "lb-out"})),
         balancer_kind(frozenset({"lb-in"})),
@@ -100,11 +101,11 @@ async def test_hooks_register_and_deregister_and_report_last_output_line(
     assert (await balancer.register(web)).ok
     assert (tmp_path / "backend").exists()
     assert await balancer.deregister(web) == LoadBalancerResult(
-        True, "the package has no lb-out hook"
+        ok=True, reason="the package has no lb-out hook"
     )
     web.write_hook("lb-out", "rm backend; echo target is unused; exit 4")
     assert await balancer.deregister(web) == LoadBalancerResult(
-        False, "the lb-out hook exited with code 4: target is unused"
+        ok=False, reason="the lb-out hook exited with code 4: target is unused"
     )
     assert not (tmp_path / "backend").exists()
 
@@ -118,7 +119,7 @@ async def test_custom_balancer_works_through_same_interface(tmp_path: Path) -> N
     assert (tmp_path / "web").exists()
     for _ in range(2):
         assert await await_balancer_result(balancer.deregister(web)) == LoadBalancerResult(
-            True, "nobody new is sent to web"
+            ok=True, reason="nobody new is sent to web"
         )
     assert not (tmp_path / "web").exists()
 
@@ -127,8 +128,10 @@ async def test_custom_balancer_works_through_same_interface(tmp_path: Path) -> N
 async def test_error_or_timeout_becomes_failed_result(tmp_path: Path) -> None:
     balancer, web = UnreachableBalancer(), FakeService(tmp_path)
     assert await await_balancer_result(balancer.register(web)) == LoadBalancerResult(
-        False, "balancer lb-1: does not answer", responded=False
+        ok=False, reason="balancer lb-1: does not answer", responded=False
     )
     assert await await_balancer_result(
         balancer.deregister(web), timeout_s=0.0
-    ) == LoadBalancerResult(False, "the load balancer did not respond within 0 s", responded=False)
+    ) == LoadBalancerResult(
+        ok=False, reason="the load balancer did not respond within 0 s", responded=False
+    )

@@ -53,6 +53,7 @@ def test_error_in_one_service_does_not_block_others(
     )
     for _ in range(3):
         manager.reconcile_all(cast(Host, host))
+    # The fake `add` does not register the services, so each of the three passes adds them again.
     assert added == ["a", "z"] * 3
     assert host.spec_errors == {"bad": "ZeroDivisionError: planted"}
     assert (tmp_path / "journal").read_text().count("Traceback") == 1

@@ -16,6 +16,7 @@ from tests.support.supervisor.simulated_programs import fails
 
 pytestmark = pytest.mark.simulation
 LISTS_PEERS = extend_config(peers=PEERS)
+# This metadata file marks a package as written for Chef Habitat.
 HABITAT = {"TEMPLATES": "lenient"}
 RELOADS = {"hooks/reconfigure": "#!/bin/sh\n", "config/count": "{{len svc.members}}"}
 BIND = {"binds": ["db:db.default"]}
@@ -74,6 +75,7 @@ def test_waiting_members_see_each_other_and_their_exports_at_their_first_start(
     first, *_ = fleet.add_hosts(3)
     fleet.wait(10)
     assert not fleet.processes
+    # End the wait in both cases: name the voters for the leader election, and start the bind.
     first.stead("lease", "electorate", "web.default", "h1", "h2", "h3")
     first.load("t/db")
     fleet.until_serving(ports="8080 8080 8080 ")
@@ -101,6 +103,7 @@ def test_restart_does_not_restart_peers(fleet, restart):
     [
         pytest.param(lambda host: host.send_command("unload", name="web"), 15, id="unloaded"),
         pytest.param(lambda host: host.power_off(), 60, id="lost"),
+        # A host that shuts down cleanly may be rebooting, so its peers keep it longer.
         pytest.param(lambda host: host.shut_down(), 330, id="shut down"),
     ],
 )
@@ -152,6 +155,7 @@ def test_repeated_restarts_are_throttled_and_reported_as_incident(fleet):
         first.load("t/web")
         fleet.wait(5)
     starts = [process.started_at for process in fleet.processes if process.host == "h2"]
+    # The membership changes every 5 s, but h2's restarts slow down to a minute or more apart.
     assert max(later - earlier for earlier, later in pairwise(starts)) >= 60
     assert [row["event"] for row in first.send_command("incident list")["incidents"]] == [
         "degraded"
@@ -233,6 +237,7 @@ def test_rolling_restart_is_refused_if_it_would_break_majority(fleet, is_lost):
         third.send_command("stop", name="web")
     fleet.wait(20)
     restart = ("svc", "restart", "web", "--in-turn", "--wait", "30")
+    # Exit code 7 is a timeout: `--in-turn` waits until the group can spare this member.
     assert first.stead(*restart).returncode == 7
     assert not count_starts(fleet)
     if is_lost:

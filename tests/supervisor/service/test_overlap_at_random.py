@@ -28,7 +28,11 @@ STEPS = 12
 
 
 class RoutingChecker:
-    """A model of connection routing that checks invariants after every event loop iteration."""
+    """A model of connection routing that checks invariants after every event loop iteration.
+
+    The holder is the parent of all service processes. Index 0 is the old instance, and 1 the new
+    one.
+    """
 
     def __init__(self, holder: SimulatedHolder, monkeypatch: pytest.MonkeyPatch) -> None:
         self._holder, self._active_index, self.violations, self.has_switched = (
@@ -138,5 +142,6 @@ def test_one_instance_remains_and_serves_after_random_events(
         assert member is not None, events
         assert member.serving, events
         assert [*host.holder.running()] == ["web"], events
+        # `next` would describe a new instance that has not taken over yet.
         assert "next" not in host.service_status("web"), events
         assert (checker.violations, checker.has_switched) == (set(), True), events

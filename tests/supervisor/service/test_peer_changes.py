@@ -29,17 +29,19 @@ COUNTS_PEERS = {"config/peers": "{{len svc.members}}", "hooks/reconfigure": "#!/
 @pytest.fixture
 def host(tmp_path: Path) -> Iterator[SimulatedSupervisor]:
     with without_gossip(Root(tmp_path)) as simulated_host:
-        add_fake_members(simulated_host.internals, 2, 1)
+        add_fake_members(simulated_host.internals, count=2, services=1)
         yield simulated_host
 
 
 def load(host: SimulatedSupervisor, files: dict[str, str]) -> None:
     install_package(host.root, f"t/{NAME}/1.0/20260101000000", files=files)
     host.load(f"t/{NAME}")
+    # Publish nothing, but let the supervisor process the existing peers.
     publish_peer_facts(host, "", [])
 
 
 def set_peers_serving(host: SimulatedSupervisor, *serving: bool) -> None:
+    """Publish whether each peer serves, with one flag per peer. Omitted peers are unchanged."""
     peers = [
         facts.parse_service_fact(
             host.internals.records.get(f"{fact_prefix(key_of(number).id)}{FACT}")
@@ -98,5 +100,6 @@ def test_a_change_during_the_reconfigure_hook_is_rendered_after_it(
     set_peers_serving(host, False)
     set_peers_serving(host, False, False)
     host.wait(20)
+    # Both peers have stopped serving, so this host is the only member.
     assert (host.root.service(NAME) / "config" / "peers").read_text() == "1"
     assert len(host.start_times(NAME, "reconfigure")) == 2

@@ -21,6 +21,7 @@ def test_key_must_be_named_port_and_hold_conflicting_value() -> None:
 
 def test_replacing_port_preserves_type_and_does_not_mutate_input() -> None:
     cfg = {"http": {"port": "8080"}, "port": 1}
+    # The result is the new configuration and the new port as TOML text.
     assert replace_port(cfg, ("http", "port"), 8081) == (
         {"http": {"port": "8081"}, "port": 1},
         '"8081"',
@@ -32,13 +33,14 @@ def test_replacing_port_preserves_type_and_does_not_mutate_input() -> None:
 @pytest.mark.parametrize(
     ("lines", "is_cause"),
     [
-        ([], True),
+        ([], True),  # Without output, nothing rules out the conflict.
         (["OSError: [Errno 98] Die Adresse wird bereits verwendet"], True),
         (["2026/01/31 12:00:00 listen tcp :8080: bind: address already in use"], True),
         (["  code: 'EADDRINUSE',", "  port: 8080", "}", "Node.js v20.1.0"], True),
         (["Web server failed to start. Port 8080 was already in use.", "Action:"], True),
         (["[ERROR] Can't connect to ('0.0.0.0', 8080)"], True),
         (['  File "main.py", line 6, in <module>', "KeyError: 'SHOP_SECRET'"], False),
+        # 18080 contains the port's digits, but is another number.
         (["Error: ENOENT: no such file or directory, open 'config.json'", "at 18080 ms"], False),
     ],
 )

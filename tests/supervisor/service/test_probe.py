@@ -57,7 +57,7 @@ async def run_server(reply: bytes | None) -> AsyncIterator[tuple[Address, list[b
 )
 async def test_http_result_depends_on_status_line(reply: bytes, check: Check) -> None:
     async with run_server(reply) as (address, requests):
-        result = await probe_http(address, 10)
+        result = await probe_http(address, timeout_s=10)
     assert result.check is check
     assert str(address.port) in result.reason
     assert requests[0].startswith(b"GET /ready?x=1 HTTP/1.1\r\nHost: 127.0.0.1:")
@@ -77,7 +77,7 @@ async def test_http_probe_sends_proxy_headers_and_reports_redirect_target(
     async with run_server(
         b"HTTP/1.1 301 Moved\r\nServer: x\r\nLocation: https://shop.example.org/login\r\n\r\n"
     ) as (address, requests):
-        result = await probe_http(address, 10, domain=domain)
+        result = await probe_http(address, timeout_s=10, domain=domain)
     assert result.check is Check.CRITICAL
     assert result.reason.endswith("HTTP 301, a redirect to https://shop.example.org/login")
     assert host in requests[0]
@@ -85,12 +85,13 @@ async def test_http_probe_sends_proxy_headers_and_reports_redirect_target(
 
 async def test_timeout_is_unknown_and_refused_connection_is_critical() -> None:
     async with run_server(None) as (address, _):
-        assert await probe_http(address, 0.2) == ProbeResult(
+        assert await probe_http(address, timeout_s=0.2) == ProbeResult(
             Check.UNKNOWN, f"127.0.0.1:{address.port}: no response within 0.2 s"
         )
-        accepted = await probe_tcp(parse_tcp_address(f"127.0.0.1:{address.port}"), 10)
+        accepted = await probe_tcp(parse_tcp_address(f"127.0.0.1:{address.port}"), timeout_s=10)
         assert (accepted.check, accepted.server) == (Check.OK, ("127.0.0.1", address.port))
-    result = await probe_tcp(parse_tcp_address(f"127.0.0.1:{address.port}"), 10)
+    # The server has been closed.
+    result = await probe_tcp(parse_tcp_address(f"127.0.0.1:{address.port}"), timeout_s=10)
     assert result.check is Check.CRITICAL
     assert "refused" in result.reason.lower()
 
@@ -104,7 +105,9 @@ async def test_localhost_needs_no_resolver(monkeypatch: pytest.MonkeyPatch, name
 
     monkeypatch.setattr("socket.getaddrinfo", fail_lookup)
     async with run_server(b"HTTP/1.1 200 OK\r\n\r\n") as (address, _):
-        result = await probe_http(parse_http_address(f"http://{name}:{address.port}/"), 10)
+        result = await probe_http(
+            parse_http_address(f"http://{name}:{address.port}/"), timeout_s=10
+        )
     assert (result.check, result.server) == (Check.OK, ("127.0.0.1", address.port))
 
 
@@ -112,6 +115,7 @@ async def test_cached_addresses_are_used_while_dns_is_down(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
     """A name that has never resolved gives UNKNOWN instead of CRITICAL."""
+    # A getaddrinfo() result is (family, type, protocol, canonical name, address).
     dns_records = {"web.test": [(2, 2, 17, "", ("127.0.0.1", 0))]}
 
     def fake_getaddrinfo(host: str, *_: object, **__: object) -> list[tuple[object, ...]]:
@@ -122,10 +126,12 @@ async def test_cached_addresses_are_used_while_dns_is_down(
     monkeypatch.setattr("socket.getaddrinfo", fake_getaddrinfo)
     async with run_server(b"HTTP/1.1 200 OK\r\n\r\n") as (address, _):
         named = parse_http_address(f"http://web.test:{address.port}/")
-        assert (await probe_http(named, 10)).check is Check.OK
+        assert (await probe_http(named, timeout_s=10)).check is Check.OK
         dns_records.clear()
-        assert (await probe_http(named, 10)).check is Check.OK
-    assert (await probe_http(parse_http_address("http://never.test:1/"), 10)).check is Check.UNKNOWN
+        assert (await probe_http(named, timeout_s=10)).check is Check.OK
+    assert (
+        await probe_http(parse_http_address("http://never.test:1/"), timeout_s=10)
+    ).check is Check.UNKNOWN
 
 
 @pytest.mark.parametrize(

@@ -30,6 +30,7 @@ async def test_duplicate_exit_event_is_ignored(tmp_path: Path) -> None:
         )
         process, handled = ServiceProcess(host, "web"), list[bool]()
         starts = [f"start-{number}" for number in range(12)]
+        # Report each of the 12 exits twice. Only the first round is handled.
         for _ in range(2):
             for process.start_id in starts:
                 handled.append(
@@ -62,7 +63,7 @@ def test_process_age_is_unaffected_by_wall_clock_changes() -> None:
             pid=process.pid,
             boot_id="",
             start_time=proc_stat.start_time,
-            started_at=10.0,
+            started_at=10.0,  # A Unix time in 1970.
             running=True,
         )
         age = age_s(held)

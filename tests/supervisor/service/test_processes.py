@@ -1,6 +1,8 @@
 """Tests for a service that has a worker and a scheduled job in addition to its main process.
 
-The tests use a simulated supervisor in virtual time.
+The tests use a simulated supervisor in virtual time. The holder is the parent of all service
+processes, and `_held` is its process table. `stub_hook` sets the behaviour of successive starts.
+The status field `because` explains a state, and an error's `next` is the suggested command.
 """
 
 from __future__ import annotations
@@ -83,6 +85,7 @@ def test_lifecycle_commands_apply_to_all_processes(root: Root) -> None:
         host.send_command("start", name="app")
         assert get_states(host) == ALL_UP
         host.send_command("restart", name="app")
+        # The load, the start and the restart each started both processes.
         assert (len(host.start_times("app")), len(host.start_times("app.worker"))) == (3, 3)
         host.send_command("unload", name="app")
         assert host.holder._held == {}
@@ -105,6 +108,7 @@ def test_crashed_worker_is_restarted_alone(root: Root) -> None:
         host.until(
             "the service is healthy", lambda: host.service_status("app")["health"] == "healthy"
         )
+        # The worker had its first start, two failed restarts and a successful one.
         assert (len(host.start_times("app")), len(host.start_times("app.worker"))) == (1, 4)
 
 
@@ -202,6 +206,7 @@ def test_running_job_finishes_on_old_release_and_is_not_rerun(root: Root) -> Non
         assert [
             str(run.outcome) for run in job.read_history(host.settings.jobs_dir, "app.nightly").runs
         ] == ["ok"]
+        # Only the worker was restarted for the new release.
         assert (len(host.start_times("app.nightly")), len(host.start_times("app.worker"))) == (1, 2)
 
 
@@ -221,6 +226,7 @@ def test_new_supervisor_adopts_all_processes(root: Root) -> None:
         )
         assert get_processes(host)["worker"]["pid"] == pid
         with host.without_supervisor():
+            # Deleting the spec file unloads the service.
             (host.settings.specs_dir / "app.spec").unlink()
         host.until(
             "all processes have exited",
@@ -237,6 +243,7 @@ def test_supervisor_upgrade_restarts_worker_only_if_template_inputs_changed(
     with simulated(root) as host:
         load(host)
         with host.without_supervisor():
+            # Make the stored state look as if another Stead version had rendered the templates.
             for directory, name in (
                 (host.settings.records_dir, "app"),
                 (host.settings.records_dir / RECORDS_DIR, "app.worker"),
@@ -308,7 +315,7 @@ def test_process_removed_in_new_release_is_stopped(root: Root) -> None:
         host.stub_hook("app.nightly", "run", Program(after_s=120))
         load(host)
         host.until("the job runs", lambda: get_states(host)["nightly"] == "running")
-        install_app(root, V2, "")
+        install_app(root, V2, process_settings="")
         host.load("t/app", force=True)
         assert get_states(host) == {"nightly": "running"}
         host.until("the job is removed", lambda: "processes" not in host.service_status("app"))
@@ -397,6 +404,6 @@ def test_instance_count_for_unknown_process_is_rejected(root: Root) -> None:
         ):
             with pytest.raises(ConfigError, match=message):
                 host.load("t/app", force=True, instances=[text])
-        install_app(root, V2, "")
+        install_app(root, V2, process_settings="")
         assert host.load("t/app", force=True)["release"] == V2
         host.load("t/app", force=True, channel="beta")

@@ -67,9 +67,11 @@ def test_one_host_runs_hook_on_first_load_while_other_waits(
         host.until_state("web", "ready")
     entries = [line.split() for line in notes.read_text().splitlines()]
     assert [word for word, _ in entries] == ["begins", "ends"] * (2 if fails_once else 1)
+    # Each "begins" is followed by the "ends" of the same host, so the runs did not overlap.
     assert all(begin[1] == end[1] for begin, end in zip(entries[::2], entries[1::2], strict=True))
 
 
+# The release hook runs once per group, and the init hook once per host.
 @pytest.mark.parametrize(("hook", "runs"), [("release", 1), ("init", 2)])
 def test_in_a_rollout_the_second_host_waits_for_the_hook_only(
     tmp_path: Path, hook: str, runs: int

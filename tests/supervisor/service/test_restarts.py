@@ -1,4 +1,8 @@
-"""Tests for restarting a service after its process or init hook fails, in virtual time."""
+"""Tests for restarting a service after its process or init hook fails, in virtual time.
+
+A status lists the supervisor's decisions in `why`, each with its reason in `because`. An error's
+`next` is the suggested next step. With `crash = true`, the sample service exits with code 7.
+"""
 
 from __future__ import annotations
 
@@ -60,6 +64,7 @@ def test_crashed_service_restarts_on_same_release(root: Root) -> None:
         assert host.load("t/web", force=True, drain_s=1)["release"] == WEB, (
             "changing options must not change the release"
         )
+        # An option that this supervisor does not know also counts as a change of options.
         from_newer_client = host.send_command(
             "load", ident="t/web", force=True, options={"unknown": 1}, has_options=True, wait_s=30
         )
@@ -112,7 +117,7 @@ def test_config_rollback_skips_backoff_delay(root: Root) -> None:
         ):
             host.apply("web.default", 1, "crash = true\n")
         host.until_state("web", "ready")
-        assert host.start_times("web")[-1] < 60
+        assert host.start_times("web")[-1] < 60, "the restart must not wait for the 1000 s backoff"
 
 
 def test_directory_in_place_of_pid_file_does_not_crash_supervisor(root: Root) -> None:

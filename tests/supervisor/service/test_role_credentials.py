@@ -26,6 +26,8 @@ from tests.support.supervisor.simulated_supervisor import SimulatedSupervisor, s
 ROLE = "arn:aws:iam::123456789012:role/web"
 OTHER_ROLE = "arn:aws:iam::123456789012:role/other"
 MINUTE_S = 60
+# Credentials last an hour and are renewed after about 15 minutes.
+MIN_REMAINING_S = 43 * MINUTE_S
 
 
 class SimulatedSts:
@@ -121,8 +123,8 @@ def test_credentials_stay_fresh_for_a_stopped_service_and_a_new_supervisor(
     assert sts.call_count == 1
     for _ in range(7):
         host.wait(5 * MINUTE_S)
-        assert get_remaining_s(host) > 43 * MINUTE_S
-    assert sts.call_count == 3
+        assert get_remaining_s(host) > MIN_REMAINING_S
+    assert sts.call_count == 3, "35 minutes must include two renewals"
 
 
 def test_an_outage_is_reported_and_does_not_prevent_a_start(
@@ -130,15 +132,16 @@ def test_an_outage_is_reported_and_does_not_prevent_a_start(
 ) -> None:
     host.load("t/web", isolate=True, aws_role=ROLE)
     sts.error = UnavailableError("STS", "is down")
+    # Let the credentials expire, and then reboot.
     host.stall(2 * SESSION_S)
     host.cut_power()
     assert host.until_state("web", "ready")["degraded"]
     host.wait(5 * MINUTE_S)
-    assert sts.call_count < 16
+    assert sts.call_count < 16, "the retries must back off"
     sts.error = None
     host.wait(MINUTE_S)
     assert not host.service_status("web")["degraded"]
-    assert get_remaining_s(host) > 43 * MINUTE_S
+    assert get_remaining_s(host) > MIN_REMAINING_S
 
 
 def test_a_denied_new_role_leaves_the_service_running(
@@ -189,7 +192,7 @@ def test_a_running_job_keeps_its_role_until_the_next_run(host: SimulatedSupervis
     host.load("t/web", wait_s=0, force=True, aws_role="")
     host.wait(20 * MINUTE_S)
     assert read_credentials(host)["AccessKeyId"] == ROLE
-    assert get_remaining_s(host) > 43 * MINUTE_S
+    assert get_remaining_s(host) > MIN_REMAINING_S
     host.send_command("stop", name="web")
     host.wait(2 * MINUTE_S)
     assert not get_directory(host).exists()
@@ -239,4 +242,7 @@ def test_a_symlink_is_not_followed(host: SimulatedSupervisor, tmp_path: Path) ->
 def test_a_session_name_is_valid_for_sts() -> None:
     assert build_session_name("web.prod", "ip-10-0-0-1.ec2.internal") == "web.prod@ip-10-0-0-1"
     name = build_session_name("w" * 100, "h ö" * 30)
-    assert (len(name), name.isascii(), " " in name, "@h" in name) == (64, True, False, True)
+    assert len(name) == 64  # The maximum that STS accepts.
+    assert name.isascii()
+    assert " " not in name
+    assert "@h" in name, "the start of the host name must survive the truncation"

@@ -23,6 +23,7 @@ def test_backend_is_signalled_only_after_proxy_has_stopped(tmp_path: Path) -> No
     )
     install_package(root, "t/other/1.0/20260101000000", metafiles={"service.toml": SERVICE_TOML})
     with simulated(root) as host:
+        # The proxy ignores the stop signal, so that it takes a while to stop.
         host.stub_hook("proxy", "run", HANGS)
         for name in ("app", "proxy", "other"):
             host.load(f"t/{name}")

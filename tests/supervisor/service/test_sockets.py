@@ -34,7 +34,9 @@ def test_active_instance_gets_connections_and_standby_gets_health_probes(active_
         listeners, port = {"old": old, "new": new}, old.getsockname()[1]
         reuseport_filter.route_connections([old], active_index)
         active, standby = [*listeners][active_index], [*listeners][1 - active_index]
+        # Connect repeatedly, because without routing the kernel would spread the connections.
         assert {find_acceptor(listeners, port) for _ in range(16)} == {active}
         assert {find_acceptor(listeners, port, probe=True) for _ in range(16)} == {standby}
+        # Once the active instance is gone, the standby receives all connections.
         listeners.pop(active).close()
         assert {find_acceptor(listeners, port) for _ in range(16)} == {standby}

@@ -71,6 +71,7 @@ def test_crash_and_config_change_during_supervisor_downtime_are_handled(root: Ro
         host.until_restarted("api", api_pid)
         host.until(
             "web has the configuration",
+            # The sample service records each start and SIGHUP together with its `word` setting.
             lambda: host.recorded_events("web") == ["start first", "hup meanwhile"],
         )
         assert host.service_status("web")["pid"] == web_pid
@@ -112,6 +113,7 @@ def test_process_that_cannot_be_adopted_can_still_be_stopped(root: Root, command
         pid = host.load("t/web")["pid"]
         # With only one release installed, the supervisor could infer which one is running.
         install_package(root, WEB_2)
+        # Corrupt every file that records which release is running.
         for path in (
             root.sup / "running" / "web.toml",
             root.sup / "running" / "web.previous",
@@ -123,7 +125,8 @@ def test_process_that_cannot_be_adopted_can_still_be_stopped(root: Root, command
             "the status reports the problem",
             lambda: "is left running unsupervised" in host.service_status("web")["because"],
         )
-        assert (host.service_status("web")["pid"], host.holder.is_alive(pid)) == (pid, True)
+        assert host.service_status("web")["pid"] == pid
+        assert host.holder.is_alive(pid)
         assert (
             f"stead svc load {WEB.rpartition('/1.0')[0]}/VERSION --force"
             in host.service_status("web")["because"]

@@ -25,10 +25,18 @@ def run_with_stalls(stalls: int, work_s: float) -> None:
 
 
 def test_stall_extends_timeout_so_that_result_can_be_read() -> None:
-    run_with_stalls(1, work_s=3)
+    """A stall adds a short grace period, so 3 s of work do not raise TimeoutError."""
+    run_with_stalls(stalls=1, work_s=3)
 
 
-@pytest.mark.parametrize(("stalls", "work_s"), [(0, 3), (1, 10), (20, 0)])
+@pytest.mark.parametrize(
+    ("stalls", "work_s"),
+    [
+        (0, 3),  # Without a stall, there is no grace period.
+        (1, 10),  # The work outlasts the grace period.
+        (20, 0),  # Repeated stalls cannot extend the timeout forever.
+    ],
+)
 def test_the_timeout_expires_with_any_number_of_stalls(stalls: int, work_s: float) -> None:
     with pytest.raises(TimeoutError):
         run_with_stalls(stalls, work_s)

@@ -75,6 +75,7 @@ def test_a_service_with_domains_gets_requests_ten_seconds_after_it_is_ready(
     tmp_path: Path, probes: str
 ) -> None:
     with update_in_progress(tmp_path, probes) as host:
+        # Allow 3 s for the new instance to become ready.
         assert 10 <= measure_switchover(host, WEB_2) <= 13
         assert (
             "warm-up: the old instance keeps serving requests for 10 s"
@@ -89,6 +90,7 @@ def test_a_service_with_domains_gets_requests_ten_seconds_after_it_is_ready(
 def test_warm_up_time_is_configurable(
     tmp_path: Path, domains: bool, options: dict[str, float], seconds: int
 ) -> None:
+    """Without domains there is no warm-up by default. Startup may add up to 2 s."""
     with update_in_progress(tmp_path, domains=domains, **options) as host:
         assert seconds <= measure_switchover(host, WEB_2) <= seconds + 2
 
@@ -100,6 +102,7 @@ def test_a_release_that_fails_after_five_seconds_gets_no_request(
     with update_in_progress(tmp_path, probes) as host:
         host.wait(6)
         if probes == "none":
+            # `web._next` is the name of the new instance.
             host.exit("web._next", code=1)
         else:
             (tmp_path / "svc/web/data/healthy").unlink()
@@ -127,6 +130,7 @@ def test_rolled_back_instance_finishes_its_requests(
         def has_active_requests(pid: int, _: str, behind_web_server: bool) -> bool:
             assert (pid, behind_web_server) == (new_pid, True)
             check_times.append(clock.now())
+            # The requests take 25 s, so the instance still runs after 20 s and is gone after 30 s.
             return clock.now() < check_times[0] + 25
 
         monkeypatch.setattr(connections, "has_active_requests", has_active_requests)
@@ -146,6 +150,7 @@ def test_rollback_reuses_old_instance_that_is_still_draining(
         monkeypatch.setattr(connections, "has_active_requests", lambda pid, *_: pid == old_pid)
         host.until(
             "the old instance is draining",
+            # `earlier` is the status of the old instance.
             lambda: host.service_status("web").get("earlier", {}).get("state") == "finishing",
         )
         host.load(WEB, force=True, wait_s=0)
@@ -176,6 +181,7 @@ def test_restart_reports_that_it_is_waiting_for_old_instance(
 
 
 def test_a_command_waits_for_a_long_warm_up(tmp_path: Path) -> None:
+    """The restart succeeds although the warm-up is longer than the command's timeout."""
     with update_in_progress(tmp_path, warm_up_s=180) as host:
         host.wait(300)
         old_pid = host.service_status("web")["pid"]
@@ -188,6 +194,7 @@ def test_new_port_is_published_only_when_new_instance_takes_over(tmp_path: Path)
         host.until("only one instance runs", lambda: len(host.holder.running()) == 1)
         host.apply("web.default", 2, 'port = 81\nweb.domains = "shop.example.org"\n', wait_s=0)
         host.wait(5)
+        # Halfway through the 10 s warm-up, both instances run and the old port is published.
         assert (len(host.holder.running()), host.member("web").web.port) == (2, 80)
         host.wait(10)
         assert host.member("web").web.port == 81

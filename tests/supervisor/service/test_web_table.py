@@ -52,6 +52,7 @@ def test_domains_are_hidden_from_package_and_cause_no_restart(tmp_path: Path, sc
         assert len(host.start_times("web")) == 1
         assert "domains" not in (tmp_path / "svc/web/config/all.json").read_text()
         assert "shop.example.org" in host.stead("config", "show", "web").stdout
+        # Removing the domains causes no restart either.
         assert host.stead("config", "apply", "web", stdin="web.domains = []").returncode == 0
         assert (host.member("web").web, len(host.start_times("web"))) == (None, 1)
         host.stead("config", "apply", "web", "--unset", "web")
@@ -105,7 +106,8 @@ def test_invalid_domain_or_missing_port_is_rejected(
         host.load("t/web")
         host.until_state("web", "ready")
         result = host.stead("config", "apply", "web", assignment)
-        assert (result.returncode, message in result.stderr) == (3, True), result.stderr
+        assert result.returncode == 3, result.stderr  # Invalid input.
+        assert message in result.stderr
 
 
 def test_reverse_proxy_receives_route_changes_without_restart(tmp_path: Path) -> None:
@@ -146,7 +148,8 @@ def test_reverse_proxy_receives_route_changes_without_restart(tmp_path: Path) ->
         host.stead("svc", "restart", "web")
         host.until_state("web", "ready")
         host.wait(30)
-        # The member leaves the route while it stops, so that requests wait for it.
+        # The proxy has started once and reloaded three times: for the new route, when the
+        # restarting member left the route, and when it returned.
         assert (len(host.start_times("front")), len(host.start_times("front", "reconfigure"))) == (
             1,
             3,

@@ -52,23 +52,25 @@ THROTTLED = UnavailableError("AWS", "too many calls")
 
 def test_throttled_deregistration_is_retried(clock):
     target = FakeTarget(TargetState.ABSENT, errors=[THROTTLED, THROTTLED])
-    assert asyncio.run(Registrar(target, 60.0).deregister()).ok
+    assert asyncio.run(Registrar(target, drain_s=60.0).deregister()).ok
     assert target.calls == ["remove", "remove", "remove", "read"]
 
 
 def test_deregistration_gives_up_early_if_load_balancer_is_unavailable(clock):
     with pytest.raises(UnavailableError):
         asyncio.run(
-            Registrar(FakeTarget(TargetState.HEALTHY, errors=[THROTTLED] * 99), 600.0).deregister()
+            Registrar(
+                FakeTarget(TargetState.HEALTHY, errors=[THROTTLED] * 99), drain_s=600.0
+            ).deregister()
         )
-    assert clock.now <= 30.0
+    assert clock.now <= 30.0, "the retries must end long before the drain timeout"
 
 
 def test_deregistration_fails_immediately_without_permission(clock):
     with pytest.raises(DeniedError):
         asyncio.run(
             Registrar(
-                FakeTarget(TargetState.HEALTHY, errors=[DeniedError("AWS", "no")]), 60.0
+                FakeTarget(TargetState.HEALTHY, errors=[DeniedError("AWS", "no")]), drain_s=60.0
             ).deregister()
         )
     assert clock.now == 0.0
@@ -77,13 +79,13 @@ def test_deregistration_fails_immediately_without_permission(clock):
 def test_deregistration_succeeds_if_load_balancer_was_deleted(clock):
     assert asyncio.run(
         Registrar(
-            FakeTarget(TargetState.HEALTHY, errors=[NotFoundError("web", "is gone")]), 60.0
+            FakeTarget(TargetState.HEALTHY, errors=[NotFoundError("web", "is gone")]), drain_s=60.0
         ).deregister()
     ).ok
 
 
 def test_drain_times_out(clock):
-    result = asyncio.run(Registrar(FakeTarget(TargetState.DRAINING), 60.0).deregister())
+    result = asyncio.run(Registrar(FakeTarget(TargetState.DRAINING), drain_s=60.0).deregister())
     assert (result.ok, result.reason, clock.now) == (
         False,
         "web is not drained after 60 s: draining",
@@ -92,8 +94,9 @@ def test_drain_times_out(clock):
 
 
 def test_healthy_target_is_polled_less_often(clock):
+    """Each call performs one step, and `recheck_s` is the delay until the next call."""
     target = FakeTarget(TargetState.ABSENT, TargetState.INITIAL, TargetState.HEALTHY)
-    target_registrar = Registrar(target, 60.0)
+    target_registrar = Registrar(target, drain_s=60.0)
     results = [asyncio.run(target_registrar.register()) for _ in range(3)]
     assert [(result.ok, result.recheck_s) for result in results] == [
         (False, 1.0),

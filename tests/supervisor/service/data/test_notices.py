@@ -45,4 +45,5 @@ def test_new_release_starts_even_if_old_release_cannot_be_scanned(
     )
     package = cast(Any, SimpleNamespace(ident=NEW_RELEASE, metadata=SimpleNamespace(tdeps=())))
     asyncio.run(DataNotices(service).before_start(package))
+    # `left` records the files left in the old release. None means that there is no warning.
     assert saved == [{"left": None}]

@@ -78,6 +78,7 @@ def test_each_service_of_a_package_has_its_own_data(tmp_path: Path) -> None:
             assert all(len(line.split()) == 2 for line in names_file.read_text().splitlines()), (
                 "$USER must be set"
             )
+            # The status field `data` would hold a warning about shared data.
             assert host.service_status(name)["data"] is None
 
 
@@ -118,7 +119,9 @@ def test_package_environment_is_not_applied_to_root_wrapper() -> None:
     command, starter, env = wrap_command(
         view, ["/run", "now"], account, {"LD_PRELOAD": "x.so", "PATH": "/bin"}
     )
+    # The wrapper receives the mount's two paths, the UID, the GID, the groups and the command.
     assert command[-7:] == ["/own", "/shown", "7", "8", "8,9", "/run", "now"]
+    # The wrapper starts without a user switch, and a prefix makes the variables harmless.
     assert starter.uid is None
     assert list(env) == ["STEAD_VIEW_LD_PRELOAD", "STEAD_VIEW_PATH"]
 
@@ -134,6 +137,7 @@ def test_a_second_service_does_not_inherit_the_signals_that_python_ignores(tmp_p
     )
     status = run_program(command, environ=env, timeout_s=60).text
     ignored = int(re.search(r"^SigIgn:\s*(\w+)$", status, re.MULTILINE)[1], 16)  # type: ignore[index]
+    # SigIgn is a bit mask in which bit N - 1 stands for signal N.
     assert not [number for number in (signal.SIGPIPE, signal.SIGXFSZ) if ignored >> number - 1 & 1]
 
 
@@ -146,10 +150,12 @@ def test_update_is_refused_if_it_would_hide_data_shared_with_another_service(
     """
     root = Root(tmp_path / "root")
     link = install_notes(root, PACKAGE) / "app/kept"
+    # Hide the link during the load, so that `second` ends up sharing the data of `notes`.
     link.unlink()
     with simulated(root) as host:
         host.load("t/notes", name="second")
         link.symlink_to(root.service("notes") / "data/kept")
+        # Release 1.1 declares the path as data, so a private mount would cover the shared files.
         service_toml = install_notes(root, "t/notes/1.1/20260101000000") / "service.toml"
         service_toml.write_text(f"{DATA_SETTING}{service_toml.read_text()}")
         host.load("t/notes", name="second", force=True, wait_s=0)
@@ -175,6 +181,7 @@ def test_second_service_is_refused_if_host_does_not_allow_mounts(
 
 def test_failed_mount_check_is_not_cached(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     """The check may simply have timed out on a busy host."""
+    # The first check times out and the second succeeds. The third call uses the cached success.
     results = [ProgramResult(code=None), ProgramResult(code=0)]
     monkeypatch.setattr("hart.runtime.view.run_program", lambda *_, **__: results.pop(0))
     assert [can_bind_mount(tmp_path) for _ in range(3)] == [False, True, True]

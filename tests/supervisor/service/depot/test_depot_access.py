@@ -70,6 +70,8 @@ async def test_token_is_sent_only_to_configured_depot(tmp_path: Path) -> None:
     """A service can name any depot, whose owner must not receive another depot's token."""
     async with recording_server() as own, recording_server() as other:
         client = make_client(tmp_path, {"STEAD_DEPOT_URL": own.url, "STEAD_TOKEN": "secret"})
+        # None selects the configured depot. `localhost` reaches the same server under another name,
+        # so that last request gets no token.
         for url in (None, own.url, f"{own.url}/v1/", other.url, f"http://localhost:{own.port}"):
             await client.fetch_latest(url, WEB, channel="stable")
         assert own.had_token == [True, True, True, False]
@@ -89,6 +91,7 @@ async def test_hanging_install_hooks_do_not_exhaust_default_thread_pool(
         client.tree.get(
             install_package(root, f"t/web{number}/1/20260101000000", files={"hooks/install": "x"})
         )
+        # The default pool has at most 32 threads.
         for number in range(40)
     ]
     async with asyncio.TaskGroup() as tasks:
@@ -111,6 +114,7 @@ async def test_unauthorized_error_explains_how_to_send_token_to_other_depot(
         )
         with pytest.raises(DeniedError) as caught:
             await client.fetch_latest(other.url, WEB, channel="stable")
+        # An error's `next` is the suggested next step.
         assert f"STEAD_DEPOT_URL={other.url}" in caught.value.next
 
 
@@ -173,10 +177,12 @@ async def test_unknown_channel_produces_warning(tmp_path: Path) -> None:
         owner = await depot.create_acme_origin()
         await depot.request(routes.CHANNEL_CREATE, token=owner, origin="acme", channel="production")
         client = make_client(tmp_path / "root", {"STEAD_DEPOT_URL": depot.url})
+        # The result is the warning, if any. The URL None selects the configured depot.
         assert not await client.check_channel(None, "acme", "production")
         assert not await client.check_channel(None, "acme", "stable")
         assert (
             "has no channel Production of acme; did you mean production?"
             in await client.check_channel(None, "acme", "Production")
         )
+    # The depot has shut down.
     assert "cannot check" in await client.check_channel(None, "acme", "production")

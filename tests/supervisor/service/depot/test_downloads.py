@@ -1,6 +1,8 @@
 """Tests for tracking which releases the supervisor downloaded itself.
 
-The supervisor owns these releases and may clean them up, unless a user also installs them.
+The supervisor owns these releases and may clean them up, unless a user also installs them. `select`
+returns the owned ones among the given releases. `settle_downloads` returns the recent downloads
+that no service has used yet, which are protected from cleanup.
 """
 
 import asyncio
@@ -44,8 +46,8 @@ def download(host: Depots) -> None:
 def test_a_download_is_owned_and_is_protected_until_it_is_used(host: Depots) -> None:
     download(host)
     assert host.downloads.select([APP, LIB]) == {APP, LIB}
-    assert host.settle_downloads([]) == {APP}
-    assert not host.settle_downloads([APP])
+    assert host.settle_downloads(in_use=[]) == {APP}
+    assert not host.settle_downloads(in_use=[APP])
 
 
 def test_an_archive_that_was_already_in_the_cache_is_not_owned(
@@ -70,10 +72,11 @@ def test_a_user_takes_over_a_release_by_installing_or_linking_it(host: Depots) -
 def test_the_files_of_a_failed_download_stay_only_for_a_retry(
     host: Depots, depot: Simulator
 ) -> None:
+    # The application downloads, but its dependency is missing.
     del depot.packages[str(LIB)]
     with pytest.raises(SteadError):
         download(host)
-    host.downloads.delete_orphaned_archives(keep=host.settle_downloads([]))
+    host.downloads.delete_orphaned_archives(keep=host.settle_downloads(in_use=[]))
     assert list(host.tree.root.artifacts.iterdir())
     host.downloads.delete_orphaned_archives()
     assert not list(host.tree.root.artifacts.iterdir())
@@ -84,5 +87,6 @@ def test_the_files_of_a_failed_download_stay_only_for_a_retry(
 def test_a_release_stays_while_any_process_runs_in_it(host: Depots) -> None:
     download(host)
     with subprocess.Popen(["cat"], stdin=subprocess.PIPE, cwd=host.tree.root.package(APP)):
+        # `remove_unused` returns the releases that it has removed.
         assert not host.tree.remove_unused([APP, LIB])
     assert host.tree.remove_unused([APP, LIB]) == (APP, LIB)

@@ -48,7 +48,9 @@ async def test_last_response_is_served_while_depot_is_unavailable(
         async def read_cache() -> CachedResponse:
             return await cache.get(None, WEB, tasks.create_task, changed.set)
 
+        # The depot has not responded yet, and nothing is cached.
         assert [await read_cache(), await read_cache()] == [CachedResponse(pending=True)] * 2
+        # The response arrives. Both reads have shared one request.
         now += 1
         depot.responses.put_nowait([{"package": "first"}])
         await changed.wait()
@@ -59,9 +61,11 @@ async def test_last_response_is_served_while_depot_is_unavailable(
             1,
         )
 
+        # The entry is now stale, so its rows are served while a refresh is pending.
         now += FRESH_S
         assert (await read_cache()).pending
         assert (await read_cache()).rows == first.rows
+        # The refresh fails. The old rows are served together with the error.
         depot.responses.put_nowait(UnavailableError("depot", "is away"))
         failed = await read_cache()
         assert (failed.rows, str(failed.error), depot.request_count) == (

@@ -214,6 +214,7 @@ def test_only_allowed_users_of_allowed_hosts_reach_a_service(machines: list[Mach
     assert not outsider.reaches(ROOT, server.address, 7001, socket.SOCK_DGRAM)
     assert (server.list_tables(), client.list_tables()) == tables
 
+    # Changing the allowed clients neither restarts the server nor cuts an open connection.
     with client.open_socket(app) as connection:
         connection.connect((server.address, 7000))
         pid = server.host.service_status(DB)["pid"]
@@ -247,6 +248,7 @@ def test_user_of_stopped_service_can_still_reach_its_servers(machines: list[Mach
     until("the local client is admitted", lambda: server.reaches(local, "127.0.0.1", 7000))
     until("the remote client is admitted", lambda: client.reaches(remote, server.address, 7000))
     assert not client.reaches(UNRELATED_UID, server.address, 7000)
+    # The supervisor's HTTP API (port 9631) stays closed to the service's user.
     assert not client.reaches(remote, "127.0.0.1", 9631)
 
 
@@ -288,6 +290,7 @@ def test_a_server_behind_nat_admits_its_clients(machines: list[Machine]) -> None
         until("the application is admitted", lambda: client.reaches(app, private, 7000))
 
 
+# The port is opened either by Stead's parent process (the holder) or by the service itself.
 @pytest.mark.parametrize("sockets", ['listen = ["{{cfg.port}}"]', ""], ids=["holder", "own"])
 def test_the_proxy_is_public_and_reaches_only_web_ports(
     machines: list[Machine], sockets: str
@@ -327,6 +330,7 @@ def test_the_table_exists_only_while_it_is_needed(machines: list[Machine]) -> No
     server.load(DB, 7000, force=True)
     name = Table(server.root).name
     assert {*server.list_tables()} == {"other", name}
+    # Rules that another program flushes are restored.
     for words in (("flush", "table", "inet", name), ("flush", "ruleset")):
         server.nft(*words)
         until("the rules are restored", lambda: not outsider.reaches(ROOT, server.address, 7000))
@@ -362,9 +366,11 @@ def test_an_isolated_service_reaches_neither_the_metadata_service_nor_the_gatewa
     with server.listen(address, 80), server.listen(address, 53):
         server.start()
         db = server.load(DB, 7000)
+        # Port 9631 is the gateway, the supervisor's HTTP API.
         for target in ((address, 80), ("127.0.0.1", 9631)):
             assert server.reaches(UNRELATED_UID, *target)
             assert not server.reaches(db, *target)
+        # DNS on the metadata address stays reachable.
         assert server.reaches(db, address, 53)
         expected = {Rejection(address, 80, is_to_metadata=True)}
         until(
@@ -403,6 +409,7 @@ def test_a_client_shows_that_its_host_cannot_filter_users(machines: list[Machine
     client.load(BLOG, 7200, isolate=False)
     until(
         "only the client warns",
+        # `less` lists the restrictions that the host cannot enforce.
         lambda: len(host.service_status(APP)["less"]) > len(host.service_status(BLOG)["less"]),
     )
 
@@ -467,6 +474,7 @@ def test_two_roots_keep_their_own_tables_and_a_leftover_table_can_be_removed(
         assert not outsider.reaches(ROOT, first.address, 7100)
         leftover = first.nft("list", "table", "inet", Table(second.root).name)
     assert not outsider.reaches(ROOT, first.address, 7000)
+    # Recreate the second table, as if its supervisor had crashed.
     first.nft(leftover)
     with first.enter_namespace():
         assert not Table(second.root).remove()
@@ -485,6 +493,7 @@ def test_rejected_clients_are_recorded_unless_they_are_public(machines: list[Mac
     db = server.load(DB, 7000)
     until("the rules are complete", lambda: "7001" in server.nft("list", "ruleset"))
     assert server.reaches(db, "127.0.0.1", 7000)
+    # The visitor has a public address, so its rejection is not recorded.
     assert not visitor.reaches(ROOT, "198.51.100.1", 7000)
     assert not neighbor.reaches(ROOT, server.address, 7000)
     assert not server.reaches(UNRELATED_UID, "::1", 7000)
@@ -494,6 +503,7 @@ def test_rejected_clients_are_recorded_unless_they_are_public(machines: list[Mac
         with server.open_socket(UNRELATED_UID) as sock:
             sock.bind((f"127.0.0.{number}", 0))
             assert sock.connect_ex(("127.0.0.1", 7000)) != 0
+    # The IPv4 set is full, and the IPv6 set has one entry.
     assert len(server.list_rejections()) == ENTRIES_MAX + 1
     server.load(DB, 7000, force=True, publish=[neighbor.address])
     until("the record is cleared", lambda: not server.list_rejections())

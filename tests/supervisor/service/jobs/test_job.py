@@ -1,6 +1,7 @@
 """Tests for scheduling jobs and recording their results, on a simulated supervisor.
 
-A job is a package that runs to completion, either on a schedule or on demand ("run once").
+A job is a package that runs to completion, either on a schedule or on demand ("run once"). An
+active run has the outcome "begun". The field `because` explains a status or result.
 """
 
 from __future__ import annotations
@@ -45,10 +46,12 @@ def test_scheduled_job_runs_repeatedly_and_reports_its_status(root: Root) -> Non
             "the status shows the result",
             lambda: "last run: ok" in host.service_status("job")["because"],
         )
+        # A new supervisor keeps the schedule.
         host.kill_supervisor()
         host.until("the job runs a third time", lambda: len(host.start_times("job")) == 3)
         assert host.start_times("job")[2] - second == pytest.approx(60, abs=2)
         host.until_state("job", "scheduled")
+        # An on-demand run returns the job's exit code.
         host.stub_hook("job", "run", fails(6))
         assert host.send_command("run once", id="0123456789", ident="job")["exit_code"] == 6
         assert host.service_status("job")["runs"][-1]["code"] == 6
@@ -57,6 +60,7 @@ def test_scheduled_job_runs_repeatedly_and_reports_its_status(root: Root) -> Non
             UsageError, match="is already loaded, so this run cannot override channel"
         ):
             host.send_command("run once", id="0123456780", ident="job", options={"channel": "x"})
+        # A stopped job no longer runs.
         runs = len(host.start_times("job"))
         assert host.send_command("stop", name="job")["state"] == "down"
         host.wait(300)
@@ -90,6 +94,7 @@ def test_run_is_stopped_at_timeout(root: Root) -> None:
     with simulated(root) as host:
         host.stub_hook("job", "run", Program(after_s=3600))
         result = host.send_command("run once", id="0123456789", ident="t/job", timeout_s=60)
+        # 124 is the exit code that timeout(1) uses.
         assert (result["exit_code"], result["outcome"]) == (124, "timed out")
         assert "timed out after 60 s" in result["because"]
 
@@ -118,6 +123,7 @@ def test_oversized_arguments_do_not_crash_supervisor(root: Root) -> None:
     (root.sup / "specs" / "job.spec").write_text('ident = "t/job"\nrun_once = "0123456789"\n')
     with simulated(root) as host:
         host.until("the run is abandoned", lambda: read_outcomes(host) == ["not run"])
+        # Each character takes 6 bytes when escaped, and the brackets and quotes add 4.
         with pytest.raises(LimitError, match="are 240004 bytes as JSON"):
             host.send_command("run once", id="9876543210", ident="t/job", args=["\u0436" * 40_000])
         assert (
@@ -165,6 +171,7 @@ def test_an_interrupted_run_is_a_failure_until_a_run_succeeds(root: Root) -> Non
     with simulated(root) as host:
         host.stub_hook("job", "run", RUNS_FOREVER)
         host.load("t/job", every="1h")
+        # Shut down after the first hourly run has started.
         host.wait(3610)
         host.stop_all()
     with simulated(root) as host:
@@ -178,6 +185,7 @@ def test_an_interrupted_run_is_a_failure_until_a_run_succeeds(root: Root) -> Non
 
 
 def test_a_frequent_job_rarely_changes_its_report(root: Root) -> None:
+    """An unchanged result is republished only every 4 minutes, so 7 runs give 2 reports."""
     with simulated(root) as host:
         host.load("t/job", every="1m")
         times = set()

@@ -45,6 +45,7 @@ def test_hook_runs_once_per_new_release(root: Root) -> None:
         host.load("t/web")
         host.send_command("restart", name="web")
         host.exit("web", code=1)
+        # The load, the restart and the crash each run the init hook. The release hook runs once.
         host.until("the service restarts", lambda: count_hook_runs(host) == (3, 1))
         host.until_state("web", "ready")
         install_package(root, V2, files=HOOKS)
@@ -86,7 +87,7 @@ def test_hook_survives_supervisor_crash(root: Root) -> None:
         host.until("the hook starts", lambda: count_hook_runs(host) == (1, 1))
         host.kill_supervisor()
         host.until_state("web", "ready")
-        assert count_hook_runs(host)[1] == 1
+        assert count_hook_runs(host)[1] == 1, "the release hook must not run again"
 
 
 def test_stopping_service_kills_hook(root: Root) -> None:
@@ -97,7 +98,7 @@ def test_stopping_service_kills_hook(root: Root) -> None:
         assert host.send_command("stop", name="web")["state"] == "down"
         host.stub_hook("web", "release", Program())
         assert host.send_command("start", name="web")["state"] == "ready"
-        assert count_hook_runs(host)[1] == 2
+        assert count_hook_runs(host)[1] == 2, "the killed release hook must run again"
 
 
 def test_hook_runs_only_on_first_host_of_rollout() -> None:
@@ -106,10 +107,13 @@ def test_hook_runs_only_on_first_host_of_rollout() -> None:
     updated_members = [
         GroupMember(group=ServiceGroup("web", "default"), pkg=release, sys=sys, serving=True)
     ]
-    assert is_done(release, [], updated_members, uses_rollouts=True)
-    assert not is_done(release, [], updated_members, uses_rollouts=False)
-    assert not is_done(release, [V1], [], uses_rollouts=True)
-    assert is_done(release, [V2], [], uses_rollouts=False)
+    # A peer that already serves the release counts only if the group uses rollouts.
+    assert is_done(release, done_releases=[], serving_peers=updated_members, uses_rollouts=True)
+    assert not is_done(
+        release, done_releases=[], serving_peers=updated_members, uses_rollouts=False
+    )
+    assert not is_done(release, done_releases=[V1], serving_peers=[], uses_rollouts=True)
+    assert is_done(release, done_releases=[V2], serving_peers=[], uses_rollouts=False)
 
 
 @pytest.mark.slow
@@ -125,6 +129,7 @@ def test_nothing_starts_while_hook_from_previous_supervisor_is_running(root: Roo
         host.stub_hook("web", "init", fails(3, "the database is locked"))
         host.kill_supervisor()
         host.wait(500)
+        # Each hook has started once per release, and only V1's process has ever started.
         assert (count_hook_runs(host), len(host.start_times("web"))) == ((2, 2), 1)
         assert "the release hook has been running" in host.service_status("web")["because"]
         host.until_state("web", "ready")
@@ -157,7 +162,8 @@ def test_stopping_service_kills_hook_started_by_previous_supervisor(root: Root) 
         host.until("the hook starts", lambda: count_hook_runs(host) == (1, 1))
         host.kill_supervisor()
         assert host.send_command("stop", name="web")["state"] == "down"
-        assert (count_hook_runs(host), host.holder._held) == ((1, 1), {})
+        assert count_hook_runs(host) == (1, 1)
+        assert host.holder._held == {}, "no process may be left"
 
 
 def test_hook_failure_suggests_log_command(root: Root) -> None:

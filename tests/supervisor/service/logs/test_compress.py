@@ -1,4 +1,7 @@
-"""Tests for compressing rotated logs, including crash recovery, full disks and symlinks."""
+"""Tests for compressing rotated logs, including crash recovery, full disks and symlinks.
+
+A lower rotation number is older. `compress_directory` returns an error message, or "" on success.
+"""
 
 from __future__ import annotations
 
@@ -49,14 +52,16 @@ def test_only_rotated_logs_are_compressed_oldest_first() -> None:
         "other.1",
         "failed.log",
     )
-    assert plan_compression(existing, NOW) == CompressionPlan(["run.log.9", "run.log.10"], [])
+    assert plan_compression(existing, NOW) == CompressionPlan(
+        to_compress=["run.log.9", "run.log.10"], to_remove=[]
+    )
 
 
 def test_crash_leftovers_are_deleted() -> None:
     """A crash can leave a partial archive, or an original whose archive is already complete."""
     assert plan_compression(
         make_files("run.log.7", "run.log.7.gz", "run.log.8", "run.log.8.gz.part"), NOW
-    ) == CompressionPlan(["run.log.8"], ["run.log.7", "run.log.8.gz.part"])
+    ) == CompressionPlan(to_compress=["run.log.8"], to_remove=["run.log.7", "run.log.8.gz.part"])
 
 
 def test_hook_log_is_compressed_only_after_hook_can_no_longer_write_to_it() -> None:
@@ -149,9 +154,9 @@ def test_follower_misses_no_lines_during_compression(tmp_path: Path) -> None:
     assert follower.read() == b"one\n"
     with log.open("ab") as out:
         out.write(b"two\n")
-    rotate(str(log), 1 << 20)
+    rotate(str(log), max_bytes=1 << 20)
     log.write_bytes(b"three\n")
-    rotate(str(log), 1 << 20)
+    rotate(str(log), max_bytes=1 << 20)
     log.write_bytes(b"four\n")
     compress_directory(tmp_path, cpu_share=1.0)
     assert b"".join(iter(follower.read, b"")) == b"two\nthree\nfour\n"
@@ -162,9 +167,9 @@ def test_pruning_counts_compressed_size(tmp_path: Path) -> None:
     for number in range(1, 6):
         (tmp_path / f"run.log.{number}").write_bytes(b"x" * 100_000)
     compress_directory(tmp_path, cpu_share=1.0)
-    prune(str(tmp_path / "run.log"), 100_000)
+    prune(str(tmp_path / "run.log"), max_bytes=100_000)
     assert len(list(tmp_path.iterdir())) == 5
-    prune(str(tmp_path / "run.log"), 300)
+    prune(str(tmp_path / "run.log"), max_bytes=300)
     assert max(path.name for path in tmp_path.iterdir()) == "run.log.5.gz"
     assert len(list(tmp_path.iterdir())) < 5
 

@@ -48,7 +48,7 @@ def test_entry_has_message_timestamp_and_service_fields() -> None:
     assert (entry["SYSLOG_IDENTIFIER"], entry["STEAD_GROUP"], entry["PRIORITY"]) == (
         b"web-a",
         b"web-a.default",
-        b"6",
+        b"6",  # The syslog level "info".
     )
     assert "STEAD_TIME" not in decode(encode_log_line(b"rest\n", service="w", group="g"))
 
@@ -120,21 +120,24 @@ def make_forwarder(system: FakeSystem) -> Any:
 def test_lines_arrive_once_despite_rotation_restart_and_journald_outage(
     system: FakeSystem, make_forwarder: Any
 ) -> None:
+    # Lines from before forwarding was enabled are skipped.
     system.write_log("before it was asked for")
     journald = make_forwarder()
     journald.forward_logs()
+    # journald is down, so the line is delivered once it listens.
     system.write_log("1")
     assert journald.forward_logs() is False
     assert "will retry" in system.warnings[0]
     system.listen()
     assert system.receive(journald) == ["1"]
+    # The log is rotated between two lines.
     system.write_log("2")
-    rotate(str(system.log), 1 << 20)
+    rotate(str(system.log), max_bytes=1 << 20)
     system.write_log("3")
     assert system.receive(journald) == ["2", "3"]
     journald.close_files()
     system.write_log("4")  # No forwarder is running.
-    rotate(str(system.log), 1 << 20)
+    rotate(str(system.log), max_bytes=1 << 20)
     system.write_log("5")
     assert system.receive(make_forwarder()) == ["4", "5"]
     assert len(system.warnings) == 1

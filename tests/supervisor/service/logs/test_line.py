@@ -25,15 +25,21 @@ RAW_LINES = [
 
 def test_line_without_timestamp_inherits_previous_one() -> None:
     lines = list(parse_log_lines(RAW_LINES, "run"))
+    # Compare the hour of each timestamp.
     assert [line.at[11:13] for line in lines] == ["", "01", "01", "02"]
     assert [line.text for line in lines] == ["rest", "a", "tail of a", "b"]
-    assert [line.text for line in filter_by_time(lines, "2026-11-27T01:00:00.000Z", "")] == [
+    assert [
+        line.text for line in filter_by_time(lines, since="2026-11-27T01:00:00.000Z", until="")
+    ] == [
         "a",
         "tail of a",
         "b",
     ]
     assert [
-        line.text for line in filter_by_time(lines, "2026-11-27T00:59", "2026-11-27T02:00:00.000Z")
+        line.text
+        for line in filter_by_time(
+            lines, since="2026-11-27T00:59", until="2026-11-27T02:00:00.000Z"
+        )
     ] == ["a", "tail of a"]
 
 
@@ -63,6 +69,7 @@ def test_text_format_optionally_adds_stream_name() -> None:
 
 
 def test_splitter_buffers_partial_lines_up_to_limit() -> None:
+    # A partial line of more than 8 bytes is emitted without waiting for its newline.
     splitter = LineSplitter(8)
     assert [splitter.feed(block) for block in (b"ab", b"c\nd\nef", b"g\n", b"x" * 9, b"y\n")] == [
         [],

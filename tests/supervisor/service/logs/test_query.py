@@ -19,7 +19,9 @@ from supervisor.service.run.hook_runner import HOOK_LINE_MAX, shorten_line
         ("the file-updated hook timed out after 60 s and was killed", "--hook file-updated"),
         ("the health-check hook exited with code 2", "--hook health-check"),
         ("the ready hook exited with code 1", "--hook ready"),
+        # `--failed` shows the last failed start, which includes a failed init hook.
         ("the init hook exited with code 1", "--failed"),
+        # It is also the fallback if the reason does not begin with a known hook.
         ("it exited with code 1: the reconfigure hook said so", "--failed"),
         ("the strange hook exited with code 1", "--failed"),
     ],

@@ -66,7 +66,7 @@ def test_iteration_survives_concurrent_rotation_compression_and_pruning(
     log = tmp_path / "run.log"
     for number in range(4):
         log.write_text(f"{number}a\n{number}b\n")
-        rotate(str(log), 1000)
+        rotate(str(log), max_bytes=1000)
     log.write_text("4a\n4")
     follower = LogFollower(log)
     lines = reader.iter_all_lines(log, follower=follower)
@@ -75,9 +75,10 @@ def test_iteration_survives_concurrent_rotation_compression_and_pruning(
     compress(tmp_path / "run.log.2")
     with log.open("a") as writer:
         writer.write("b\n")
-    rotate(str(log), 1000)
+    rotate(str(log), max_bytes=1000)
     compress(tmp_path / "run.log.5")
     log.write_text("5a\n")
+    # Pruning this file removes the lines 2a and 2b.
     (tmp_path / "run.log.3").unlink()
     assert list(lines) == [b"0b\n", b"1a\n", b"1b\n", b"3a\n", b"3b\n", b"4a\n", b"4"]
     assert [follower.read() for _ in range(3)] == [b"b\n", b"5a\n", b""], (
@@ -91,6 +92,7 @@ def test_iteration_rejoins_split_lines_and_bounds_line_length(tmp_path: Path) ->
     assert list(reader.iter_all_lines(log)) == []
     (tmp_path / "run.log.1").write_text("a\nbe")
     (tmp_path / "run.log.2").write_text("gu")
+    # run.log.3 is missing.
     (tmp_path / "run.log.4").write_text("n\nlost ")
     log.write_bytes(b"x" * 200_000 + b"\nend")
     lines = list(reader.iter_all_lines(log))
@@ -104,11 +106,11 @@ def test_follower_continues_across_rotations(tmp_path: Path) -> None:
     log = tmp_path / "run.log"
     log.write_text("old\n")
     follower = LogFollower(log)
-    assert (last_lines(log, 9, follower), follower.read()) == ([b"old\n"], b"")
+    assert (last_lines(log, lines=9, follower=follower), follower.read()) == ([b"old\n"], b"")
     for number in range(4):
         with log.open("a") as writer:
             writer.write(f"{number}\n")
-        rotate(str(log), 1000)
+        rotate(str(log), max_bytes=1000)
     compress(tmp_path / "run.log.2")
     log.write_text("now\n")
     assert [follower.read() for _ in range(6)] == [b"0\n", b"1\n", b"2\n", b"3\n", b"now\n", b""]
@@ -121,17 +123,20 @@ def test_follower_survives_deletion_and_truncation(tmp_path: Path) -> None:
     assert follower.read() == b""
     log.write_text("one\n")
     assert (follower.read(), follower.read()) == (b"one\n", b"")
+    # The log is truncated.
     log.write_text("")
     assert follower.read() == b""
     log.write_text("x\n")
     assert follower.read() == b"x\n"
+    # The log is deleted and created again.
     log.unlink()
     assert follower.read() == b""
     log.write_text("new\n")
     assert (follower.read(), follower.read()) == (b"new\n", b"")
+    # Two of three rotated files are pruned before the follower reads them.
     for number in range(3):
         log.write_text(f"{number}\n")
-        rotate(str(log), 1000)
+        rotate(str(log), max_bytes=1000)
     (tmp_path / "run.log.1").unlink()
     (tmp_path / "run.log.2").unlink()
     log.write_text("now\n")
@@ -148,7 +153,7 @@ def test_follower_resumes_from_saved_position(tmp_path: Path) -> None:
     first.close()
     with log.open("a") as writer:
         writer.write("three\n")
-    rotate(str(log), 1000)
+    rotate(str(log), max_bytes=1000)
     log.write_text("four\n")
     second = LogFollower(log, number=1, position=8)
     assert [second.read() for _ in range(3)] == [b"three\n", b"four\n", b""]
@@ -164,15 +169,16 @@ def test_last_output_omits_timestamps_blank_lines_and_oversized_lines(tmp_path: 
         + b"\n2026-01-31T23:59:59.123Z no route to host\n\n2026-01-31T23:59:59.124Z  bye \xff\n"
     )
     assert read_last_output(log) == ["no route to host", "bye �"]
-    assert read_last_output(log, 1) == ["bye �"]
+    assert read_last_output(log, lines=1) == ["bye �"]
     log.write_bytes(
         b"2026-01-31T10:00:00.000Z of another process\n2026-01-31T10:00:05.000Z ours\n"
         b"with two lines\n"
     )
+    # The two Unix times are 10:00:01 and 10:00:09 on that day.
     assert read_last_output(log, since_s=1769853601.0) == ["ours", "with two lines"]
     assert read_last_output(log, since_s=1769853609.0) == []
     log.write_bytes(b"    KEY = os.environ['KEY']\n          ~~~~~~~~~~^^^^^^^\nKeyError: 'KEY'\n")
-    assert read_last_output(log, 2) == ["KEY = os.environ['KEY']", "KeyError: 'KEY'"], (
+    assert read_last_output(log, lines=2) == ["KEY = os.environ['KEY']", "KeyError: 'KEY'"], (
         "traceback carets must be skipped"
     )
     log.write_bytes(b"y" * 20_000)
@@ -194,6 +200,6 @@ KeyError: 'SECRET'
 def test_gunicorn_boot_failure_reports_worker_exception(tmp_path: Path) -> None:
     log = tmp_path / "run.log"
     log.write_text(GUNICORN)
-    assert read_last_output(log, 1) == ["KeyError: 'SECRET'"]
+    assert read_last_output(log, lines=1) == ["KeyError: 'SECRET'"]
     log.write_text(GUNICORN.replace("Worker failed to boot", "SIGTERM"))
-    assert read_last_output(log, 1) != ["KeyError: 'SECRET'"]
+    assert read_last_output(log, lines=1) != ["KeyError: 'SECRET'"]

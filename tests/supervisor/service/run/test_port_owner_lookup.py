@@ -72,7 +72,7 @@ def test_socket_of_any_service_process_belongs_to_service(
     program: str, host: str, probed_host: str
 ) -> None:
     with run_server(program, "own", host) as (pid, port):
-        result = search((probed_host, port), pid, "own", frozenset())
+        result = search((probed_host, port), pid, "own", service_pids=frozenset())
     assert (result.owner, result.reason) == (Owner.SERVICE, "")
 
 
@@ -84,7 +84,7 @@ def test_shared_port_belongs_to_both_services() -> None:
     ):
         for pid, start_id in ((one, "one"), (two, "two")):
             assert (
-                search(("127.0.0.1", port), pid, start_id, frozenset({one, two})).owner
+                search(("127.0.0.1", port), pid, start_id, service_pids=frozenset({one, two})).owner
                 is Owner.SERVICE
             )
 
@@ -101,9 +101,14 @@ def test_other_process_on_port_is_identified() -> None:
         expected = FoundOwner(
             Owner.OTHER, f"port {port} is in use by another process ({name}, pid {web})"
         )
-        assert search(("127.0.0.1", port), late, "late", frozenset()) == expected
-        assert search(("127.0.0.1", port), early, "early", frozenset({web})) == expected
-        assert search(("127.0.0.1", 1), late, "late", frozenset()).owner is Owner.UNKNOWN
+        assert search(("127.0.0.1", port), late, "late", service_pids=frozenset()) == expected
+        assert (
+            search(("127.0.0.1", port), early, "early", service_pids=frozenset({web})) == expected
+        )
+        # Nothing listens on port 1.
+        assert (
+            search(("127.0.0.1", 1), late, "late", service_pids=frozenset()).owner is Owner.UNKNOWN
+        )
 
 
 @pytest.mark.asyncio
@@ -147,5 +152,6 @@ async def test_unknown_owner_is_cached_after_minimum_uptime(
     for _ in range(3):
         await lookup.look_up(("127.0.0.1", 1), 1, "own", service_pids=(), has_min_uptime=True)
     assert len(searches) == 1
+    # A new start ID invalidates the cached result.
     await lookup.look_up(("127.0.0.1", 1), 1, "another start", service_pids=(), has_min_uptime=True)
     assert len(searches) == 2

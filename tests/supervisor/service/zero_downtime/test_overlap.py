@@ -2,7 +2,8 @@
 
 The new instance starts while the old one still serves. The holder, the parent process of all
 services, names the new instance `web._next`. When traffic switches, it is promoted to `web` and the
-old instance becomes `web._former`.
+old instance becomes `web._former`. A status describes these two instances in `next` and `earlier`,
+and explains the state in `because`.
 """
 
 from __future__ import annotations
@@ -175,6 +176,7 @@ def test_stop_during_update_stops_both_instances(root: Root) -> None:
 
 @pytest.mark.parametrize("stubborn", [False, True])
 def test_unload_completes_when_old_instance_exits_last(root: Root, stubborn: bool) -> None:
+    """A stubborn instance ignores SIGTERM and has to be killed."""
     install_package(
         root,
         WEB,
@@ -229,7 +231,9 @@ def test_old_instance_stops_first_if_new_release_does_not_allow_overlap(root: Ro
 
 
 @pytest.mark.parametrize(
-    ("address", "instance_count"), [("127.0.0.1:8080", 2), ("8080", 2), ("[::1]:8080", 1)]
+    # Probes are recognized by an IPv4 source address, which cannot reach an IPv6-only listener.
+    ("address", "instance_count"),
+    [("127.0.0.1:8080", 2), ("8080", 2), ("[::1]:8080", 1)],
 )
 def test_instances_overlap_only_if_probes_can_distinguish_them(
     root: Root, monkeypatch: pytest.MonkeyPatch, address: str, instance_count: int
@@ -413,6 +417,7 @@ def test_new_instance_survives_supervisor_crash_before_promotion_is_recorded(
     monkeypatch.setattr(
         RecordStore,
         "set_serving_run",
+        # Skip the write that records the promotion.
         lambda store, run: None if run is None else set_serving_run(store, run),
     )
     install_package(root, WEB, metafiles=OVERLAP)
@@ -433,7 +438,7 @@ def test_new_instance_survives_supervisor_crash_before_promotion_is_recorded(
 def test_old_instance_finishes_its_requests(
     root: Root, monkeypatch: pytest.MonkeyPatch, requests_s: float, drain_s: float
 ) -> None:
-    """The deadline in [service.drain] limits the wait."""
+    """The drain timeout, 60 s by default, limits the wait."""
     install_package(root, WEB, metafiles=OVERLAP)
     with simulated(root) as host:
         host.load("t/web")
@@ -478,6 +483,8 @@ def test_probe_response_from_old_instance_does_not_mark_new_one_ready(
     async def fake_probe(_: Address, __: float, source: str = "", ___: str = "") -> ProbeResult:
         probe_sources.append(source)
         return ProbeResult(
+            # The first probe for the new instance reaches the old one and passes. Later probes
+            # fail.
             Check.OK if probe_sources.count(PROBE_SOURCE_ADDRESS) < 2 else Check.CRITICAL,
             "HTTP",
             server,
@@ -541,6 +548,7 @@ def test_new_instance_shares_port_of_old_instance_that_just_crashed(
             lambda _, held_as, __, beside="": provided.append((held_as, beside)),
         )
         host.send_command("restart", name="web", wait_s=60)
+        # The socket of `web._next` is opened beside that of `web`, which shares the port.
         assert provided == [("web._next", "web")]
 
 
@@ -651,6 +659,7 @@ def test_status_reports_whether_zero_downtime_update_is_possible(
         host.load("t/web")
         host.load("t/db")
         assert (can_overlap(), can_overlap("db")) == (True, False)
+        # A memory shortage or a port that cannot be shared prevents an overlap.
         for module, name, result in (
             (memory, "check_memory", "it is full"),
             (sockets, "can_share", False),

@@ -22,6 +22,7 @@ def test_first_live_host_on_same_load_balancer_removes_orphaned_targets():
         C: make_host_targets("10.0.0.3:80"),
         D: make_host_targets("10.0.0.4:80"),
     }
+    # D has crashed. A uses another load balancer, so B is the first live host on WEB.
     live_hosts = {A, B, C}
     assert [
         find_orphaned_targets(targets_by_host, live_hosts, host_id) for host_id in (A, B, C)
@@ -30,7 +31,8 @@ def test_first_live_host_on_same_load_balancer_removes_orphaned_targets():
         {D: [(WEB, "10.0.0.4:80")]},
         {},
     ]
-    assert find_orphaned_targets(targets_by_host, {A, C}, C) == {
+    # Once B has crashed too, C cleans up after both.
+    assert find_orphaned_targets(targets_by_host, live_members={A, C}, own_id=C) == {
         B: [(WEB, "10.0.0.2:80")],
         D: [(WEB, "10.0.0.4:80")],
     }
@@ -42,7 +44,9 @@ def test_target_registered_by_live_host_is_kept():
         A: make_host_targets("10.0.0.4:80"),
         D: make_host_targets("10.0.0.4:80", "10.0.0.4:81"),
     }
-    assert find_orphaned_targets(targets_by_host, {A}, A) == {D: [(WEB, "10.0.0.4:81")]}
+    assert find_orphaned_targets(targets_by_host, live_members={A}, own_id=A) == {
+        D: [(WEB, "10.0.0.4:81")]
+    }
 
 
 def test_targets_of_host_without_instance_id_are_kept():
@@ -50,8 +54,8 @@ def test_targets_of_host_without_instance_id_are_kept():
     assert (
         find_orphaned_targets(
             {A: make_host_targets("10.0.0.1:80"), D: make_host_targets("10.0.0.4:80", instance="")},
-            {A},
-            A,
+            live_members={A},
+            own_id=A,
         )
         == {}
     )
@@ -66,6 +70,7 @@ def test_fact_round_trips_within_size_limit_and_invalid_facts_are_ignored():
         b"",
         b"\xc0",
         HostTargets(targets=(("later-kind:x", "y"),)).body(),
+        # A target must be a string.
         make_host_targets(4).body(),
     ):
         assert HostTargets.parse(invalid) is None
@@ -73,6 +78,7 @@ def test_fact_round_trips_within_size_limit_and_invalid_facts_are_ignored():
         len(make_host_targets(*(f"10.0.{number}.1:80" for number in range(900))).body())
         <= RING_FACT_MAX
     )
+    # Only options that identify the load balancer are kept. An unknown type gives "".
     assert (
         strip_balancer_options(f"{WEB},port=http,drain=3,region=eu-west-1"),
         strip_balancer_options("later-kind:x"),

@@ -24,16 +24,22 @@ def test_first_live_host_polls_targets_of_all_live_hosts():
         B: make_host_targets("i-2:80", "i-2:81"),
         C: make_host_targets("i-3:80"),
     }
-    assert find_polled_targets(targets_by_host, {A, B}, A) == {WEB: {"i-1:80", "i-2:80", "i-2:81"}}
-    assert find_polled_targets(targets_by_host, {A, B}, B) == {}
-    assert find_polled_targets(targets_by_host, {B, C}, B) == {WEB: {"i-2:80", "i-2:81", "i-3:80"}}
+    assert find_polled_targets(targets_by_host, live_members={A, B}, own_id=A) == {
+        WEB: {"i-1:80", "i-2:80", "i-2:81"}
+    }
+    assert find_polled_targets(targets_by_host, live_members={A, B}, own_id=B) == {}
+    assert find_polled_targets(targets_by_host, live_members={B, C}, own_id=B) == {
+        WEB: {"i-2:80", "i-2:81", "i-3:80"}
+    }
 
 
 def test_only_target_groups_are_polled():
     """Polling Cloud Map would cost one API call per instance."""
     assert (
         find_polled_targets(
-            {A: make_host_targets("web-i-1", balancer="aws-cloud-map:srv-1")}, {A}, A
+            {A: make_host_targets("web-i-1", balancer="aws-cloud-map:srv-1")},
+            live_members={A},
+            own_id=A,
         )
         == {}
     )
@@ -48,6 +54,7 @@ def test_unhealthy_and_deregistered_targets_are_reported():
         "i-5:80": TargetState.UNHEALTHY,
     }
     readings = {target: TargetReading(state) for target, state in states.items()}
+    # i-4 has no reading, so it is deregistered. i-5 is not one of the targets to check.
     assert find_unhealthy_targets(["i-1:80", "i-2:80", "i-3:80", "i-4:80"], readings) == {
         "i-2:80",
         "i-4:80",
@@ -58,7 +65,7 @@ def test_fact_round_trips_and_is_truncated_to_size_limit():
     assert parse_fact(encode_fact([(WEB, "i-1:80")])) == {(WEB, "i-1:80")}
     large_fact = encode_fact((WEB, f"i-{number:017x}:80") for number in range(1000))
     assert len(large_fact) <= RING_FACT_MAX
-    assert len(parse_fact(large_fact)) > 50
+    assert len(parse_fact(large_fact)) > 50, "truncation must keep a useful number of targets"
 
 
 @pytest.mark.parametrize(

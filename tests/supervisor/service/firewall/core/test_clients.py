@@ -19,6 +19,7 @@ BODY = encode_clients([APP], ("10.0.0.2",))
 
 
 def read_peers(body=BODY, author=PEER, health=MemberHealth.ALIVE, may_run=None):
+    """Store one fact, and return the clients that this host admits because of it."""
     records = make_record_store([fact(author, CLIENTS_FACT, body)])
     if may_run is not None:
         records.set_guard(SimpleNamespace(is_locked=True, may_run=may_run))
@@ -34,12 +35,12 @@ def test_a_published_client_is_a_peer(health):
 @pytest.mark.parametrize(
     "case",
     [
-        {"author": ME},
+        {"author": ME},  # This host's own fact.
         {"health": MemberHealth.DEPARTED},
-        {"health": None},
-        {"may_run": lambda key, group: False},
-        {"body": None},
-        {"body": b"\xc1"},
+        {"health": None},  # The author is not a known member.
+        {"may_run": lambda key, group: False},  # The author is not permitted to run the client.
+        {"body": None},  # The fact was deleted.
+        {"body": b"\xc1"},  # This body and the following ones are malformed.
         {"body": encode({"clients": 1})},
         {"body": encode_clients([APP], ("not an address",))},
     ],

@@ -28,7 +28,7 @@ def make_listener(owner: str, number: int, address: str = "::", protocol: str = 
 
 
 def assign(services, *scans):
-    """Return the ports of each service after a sequence of scans."""
+    """Return each service's closed ports after the scans. In a scan of `[]`, nothing listens."""
     owners = {}
     for listeners in scans:
         ports, owners = assign_ports(services, listeners, owners, EPHEMERAL)
@@ -42,7 +42,11 @@ def test_declared_ports_are_closed_before_the_service_listens():
 def test_a_stopped_service_has_no_ports():
     owners = {Port(TCP, 9000): "db"}
     stopped = replace(make_service("db", 5432), is_stopped=True)
-    assert assign_ports([stopped], [], owners, EPHEMERAL) == ({"db": ()}, {})
+    ports, new_owners = assign_ports(
+        [stopped], listeners=[], last_owners=owners, ephemeral=EPHEMERAL
+    )
+    assert ports == {"db": ()}
+    assert new_owners == {}
 
 
 @pytest.mark.parametrize("protocol", [TCP, UDP])
@@ -85,13 +89,17 @@ def test_ephemeral_ports_are_closed_only_for_tcp_and_only_while_in_use():
 def test_a_service_that_shares_its_declared_port_keeps_it_during_a_restart():
     own, foreign = make_listener("db", 5432, "10.0.0.1"), make_listener(OTHER_PROGRAM, 5432, "::1")
     services, scans = [make_service("db", 5432)], [[own, foreign], [foreign], [foreign]]
+    # While db restarts and the other program listens, only db's own address stays closed.
     assert assign(services, *scans) == {"db": (own.port,)}
+    # Once nothing listens, the port is closed on all addresses.
     assert assign(services, *scans, []) == {"db": (Port(TCP, 5432),)}
+    # The port opens if the other program takes db's address or a wildcard address.
     for address in ("10.0.0.1", "0.0.0.0", "::"):
         assert assign(services, *scans, [make_listener(OTHER_PROGRAM, 5432, address)]) == {"db": ()}
 
 
 def test_port_stays_closed_while_service_switches_to_new_user():
+    """The process still runs as its old user, 900, so its socket looks like another program's."""
     converting = replace(make_service("db", 5432), uids=(900,))
     assert assign([converting], [make_listener(OTHER_PROGRAM, 5432)], []) == {
         "db": (Port(TCP, 5432),)

@@ -53,6 +53,7 @@ def make_member(name: str, ip: str = ADDRESS, host: str = "other", **fields) -> 
 
 
 def build_rules(service: LocalService, *members: GroupMember):
+    """Return the rules of the host "own", which runs `service`, or None if it needs no table."""
     index = PeerIndex("own")
     index.refresh(build_census(members), needs_clients=service.is_isolated)
     ports = {service.name: CLOSED.ports} if service.is_isolated else {}
@@ -60,15 +61,17 @@ def build_rules(service: LocalService, *members: GroupMember):
 
 
 def parse_publications(*texts: str) -> tuple[Publication, ...]:
+    """Parse `[PORT=]CLIENT` entries, which open a service to a group, a network or `any`."""
     return tuple(map(Publication.parse, texts))
 
 
 @pytest.mark.parametrize(
     ("service", "client", "is_admitted"),
     [
-        (DB, make_member("app", binds=("db.default",)), True),
-        (DB, make_member("db"), True),
+        (DB, make_member("app", binds=("db.default",)), True),  # A bind declares a dependency.
+        (DB, make_member("db"), True),  # A member of the same group.
         (replace(DB, publications=parse_publications("app.default")), make_member("app"), True),
+        # Only a reverse proxy is admitted to web ports, and only if the service has some.
         (replace(DB, web_ports=(5432,)), make_member("proxy", receives_routes=True), True),
         (DB, make_member("proxy", receives_routes=True), False),
         (replace(DB, web_ports=(5432,)), make_member("app"), False),
@@ -89,18 +92,20 @@ def test_both_addresses_of_a_host_are_admitted():
 @pytest.mark.parametrize(
     ("client", "exposure", "has_table"),
     [
-        (APP, CLOSED, False),
-        (replace(APP, binds=("db.default",)), None, False),
+        (APP, CLOSED, False),  # The application is not a client of db.
+        (replace(APP, binds=("db.default",)), None, False),  # db is not firewalled.
         (replace(APP, binds=("db.default",)), CLOSED, True),
         (APP, replace(CLOSED, publications=parse_publications("app.default")), True),
         (
             replace(APP, binds=("db.default",)),
+            # db is open to everyone.
             replace(CLOSED, publications=parse_publications("any")),
             False,
         ),
     ],
 )
 def test_a_host_without_isolated_services_has_a_table_only_as_a_client(client, exposure, has_table):
+    """The server admits the whole host, so the client's table must filter its local users."""
     assert (build_rules(client, make_member("db", exposure=exposure)) is not None) == has_table
 
 
@@ -158,6 +163,7 @@ def test_clients_are_peers_only_while_this_host_has_isolated_services():
         build_census([make_member("app"), make_member("db", exposure=CLOSED)]),
         PeerIndex("own"),
     )
+    # The firewalled db is always a peer. The application is the second one.
     for needs_clients, count in ((False, 1), (True, 2), (False, 1)):
         index.refresh(census, needs_clients=needs_clients)
         assert len(index.peers) == count
@@ -172,6 +178,7 @@ def test_only_services_that_may_use_a_remote_closed_port_are_published_as_client
 
 
 def test_a_client_without_a_user_yields_no_empty_set():
+    """An empty set is a syntax error in nftables."""
     exposure = replace(CLOSED, publications=parse_publications("5432=app.default"))
     assert (
         "{  }" not in build_rules(replace(APP, uids=()), make_member("db", exposure=exposure)).text
@@ -194,10 +201,12 @@ def test_dead_host_keeps_its_address_until_live_host_reuses_it(new_address, is_k
 def test_a_peer_in_the_private_network_keeps_its_advertised_address():
     network = replace(NO_NETWORK, addresses={"other": "10.9.0.2"}, users={"db.default": {"other"}})
     peer = describe_peer(with_service_address(make_member("db", "10.0.0.7"), network), network)
+    # These are the gossip address, the advertised address and the private network address.
     assert peer.addresses == (ADDRESS, "10.0.0.7", "10.9.0.2")
 
 
 def test_declared_and_web_ports_are_published_before_others():
+    """The published list is limited in size, and 100 other ports compete for it."""
     service = replace(DB, declared_ports=CLOSED.ports, web_ports=(8080,))
     ports = [Port(TCP, number) for number in (*range(1000, 1100), 5432, 8080)]
     published = Exposure.from_wire(build_exposure(service, ports).to_wire(), "fact")

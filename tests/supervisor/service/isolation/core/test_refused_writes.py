@@ -33,8 +33,10 @@ def test_other_errors_and_relative_paths_are_ignored(line: str) -> None:
     ("path", "setting"),
     [
         ("/opt/a/b.txt", 'writable_paths = ["/opt/a/"]'),
+        # Other programs share /var/lib and /var/log, so the parent directory is not suggested.
         ("/var/lib/shop", 'writable_paths = ["/var/lib/shop/"]'),
         ("/var/log/shop.log", 'writable_paths = ["/var/log/shop.log"]'),
+        # A path inside the package is declared as data instead.
         (f"{PACKAGE}/app/uploads/a.png", 'data = ["app/uploads/"]'),
         (f"{PACKAGE}/notes.db", 'data = ["notes.db"]'),
         ("/", None),
