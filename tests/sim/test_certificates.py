@@ -1,7 +1,8 @@
 """Test TLS certificate renewal across several hosts, over months of virtual time.
 
 Every host must always have a valid certificate, and the hosts together must stay within the rate
-limits of the certificate authority (CA).
+limits of the certificate authority (CA). `World(N, domains)` simulates N hosts, and `run` advances
+the time by a number of seconds.
 """
 
 from __future__ import annotations
@@ -35,11 +36,13 @@ def test_last_surviving_host_renews_the_certificate() -> None:
         for _ in range(200):
             world.run(DAY)
             assert world.has_valid_certificate(world.hosts[1 - lost], WWW)
+        # 200 days include the first order and three renewals.
         assert world.count_orders(WWW) == 4
 
 
 def test_another_host_takes_over_when_the_ordering_host_is_lost() -> None:
     world = World(2, [WWW])
+    # The highest-ranked host places the order.
     first = rank_hosts(WWW, [host.name for host in world.hosts])[0]
     (ordering_host,), (other,) = (
         [host for host in world.hosts if (host.name == first) is is_first]
@@ -48,6 +51,7 @@ def test_another_host_takes_over_when_the_ordering_host_is_lost() -> None:
     world.run(10)
     assert ordering_host.order is not None
     world.run(10)
+    # The other host sees the order in progress, and takes over once its claim expires.
     assert get_stage(other, WWW) is Stage.ASKING
     world.stop(ordering_host)
     world.run(CLAIM_S + 60)
@@ -59,12 +63,14 @@ def test_partitioned_hosts_order_one_certificate_each() -> None:
     world = World(4, [WWW])
     world.run(1)
     for number, host in enumerate(world.hosts):
+        # Put each host into its own partition.
         host.partition = number
         host.documents = dict(world.hosts[0].documents)
     world.run(DAY)
     assert world.count_orders(WWW) == 4
     assert world.authority.rate_limited == 0
     for host in world.hosts:
+        # After the partition heals, the hosts agree on one certificate without a new order.
         host.partition = 0
     world.run(DAY)
     assert len({host.certificates[WWW] for host in world.hosts}) == 1
@@ -80,6 +86,7 @@ def test_invalid_domains_neither_exhaust_rate_limits_nor_block_other_domains() -
     order_count = len(world.authority.orders)
     world.run(DAY)
     assert world.authority.rate_limited == 0
+    # The invalid domains cause fewer than 12 orders per hour.
     assert len(world.authority.orders) - order_count < 24 * 12
     world.authority.invalid_domains.clear()
     world.run(DAY)
@@ -98,6 +105,7 @@ def run_seed(seed: int) -> World:
         host.clock_skew_s = rng.uniform(-300, 300)
     world.run(DAY)
     outage_s = 0.0
+    # The simulated clock starts on day 1,000.
     while world.now < 1_180 * DAY:
         host = rng.choice(world.hosts)
         match rng.choice(("stop", "start", "start", "split", "heal", "heal", "outage")):
@@ -124,6 +132,7 @@ def run_seed(seed: int) -> World:
         ), (seed, world.now)
     assert world.authority.rate_limited == 0, seed
     for name in names:
+        # Half a year needs up to four certificates, which partitioned hosts may each order.
         assert world.count_orders(name) <= 4 * len(world.hosts), (seed, name)
     return world
 

@@ -52,15 +52,18 @@ def test_changes_to_one_key_are_a_conflict_until_an_operator_resolves_it(fleet, 
     a, b = start_web(fleet)
     fleet.partition([a], [b])
     configure(a, 'word = "from a"')
+    # Two changes give b the higher revision, so its value wins.
     configure(b, 'word = "draft"')
     configure(b, 'word = "from b"')
     fleet.heal()
     fleet.until_serving(word="from b")
     fleet.until("an incident is opened", lambda: "degraded" in list_incidents(b))
+    # The conflict survives an unrelated change and a reboot.
     configure(a, 'password = "unrelated"')
     a.restart()
     fleet.wait(60)
     (row,) = list_conflicts(a)
+    # The conflict names the key and the displaced host. Values are shown only with --reveal.
     assert (row["keys"], row["host"].split()[0], "values" in row) == (["word"], "h1", False)
     assert "from a" in run(b, "ring", "conflicts", "--reveal")
     assert row["id"] in run(b, "ring", "status")
@@ -97,6 +100,7 @@ def test_concurrent_rollouts_of_different_releases_conflict(fleet):
     fleet.wait(1200)
     fleet.heal()
     fleet.wait(600)
+    # The document `change` stores the group's rollout.
     assert [row["document"] for row in list_conflicts(a)] == [f"group/{GROUP}/change"]
 
 
@@ -108,12 +112,14 @@ def test_displaced_release_is_a_conflict_even_if_a_config_change_followed_it(fle
     run(a, "rollout", "start", GROUP, "--release", release, "--wait=0")
     fleet.wait(1200)
     configure(a, 'word = "from a"')
+    # The other side makes more changes, so that its rollout wins.
     for number in range(4):
         configure(b, f'password = "{number}"')
         fleet.wait(600)
     fleet.heal()
     fleet.wait(600)
     assert not b.serves(release=release)
+    # The document `change` stores the group's rollout.
     assert [row["document"] for row in list_conflicts(a)] == [f"group/{GROUP}/change"]
 
 
@@ -128,6 +134,7 @@ def test_concurrent_uploads_conflict_only_if_their_contents_differ(fleet):
     (row,) = list_conflicts(a)
     assert row["document"] == f"group/{GROUP}/file/own"
     run(a, "ring", "resolve", row["id"], "--keep", "displaced")
+    # Each host uploaded its own name, so the file must now hold the displaced host's name.
     expected = row["host"].split()[0].encode()
     for host in (a, b):
         path = host.root.path / "svc/web/files/own"
@@ -141,6 +148,7 @@ def test_token_revocation_is_permanent_and_reports_unconfirmed_hosts(fleet):
     first, second = (
         a.send_command("sup token create", name=name)["token"] for name in ("one", "two")
     )
+    # Creating tokens does not wait for other hosts. Revoking one waits briefly for them to confirm.
     assert fleet.now - started_at < 0.1
     assert a.send_command("sup token revoke", id=first)["unconfirmed"] == []
     assert fleet.now - started_at < 2
@@ -149,6 +157,7 @@ def test_token_revocation_is_permanent_and_reports_unconfirmed_hosts(fleet):
     fleet.isolate(c)
     (unconfirmed,) = a.send_command("sup token revoke", id=second)["unconfirmed"]
     assert unconfirmed.startswith("h3")
+    # The isolated host's newer token list still has the revoked token, but must not restore it.
     late = [c.send_command("sup token create", name="late")["token"] for _ in range(3)]
     fleet.heal()
     fleet.wait(90)

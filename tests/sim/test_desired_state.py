@@ -45,12 +45,14 @@ def test_changes_during_an_instance_refresh_reach_the_new_hosts(tmp_path: Path) 
         fleet.wait(30)
         assert all(process.config["release"] != release for process in fleet.processes)
         fleet.aws.is_refreshing = False
+        # Both changes, which were held back so far, are rolled out once the refresh has ended.
         fleet.until_serving(release=release, word="second")
 
 
 def test_a_paused_change_survives_scaling_to_zero(tmp_path: Path) -> None:
     with simulated_fleet(tmp_path, snapshot=True) as fleet:
         (old,) = start_hosts(fleet, 1)
+        # Freeze rollouts (`hold`) until the change is paused, and then lift the freeze.
         old.send_command("deploy hold", group=GROUP)
         old.send_command("config apply", group=GROUP, body=b'word = "second"', wait_s=0)
         old.send_command("deploy pause", group=GROUP)

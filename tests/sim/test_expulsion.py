@@ -56,10 +56,12 @@ def test_expelled_host_loses_access_without_restarting_other_services(fleet):
     process_count = len(fleet.processes)
 
     reply = json.loads(run(a, "ring", "expel", "h4", "--json"))
+    # All three remaining hosts have the new key. The reply lists the secrets that h4 could read.
     assert (len(reply["members"]), reply["waiting_for"], reply["absent"]) == (3, [], [])
     assert [(secret["group"], secret["key"]) for secret in reply["secrets"]] == [
         (GROUP, "password")
     ]
+    # The expelled host's change has no effect, and its tokens and secret access are revoked.
     configure(stolen, 'word = "evil"')
     stolen.restart()
     fleet.wait(120)
@@ -137,7 +139,7 @@ def test_a_host_that_stopped_before_the_expelling_host_joined_catches_up(fleet):
     a, absent, stolen = fleet.add_hosts(3)
     fleet.wait(30)
     absent.shut_down()
-    fleet.wait(3900)
+    fleet.wait(3900)  # A stopped member is forgotten in an hour.
     new = fleet.add_host()
     fleet.wait(30)
     new.send_command("ring expel", member="h3")
@@ -154,6 +156,7 @@ def test_manually_excluded_host_cannot_fetch_the_new_key(fleet, is_excluded_firs
     fleet.wait(60)
     if not is_excluded_first:
         a.send_command("ring expel", member="h4")
+    # Rotate the key manually, and exclude the host that is offline.
     old = a.internals.ring.keyring.primary_id.hex()
     a.send_command("ring key use", key=a.send_command("ring key add")["key"])
     a.send_command("ring key remove", key=old, exclude=True)
@@ -175,6 +178,7 @@ def test_tokens_sent_by_an_expelled_host_to_a_partitioned_member_are_revoked(fle
     own_token = a.send_command("sup token create", name="ann")["token"]
     fleet.heal()
     fleet.step_until("the key arrives", lambda: get_keys(cut_off) == get_keys(a))
+    # Check as soon as the new key has arrived, and again a minute later.
     for _ in range(2):
         for host in (a, cut_off):
             assert not host.internals.remote.is_operator(token)
@@ -201,6 +205,7 @@ def test_both_copies_of_a_generated_password_are_rotated(fleet):
     def read(group, key):
         return sealed.read(a.internals.records, a.internals.ring.identity.key, f"{group}/{key}")
 
+    # Both copies have the same new value. The API key is not generated, so it stays unchanged.
     assert read(*copies[0]) == read(*copies[1]) != read("shop.default", "api_key") == "old"
     assert len(sealed.get_stored_secret(a.internals.records, *copies[0]).readers) == 1
 
@@ -216,6 +221,7 @@ def test_the_snapshot_is_saved_again_with_the_new_key(tmp_path):
         for host in fleet.hosts:
             host.kill_supervisor()
         fleet.wait(120)
+        # `thing` only names the input in error messages.
         assert GROUP in decrypt(fleet.aws.snapshot, a.internals.ring.keyring, thing="").groups
 
 
@@ -240,5 +246,6 @@ def test_one_of_300_hosts_is_expelled_within_ten_seconds(fleet, monkeypatch):
     print(
         f"locked out after {max(switched_at):.1f} s, confirmed after {fleet.now - started_at:.1f} s"
     )
+    # All 299 remaining hosts have switched to the new key within ten seconds.
     assert (len(reply["members"]), max(switched_at) <= 10) == (299, True)
     assert get_keys(hosts[-1]).isdisjoint(get_keys(hosts[0]))

@@ -21,6 +21,7 @@ def test_a_fleet_recovers_from_a_partition_a_power_cut_and_a_reboot(tmp_path: Pa
         a, b, c = fleet.add_hosts(3)
         fleet.until_serving(word="first")
 
+        # A change reaches a partitioned host only after the partition heals.
         fleet.partition([a], [b, c])
         b.apply("web.default", 1, 'word = "second"', wait_s=0)
         fleet.wait(10)
@@ -28,9 +29,11 @@ def test_a_fleet_recovers_from_a_partition_a_power_cut_and_a_reboot(tmp_path: Pa
         fleet.heal()
         fleet.until_serving(word="second")
 
+        # A host without power is not healthy at the load balancer.
         c.power_off()
         assert fleet.balancer.healthy == ["h1", "h2"]
         c.power_on()
+        # One host reboots. Another loses its supervisor, but keeps its service's process.
         a.restart()
         process = b.process()
         b.kill_supervisor()
@@ -50,6 +53,7 @@ def test_new_hosts_restore_the_release_and_the_secret_from_the_snapshot(tmp_path
         fleet.wait(15)
         result = old.stead("config", "apply", "--secret", "web.default", "password", stdin="new")
         assert result.returncode == 0, result.stderr
+        # The rules allow future hosts to decrypt the secret.
         old.send_command("config secret-readers", group="web.default", rules=SECRET_RULES)
         fleet.until_serving(password="new")
 

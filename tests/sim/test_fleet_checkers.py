@@ -33,6 +33,7 @@ def launch(fleet: Fleet, size: int, **policy: object) -> FleetOperator:
 
 def test_budget_checker_detects_too_many_unavailable_hosts(tmp_path: Path) -> None:
     with simulated_fleet(tmp_path) as fleet:
+        # The rollout updates two of three hosts at once, but the checker allows only one.
         operator = launch(fleet, 3, max_unavailable=2)
         BudgetChecker(fleet, max_unavailable=1)
         operator.publish_release()
@@ -59,6 +60,7 @@ def test_regression_checker_detects_a_change_lost_from_disk(tmp_path: Path) -> N
         shutil.copytree(host.root.sup, tmp_path / "old")
         operator.configure(host)
         await_convergence(fleet, operator.latest)
+        # Record the change as acknowledged, and then restore the disk from before it.
         checker.collect_acknowledgements()
 
         host.power_off()
@@ -71,14 +73,17 @@ def test_regression_checker_detects_a_change_lost_from_disk(tmp_path: Path) -> N
 
 
 def test_a_change_must_take_effect_or_be_reported_as_failed(tmp_path: Path) -> None:
+    """`find_obstacle` returns the reason why the fleet has not converged, if there is one."""
     with simulated_fleet(tmp_path) as fleet:
         operator = launch(fleet, 1)
         assert not find_obstacle(fleet, operator.latest)
+        # Without the depot (package server), the release neither takes effect nor fails.
         fleet.depot.is_reachable = False
         operator.publish_release(is_bad=True)
         fleet.wait(10)
         assert find_obstacle(fleet, operator.latest)
 
+        # Now the release is tried and reported as failed, which counts as convergence.
         fleet.depot.is_reachable = True
         await_convergence(fleet, operator.latest)
         assert any(process.config["crash"] for process in fleet.processes)

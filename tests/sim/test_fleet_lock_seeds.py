@@ -37,7 +37,11 @@ pytestmark = [pytest.mark.simulation, pytest.mark.long]
     ],
 )
 def test_locked_fleet_satisfies_its_invariants(seed, admission, episode):
-    """Each seed must also still generate the admission mode and episode it was chosen for."""
+    """Each seed must also still generate the situation that it was chosen for.
+
+    `admission` is how new hosts get permission to run the service. `episode` is a step of the
+    scenario that must appear in the log.
+    """
     outcome = run_seed(seed)
     assert outcome.error is None, outcome.describe()
     assert repr(admission) in outcome.log[0]

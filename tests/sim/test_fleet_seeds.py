@@ -2,6 +2,9 @@
 
 A seed determines the whole scenario, and each seed here was chosen for the situation that it
 generates. `make fleet-seeds` runs thousands of seeds.
+
+`is_varied=False` limits a scenario to rolling updates and temporary faults. `may_lock=False`
+excludes clusters in which changes need an operator's signature.
 """
 
 import pytest

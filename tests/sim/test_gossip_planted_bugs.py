@@ -25,6 +25,7 @@ def test_at_least_a_dozen_distinct_bugs_are_planted() -> None:
         == len({bug.name for bug in BUGS})
         == len(BUGS)
     )
+    # Each bug must name scenarios or random seeds that detect it.
     assert all(bug.scenarios or bug.first_seed is not None for bug in BUGS)
 
 

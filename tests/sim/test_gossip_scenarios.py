@@ -24,6 +24,7 @@ def test_mismatched_trace_is_reported_and_rewrite_updates_it(
     tmp_path: Path, capsys: pytest.CaptureFixture[str]
 ) -> None:
     scenario_path = tmp_path / "wrong.txt"
+    # The commands come before `----`, and the recorded trace, wrong here, comes after it.
     scenario_path.write_text("ring 2 seed=1\nuntil one view within 20\n----\nsomething else\n")
     assert main([str(scenario_path)], SCENARIO_DIR, run_scenario) == 1
     assert "wrong.txt differs" in capsys.readouterr().out

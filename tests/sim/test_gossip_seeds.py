@@ -76,6 +76,7 @@ def test_trace_does_not_depend_on_the_python_hash_seed() -> None:
 def test_failure_report_includes_the_faults_and_a_replay_command(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
+    # Force a failure: allow no time to converge, and always report a difference.
     monkeypatch.setattr("tests.support.sim.gossip.seeds.HEALED_PERIODS", -1)
     monkeypatch.setattr(
         "tests.support.sim.gossip.seeds.list_differences", lambda ring: ["nobody agrees"]
@@ -88,6 +89,7 @@ def test_failure_report_includes_the_faults_and_a_replay_command(
     assert f"faults: {draw_faults(7)}" in report
     assert "replay: python -m tests.support.sim.gossip.seeds --seed 7\n" in report
     with pytest.raises(SeedError) as failure:
+        # The replay command must include overridden faults.
         run_seed(7, override_faults(7, {"loss": "0.5", "pause": "2"}))
     assert "pause=2" in str(failure.value).split("replay: ")[1].splitlines()[0]
 

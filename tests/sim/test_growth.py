@@ -181,11 +181,13 @@ async def replace_hosts(settings, keyring, signer, scratch):
         host.sync_with(admin)
         admin.save()
         password = sealed.read(host.records, host.ring.identity.key, f"{GROUP}/password")
+        # The password was last changed in the most recent even iteration.
         assert password == f"value-{number - number % 2:04}"
         if number and number % MEASUREMENT_INTERVAL == 0:
             sizes = {**measure_state(admin, host), "bytes to join": join_bytes}
             print(number, sizes)
             baseline = baseline or sizes
+            # No size may exceed its first measurement by more than 10%.
             assert [name for name in sizes if sizes[name] > 1.1 * baseline[name]] == []
             assert host.ring.prover.find_permit(GROUP) is not None
             assert host.records.is_locked == (signer is not None)
@@ -201,11 +203,13 @@ def test_ring_state_stays_bounded_while_hosts_are_replaced(tmp_path, monkeypatch
     people = OperatorAccounts(tmp_path / "people", monkeypatch)
     signers, redeem = [None], Challenges.redeem
 
+    # Capture the operator's authorization, so that later changes can reuse it.
     def keep_signer(*arguments):
         signers.append(redeem(*arguments))
         return signers[-1]
 
     monkeypatch.setattr(Challenges, "redeem", keep_signer)
+    # Lower the caps, so that these lists are full by the first measurement.
     monkeypatch.setattr(absent_members, "ABSENT_MAX", 20)
     monkeypatch.setattr(forgotten_readers, "FORGOTTEN_KEPT", 4)
     monkeypatch.setattr(secret_permits, "TAKEOVER_DELAY_S", 0)
@@ -221,6 +225,7 @@ def test_ring_state_stays_bounded_while_hosts_are_replaced(tmp_path, monkeypatch
         keyring = admin.internals.ring.keyring
         admin.power_off()
 
+        # Reboot the host with `replace_hosts`, which has the assertions, as its main loop.
         async def supervise(settings):
             await replace_hosts(settings, keyring, signers[-1], tmp_path / "scratch")
             raise daemon.EndError(0, "all hosts have been replaced")
@@ -230,4 +235,5 @@ def test_ring_state_stays_bounded_while_hosts_are_replaced(tmp_path, monkeypatch
         monkeypatch.setattr(daemon, "supervise", supervise)
         admin.power_on()
         fleet.wait(2 * REPLACEMENTS * INTERVAL_S)
+        # The host powers off once `replace_hosts` has finished.
         assert not admin.is_powered

@@ -40,7 +40,7 @@ def count_runs(fleet):
 
 
 def collect_job_runs(fleet, periods):
-    """Return the hosts that run the job in the next periods."""
+    """Wait for `periods` scheduled times, and return the host name of each run, sorted."""
     before = count_runs(fleet)
     fleet.wait(periods * PERIOD_S)
     return sorted((count_runs(fleet) - before).elements())
@@ -48,6 +48,7 @@ def collect_job_runs(fleet, periods):
 
 @pytest.mark.parametrize(("mode", "runs"), [("once", 2), ("each-host", 4)])
 def test_the_mode_decides_how_often_a_job_runs(fleet, mode, runs):
+    """The group has two hosts, and the job is due twice."""
     start_group(fleet, jobs=mode)
     assert len(collect_job_runs(fleet, 2)) == runs
 

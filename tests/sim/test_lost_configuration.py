@@ -44,12 +44,14 @@ def test_a_missing_version_is_an_incident_until_a_peer_supplies_it(tmp_path, mon
         new.power_on()
         fleet.wait(120)
         assert "degraded" in list_incident_kinds(new)
+        # Without rollouts, the service falls back to version 2. With them, it does not start.
         assert new.serves(word="two") if strategy == "none" else new.process() is None
 
         fleet.heal()
         fleet.until_serving(word="three")
         fleet.until("the incident is resolved", lambda: "degraded" not in list_incident_kinds(new))
         fleet.partition([old], [new])
+        # The version is now on disk, so a reboot without the peer works.
         new.restart()
         fleet.until_serving(word="three")
 

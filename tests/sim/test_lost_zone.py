@@ -30,7 +30,7 @@ SEEDS = range(6)
 
 
 def wait_for_leader(ring: ElectorGroup, within_s: float = ELECTION_TIMEOUT_S) -> str | None:
-    """Wait for a leader and return its name, or None after the timeout."""
+    """Wait for a leader (the lease's holder), and return its name or None after the timeout."""
     deadline = ring.world.now + within_s
     while ring.holder() is None and ring.world.now < deadline:
         ring.world.run(ring.world.now + 1)
@@ -52,6 +52,7 @@ def test_leader_is_elected_in_a_surviving_zone(seed: int, lost_zone: str) -> Non
     leader = wait_for_leader(ring)
     assert leader is not None
     assert zones[leader] != lost_zone
+    # If the leader was lost, its successor must have a higher fencing token.
     assert ring.highest_token > token or not was_leader
 
 
@@ -69,6 +70,7 @@ def test_two_electors_in_the_lost_zone_leave_no_majority() -> None:
 def test_each_zone_keeps_an_elector_while_all_hosts_are_replaced(seed: int) -> None:
     """Hosts are replaced one at a time within their zone, as the template's --max-age does."""
     rng = Random(seed)
+    # Map the 16-byte IDs of nine hosts to their zones.
     zones = {bytes([number]) * 16: ZONES[number % 3] for number in range(1, 10)}
     electors: tuple[MemberId, ...] = tuple(
         next(member for member, member_zone in zones.items() if member_zone == zone)
@@ -77,6 +79,7 @@ def test_each_zone_keeps_an_elector_while_all_hosts_are_replaced(seed: int) -> N
     old_hosts = list(zones)
     rng.shuffle(old_hosts)
     for number, host in enumerate(old_hosts):
+        # Launch the replacement, and adjust the electors until no further change is needed.
         zones[bytes([100 + number]) * 16] = zones[host]
         eligible = [member for member in zones if member != host]
         leader = next(member for member in electors if member != host)
@@ -94,6 +97,10 @@ def test_each_zone_keeps_an_elector_while_all_hosts_are_replaced(seed: int) -> N
 
 
 def create_fleet(seed: int, absent: AbsentPolicy) -> Fleet:
+    """Return nine hosts on release 0. `absent` says when a rollout may skip unreachable hosts.
+
+    A `RolloutTarget` is a release and a configuration version, where None leaves it unchanged.
+    """
     policy = Policy(max_unavailable=Amount(1), min_healthy_s=3.0, deadline_s=20.0, absent=absent)
     fleet = Fleet(seed, 9, policy=policy, start=RolloutTarget(release(0), 0))
     for number, host in enumerate(fleet.hosts.values()):
@@ -107,6 +114,7 @@ def lose_zone(fleet: Fleet, zone: str) -> tuple[list[Host], list[Host]]:
     lost = [host for host in fleet.hosts.values() if host.zone == zone]
     for host in lost:
         host.crash()
+        # Move the host to the other side of a network partition.
         fleet.sides[host.name] = 1
     return lost, [host for host in fleet.hosts.values() if host not in lost]
 

@@ -13,7 +13,7 @@ RECEIVER: Address = ("10.0.0.2", 9638)
 
 
 class Recorder:
-    """A host that records everything it receives."""
+    """A host that records everything it receives. A `number` is the host's ID for a stream."""
 
     def __init__(self, network: Network, address: Address) -> None:
         self.network, self.address = network, address
@@ -42,7 +42,7 @@ class Recorder:
 
 @pytest.fixture
 def network() -> Network:
-    return Network(World(7))
+    return Network(World(seed=7))
 
 
 def count_delivered(network: Network, count: int = 1000) -> int:
@@ -50,23 +50,23 @@ def count_delivered(network: Network, count: int = 1000) -> int:
     recorder = Recorder(network, RECEIVER)
     for number in range(count):
         network.send(SENDER, RECEIVER, number)
-    network.world.run(network.world.now + 60)
+    network.world.run(until=network.world.now + 60)
     return len(recorder.events)
 
 
 def test_datagrams_are_lost_and_duplicated_at_the_configured_rates(network: Network) -> None:
     assert count_delivered(network) == 1000
     network.loss = 0.25
-    assert 690 < count_delivered(network) < 810
+    assert 690 < count_delivered(network) < 810  # About 750 of 1,000.
     network.loss, network.duplication = 0.0, 0.1
-    assert 1060 < count_delivered(network) < 1140
+    assert 1060 < count_delivered(network) < 1140  # About 1,100.
 
 
 def test_blocked_link_affects_only_one_direction(network: Network) -> None:
     network.blocked.add((RECEIVER, SENDER))
-    assert count_delivered(network, 5) == 5
+    assert count_delivered(network, count=5) == 5
     network.blocked.add((SENDER, RECEIVER))
-    assert count_delivered(network, 5) == 0
+    assert count_delivered(network, count=5) == 0
 
 
 def test_partition_blocks_both_directions_until_healed(network: Network) -> None:
@@ -77,7 +77,7 @@ def test_partition_blocks_both_directions_until_healed(network: Network) -> None
     assert not network.cut(SENDER, ("10.0.0.3", 9638))
     network.isolated.add(SENDER)
     network.heal()
-    assert count_delivered(network, 5) == 5
+    assert count_delivered(network, count=5) == 5
 
 
 def test_reordered_datagrams_arrive_out_of_order(network: Network) -> None:
@@ -85,7 +85,7 @@ def test_reordered_datagrams_arrive_out_of_order(network: Network) -> None:
     network.reorder = 0.3
     for number in range(200):
         network.world.at(number * 0.01, network.send, SENDER, RECEIVER, number)
-    network.world.run(60)
+    network.world.run(until=60)
     assert recorder.events != sorted(recorder.events)
     assert len(recorder.events) == 200
 
@@ -95,25 +95,25 @@ def test_stream_delivers_all_frames_in_order_despite_packet_loss(
     network: Network, loss: float
 ) -> None:
     client, server = Recorder(network, SENDER), Recorder(network, RECEIVER)
-    stream = network.connect(client, 1, RECEIVER)  # type: ignore[arg-type]
-    network.world.run(1)
+    stream = network.connect(client, number=1, to=RECEIVER)  # type: ignore[arg-type]
+    network.world.run(until=1)
     assert client.events == ["opened"]
     network.loss = loss
     frames = [bytes([number]) for number in range(100)]
     for frame in frames:
         network.write(*stream, frame)
     network.close(*stream)
-    network.world.run(300)
+    network.world.run(until=300)
     assert server.events == [*frames, "closed"]
 
 
 def test_blocked_stream_times_out_at_both_ends(network: Network) -> None:
     client, server = Recorder(network, SENDER), Recorder(network, RECEIVER)
-    stream = network.connect(client, 1, RECEIVER)  # type: ignore[arg-type]
-    network.world.run(1)
+    stream = network.connect(client, number=1, to=RECEIVER)  # type: ignore[arg-type]
+    network.world.run(until=1)
     network.blocked.add((SENDER, RECEIVER))
     network.write(*stream, b"lost")
-    network.world.run(GIVE_UP_S + 5)
+    network.world.run(until=GIVE_UP_S + 5)
     assert client.events == ["opened", "closed"]
     assert server.events == ["closed"]
 
@@ -123,12 +123,13 @@ def test_connection_is_refused_without_a_listener_and_times_out_without_a_host(
 ) -> None:
     client, server = Recorder(network, SENDER), Recorder(network, RECEIVER)
     server.listening = False
-    network.connect(client, 1, RECEIVER)  # type: ignore[arg-type]
-    network.world.run(0.1)
+    network.connect(client, number=1, to=RECEIVER)  # type: ignore[arg-type]
+    network.world.run(until=0.1)
     assert client.events == ["closed"]
+    # A silent host does not even refuse, so this connection closes only after a timeout.
     server.silent = True
-    network.connect(client, 2, RECEIVER)  # type: ignore[arg-type]
-    network.world.run(1)
+    network.connect(client, number=2, to=RECEIVER)  # type: ignore[arg-type]
+    network.world.run(until=1)
     assert client.events == ["closed"]
-    network.world.run(10)
+    network.world.run(until=10)
     assert client.events == ["closed", "closed"]

@@ -80,6 +80,7 @@ def boot_last_host(fleet, monkeypatch, words=("one", "two")):
 
 
 def run(host, *words, stdin="", code=0):
+    """Run a command, check its exit code (5 means not found), and return its output."""
     result = host.stead(*words, stdin=stdin)
     assert result.returncode == code, result.stderr
     return result.stdout + result.stderr
@@ -149,6 +150,7 @@ def test_commands_use_the_retained_configuration_or_report_the_outdated_history(
 @pytest.mark.long
 def test_host_can_start_a_rollout_that_does_not_include_it(fleet, monkeypatch):
     new, _ = boot_last_host(fleet, monkeypatch)
+    # Build the rollout with an empty member list (roster) and an outdated starting state.
     proposer = new.internals.proposer
     build = proposer.build_proposal
     monkeypatch.setattr(
@@ -169,6 +171,7 @@ def test_the_channel_starts_no_rollout_while_the_quarantine_is_unknown(fleet, mo
     fleet.publish("t/web/3")
     fleet.wait(150)
     assert list_started_states(fleet, new) == {tuple(state.values())}
+    # `held_back` explains why a new release is not rolled out.
     assert "stored rollout" in new.service_status("web")["held_back"]
 
 
@@ -176,6 +179,7 @@ def test_the_channel_starts_no_rollout_while_the_quarantine_is_unknown(fleet, mo
 def test_incident_is_open_only_while_the_service_follows_rollouts(fleet, monkeypatch):
     new, state = boot_last_host(fleet, monkeypatch)
     new.apply("web.b", 2, 'word = "other"', wait_s=0)
+    # Stopping the service, pinning it and moving it to another group each end the incident.
     for disable_command, enable_command in [
         (("stop", "web"), ("start", "web")),
         (("load", state["release"], "--force"), ("load", "t/web", "--force")),
@@ -203,6 +207,7 @@ def test_history_is_trusted_again_if_a_late_revision_contains_the_running_state(
     new, _ = boot_last_host(fleet, monkeypatch)
     records, group = new.internals.records, ServiceGroup.parse(GROUP)
     [newest, oldest] = new.internals.rollouts.revisions(group)
+    # Build the state that the host has kept. `pin` is its configuration version.
     choice = new.internals.services["web"].records.current
     kept = replace(
         newest.desired,
@@ -210,6 +215,7 @@ def test_history_is_trusted_again_if_a_late_revision_contains_the_running_state(
         config=choice.pin,
         config_hash=choice.pin_hash,
     )
+    # Add a revision that starts from this state, as if it had arrived late.
     history = records.history(document.key_of(group))
     body = replace(oldest, base=kept).body()
     late = history[-1]._replace(body=body, signature=b"late")
@@ -253,10 +259,12 @@ def test_a_pinned_service_starts_with_the_configuration_rolled_out_for_its_packa
 
 def test_a_pinned_release_that_is_missing_is_retried_without_switching_again(fleet):
     host, spec_file, spec_text = roll_out_and_unload(fleet)
+    # Pin the service to a release that does not exist.
     spec_file.write_text(spec_text.replace("t/web", "t/web/9/20200101000000"))
     fleet.wait(20)
     entries = map(json.loads, host.log().splitlines())
     changes = [entry["because"] for entry in entries if entry["kind"] == "change"]
+    # The switch is logged only once, however often the installation is retried.
     assert sum("last good state" in text for text in changes) == 1
 
 
@@ -269,9 +277,11 @@ def test_a_formerly_pinned_host_follows_a_rollout_that_a_peer_serves(fleet):
     finish_rollout(fleet, word="one")
     second = fleet.add_host()
     fleet.until_serving(word="one")
+    # Pin the second host to a release that no rollout contains.
     newer = fleet.publish("t/web/2", channel="unstable")
     run(second, "svc", "load", newer, "--force", "--strategy", "rolling")
     fleet.until("the pinned release serves", lambda: second.serves(release=newer))
+    # Remove the pin while the host is off.
     run(second, "svc", "stop", "web")
     second.power_off()
     [spec_file] = second.root.path.rglob("specs/web.spec")

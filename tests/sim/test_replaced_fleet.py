@@ -29,6 +29,7 @@ def test_replacement_host_boots_in_isolation_with_the_latest_state(tmp_path: Pat
         fleet.load("t/web", strategy="rolling", policy={"min_healthy_time": "2s"})
         old_hosts = fleet.add_hosts(3)
         fleet.until_serving()
+        # Build up a history of five releases and five configurations.
         for version in range(1, 6):
             release = fleet.publish(f"t/web/{version + 1}")
             finish_rollout(fleet, release=release)
@@ -36,6 +37,7 @@ def test_replacement_host_boots_in_isolation_with_the_latest_state(tmp_path: Pat
             old_hosts[version % 3].apply(GROUP, version, f'word = "{word}"', wait_s=0)
             finish_rollout(fleet, release=release, word=word)
 
+        # Replace every host.
         for host in old_hosts:
             fleet.add_host()
             fleet.until_serving(release=release, word=word)
@@ -46,6 +48,7 @@ def test_replacement_host_boots_in_isolation_with_the_latest_state(tmp_path: Pat
         for host in fleet.hosts:
             host.power_off()
         for host in fleet.hosts:
+            # Boot one host at a time. Its first and only start must use the latest state.
             earlier_starts = len(fleet.processes)
             host.power_on()
             fleet.wait(2 * BOOT_S)

@@ -107,6 +107,7 @@ def test_a_secret_that_breaks_the_service_stops_at_the_first_host(fleet):
     files = {"config/service.json": CONFIG.replace(CRASH, crashes)}
     hosts, healthy_counts = start_group(fleet, files, policy={"progress_deadline": "1m"})
     use_secret(fleet, hosts[0], healthy_counts)
+    # --revoke-old prevents an automatic rollback to the previous password.
     set_password(hosts[0], "bad", "--revoke-old")
     fleet.until(
         "an incident is opened", lambda: "degraded" in list_incident_kinds(hosts[0]), within_s=180
@@ -114,6 +115,7 @@ def test_a_secret_that_breaks_the_service_stops_at_the_first_host(fleet):
     assert healthy_counts == [2]
     (broken,) = (host for host in hosts if not host.serves())
     waiting = next(host for host in hosts if host.serves())
+    # The waiting host's current status names the host that blocks it.
     assert broken.name in waiting.stead("why", "web").stdout.rpartition("now:")[2]
 
     set_password(hosts[0], "two")
@@ -133,6 +135,7 @@ def test_a_member_that_serves_after_a_failed_turn_applies_the_corrected_secret(f
     set_password(hosts[0], "one", "--for", "h1,h2,h3")
     fleet.until("the rollout ends", lambda: count_hosts_with("one") == 3)
     fleet.wait(15)
+    # --revoke-old prevents an automatic rollback to the previous password.
     set_password(hosts[0], "bad", "--revoke-old")
     fleet.wait(30)
     assert count_hosts_with("bad") == 1
@@ -145,6 +148,7 @@ def test_a_member_that_serves_after_a_failed_turn_applies_the_corrected_secret(f
 def test_a_rollout_and_a_bind_share_the_limit(fleet, rollout_first):
     hosts, healthy_counts = start_group(fleet)
     changes = [lambda: add_database(hosts[1]), lambda: fleet.publish("t/web/2")]
+    # The flag is the index of the first change. The other one follows during its restarts.
     changes[rollout_first]()
     fleet.until("a host restarts", lambda: healthy_counts)
     changes[not rollout_first]()

@@ -66,6 +66,7 @@ def test_locking_restarts_no_service_and_later_changes_need_a_signature(fleet, p
     lock(b, people)
     fleet.wait(120)
     assert len(fleet.processes) == process_count
+    # Locking loses no replicated document, and the hosts agree on the new set.
     assert documents <= list_documents(a) == list_documents(c)
     assert list_members(a) == ["h1", "h2", "h3"]
 
@@ -113,12 +114,14 @@ def test_no_forgery_of_a_stolen_host_is_accepted(fleet, people, tmp_path, change
     people.log_in("thief")
     forgeries = thief.forge_documents(GROUP, a.internals.ring.identity.key.id, old_records)
     forgeries += [thief.forge_list(people.get_line("thief")), *old_records]
+    # Make sure that the test really tries a large number of variants.
     assert len(forgeries) > 1000
     accepted = [record for record in forgeries if b.internals.records.merge(record)]
     # Any member may record the use of a join token, which includes repeating the same document.
     current_tokens = progress.list_claims(thief.records.get("ring/join"))
     assert {record.key for record in accepted} <= {"ring/join"}
     assert all(progress.list_claims(record) == current_tokens for record in accepted)
+    # No other document has changed.
     assert {record.key for record in list_documents(b) ^ documents} <= {"ring/join"}
 
 
@@ -140,6 +143,7 @@ def test_host_cannot_join_a_group_or_claim_a_domain_without_permission(fleet, pe
     assert list_domains() == ("blog.example.org",)
     people.log_in("thief")
     run(stolen, "svc", "load", "t/web")
+    # The thief disables the lock on the stolen host. The status field `lock` holds a warning.
     StolenHost(stolen.settings, RING).disable_lock()
     assert stolen.service_status("web")["lock"]
     stolen.kill_supervisor()
@@ -147,6 +151,7 @@ def test_host_cannot_join_a_group_or_claim_a_domain_without_permission(fleet, pe
     text = 'web.domains = ["blog.example.org", "shop.example.org"]'
     assert apply_config(stolen, text, "blog.default").returncode == 0
     fleet.wait(60)
+    # The stolen host claims the shop's domain and runs web, but the other hosts ignore both.
     assert stolen.member("blog").web.domains == ("blog.example.org", "shop.example.org")
     assert list_domains() in (None, ("blog.example.org",))
     assert list_members(a) == ["h1", "h2"]
@@ -213,6 +218,7 @@ def test_a_member_cannot_make_the_others_install_a_release_outside_their_channel
     fleet.wait(600)
     assert not any(host.internals.root.package(Ident.parse(untested)).exists() for host in (a, b))
     assert all(host.serves() for host in (a, b))
+    # An operator can roll out the same release.
     a.stead("rollout", "abort", GROUP)
     run(a, "rollout", "start", GROUP, "--release", untested, "--despite-quarantine")
     fleet.until_serving(release=untested)
@@ -255,6 +261,7 @@ def test_auto_scaling_replaces_every_host_without_an_operator(tmp_path, people, 
             run(host, "svc", "load", "t/web", "--strategy", "rolling", "--no-wait")
             return host
 
+        # Replace the hosts one after another.
         third = launch()
         fleet.until_serving(password="hunter2")
         fleet.remove_host(first)
@@ -266,6 +273,7 @@ def test_auto_scaling_replaces_every_host_without_an_operator(tmp_path, people, 
         release = fleet.publish("t/web/2")
         fleet.until_serving(release=release)
         fleet.wait(120)
+        # Lose all hosts at once, so that the new ones restore the snapshot from S3.
         fleet.lose_host(third)
         fleet.lose_host(fourth)
         fifth, _ = launch(), launch()
@@ -360,6 +368,7 @@ def test_root_recovers_from_lost_keys_and_an_administrator_can_unlock(fleet, peo
     assert apply_config(a, 'word = "by ann"').returncode == 0
     fleet.until_serving(word="by ann")
     people.log_in("bob")
+    # Ann's key is lost. Bob cannot publish a list until root has pinned it on every host.
     assert a.stead("ring", "lock", people.write_file("bob")).returncode != 0
     for host in (a, b):
         run(host, "ring", "lock", "--pin", people.write_file("bob"))
@@ -371,6 +380,7 @@ def test_root_recovers_from_lost_keys_and_an_administrator_can_unlock(fleet, peo
     assert late.internals.group_configs.current(GROUP).text == 'word = "by ann"'
     assert a.serves(word="by ann")
     assert list_members(late) == ["h1", "h2"]
+    # After an unlock, anyone can make changes, and the ring can be locked again.
     run(b, "ring", "unlock")
     people.log_in("nobody")
     assert apply_config(a, 'word = "by anyone"').returncode == 0
@@ -438,6 +448,7 @@ def test_a_reader_cannot_change_a_secrets_value(fleet, people):
     thief = StolenHost(stolen.settings, RING)
     forgeries = thief.forge_documents(GROUP, a.internals.ring.identity.key.id)
     secrets = [record for record in forgeries if record.key.endswith("/password")]
+    # Make sure that there are nonempty forgeries. `merge` returns whether a record is accepted.
     assert any(decode_fields(record.body) for record in secrets)
     assert not any(map(a.internals.records.merge, secrets))
 
@@ -457,6 +468,7 @@ def test_unlocking_accepts_no_earlier_forgery_and_leaves_pinned_hosts_locked(fle
     a, stolen = start_web(fleet)
     lock(a, people)
     thief = StolenHost(stolen.settings, RING)
+    # The second forgery is a list that is nested 64 levels deep.
     nested = {"data": reduce(lambda inner, _: [inner], range(63), [])}
     forgeries = [
         thief.sign(f"group/{GROUP}/config", 9, encode({"text": 'word = "evil"'})),
@@ -482,6 +494,7 @@ def test_forged_rollback_variants_do_not_evict_configuration_history(fleet, peop
     history = a.internals.records.history(key)
     thief = StolenHost(stolen.settings, RING)
     _, second, first = history
+    # A member may roll back an approved change by itself. Forge 50 valid variants of that.
     proof = Proof(parse_canonical(second.proof, Proof).approval)
     for number in range(50):
         record = thief.sign(key, 3, encode({**decode_fields(first.body), "why": str(number)}))

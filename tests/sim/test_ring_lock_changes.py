@@ -49,6 +49,7 @@ def test_a_member_cannot_block_a_recovery_by_claiming_an_old_unlock(fleet, peopl
     a, b = fleet.add_hosts(2)
     lock(a, people)
     run(a, "ring", "unlock")
+    # Save the ID of the unlock, which b will falsely keep announcing after the next lock.
     facts = {lock_notices.FACT: a.internals.ring.lock.operators.id}
     lock(a, people)
     monkeypatch.setattr(b.internals.parts[LockKeeper], "_get_lock_facts", lambda: facts)
@@ -56,6 +57,7 @@ def test_a_member_cannot_block_a_recovery_by_claiming_an_old_unlock(fleet, peopl
         run(host, "ring", "lock", "--pin", people.write_file("ann", "bob"))
     fleet.wait(30)
     a.stead("ring", "lock", people.write_file("ann", "bob"))
+    # The published list has replaced the local pins, so the recovery is complete.
     assert not any(host.internals.ring.lock.operators.is_pin for host in (a, b))
 
 
@@ -80,6 +82,7 @@ def test_one_lock_command_reconciles_diverged_operator_lists(fleet, people):
 def test_change_concurrent_with_its_authors_removal_opens_an_incident(
     fleet, people, change, is_concurrent
 ):
+    """Bob makes a change, and Ann removes him. The change is lost only if she has not seen it."""
     a, b = start_web(fleet)
     lock(a, people, "ann", "bob")
     token = create_token(a, "eve")
@@ -105,6 +108,7 @@ def test_change_concurrent_with_its_authors_removal_opens_an_incident(
     fleet.heal()
     fleet.wait(300)
     assert ("degraded" in list_incidents(a)) == is_concurrent
+    # `dropped_at` records the changes that a new operator list has invalidated.
     assert bool(b.internals.ring.lock.dropped_at) == is_concurrent
 
 
@@ -121,6 +125,7 @@ def test_a_host_that_is_restored_from_an_image_does_not_undo_its_revocation(flee
     image.rename(a.root.path)
     a.power_on()
     a.until("the restored host is up", lambda: a.is_up)
+    # The restored host has forgotten the first revocation, and writes newer ones without it.
     for token in others:
         run(a, "sup", "token", "revoke", token["id"])
     fleet.heal()

@@ -68,7 +68,7 @@ def test_hosts_that_the_ring_has_forgotten_keep_their_permits(fleet, people):
     fleet.wait(5)
     for host in (early, late):
         host.shut_down()
-    fleet.wait(3700)
+    fleet.wait(3700)  # A stopped member is forgotten in an hour.
     assert len(list(a.internals.ring.members)) == 1
     people.log_in("ann")
     lock(a, people, "ann")
@@ -95,6 +95,7 @@ def test_concurrent_permits_are_all_stored_and_a_departure_withdraws_one(fleet, 
     b.restart()
     assert get_authority(b).hosts == {get_key(a), get_key(b)}
     assert not b.internals.ring.lock.trust.permits(GROUP, get_key(c))
+    # The concurrent permits have been merged into one document.
     assert len(b.internals.records.document_keys(f"group/{GROUP}/permits")) == 1
 
 
@@ -161,7 +162,9 @@ def test_failed_service_load_grants_no_permit(fleet, people):
 
 def test_open_group_can_be_closed_only_once_it_has_admission_rules(fleet, people, tmp_path):
     (a,) = start_web(fleet, count=1)
+    # The first lock must say whether the group is open or closed.
     assert_refused(a, "ring", "lock", people.write_file("ann", "bob"))
+    # The group then stays open across new lists, a pin and an unlock.
     lock(a, people, "ann", "bob", extra=OPEN)
     lock(a, people)
     run(a, "ring", "lock", "--pin", people.write_file("ann"))
@@ -169,6 +172,7 @@ def test_open_group_can_be_closed_only_once_it_has_admission_rules(fleet, people
     run(a, "ring", "unlock")
     lock(a, people, extra="")
     assert a.send_command("ring operators")["open_groups"] == [GROUP]
+    # Closing the group is refused until rules admit new hosts.
     assert_refused(a, "ring", "lock", people.write_file("ann", extra=CLOSED))
 
     allow_new_hosts(a, tmp_path)
@@ -179,6 +183,7 @@ def test_open_group_can_be_closed_only_once_it_has_admission_rules(fleet, people
     assert b.send_command("ring operators")["open_groups"] == []
     launch(fleet, people)
     fleet.until("both are members", lambda: list_members(b) == ["h2", "h3"])
+    # A closed group must keep its rules and the secret that serves as its permit.
     (tmp_path / "empty").touch()
     assert_refused(b, "config", "secret-readers", GROUP, "--rules", str(tmp_path / "empty"))
     assert_refused(b, "config", "secret-readers", GROUP, "--forget", "stead-permit")
@@ -231,6 +236,7 @@ def test_permitting_a_host_keeps_the_groups_approval_requirement(fleet, people):
     run(a, "svc", "load", "t/web", "--force", "--strategy", "rolling", "--approve")
     fleet.wait(5)
     run(b, "ring", "permit", GROUP)
+    # With --approve, new releases still need an operator instead of rolling out automatically.
     assert get_authority(b).follows_channel is False
 
 
@@ -246,6 +252,7 @@ def test_release_blocked_by_the_lock_opens_an_incident_with_a_working_fix(fleet,
     fleet.until("an incident is opened", lambda: "degraded" in list_incidents(a))
     people.log_in("ann")
     (incident,) = a.send_command("incident list")["incidents"]
+    # `next` holds the suggested commands. Run each without its leading "stead".
     for command in incident["next"].split(", then "):
         run(a, *command.split()[1:])
     fleet.until_serving(release=release)
@@ -260,6 +267,7 @@ def test_tokens_of_a_removed_operator_are_revoked(fleet, people, has_lost_keys):
     def create_token(name):
         return json.loads(run(a, "sup", "token", "create", "--name", name, "--json"))
 
+    # Bob's tokens are those that are named after him or that he has created.
     kept, revoked = [create_token("monitor")], [create_token("bob")]
     lock(a, people, "ann", "bob")
     kept.append(create_token("ci"))

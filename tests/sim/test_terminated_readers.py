@@ -45,6 +45,7 @@ def get_password(host):
 
 def test_new_hosts_take_the_place_of_terminated_readers_without_a_restart(fleet):
     a, b, c = fleet.hosts
+    # In an unlocked ring, the host that wrote the rules stays a reader even when terminated.
     author = set() if a.internals.records.is_locked else get_keys(a)
     process = c.process()
     fleet.remove_host(a)
@@ -72,6 +73,7 @@ def test_a_new_value_leaves_out_terminated_hosts_and_can_still_be_rolled_back(fl
     fleet.wait(60)
     set_password(a, WRONG_PASSWORD)
     assert get_password(a).readers.keys() == get_keys(a)
+    # `undoes` is set on a value that a rollback has restored.
     fleet.until("the value is rolled back", lambda: get_password(a).undoes)
     fleet.until_serving(password="old")
     set_password(a, "new")
@@ -80,6 +82,7 @@ def test_a_new_value_leaves_out_terminated_hosts_and_can_still_be_rolled_back(fl
 
 def test_hosts_that_may_return_remain_readers(fleet):
     a, crashed, stopped = fleet.hosts
+    # Four hosts become absent: by a crash, a stop, a move to the warm pool and a departure.
     pooled, departed = fleet.add_hosts(2)
     fleet.until_serving(password="old")
     keys = get_keys(*fleet.hosts)
@@ -143,6 +146,7 @@ def test_a_reader_counts_as_admitted_by_rules_until_an_operator_names_it(fleet):
 def test_secret_filled_with_stale_readers_by_an_older_version_admits_new_hosts(fleet):
     a, *_ = fleet.hosts
     ring = a.internals.ring
+    # Fill the secret with the keys of hosts that no longer exist.
     former = [MemberKey(number.to_bytes(32)).public_key for number in range(1140)]
     full = sealed.change_readers(
         get_password(a), GROUP, "password", ring.identity.key, add=former, keeps_data_key=True
@@ -172,4 +176,5 @@ def test_readers_do_not_accumulate_when_all_hosts_are_lost(tmp_path, monkeypatch
             fleet.until_serving(password="old")
         fleet.wait(15)
         for *_, secret in sealed.iter_secrets(fleet.hosts[0].internals.records):
+            # The host that wrote the rules may remain a reader.
             assert secret.readers.keys() - author == get_keys(*fleet.hosts)

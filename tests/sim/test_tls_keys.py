@@ -114,9 +114,11 @@ def test_only_the_projects_hosts_order_and_read_its_keys(ring):
     domains = tuple(f"{label}.shop.test" for label in ("www", "a", "b", "c"))
     deploy("shop", [a, b], domains=domains)
     deploy("blog", [b, c])
+    # The shop has four domains and the blog has one. Their short lifetime forces a renewal.
     ring.fleet.until("all certificates are issued", lambda: len(ring.orders) == 5)
     ring.assert_key_holders(SHOP, a, b)
     ring.assert_key_holders(BLOG, a, b, c)
+    # Every proxy serves the CA's challenge, even without access to the key.
     assert ring.challenged[SHOP] == ["h1", "h2", "h3"]
 
     ring.lifetime_s = 90 * 86_400
@@ -138,11 +140,13 @@ def test_a_key_follows_the_projects_hosts_without_a_new_order(ring):
     ring.assert_key_holders(SHOP, a, b)
 
     d = ring.fleet.add_host()
+    # A new host gets the key only once it belongs to the shop.
     deploy("blog", [b, c, d])
     ring.assert_key_holders(SHOP, a, b)
     deploy("shop", [a, b, d])
     ring.assert_key_holders(SHOP, a, b, d)
 
+    # A leaving host keeps the key until its access is revoked.
     hosts = deploy("shop", [a, d], leaving=[b])
     ring.assert_key_holders(SHOP, a, b, d)
     removal.revoke_secret_access(hosts, b.internals.sys.member_id, [])
@@ -183,6 +187,7 @@ def test_keys_stay_restricted_when_another_project_changes_the_ca(ring):
     deploy("shop", [a, b])
     deploy("blog", [b, c])
     ring.assert_key_holders(SHOP, a, b)
+    # Each change of the CA adds one order to the initial one.
     for count, host in enumerate((c, b), 2):
         new_ca = f"https://{host.name}.test/directory"
         renewals = (f"--renew={SHOP}", f"--renew={BLOG}")
@@ -223,6 +228,7 @@ def test_reader_rules_do_not_grant_access_to_a_restricted_key(ring, tmp_path):
 
 def test_host_that_cannot_read_the_acme_account_gets_no_restricted_key(ring):
     a, b, _ = ring.fleet.hosts
+    # h4 joins after the CA was set up, so it cannot read the account.
     d = ring.fleet.add_host(load=False)
     ring.fleet.wait(5)
     run(d, "certificate", "hosts", PROXY_GROUP, SHOP, "--for=h1,h4")
@@ -237,6 +243,7 @@ def test_host_that_cannot_read_the_acme_account_gets_no_restricted_key(ring):
 def test_keys_stay_shared_while_a_proxy_runs_on_an_older_host(ring, monkeypatch):
     a, b, c = ring.fleet.hosts
     with monkeypatch.context() as patch:
+        # h3 restarts as an older Stead version that does not support restrictions.
         patch.setattr(facts, "SUPPORTED_FEATURES", (facts.INTEGRITY_FEATURE,))
         c.restart()
         ring.fleet.wait(10)
@@ -318,6 +325,7 @@ def test_changing_hosts_or_domains_requires_operator_rights_for_the_proxy(
         return False
 
     assert not is_denied([a], leaving=[b])
+    # ci has rights only for the shop's groups, and not for the proxy's group.
     people.log_in("ci")
     assert not is_denied([a, b])
     assert not is_denied([a, b], domains=())
@@ -347,6 +355,7 @@ def test_an_older_client_sees_no_restricted_secret(ring):
     deploy("shop", [a])
     deploy("blog", [b, c])
     ring.assert_key_holders(SHOP, a)
+    # A plain request, as an older client sends it, omits what the current CLI lists below.
     rows = b.send_command("config secret-readers", group=PROXY_GROUP)["rows"]
     assert f"certificate.{BLOG}" in [row["key"] for row in rows]
     assert all(b.internals.sys.member_id in row["members"] for row in rows)
@@ -356,6 +365,7 @@ def test_an_older_client_sees_no_restricted_secret(ring):
 
 @pytest.mark.parametrize("has_user", [True, False])
 def test_an_uploaded_certificate_is_kept_until_its_readers_depart(ring, tmp_path, has_user):
+    """`has_user` says whether a project uses the certificate. In secret names, `_` replaces `*`."""
     a, b, c = ring.fleet.hosts
     upload_wildcard(a, tmp_path)
     if has_user:
@@ -383,7 +393,7 @@ def test_other_hosts_report_a_certificate_that_no_allowed_host_renews(ring):
     run(a, "certificate", "add", PROXY_GROUP, SHOP)
     ring.assert_key_holders(SHOP, a)
     a.send_command("unload", name="web-server")
-    ring.fleet.wait(340)
+    ring.fleet.wait(340)  # The certificate is about to expire.
     assert b.send_command("certificate list")["rows"][0]["warning"]
     assert [symptom.topic for symptom in check_certificates(b.internals)] == [SHOP]
 
@@ -436,4 +446,5 @@ def test_suggested_command_to_share_a_key_includes_its_current_host(ring):
     ring.assert_key_holders(SHOP, a)
     with pytest.raises(ConflictError) as refusal:
         tls_keys.apply_restrictions(connect("shop", [b]))
+    # An error's `next` is the suggested command.
     assert all(host.internals.sys.member_id in refusal.value.next for host in (a, b))

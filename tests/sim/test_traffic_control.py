@@ -32,4 +32,5 @@ def test_only_hosts_that_have_not_been_updated_are_the_control(tmp_path, monkeyp
         for word in ("second", "third"):
             body = f'word = "{word}"\nweb.domains = "shop.test"'.encode()
             hosts[0].send_command("config apply", group="web.default", body=body, wait_s=300)
+    # In the last rollout, the three hosts update in turn, so 2, 1 and 0 old hosts remain.
     assert control_sizes[-3:] == [2, 1, 0]

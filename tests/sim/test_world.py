@@ -5,29 +5,29 @@ from tests.support.sim.world import Trace, World
 
 def test_events_run_by_time_and_then_in_the_order_of_scheduling() -> None:
     """The order must be stable, so that a seed always produces the same run."""
-    world, calls = World(1), []
+    world, calls = World(seed=1), []
     world.at(2.0, calls.append, "late")
     for word in ("first", "second", "third"):
         world.at(1.0, calls.append, word)
-    assert world.run(3.0) == 4
+    assert world.run(until=3.0) == 4  # The number of events that have run.
     assert calls == ["first", "second", "third", "late"]
     assert world.now == 3.0
 
 
 def test_an_event_in_the_past_runs_now() -> None:
     """An event never sees an earlier time than the one before it."""
-    world, calls = World(1), []
-    world.run(5.0)
+    world, calls = World(seed=1), []
+    world.run(until=5.0)
     world.at(1.0, lambda: calls.append(world.now))
-    world.run(5.0)
+    world.run(until=5.0)
     assert calls == [5.0]
 
 
 def test_events_scheduled_by_events_run_in_the_same_run() -> None:
     """`run(until)` runs every event that is due."""
-    world, calls = World(1), []
+    world, calls = World(seed=1), []
     world.after(1.0, lambda: world.after(1.0, calls.append, "child"))
-    world.run(2.0)
+    world.run(until=2.0)
     assert calls == ["child"]
 
 
