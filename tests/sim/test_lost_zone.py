@@ -99,7 +99,8 @@ def test_each_zone_keeps_an_elector_while_all_hosts_are_replaced(seed: int) -> N
 def create_fleet(seed: int, absent: AbsentPolicy) -> Fleet:
     """Return nine hosts on release 0. `absent` says when a rollout may skip unreachable hosts.
 
-    A `RolloutTarget` is a release and a configuration version, where None leaves it unchanged.
+    A `RolloutTarget` is a release and a configuration version. These tests apply no configuration,
+    so the version is 0 or None.
     """
     policy = Policy(max_unavailable=Amount(1), min_healthy_s=3.0, deadline_s=20.0, absent=absent)
     fleet = Fleet(seed, 9, policy=policy, start=RolloutTarget(release(0), 0))
