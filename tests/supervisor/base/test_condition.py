@@ -40,14 +40,14 @@ async def test_notify_all_wakes_all_waiting_tasks() -> None:
 
 @pytest.mark.asyncio
 async def test_wait_until_with_zero_timeout_returns_the_predicate_result() -> None:
-    assert await ChangeCondition().wait_until(lambda: True, 0.0)
-    assert not await ChangeCondition().wait_until(lambda: False, 0.0)
+    assert await ChangeCondition().wait_until(lambda: True, timeout_s=0.0)
+    assert not await ChangeCondition().wait_until(lambda: False, timeout_s=0.0)
 
 
 @pytest.mark.asyncio
 async def test_wait_for_event_sees_an_event_that_is_already_set() -> None:
     event = asyncio.Event()
-    assert not await wait_for_event(event, 0.0)
+    assert not await wait_for_event(event, timeout_s=0.0)
     event.set()
     assert await wait_for_event(event, 1.0)
 
@@ -73,16 +73,19 @@ async def test_cancellation_concurrent_with_the_event_is_not_lost() -> None:
     event.set()
     task.cancel()
     await asyncio.wait({task}, timeout=DEADLINE_S)
-    assert (task.done() and task.cancelled(), rounds) == (True, 1)
+    assert task.done()
+    assert task.cancelled()
+    assert rounds == 1
 
 
 def test_debouncer_coalesces_simultaneous_requests(loop: ManualLoop) -> None:
+    """Five requests cause one call, which sees the latest state."""
     state, seen = 0, list[int]()
     debouncer = Debouncer(lambda: seen.append(state), min_delay_s=0.1, max_pause_s=2, share=0.2)
     for state in range(1, 6):  # noqa: B007  the closure reads it
         debouncer.request_call()
     assert (seen, debouncer.is_pending) == ([], True)
-    loop.run(10)
+    loop.run(until=10)
     assert (seen, debouncer.is_pending) == ([5], False)
 
 
@@ -98,7 +101,8 @@ def test_request_during_a_run_schedules_another_run(loop: ManualLoop) -> None:
 
     debouncer = Debouncer(callback, min_delay_s=0.025, max_pause_s=2, share=0.2)
     debouncer.request_call()
-    loop.run(10)
+    loop.run(until=10)
+    # With share=0.2, each run of 0.1 s is followed by a pause of 0.1 / 0.2 = 0.5 s.
     assert runs == pytest.approx([0.025, 0.625, 1.225]), (
         "runs must be spaced at five times their duration"
     )
@@ -113,12 +117,14 @@ def test_slow_run_delays_only_the_next_run_up_to_the_maximum_pause(loop: ManualL
 
     debouncer = Debouncer(callback, min_delay_s=0.025, max_pause_s=2, share=0.2)
     debouncer.request_call()
-    loop.run(1)
+    loop.run(until=1)
     duration_s = 0.0
     debouncer.request_call()
-    loop.run(100)
+    loop.run(until=100)
     debouncer.request_call()
-    loop.run(200)
+    loop.run(until=200)
+    # The second run follows the 60 s run and the 2 s maximum pause. The third is requested at 100 s
+    # and waits only for the minimum delay.
     assert runs == pytest.approx([0.025, 62.025, 100.025])
 
 
@@ -133,9 +139,9 @@ def test_debouncer_still_works_after_a_callback_error(loop: ManualLoop) -> None:
     debouncer = Debouncer(callback, min_delay_s=0.025, max_pause_s=2, share=0.2)
     debouncer.request_call()
     with pytest.raises(ZeroDivisionError):
-        loop.run(1)
+        loop.run(until=1)
     debouncer.request_call()
-    loop.run(2)
+    loop.run(until=2)
     assert len(runs) == 2
 
 
@@ -153,16 +159,21 @@ def test_watch_is_due_initially_on_change_and_at_the_idle_interval() -> None:
         await watch.wait_until_due()
         return [*due_times, round(clock.now() - started_at)]
 
+    # The loop's last wait ends after a second idle interval. The change then adds no further delay.
     assert virtual_loop.run(collect_due_times()) == [0, 5, 5 + IDLE_POLL_S, 5 + 2 * IDLE_POLL_S]
 
 
 def test_periodic_tasks_wake_together() -> None:
+    """Each task sleeps until the next multiple of its period, which is 2 s for both."""
+
     async def woken(after_s: float, period_s: float) -> float:
         await asyncio.sleep(after_s)
         await sleep_until_tick(period_s)
         return round(clock.now(), 3)
 
     async def collect_wake_times() -> set[float]:
-        return set(await asyncio.gather(woken(0.3, 2.0), woken(1.6, 1.0)))
+        return set(
+            await asyncio.gather(woken(after_s=0.3, period_s=2.0), woken(after_s=1.6, period_s=1.0))
+        )
 
     assert len(virtual_loop.run(collect_wake_times())) == 1

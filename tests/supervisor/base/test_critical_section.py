@@ -26,6 +26,7 @@ class FakeDisk:
 
 
 async def test_started_work_survives_cancellation_and_blocks_the_next_caller() -> None:
+    """The `abandoned` callback reports work whose caller was cancelled."""
     section, disk, abandoned = CriticalSection(), FakeDisk(), list[str]()
     first = asyncio.ensure_future(
         section.run(lambda: disk.write("first"), abandoned=lambda: abandoned.append("first"))

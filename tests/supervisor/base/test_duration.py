@@ -66,10 +66,12 @@ def test_word_after_an_invalid_time_is_not_reported_as_a_time_zone(text: str) ->
 def test_unknown_time_zone_error_suggests_a_correction() -> None:
     with pytest.raises(UsageError, match="europe/berlin") as caught:
         parse_time("11:05 europe/berlin", NOW, option="--since")
+    # `next` is the error's suggested next step.
     assert "Europe/Berlin" in caught.value.next
 
 
 def test_a_duration_counts_forward_for_a_deadline() -> None:
+    # NOW is 12:00 UTC, and Berlin is one hour ahead of UTC in November.
     assert parse_time("2h", NOW, option="--until", forward=True) == NOW.replace(hour=14)
     assert parse_time("18:00 Europe/Berlin", NOW, option="--until", forward=True) == NOW.replace(
         hour=17
@@ -88,6 +90,7 @@ def test_period_includes_its_entire_end_date() -> None:
         datetime(2026, 11, 20, tzinfo=UTC),
         datetime(2026, 11, 21, tzinfo=UTC),
     )
+    # Daylight saving time ends on this day, so it ends at 23:00 UTC instead of 22:00 UTC.
     assert parse_period(None, "2026-10-25 Europe/Berlin", NOW)[1] == datetime(
         2026, 10, 25, 23, tzinfo=UTC
     ), "a day of 25 hours"

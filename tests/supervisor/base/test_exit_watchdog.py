@@ -14,6 +14,7 @@ import pytest
 from steadlib.errors import StorageError
 from supervisor.base import exit_watchdog
 
+# in_time() is the watchdog. The ValueError starts the shutdown, which `other` may block.
 PROGRAM = """
 import asyncio, time
 from contextlib import suppress
@@ -53,7 +54,8 @@ def test_process_exits_even_if_its_tasks_hang(statement: str, limit_s: float, me
     result = subprocess.run(
         [sys.executable, "-c", program], capture_output=True, text=True, timeout=60, check=False
     )
-    assert (result.returncode, message in result.stderr) == (1, True), result.stderr
+    assert result.returncode == 1, result.stderr
+    assert message in result.stderr
 
 
 class StoppedError(Exception):
@@ -75,7 +77,7 @@ class StoppedError(Exception):
             "port 9638 is taken",
         ),
         (KeyError("name"), "bug: KeyError: 'name'"),
-        (StoppedError(0, "SIGTERM"), None),
+        (StoppedError(code=0, reason="SIGTERM"), None),
     ],
 )
 def test_exit_reason_is_recorded_until_cleared(

@@ -11,7 +11,8 @@ from supervisor.base.text import coerce_timestamp, one_line
     ("value", "line"), [("a\nb\x1b[2J", "a b [2J"), ("ééé", "éé"), (None, ""), (7, "")]
 )
 def test_one_line_sanitizes_truncates_and_drops_non_strings(value: object, line: str) -> None:
-    assert one_line(value, 9 if value != "ééé" else 5) == line
+    max_bytes = 5 if value == "ééé" else 9  # Each "é" takes two bytes, so only two fit in five.
+    assert one_line(value, max_bytes) == line
 
 
 @pytest.mark.parametrize(

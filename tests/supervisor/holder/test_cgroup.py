@@ -41,6 +41,7 @@ def test_own_v1_cgroups_are_found() -> None:
 
 
 def test_own_v2_cgroup_excludes_the_holder_leaf() -> None:
+    """The holder, the parent process of all services, may be in a child cgroup of its unit."""
     for membership in (
         "0::/system.slice/stead.service\n",
         "0::/system.slice/stead.service/stead-holder\n",
@@ -59,6 +60,7 @@ def test_own_v2_cgroup_excludes_the_holder_leaf() -> None:
         (V2_MOUNTS, ""),
         (V2_MOUNTS, "0::/../../elsewhere\n"),  # outside of our namespace
         (V2_MOUNTS, "0::/gone (deleted)\n"),
+        # /docker/12 is outside the mounted subtree /docker/1.
         ("30 23 0:26 /docker/1 /sys/fs/cgroup rw - cgroup2 cgroup2 rw\n", "0::/docker/12\n"),
     ],
 )
@@ -73,37 +75,38 @@ def test_subtree_mount_with_escaped_space_is_resolved() -> None:
 
 
 def test_version_preference_is_v2_with_controllers_then_v1_then_bare_v2() -> None:
-    assert cgroup_site.choose_version(["memory"], ["memory"]) == 2
-    assert cgroup_site.choose_version([], ["memory"]) == 1
-    assert cgroup_site.choose_version([], []) == 2
-    assert cgroup_site.choose_version(None, ["freezer"]) == 1
-    assert cgroup_site.choose_version(None, []) == 0
+    """None means that v2 is unavailable. Version 0 means that there are no cgroups at all."""
+    assert cgroup_site.choose_version(v2_controllers=["memory"], v1_controllers=["memory"]) == 2
+    assert cgroup_site.choose_version(v2_controllers=[], v1_controllers=["memory"]) == 1
+    assert cgroup_site.choose_version(v2_controllers=[], v1_controllers=[]) == 2
+    assert cgroup_site.choose_version(v2_controllers=None, v1_controllers=["freezer"]) == 1
+    assert cgroup_site.choose_version(v2_controllers=None, v1_controllers=[]) == 0
 
 
 def test_limits_map_to_cgroup_control_files() -> None:
     limits = {"memory": 64.0 * MIB, "cpu": 0.5, "pids": 10.0, "nofile": 3.0}
-    assert cgroup.build_limit_settings(limits, 2) == [
+    assert cgroup.build_limit_settings(limits, version=2) == [
         ("pids", "pids.max", "10"),
         ("memory", "memory.max", "67108864"),
         ("memory", "memory.swap.max", "0"),
         ("cpu", "cpu.max", "50000 100000"),
     ]
-    assert cgroup.build_limit_settings(limits, 1) == [
+    assert cgroup.build_limit_settings(limits, version=1) == [
         ("pids", "pids.max", "10"),
         ("memory", "memory.limit_in_bytes", "67108864"),
         ("memory", "memory.memsw.limit_in_bytes", "67108864"),
         ("cpu", "cpu.cfs_period_us", "100000"),
         ("cpu", "cpu.cfs_quota_us", "50000"),
     ]
-    assert cgroup.build_limit_settings({}, 2) == []
+    assert cgroup.build_limit_settings({}, version=2) == []
 
 
 def test_oom_kill_description_includes_the_limit() -> None:
     assert cgroup.parse_counter("oom 3\noom_kill 2\n", "oom_kill") == 2
     assert cgroup.parse_counter("oom_kill_disable 1\n", "oom_kill") == 0
-    assert cgroup.describe_oom_kill(0, 5) == ""
-    assert cgroup.describe_oom_kill(1, 64 * MIB) == "out of memory (limit 64 MiB)"
-    assert "the host" in cgroup.describe_oom_kill(1, None)
+    assert cgroup.describe_oom_kill(kill_count=0, limit=5) == ""
+    assert cgroup.describe_oom_kill(kill_count=1, limit=64 * MIB) == "out of memory (limit 64 MiB)"
+    assert "the host" in cgroup.describe_oom_kill(kill_count=1, limit=None)
 
 
 def test_membership_compares_the_last_two_path_components() -> None:
@@ -115,10 +118,15 @@ def test_membership_compares_the_last_two_path_components() -> None:
 
 
 def test_the_default_pids_limit_is_not_reported_as_a_missing_request() -> None:
-    site = Site(0, {}, "no cgroups")
+    site = Site(version=0, controllers_by_directory={}, unavailable_reason="no cgroups")
     assert list(site.list_missing_limits()) == ["pids", "memory", "cpu"]
-    assert site.create_cgroup("web.1", {"pids": float(SERVICE_PIDS_MAX)}, 512 * MIB)[1] == []
-    assert len(site.create_cgroup("web.1", {"pids": 30.0})[1]) == 1
+    _, warnings = site.create_cgroup(
+        "web.1", {"pids": float(SERVICE_PIDS_MAX)}, shared_memory=512 * MIB
+    )
+    assert warnings == []
+    # Any other value was requested explicitly, so it causes a warning.
+    _, warnings = site.create_cgroup("web.1", {"pids": 30.0})
+    assert len(warnings) == 1
 
 
 def test_operations_without_cgroups_are_no_ops() -> None:
@@ -128,7 +136,11 @@ def test_operations_without_cgroups_are_no_ops() -> None:
     assert empty_group.pids() is None
     assert not empty_group.contains(os.getpid())
     assert empty_group.describe_oom() == ""
-    site = Site(0, {}, "no cgroup file system is mounted")
+    site = Site(
+        version=0,
+        controllers_by_directory={},
+        unavailable_reason="no cgroup file system is mounted",
+    )
     assert site.describe() == "session only: no cgroup file system is mounted"
     assert site.create_cgroup("web.1", {"memory": 5.0, "nofile": 3.0}) == (
         ControlGroup([]),

@@ -1,7 +1,8 @@
 """Integration tests for the holder, the parent process of the supervisor and all services.
 
 The tests act as the supervisor. The holder keeps an exited process listed until `forget()` is
-called. A "sleeper" is a service that consists of one identifiable sleep process.
+called. A "sleeper" is a service that consists of one identifiable sleep process. The environment
+variable STAND marks the processes that belong to one test.
 """
 
 from __future__ import annotations
@@ -92,6 +93,7 @@ async def test_killing_the_holder_at_any_time_leaves_exactly_one_instance(
     """
     seed = 1
     rng = random.Random(seed)
+    # `first` stays None until a start has succeeded.
     first: HeldProcess | None = None
     for attempt in range(20):
         harness.launch()
@@ -102,6 +104,7 @@ async def test_killing_the_holder_at_any_time_leaves_exactly_one_instance(
             f"seed {seed}, attempt {attempt}: {instance_count} instances, {len(running)} tracked; "
             f"{harness.read_stderr()}"
         )
+        # In about half of the attempts, kill the service so that it must be started again.
         if first is not None and "web" in running and rng.random() < 0.5:
             ended = running["web"]
             assert await client.signal("web", ended.start_id, signal.SIGKILL)
@@ -112,6 +115,7 @@ async def test_killing_the_holder_at_any_time_leaves_exactly_one_instance(
             if running
             else asyncio.ensure_future(client.start("web", harness.sleeper_request()))
         )
+        # Kill the holder at a random point of the start.
         await asyncio.sleep(rng.uniform(0, 0.03))
         harness.kill_holder()
         if started is not None:
@@ -215,6 +219,7 @@ async def test_a_recycled_pid_is_never_signalled(
             start_id="0" * 32,
             pid=unrelated.pid,
             boot_id="another" if mismatched_field == "boot_id" else procfs.read_boot_id(),
+            # In the "start_time" case, the recorded time is off by one tick.
             start_time=proc_stat.start_time - (mismatched_field == "start_time"),
             started_at=1.0,
             running=True,
@@ -298,6 +303,7 @@ async def test_leftover_children_are_killed_before_the_next_start(
                 lambda proc_stat: procfs.has_start_id(proc_stat.pid, mark)
             )
 
+        # The five processes are the shell and its four sleeps. Only the shell is then killed.
         await eventually(lambda: len(list_leftovers()) == 5, f"{list_leftovers()}")
         assert await client.signal("web", process.start_id, signal.SIGKILL, group=False)
         assert isinstance(await next_event(client), Exited)
@@ -364,6 +370,7 @@ async def test_a_flood_of_output_neither_grows_nor_blocks_the_holder(
     client = await harness.client()
     await client.start("quiet", harness.request("/bin/sleep", "100", log=str(harness.log("quiet"))))
     before = resident_kib(holder.pid)
+    # The memory budget is 17 MiB when idle, and another 8 MiB during the flood.
     assert before <= 17 * 1024, f"{before} KiB"
     done_file = harness.state_dir / "done"
     await client.start(
@@ -419,6 +426,7 @@ async def test_a_started_process_inherits_nothing_of_the_holder(harness: HolderH
     """
     harness.launch()
     client = await harness.client()
+    # Print the descriptors, then "umask / directory / session ID and PID", then the environment.
     script = "ls /proc/$$/fd; echo $(umask) / $(pwd) / $(cut -d' ' -f6 /proc/$$/stat) $$; env"
     process = await client.start(
         "web",
@@ -567,7 +575,7 @@ async def test_second_holder_exits_and_reports_the_pid_of_the_first(harness: Hol
     second = await asyncio.to_thread(
         subprocess.run, command, capture_output=True, text=True, timeout=DEADLINE_S, check=False
     )
-    assert second.returncode == 6
+    assert second.returncode == 6  # The exit code for a conflict.
     assert f"a supervisor is already running (pid {holder.pid})" in second.stderr
     assert (await client.hello()).pid == holder.pid
     await client.close()
@@ -683,6 +691,8 @@ async def test_hello_reports_supervisor_failures(harness: HolderHarness) -> None
     harness.kill_holder()
     harness.launch()
     client = await harness.client()
+    # A new holder with a working supervisor reports no failures. "Attached" means that the
+    # supervisor has taken over the services.
     await client.notify_attached()
     record = json.loads((harness.state_dir / "supervisor.json").read_text())["held"]
     status = (await client._request("hello"))["supervisor"]
@@ -749,6 +759,7 @@ async def test_a_corrupt_record_is_moved_aside_and_a_newer_one_refused(
     await asyncio.to_thread(holder.wait, DEADLINE_S)
     await client.close()
     (harness.state_dir / "held" / "web.json").write_bytes(b'{"format": 2}')
+    # A record in a newer format makes the holder exit with 3 (invalid input).
     assert await asyncio.to_thread(harness.launch().wait, DEADLINE_S) == 3
     assert "has format 2" in harness.read_stderr()
     assert (harness.state_dir / "held" / "web.json").read_bytes() == b'{"format": 2}'

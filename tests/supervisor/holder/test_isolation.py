@@ -66,6 +66,7 @@ async def test_double_forked_process_cannot_escape_its_cgroup(harness: HolderHar
     process = await start_python(harness, client, DAEMON_SCRIPT.format(number=harness.sleep_arg))
     unrelated = harness.start_unrelated_process()
     try:
+        # The two sleep processes are the daemon and the unrelated process.
         await eventually(lambda: len(harness.list_sleeper_pids()) == 2, "the daemon is running")
         assert await client.signal("web", process.start_id, signal.SIGTERM)
         await wait_for_exit(client)
@@ -134,6 +135,7 @@ async def test_applications_share_a_memory_limit_that_spares_the_reverse_proxy(
     await client.start("leak", request(150, shared_memory=100 * MIB))
     event = await wait_for_exit(client)
     assert (event.service, event.cause_code) == ("leak", "oom")
+    # One process was killed, by the shared limit rather than a limit of its own.
     assert event.cause == cgroup.describe_oom_kill(1, None, 100 * MIB)
     assert {process.service for process in await client.list() if process.running} == {
         "proxy",
@@ -149,6 +151,7 @@ async def test_fork_bomb_is_capped_by_the_pids_limit(harness: HolderHarness) -> 
     process = await start_python(harness, client, script, pids=30.0)
     if any("pids" in line for line in process.less):
         pytest.skip("; ".join(process.less))
+    # The environment variable STAND marks the processes of this test.
     mark = f"STAND={harness.token}".encode()
 
     def count() -> int:
@@ -237,6 +240,8 @@ async def test_log_pipes_shrink_as_more_services_start(
             name, harness.request("/bin/sleep", harness.sleep_arg, log=str(harness.log(name)))
         )
         sizes.append(size_of_pipe(Path(f"{harness.log(name)}.fifo")))
+    # Logs may use half of the quota. Each pipe gets a sixteenth of what remains of that half,
+    # rounded down to a power of two.
     assert sizes == [128 * KIB, 64 * KIB]
 
 
@@ -286,7 +291,10 @@ async def test_service_gets_a_private_tmp(harness: HolderHarness) -> None:
     with tempfile.TemporaryDirectory(dir="/run") as private_tmp:
         mark = Path(private_tmp) / harness.token
         request = harness.shell_request(
-            'echo x >"/tmp/$STAND"; exec sleep 1000', tmp=private_tmp, log=f"{private_tmp}/run.log"
+            # The harness sets $STAND to `harness.token`.
+            'echo x >"/tmp/$STAND"; exec sleep 1000',
+            tmp=private_tmp,
+            log=f"{private_tmp}/run.log",
         )
         process = await client.start("web", request)
         if process.less:

@@ -31,6 +31,7 @@ from supervisor.holder.log_rotation import (
 def test_oldest_files_are_pruned_to_meet_size_and_count_limits(
     sizes: list[int], max_bytes: int, max_files: int, expected: int
 ) -> None:
+    """`sizes` lists the files oldest first, and `expected` is the number of files to delete."""
     assert count_excess_files(sizes, max_bytes, max_files) == expected
 
 
@@ -60,12 +61,12 @@ def test_rotation_numbers_increase_and_include_compressed_files(tmp_path: Path) 
     for name in ("run.log.9", "run.log.10.gz"):
         (tmp_path / name).write_text("x")
     log.write_text("now")
-    rotate(str(log), 1000)
+    rotate(str(log), max_bytes=1000)
     assert [(number, Path(path).name) for number, path in list_rotated_files(str(log))] == [
         (9, "run.log.9"),
         (10, "run.log.10.gz"),
         (11, "run.log.11"),
     ]
-    rotate(str(log), 1000)  # Rotating a missing log does nothing.
-    prune(str(log), 4)
+    rotate(str(log), max_bytes=1000)  # Rotating a missing log does nothing.
+    prune(str(log), max_bytes=4)  # The two newest files have 1 + 3 bytes.
     assert [number for number, _ in list_rotated_files(str(log))] == [10, 11]

@@ -1,7 +1,8 @@
 """Tests for copying service output from a pipe to its log: timestamps, rotation, rate limits and
 disk errors.
 
-This code runs in the holder, the parent process of all services.
+This code runs in the holder, the parent process of all services. `LogPipe.drain()` copies the
+pending output and returns True while the service exceeds its rate limit.
 """
 
 from __future__ import annotations
@@ -40,7 +41,7 @@ class FakeService:
 
     def __init__(self, log: Path) -> None:
         self.log = log
-        self.pipe = make_pipe(str(log), None, None)
+        self.pipe = make_pipe(str(log), uid=None, gid=None)
         self.fd = os.open(self.pipe, os.O_RDWR)
 
     def write(self, data: bytes) -> None:
@@ -102,7 +103,10 @@ def test_output_is_independent_of_chunk_boundaries(
 def test_prefix_is_added_only_at_line_starts(
     data: bytes, column: int, expected: bytes, after: int
 ) -> None:
-    """Lines wrap at the given width. A carriage return does not start a line."""
+    """Lines wrap at the given width. A carriage return does not start a line.
+
+    The prefix is "<". `column` and `after` are the line's length before and after the data.
+    """
     assert prefix_lines(data, column, b"<", width=8) == (expected, after)
 
 
@@ -149,9 +153,10 @@ def test_total_pipe_size_stays_below_the_per_user_limit(soft_limit_pages: int) -
     assert all(size >= log_writer.PAGE_SIZE and size & (size - 1) == 0 for size in sizes), (
         "the kernel would round up a size that is not a power of two"
     )
-    if soft_limit_pages >= 16_384:
-        assert (sizes[:16], sizes[-1]) == ([MIB] * 16, 64 * KIB)
-    assert log_writer.pipe_size(10**12, None) == MIB
+    if soft_limit_pages >= 16_384:  # The kernel's default limit.
+        assert sizes[:16] == [MIB] * 16
+        assert sizes[-1] == 64 * KIB
+    assert log_writer.pipe_size(used_bytes=10**12, limit_bytes=None) == MIB
 
 
 @pytest.mark.skipif(os.geteuid() != 0, reason="only root may become somebody else")
@@ -186,9 +191,11 @@ def test_single_drain_reads_a_bounded_amount(service: FakeService, pipe: LogPipe
     service.write(b"x" * 60_000)
     service.write(b"y\n" * 30_000)
     pipe.drain(limit=1)
+    # One read takes 65,536 bytes: the "x" run, wrapped at 16,384 bytes, and then two-byte lines.
     assert len(service.read_log()) < 60_000 / 16_384 + 1 + (65_536 - 60_000) / 2 + 1
     for _ in range(10):
         pipe.drain(limit=1)
+    # The first "y" ends the line of "x".
     assert service.read_log().count(b"y") == 29_999
 
 
@@ -198,6 +205,7 @@ def rotated_files(log: Path) -> list[Path]:
 
 def test_logs_rotate_by_size_and_oldest_files_are_deleted(service: FakeService) -> None:
     """The total size stays within the limit, and no line is lost at a rotation."""
+    # `keep` limits the total size of all log files, in bytes.
     pipe = LogPipe(str(service.log), keep=400)
     for number in range(30):
         service.write(b"line %d %s\n" % (number, b"." * 40))
@@ -218,7 +226,8 @@ def test_log_rotates_when_the_date_changes(service: FakeService, pipe: LogPipe) 
     service.write(b"new\n")
     pipe.drain()
     (before,) = rotated_files(service.log)
-    assert (before.read_bytes().endswith(b" old\n"), service.read_log()) == (True, [b"new"])
+    assert before.read_bytes().endswith(b" old\n")
+    assert service.read_log() == [b"new"]
     service.write(b"same day\n")
     pipe.drain()
     assert (rotated_files(service.log), service.read_log()) == ([before], [b"new", b"same day"])
@@ -234,6 +243,7 @@ def test_output_above_the_rate_limit_is_dropped_and_reported(
     pipe = LogPipe(str(service.log), rate=70_000)
     pipe._rate_limit = LogRateLimit(70_000, now, burst=0)
     assert not pipe.drain()
+    # Write 70,050 bytes. The first read of 64 KiB is within the limit, but the rest is not.
     service.write(b"a" * 49 + b"\n")
     service.write((b"b" * 99 + b"\n") * 700)
     assert not pipe.drain(limit=1)
@@ -252,11 +262,10 @@ def test_output_above_the_rate_limit_is_dropped_and_reported(
         if line.startswith(b"stead: log rate limit of 70000 bytes per second exceeded")
     ]
     kept = sum(line.count(b"b") for line in logged[:notice_index])
-    assert (
-        logged[notice_index + 1].startswith(b"stead: "),
-        logged[notice_index + 1].endswith(b"dropped: rate limit exceeded"),
-    ) == (True, True)
-    assert kept + int(logged[notice_index + 1].split(b"(")[1].split()[0]) > 65_000
+    assert logged[notice_index + 1].startswith(b"stead: ")
+    assert logged[notice_index + 1].endswith(b"dropped: rate limit exceeded")
+    dropped_bytes = int(logged[notice_index + 1].split(b"(")[1].split()[0])
+    assert kept + dropped_bytes > 65_000  # Roughly the whole flood is accounted for.
     assert logged[notice_index + 2 :] == [b"d"]
 
 
@@ -266,7 +275,7 @@ def test_timestamps_at_most_double_what_a_flood_writes(
 ) -> None:
     monkeypatch.setattr(log_writer.time, "monotonic", lambda: 0.0)
     pipe = LogPipe(str(service.log))
-    pipe._rate_limit = LogRateLimit(100_000, 0.0, burst=0)
+    pipe._rate_limit = LogRateLimit(rate=100_000, now=0.0, burst=0)
     while not pipe.drain():
         service.write(b"\n".rjust(length, b"y") * (1000 // length))
     pipe.close()
@@ -297,9 +306,10 @@ def test_short_lines_do_not_lengthen_the_gap_after_a_flood(
 def test_dropped_output_is_reported_on_close(service: FakeService) -> None:
     """If a service floods its log and exits, the log must show that its final output is missing."""
     pipe = LogPipe(str(service.log), rate=1)
-    pipe._rate_limit = LogRateLimit(1, 0.0, burst=0)
+    pipe._rate_limit = LogRateLimit(rate=1, now=0.0, burst=0)
     pipe._rate_limit.is_throttled = True
-    pipe._rate_limit.rate = 1 << 40  # never a second's worth
+    # Throttling lasts until the bucket holds `rate` bytes, which now never happens.
+    pipe._rate_limit.rate = 1 << 40
     service.write(b"lost\n")
     assert pipe.drain()
     pipe.close()
@@ -334,9 +344,11 @@ def test_log_leaves_free_space_on_a_small_disk(tmp_path: Path) -> None:
             service.write(b"x" * 999 + b"\n" + b"y" * 58_999 + b"\n")
             pipe.drain(LOG_PIPE_SIZE)
         free = os.statvfs(disk)
+        # The log stops growing when about a sixteenth of the disk is left.
         assert 8 * MIB // 17 < free.f_bavail * free.f_frsize < 8 * MIB // 8
         (disk / "others").write_bytes(bytes(400 * KIB))
         assert not any(line.startswith(b"stead:") for line in service.read_log())
+        # Once there is space again, logging resumes with a notice.
         (disk / "hog").unlink()
         service.write(b"kept\n")
         pipe.drain()
@@ -354,6 +366,7 @@ def test_log_leaves_free_space_on_a_small_disk(tmp_path: Path) -> None:
 def test_partial_write_does_not_corrupt_the_next_line(service: FakeService, pipe: LogPipe) -> None:
     """The notice about dropped output starts on a new line."""
     before = resource.getrlimit(resource.RLIMIT_FSIZE)
+    # Thirty bytes hold the 25-byte timestamp and "abcde".
     resource.setrlimit(resource.RLIMIT_FSIZE, (30, before[1]))
     try:
         service.write(b"abcdefghijk\n")
@@ -390,7 +403,7 @@ def test_deleted_or_moved_log_is_recreated(
 def test_unlinked_pipe_is_reopened_through_its_writer(tmp_path: Path) -> None:
     """Otherwise, the service would block on a full pipe."""
     log = tmp_path / "web.log"
-    make_pipe(str(log), None, None)
+    make_pipe(str(log), uid=None, gid=None)
     reader = os.open(f"{log}.fifo", os.O_RDWR | os.O_NONBLOCK)
     with subprocess.Popen(
         ["/bin/sh", "-c", f"exec 1<>{log}.fifo; rm {log}.fifo; echo here; exec sleep 30"]
@@ -414,7 +427,7 @@ def test_symlinks_at_pipe_and_log_paths_are_not_followed(tmp_path: Path) -> None
     log, target = tmp_path / "web.log", tmp_path / "target"
     target.write_bytes(b"precious")
     (tmp_path / "web.log.fifo").symlink_to(target)
-    path = make_pipe(str(log), None, None)
+    path = make_pipe(str(log), uid=None, gid=None)
     assert stat.S_ISFIFO(os.lstat(path).st_mode)
     log.symlink_to(target)
     service = FakeService(log)

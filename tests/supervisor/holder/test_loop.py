@@ -28,10 +28,10 @@ def test_callback_fires_until_the_descriptor_is_read(
     (reader, writer), _ = pairs
     loop.watch(reader.fileno(), lambda: called.append(1))
     writer.send(b"x")
-    loop.wait(0)
-    loop.wait(0)
+    loop.wait(timeout_s=0)
+    loop.wait(timeout_s=0)
     reader.recv(1)
-    loop.wait(0)
+    loop.wait(timeout_s=0)
     assert called == [1, 1]
 
 
@@ -56,8 +56,8 @@ def test_reused_descriptor_number_gets_no_stale_event(
     loop.watch(ends[1].fileno(), lambda: replace_the_other(ends[0]))
     for _, writer in pairs:
         writer.send(b"x")
-    loop.wait(0)
-    loop.wait(0)
+    loop.wait(timeout_s=0)
+    loop.wait(timeout_s=0)
     assert stale_calls == []
     os.close(fresh_reader)
     os.close(fresh_writer)
@@ -72,20 +72,22 @@ def test_paused_descriptor_is_ignored_until_the_pause_expires(
     loop.watch(reader.fileno(), lambda: called.append("paused"))
     loop.watch(other.fileno(), lambda: called.append("other"))
     writer.send(b"x")
-    loop.pause(reader.fileno(), 1000)
-    loop.wait(0)
+    loop.pause(reader.fileno(), seconds=1000)
+    loop.wait(timeout_s=0)
     assert called == []
     other_writer.send(b"x")
-    loop.wait(None)
+    loop.wait(timeout_s=None)
     assert called == ["other"]
     other.recv(1)
-    loop.pause(reader.fileno(), 0.01)
-    loop.wait(None)
+    # A short pause replaces the long one and then expires.
+    loop.pause(reader.fileno(), seconds=0.01)
+    loop.wait(timeout_s=None)
     while called == ["other"]:
-        loop.wait(None)
+        loop.wait(timeout_s=None)
     assert called == ["other", "paused"]
-    loop.pause(reader.fileno(), 1000)
+    loop.pause(reader.fileno(), seconds=1000)
+    # Unwatching a paused descriptor, and pausing an unwatched one, are both harmless.
     loop.unwatch(reader.fileno())
-    loop.pause(reader.fileno(), 1000)
-    loop.wait(0)
+    loop.pause(reader.fileno(), seconds=1000)
+    loop.wait(timeout_s=0)
     assert called == ["other", "paused"]

@@ -33,7 +33,7 @@ def test_supervisor_command_accepts_arguments_or_a_json_list(supervisor: list[st
         [],
         ["--state", "/s"],
         ["--state", "/s", "--supervisor"],
-        ["--state", "/s", "--supervisor", "sup"],
+        ["--state", "/s", "--supervisor", "sup"],  # The path is not absolute.
         ["--state", "/s", "--supervisor", "[1]"],
     ],
 )

@@ -27,6 +27,7 @@ os.setsid()
 if os.fork(): os._exit(0)
 os.execv("/bin/sleep", ["/bin/sleep", sys.argv[1]])
 """
+# This program leaves a child that reads from its pipe, like a log filter. That is not a daemon.
 FILTER = (
     "import os, subprocess, sys; subprocess.Popen(['/bin/sleep', sys.argv[1]], "
     "stdin=subprocess.PIPE); os._exit(0)"
@@ -48,6 +49,8 @@ async def wait_for_exits(client: HolderClient, count: int) -> dict[str, Exited]:
 async def test_fork_and_exit_during_a_cgroup_read_does_not_hide_the_child() -> None:
     ended = await asyncio.create_subprocess_exec("true")
     await ended.wait()
+    # The first read of the cgroup lists only the exited parent. The second lists the live child,
+    # for which this process stands in.
     group = SimpleNamespace(pids=iter([[ended.pid], [os.getpid()]]).__next__)
     assert ChildProcess.find_leftovers(SimpleNamespace(cgroup=group)) == [os.getpid()]
 
@@ -206,4 +209,5 @@ async def test_a_daemon_is_found_at_every_stage_of_its_start_without_cgroups(
         (event,) = (await wait_for_exits(client, 1)).values()
         causes.append(event.cause_code)
         await client.forget(event.service, event.start_id)
+    # Every exit is recognized as daemonizing ("background"), and every daemon has been killed.
     assert (causes.count("background"), harness.list_sleeper_pids()) == (len(causes), [])

@@ -1,7 +1,8 @@
 """Tests for sharing a port between the old and new instance of a service that binds it itself.
 
 The holder, the parent process of all services, intercepts bind(2) to enable SO_REUSEPORT. Each test
-server responds with the value of $WORD, which identifies the instance.
+server responds with the value of $WORD, which identifies the instance. `own_ports` names the
+service whose instances may share ports, and `web._next` is the new instance of `web`.
 """
 
 from __future__ import annotations
@@ -126,6 +127,7 @@ def free_port() -> int:
 
 
 async def route_traffic(harness: HolderHarness, service: str, instance_index: int) -> None:
+    """Route new connections to the old instance (index 0) or the new instance (index 1)."""
     with ExitStack() as closing:
         sockets = await asyncio.to_thread(
             holder_sockets.fetch_sockets_by_address, harness.socket, service

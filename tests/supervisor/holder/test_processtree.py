@@ -51,6 +51,7 @@ async def test_exactly_the_processes_of_the_instance_are_listed(
 
     try:
         await eventually(
+            # The four sleeps are the grandchild, the daemon, `other` and `unrelated`.
             lambda: len(harness.list_sleeper_pids()) == 4 and len(list_children()) == 1,
             "all processes are running",
         )

@@ -88,6 +88,7 @@ def test_largest_process_list_fits_in_one_message() -> None:
     texts = {
         "cause": "out of memory " * 20,
         "containment": "session only: " + "/x" * 100,
+        # `less` lists the limits that could not be applied.
         "less": ["no limit: " + "/группа" * 200] * 5,
     }
     processes = [
@@ -110,6 +111,7 @@ def test_largest_process_list_fits_in_one_message() -> None:
 @pytest.mark.parametrize(
     "bad",
     [
+        # The path must be absolute, the descriptor must be from 3 to 255, and only one may be set.
         {"notify": "run/n"},
         {"notify_fd": 2},
         {"notify_fd": 256},
@@ -147,9 +149,10 @@ def test_non_utf8_file_name_round_trips() -> None:
         ("groups", ["0"]),
         ("owner", [0]),
         ("umask", 0o1000),
+        # Each step of a file system view needs three strings.
         ("view", [["hide", "/home"]]),
         ("view", [["hide", "", "/home\0"]]),
-        ("other", 1),
+        ("other", 1),  # An unknown field.
     ],
 )
 def test_invalid_start_request_is_rejected(field: str, value: object) -> None:

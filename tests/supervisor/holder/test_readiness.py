@@ -41,7 +41,7 @@ def is_own_pid(pid: int) -> bool:
 @pytest.fixture
 def channel_and_sender(tmp_path: Path) -> Iterator[tuple[NotifySocket, Callable[..., None]]]:
     """Provide a notify socket and a function that sends to it."""
-    channel = create_notify_socket(str(tmp_path / "n"), os.geteuid(), None)
+    channel = create_notify_socket(str(tmp_path / "n"), os.geteuid(), gid=None)
     with socket.socket(socket.AF_UNIX, socket.SOCK_DGRAM) as client:
         client.setblocking(False)
 
@@ -64,15 +64,15 @@ def fill(connected: socket.socket) -> None:
 @pytest.mark.parametrize(
     ("datagram", "report"),
     [
-        (b"READY=1", ReadinessReport(True)),
-        (b"STATUS=loading\nREADY=1\nMAINPID=7\n", ReadinessReport(True, "loading")),
+        (b"READY=1", ReadinessReport(ready=True)),
+        (b"STATUS=loading\nREADY=1\nMAINPID=7\n", ReadinessReport(ready=True, status="loading")),
         (b"READY=0\nREADY=11\nREADY\n READY=1\nready=1", ReadinessReport()),
         (b"STOPPING=1\nWATCHDOG=1\nBARRIER=1\nRELOADING=1", ReadinessReport()),
         (
             b"STATUS=first\nSTATUS=  \x1b[31mred\x07 \xff\xc3\xa9",
-            ReadinessReport(False, "[31mred  \ufffd\xe9"),
+            ReadinessReport(ready=False, status="[31mred  \ufffd\xe9"),
         ),
-        (b"STATUS=" + b"x" * 4000, ReadinessReport(False, "x" * NOTIFY_STATUS_MAX)),
+        (b"STATUS=" + b"x" * 4000, ReadinessReport(ready=False, status="x" * NOTIFY_STATUS_MAX)),
         (b"", ReadinessReport()),
     ],
 )
@@ -98,8 +98,8 @@ def test_ready_message_stays_queued_after_it_is_received(
     channel, send = channel_and_sender
     send(b"STATUS=loading")
     send(b"READY=1")
-    assert channel.receive(is_own_pid) == ReadinessReport(True, "loading")
-    assert channel.receive(is_own_pid) == ReadinessReport(True)
+    assert channel.receive(is_own_pid) == ReadinessReport(ready=True, status="loading")
+    assert channel.receive(is_own_pid) == ReadinessReport(ready=True)
 
 
 def test_sending_to_a_closed_channel_fails_instead_of_blocking(tmp_path: Path) -> None:
@@ -107,7 +107,7 @@ def test_sending_to_a_closed_channel_fails_instead_of_blocking(tmp_path: Path) -
     open.
     """
     path = str(tmp_path / "n")
-    channel = create_notify_socket(path, os.geteuid(), None)
+    channel = create_notify_socket(path, os.geteuid(), gid=None)
     inherited = socket.socket(fileno=os.dup(channel.fileno()))  # the service's copy
     with (
         inherited,
@@ -129,11 +129,15 @@ def test_message_from_another_process_or_user_is_ignored(
 ) -> None:
     channel, send = channel_and_sender
     send(b"STATUS=hacked\nREADY=1")
+    # The callback decides whether the sender's PID belongs to the service.
     assert channel.receive(lambda _: False) == ReadinessReport(foreign_pid=os.getpid())
     send(b"READY=1")
+    # Pretend that the service runs as another user.
     channel._uid = 12345
     assert channel.receive(is_own_pid) == (
-        ReadinessReport(True) if os.geteuid() == 0 else ReadinessReport(foreign_pid=os.getpid())
+        ReadinessReport(ready=True)
+        if os.geteuid() == 0
+        else ReadinessReport(foreign_pid=os.getpid())
     ), "root is always accepted"
 
 
@@ -165,6 +169,7 @@ def test_batch_size_is_bounded_and_oversized_datagram_is_ignored(
             sent += 1
     except BlockingIOError:  # the kernel's own bound is lower
         pass
+    # The status is that of the last message in the first batch.
     assert channel.receive(is_own_pid).status == f"{min(sent, NOTIFY_BATCH) - 1}"
 
 
@@ -185,17 +190,17 @@ def test_received_descriptors_are_closed(
 
 def test_socket_is_private_and_replaces_only_a_stale_socket(tmp_path: Path) -> None:
     path = tmp_path / "n"
-    first = create_notify_socket(str(path), os.geteuid(), None)
-    second = create_notify_socket(str(path), os.geteuid(), None)
+    first = create_notify_socket(str(path), os.geteuid(), gid=None)
+    second = create_notify_socket(str(path), os.geteuid(), gid=None)
     assert stat.S_IMODE(path.stat().st_mode) == 0o600
     second.close()
     first.close()
     path.write_text("somebody's file")
     with pytest.raises(OSError, match="in use"):
-        create_notify_socket(str(path), os.geteuid(), None)
+        create_notify_socket(str(path), os.geteuid(), gid=None)
     assert path.read_text() == "somebody's file"
     with pytest.raises(OSError, match="exceeds the limit of 107 bytes"):
-        create_notify_socket(str(tmp_path / ("n" * 108)), os.geteuid(), None)
+        create_notify_socket(str(tmp_path / ("n" * 108)), os.geteuid(), gid=None)
 
 
 def test_newline_on_the_pipe_signals_readiness(tmp_path: Path) -> None:
@@ -204,7 +209,7 @@ def test_newline_on_the_pipe_signals_readiness(tmp_path: Path) -> None:
     The newline stays in the pipe until the channel is closed.
     """
     path = str(tmp_path / "run.log.ready")
-    channel = open_channel(None, path, None, None)
+    channel = open_channel(socket_path=None, pipe_path=path, uid=None, gid=None)
     assert isinstance(channel, ReadyPipe)
     service = os.open(path, os.O_RDWR)
     spare_fd = os.dup(service)
@@ -213,11 +218,14 @@ def test_newline_on_the_pipe_signals_readiness(tmp_path: Path) -> None:
     assert channel.receive(is_own_pid) == ReadinessReport()
     os.write(service, b"now\n")
     os.close(service)
-    assert channel.receive(is_own_pid) == ReadinessReport(True)
-    assert channel.receive(is_own_pid) == ReadinessReport(True)
-    reopened, warning = reopen_channel(None, path, None, os.getpid(), -1)
+    assert channel.receive(is_own_pid) == ReadinessReport(ready=True)
+    assert channel.receive(is_own_pid) == ReadinessReport(ready=True)
+    # A new holder still finds the newline.
+    reopened, warning = reopen_channel(
+        socket_path=None, pipe_path=path, uid=None, pid=os.getpid(), pidfd=-1
+    )
     assert isinstance(reopened, ReadyPipe)
-    assert (reopened.receive(is_own_pid), warning) == (ReadinessReport(True), "")
+    assert (reopened.receive(is_own_pid), warning) == (ReadinessReport(ready=True), "")
     reopened.close()
     os.close(channel.fileno())
     os.close(spare_fd)
@@ -227,10 +235,11 @@ def test_newline_on_the_pipe_signals_readiness(tmp_path: Path) -> None:
 def test_flood_without_a_newline_is_discarded_in_bounded_reads(tmp_path: Path) -> None:
     """The service must not block, and the holder must not buffer the data."""
     path = str(tmp_path / "p")
-    channel = open_channel(None, path, None, None)
+    channel = open_channel(socket_path=None, pipe_path=path, uid=None, gid=None)
     assert channel is not None
     service = os.open(path, os.O_RDWR | os.O_NONBLOCK)
     written = os.write(service, b"x" * 65_536)
+    # Read just often enough to empty the pipe (a division that rounds up).
     for _ in range(-(-written // readiness.READY_BYTES)):
         assert channel.receive(is_own_pid) == ReadinessReport()
     assert os.write(service, b"x" * written) == written
@@ -241,7 +250,7 @@ def test_flood_without_a_newline_is_discarded_in_bounded_reads(tmp_path: Path) -
 def test_new_holder_recovers_the_socket_from_the_service(tmp_path: Path) -> None:
     """Messages sent while no holder was running are still queued on that socket."""
     path = str(tmp_path / "n")
-    first = create_notify_socket(path, os.geteuid(), None)
+    first = create_notify_socket(path, os.geteuid(), gid=None)
     program = (
         "import os, socket, sys; os.write(1, b'.'); os.read(0, 1);socket.socket(socket.AF_UNIX, "
         "socket.SOCK_DGRAM).sendto(b'READY=1', sys.argv[1]); os.write(1, b'.'); os.read(0, 1)"
@@ -257,14 +266,19 @@ def test_new_holder_recovers_the_socket_from_the_service(tmp_path: Path) -> None
         service.stdin.write(b".")
         service.stdout.read(1)
         pidfd = pidfd_open(service.pid)
-        second, warning = reopen_channel(path, None, None, service.pid, pidfd)
+        second, warning = reopen_channel(
+            path, pipe_path=None, uid=None, pid=service.pid, pidfd=pidfd
+        )
         assert second is not None
         assert (second.receive(lambda pid: pid == service.pid), warning) == (
-            ReadinessReport(True),
+            ReadinessReport(ready=True),
             "",
         )
         second.close()
-        third, warning = reopen_channel(path, None, None, os.getpid(), pidfd)
+        # This PID has no copy of the socket from which to recover it.
+        third, warning = reopen_channel(
+            path, pipe_path=None, uid=None, pid=os.getpid(), pidfd=pidfd
+        )
         assert third is not None
         assert "was recreated" in warning, "an unrecoverable socket must be reported"
         third.close()
@@ -276,7 +290,7 @@ def test_socket_is_found_while_the_process_opens_and_closes_files(
 ) -> None:
     """Other descriptors may disappear during the search."""
     path = str(tmp_path / "n")
-    channel = create_notify_socket(path, os.geteuid(), None)
+    channel = create_notify_socket(path, os.geteuid(), gid=None)
     program = "import os\nwhile True:\n    os.close(os.open('/dev/null', os.O_RDONLY))"
     inherited = os.dup2(channel.fileno(), 200)
     busy = subprocess.Popen([sys.executable, "-c", program], pass_fds=[inherited])

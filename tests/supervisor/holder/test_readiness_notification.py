@@ -281,6 +281,7 @@ async def test_holder_upgrade_loses_no_notification(
     if not (await client.list())[0].ready:
         await recorder.until(SaidReady(service="web", start_id=started.start_id))
     (current,) = await client.list()
+    # The process is not adopted, because the upgraded holder is still its parent.
     assert (current.pid, current.ready, current.adopted) == (started.pid, True, False)
     await eventually(
         lambda: list_channel_paths(harness) == get_expected_paths(harness, kind),
@@ -363,6 +364,7 @@ async def test_socket_shut_down_by_an_older_holder_is_recreated(harness: HolderH
     (harness.state_dir / "go").touch()
     await eventually((harness.state_dir / "go.watched").exists, "all notifications are read")
     harness.kill_holder()
+    # The service inherits a spare copy of the socket on a descriptor above 9.
     spare_fd = next(number for number in list_fds(started.pid) if number > 9)
     notify_socket = socket.socket(fileno=pidfd_getfd(pidfd := pidfd_open(started.pid), spare_fd))
     notify_socket.shutdown(socket.SHUT_RD)

@@ -1,4 +1,8 @@
-"""Tests for the on-disk process records of the holder, the parent process of all services."""
+"""Tests for the on-disk process records of the holder, the parent process of all services.
+
+`load()` returns (records by service name, warnings), and `load_supervisor()` returns (record,
+warning).
+"""
 
 from __future__ import annotations
 
@@ -90,6 +94,7 @@ def test_corrupt_records_are_deleted_after_the_retention_period(
     assert len(list(tmp_path.rglob("*.corrupt-1"))) == 2
     assert registry.load() == ({"web.json.corrupt-1": lookalike}, [])
     assert len(list(tmp_path.rglob("*.corrupt-1"))) == 2
+    # The corrupt files have been kept so far. Now let their retention period expire.
     monkeypatch.setattr("supervisor.holder.registry.CORRUPT_RECORD_RETENTION_S", -1.0)
     assert registry.load() == ({"web.json.corrupt-1": lookalike}, [])
     assert list(tmp_path.rglob("*.corrupt-1")) == []
@@ -160,7 +165,10 @@ def test_a_record_under_another_services_name_is_corrupt(tmp_path: Path) -> None
 def test_promote_renames_records_on_a_full_disk(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, interrupted_call: str
 ) -> None:
-    """If the holder is killed before either step, each process still has exactly one name."""
+    """Promotion renames `web` to `web._former`, and the new instance `web._next` to `web`.
+
+    If the holder is killed before either step, each process still has exactly one name.
+    """
     registry, next_process = (
         Registry(str(tmp_path)),
         replace(HELD, service="web._next", start_id="cd"),
@@ -174,6 +182,7 @@ def test_promote_renames_records_on_a_full_disk(
         monkeypatch.setattr(
             os,
             interrupted_call,
+            # This lambda raises InterruptedError.
             lambda *_: (_ for _ in ()).throw(InterruptedError(interrupted_call)),
         )
         with pytest.raises(InterruptedError):
@@ -224,6 +233,7 @@ def test_decoding_arbitrary_bytes_raises_only_expected_errors(data: bytes) -> No
 
 
 def test_the_marker_of_a_locked_ring_is_accepted_and_a_newer_one_is_refused(tmp_path: Path) -> None:
+    """The marker is a file of format 2 among the records, which older holders refuse."""
     registry, marker = Registry(str(tmp_path)), tmp_path / "held" / MARKER_NAME
     marker.write_bytes(MARKER_CONTENT)
     registry.check_formats()

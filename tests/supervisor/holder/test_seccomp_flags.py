@@ -12,13 +12,16 @@ SECCOMP_FILTER_FLAG_SPEC_ALLOW = 1 << 2  # from linux/seccomp.h
 
 
 def test_the_filter_does_not_turn_on_the_speculative_store_bypass_mitigation() -> None:
-    """Kernels that enable it by default reject the first attempt's Linux 5.19 flag, so both
-    attempts must opt out.
+    """Every attempt to install the filter must opt out of the mitigation with SPEC_ALLOW.
+
+    The first attempt uses WAIT_KILLABLE, which needs Linux 5.19. Older kernels reject it, so a
+    second attempt omits it. Those older kernels are the ones that enable the mitigation by default.
     """
     attempts: list[int] = []
 
     def syscall(_number: int, _operation: int, flags: ctypes.c_ulong, _program: object) -> int:
         attempts.append(flags.value)
+        # Act like an old kernel. On success, return an arbitrary file descriptor.
         return -1 if flags.value & own_ports.WAIT_KILLABLE else 7
 
     assert own_ports.install_bind_filter(cast(ctypes.CDLL, SimpleNamespace(syscall=syscall))) == 7

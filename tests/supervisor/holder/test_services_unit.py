@@ -25,7 +25,9 @@ def test_restrictions_are_the_properties_that_differ_from_their_defaults() -> No
         ("stead.service", 1, 0, UNRESTRICTED, True),
         ("stead.service", 1, 0, "IPAddressDeny=0.0.0.0/0\n", False),
         ("stead.service", 1, 1000, UNRESTRICTED, False),
+        # The holder was not started by systemd itself.
         ("ci-runner.service", 4711, 0, UNRESTRICTED, False),
+        # The holder runs in a login session.
         ("session-3.scope", 1, 0, UNRESTRICTED, False),
     ],
 )
@@ -36,7 +38,8 @@ def test_separate_unit_starts_only_if_holder_is_an_unrestricted_root_service(
     monkeypatch.setattr(services_unit, "_run", lambda *argv: commands.append(argv) or properties)
     monkeypatch.setattr(os, "getppid", lambda: parent_pid)
     monkeypatch.setattr(os, "geteuid", lambda: uid)
-    reason = ServicesUnit(f"{tmp_path}/system.slice/{own_unit}", "1-2").start()
+    # start() returns the reason for not starting the unit, or "" on success.
+    reason = ServicesUnit(f"{tmp_path}/system.slice/{own_unit}", suffix="1-2").start()
     assert (reason == "") == is_started
     assert any(command[0] == "systemd-run" for command in commands) == is_started
 
@@ -54,5 +57,6 @@ def test_separate_unit_starts_only_if_holder_is_an_unrestricted_root_service(
 def test_only_some_versions_of_systemd_start_the_holder_in_its_subgroup(
     monkeypatch, output, expected
 ) -> None:
+    """The subgroup is the child cgroup that the unit's `DelegateSubgroup=` setting names."""
     monkeypatch.setattr(services_unit, "_run", lambda *argv: output)
     assert starts_in_subgroup() == expected

@@ -30,6 +30,7 @@ def snapshot_resources() -> tuple[list[int], int]:
 def test_program_does_not_run_if_its_filesystem_view_cannot_be_set_up(
     step: tuple[str, str, str], tmp_path: Path
 ) -> None:
+    """A view is a list of mount steps. These have a missing source or an unknown action."""
     before = snapshot_resources()
     with pytest.raises(SpawnError):
         spawn(
@@ -53,7 +54,9 @@ def test_record_is_saved_before_the_program_runs(tmp_path: Path) -> None:
         assert select.select([pidfd], [], [], 30)[0]
         assert os.waitid(os.P_PID, pid, os.WEXITED).si_status == 0  # type: ignore[union-attr]
         ((recorded, start_time, had_run, children),) = seen
-        assert (recorded, had_run, marker.exists()) == (pid, False, True)
+        assert recorded == pid
+        assert not had_run
+        assert marker.exists()
         assert start_time > 0
         assert pid in children
     finally:

@@ -1,7 +1,7 @@
 """Tests for the standby process, which handles intercepted bind(2) calls while the holder is down.
 
 The holder, the parent process of all services, intercepts bind(2) so that instances can share
-ports.
+ports. The request field `own_ports` enables this for a service.
 """
 
 from __future__ import annotations
@@ -116,6 +116,7 @@ async def test_standby_exits_with_the_last_intercepted_service(
     os.kill(held.pid, signal.SIGKILL)
     if holder_lives:
         await eventually(lambda: not procfs.is_alive(held.pid), "the service has exited")
+        # Replace the exited process with one whose calls are not intercepted.
         await client.start("web", harness.sleeper_request())
     await eventually(lambda: not list_standby_pids(harness), "the standby has ended")
 
@@ -136,6 +137,8 @@ async def test_hung_standby_is_killed_and_calls_fail(harness: HolderHarness) -> 
     )
     await harness.client()
     await eventually(
-        lambda: "Function not implemented" in harness.log("web").read_text(), "bind() fails"
+        # The kernel returns ENOSYS for an intercepted call that has no handler.
+        lambda: "Function not implemented" in harness.log("web").read_text(),
+        "bind() fails",
     )
     assert "stead svc restart" in harness.read_stderr()

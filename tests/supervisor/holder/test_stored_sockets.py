@@ -72,6 +72,7 @@ async def test_connection_is_queued_until_the_service_restarts(harness: HolderHa
         await client.forget("web", first.start_id)
         second = await client.start("web", make_server_request(harness))
     assert waiting.result() == second.pid
+    # Storing no sockets releases the stored one.
     await store_sockets(harness, "web")
     await client.signal("web", second.start_id, signal.SIGKILL)
     await wait_for_exit(client, second.start_id)
@@ -174,7 +175,7 @@ async def test_stored_socket_is_released_if_the_new_process_does_not_use_it(
         port = listener.getsockname()[1]
         await store_sockets(harness, "web", http=listener)
     await client.start("web", harness.sleeper_request())
-    socket.create_server(("127.0.0.1", port)).close()
+    socket.create_server(("127.0.0.1", port)).close()  # This fails if the port is still in use.
 
 
 async def test_promote_closes_the_sockets_of_a_crashed_instance(
@@ -190,8 +191,9 @@ async def test_promote_closes_the_sockets_of_a_crashed_instance(
         await store_sockets(harness, "web", http=crashed)
         await store_sockets(harness, "web._former", http=earlier)
     await client.start("web._former", make_server_request(harness))
+    # Roll back from the crashed instance to the old one.
     await client.promote("web", by="web._former", former="web._next")
-    socket.create_server(("127.0.0.1", port)).close()
+    socket.create_server(("127.0.0.1", port)).close()  # This fails if the port is still in use.
 
 
 async def test_renamed_instance_is_found_by_its_start_id(harness: HolderHarness) -> None:
@@ -201,6 +203,7 @@ async def test_renamed_instance_is_found_by_its_start_id(harness: HolderHarness)
     await client.start("web", harness.sleeper_request())
     new = await client.start("web._next", harness.sleeper_request())
     await client.promote("web", by="web._next", former="web._former")
+    # The start ID is not accepted under the name of an unrelated service.
     assert not await client.signal("shop", new.start_id, signal.SIGKILL)
     assert await client.signal("web._next", new.start_id, signal.SIGKILL)
     await wait_for_exit(client, new.start_id)

@@ -1,6 +1,8 @@
 """Tests for the backoff with which a crashed supervisor is restarted.
 
-A supervisor is "attached" once it has taken over the services.
+A supervisor is "attached" once it has taken over the services. It counts as working if it has
+then run for five seconds or was killed from outside. `compute_restart_backoff()` returns the new
+failure count and the delay in seconds.
 """
 
 from __future__ import annotations

@@ -40,6 +40,7 @@ def test_handover_state_round_trips() -> None:
     )
     assert parse_handover(handover.to_json()) == handover
     assert parse_handover(
+        # The upgrade count is stored as "turn". The unknown key "news" is ignored.
         json.dumps({"version": "9", "turn": 1, "fds": {}, "news": [1]})
     ) == HandoverState(version="9", upgrade_count=1)
 
@@ -56,7 +57,7 @@ def test_handover_state_round_trips() -> None:
 def test_invalid_handover_state_parses_to_safe_values(text: str) -> None:
     handover = parse_handover(text)
     assert handover.upgrade_count >= 0
-    assert all(fd > 2 for fd in handover.fds.values())
+    assert all(fd > 2 for fd in handover.fds.values())  # Never stdin, stdout or stderr.
 
 
 def test_read_handover_clears_the_variable_and_drops_closed_descriptors() -> None:
@@ -140,6 +141,7 @@ async def test_services_and_logs_survive_upgrades_and_downgrades(
         client = await upgrade_and_reconnect(harness, client, programs[number % 2])
         info = await client.hello()
         assert (info.pid, info.upgrade_count) == (holder.pid, number + 1)
+        # Even rounds switch to version 9.1. Odd rounds switch back, and any version is accepted.
         assert info.stead_version == "9.1" if number % 2 == 0 else info.stead_version
 
         async def has_exited() -> bool:

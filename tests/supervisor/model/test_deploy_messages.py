@@ -5,6 +5,8 @@ from supervisor.model.messages.config import StoredSecret
 from supervisor.model.messages.deploy import GetRollout
 
 RELEASE = "me/web/1.0.0/20260101000000"
+# An older version sends only descriptive text. `because` shows that a user requested the rollback,
+# and `from` names no release.
 OLD_REPLY = {
     "group": "web.default",
     "change": "ab",
@@ -43,7 +45,12 @@ def test_group_without_a_rollout_omits_the_rollout_keys() -> None:
 
 
 def test_readers_of_a_secret_are_recognized_by_id() -> None:
+    """Older versions send no `members`, so the ID prefix in `hosts` is used instead."""
     member = "ab" * 16
-    assert StoredSecret("key", ["h1 (abababab)"], "ann").is_readable_by(member)
-    assert StoredSecret("key", ["any words"], "ann", [member]).is_readable_by(member)
-    assert not StoredSecret("key", ["h1 (abababab)"], "ann", []).is_readable_by(member)
+    assert StoredSecret("key", hosts=["h1 (abababab)"], by="ann").is_readable_by(member)
+    assert StoredSecret("key", hosts=["any words"], by="ann", members=[member]).is_readable_by(
+        member
+    )
+    assert not StoredSecret("key", hosts=["h1 (abababab)"], by="ann", members=[]).is_readable_by(
+        member
+    )

@@ -42,7 +42,7 @@ def build_table(users: list[str], group: str = "web.default") -> dict[str, objec
 
 
 def list_tunnel_addresses(*versions: dict[str, object]) -> list[str]:
-    """Return the tunnel addresses in the census of ME after each version has arrived."""
+    """Apply the configuration versions, and return the tunnel addresses that host ME uses."""
     ring, own, networks = CensusHarness(), member(ME), NetworkCache()
     for key in (PEER, THIRD):
         ring.records.merge(make_service_fact(member(key), key))
@@ -57,8 +57,9 @@ def list_tunnel_addresses(*versions: dict[str, object]) -> list[str]:
 def test_tunnel_is_used_only_between_users_and_for_listed_groups() -> None:
     assert list_tunnel_addresses(build_table(IDS)) == ADDRESSES
     assert list_tunnel_addresses(build_table(IDS[:2])) == ADDRESSES[:2]
-    assert list_tunnel_addresses(build_table(IDS[1:])) == []
+    assert list_tunnel_addresses(build_table(IDS[1:])) == []  # The local host is not a user.
     assert list_tunnel_addresses(build_table(IDS, "other.default")) == []
+    # A later, empty version removes the network.
     assert list_tunnel_addresses(build_table(IDS), {}) == []
 
 
@@ -70,6 +71,7 @@ def test_invalid_config_version_keeps_traffic_in_the_tunnel(mistake: dict[str, o
 def test_a_link_is_broken_only_if_traffic_needs_it_and_its_host_is_alive() -> None:
     network = read_private_network(build_table(IDS[:2]), IDS[0])
     status = TunnelStatus("key", links=dict.fromkeys(IDS[1:], Link(state="unreachable")))
+    # The last argument lists the live hosts. Both links are down, but THIRD is not a user.
     assert list_broken_links(network, status, IDS[1:]) == [IDS[1]]
     assert list_broken_links(network, status, IDS[2:]) == []
 
@@ -80,13 +82,14 @@ def test_the_tunnel_starts_before_its_users_and_stops_last() -> None:
         service_spec.name: service_spec
         for service_spec in (
             make_spec("web"),
-            make_spec("ui", "web"),
+            make_spec("ui", "web"),  # ui depends on web.
             make_spec("other"),
             make_spec(NETWORK_SERVICE),
         )
     }
     assert [name for name in specs if uses_tunnel(specs[name], network)] == ["web", "ui"]
     assert stop_order(specs)[-1] == [NETWORK_SERVICE]
+    # web waits for the tunnel only while the tunnel is starting.
     for state in (ServiceState.STARTING, ServiceState.READY, ServiceState.CRASH_LOOPING):
         reason = describe_unmet_dependency(
             specs["web"], {NETWORK_SERVICE: make_dependency_state(state)}
@@ -99,4 +102,5 @@ def test_the_firewall_admits_a_peer_under_both_addresses_before_traffic_moves() 
     index.refresh(census, needs_clients=True)
     network = read_private_network(build_table([]), IDS[0])
     index.refresh(replace(census, network=network), needs_clients=True)
+    # The peer's ordinary address and its tunnel address.
     assert [peer.addresses for peer in index.peers] == [("10.0.0.1", ADDRESSES[1])]

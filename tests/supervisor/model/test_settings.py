@@ -1,6 +1,7 @@
 """Tests for the supervisor's settings: secure defaults, validation and command-line encoding.
 
-The ring is the cluster of supervisors, and the gateway is the supervisor's HTTP server.
+The ring is the cluster of supervisors, and the gateway is the supervisor's HTTP server. The `{}`
+arguments are empty environments, and an error's `next` is the suggested next step.
 """
 
 from __future__ import annotations
@@ -133,7 +134,7 @@ def test_a_key_from_the_environment_is_kept_in_the_cache(root: Root) -> None:
 
 def test_keyring_has_the_latest_revision_and_four_predecessors(root: Root) -> None:
     raw_keys = [add_key(root, "prod", f"2026010100000{number}") for number in range(7)]
-    assert load_keys(KeyCache(root.keys)) == tuple(raw_keys[:1:-1])
+    assert load_keys(KeyCache(root.keys)) == tuple(raw_keys[:1:-1])  # Revisions 6 down to 2.
 
 
 def load_keys(cache: KeyCache) -> tuple[bytes, ...]:
@@ -145,6 +146,7 @@ def test_gateway_options_are_passed_through() -> None:
     """Whether a listen address is permitted is checked separately, in gateway/access.py."""
     public_options = NO_OPTIONS | {"listen_http": "0.0.0.0:9631"}
     assert build_http_settings({}, **public_options).listen == ("0.0.0.0", 9631)
+    # `anybody` allows remote access without a token.
     assert build_http_settings({}, **public_options | {"http_open": True}).anybody
     assert build_http_settings({}, **public_options | {"key": "/k", "certs": "/c"}).key == "/k"
     assert build_http_settings({}, **NO_OPTIONS | {"no_http": True}).listen is None

@@ -54,7 +54,7 @@ async def run_server(path: Path) -> AsyncIterator[Path]:
     try:
         yield path
     finally:
-        await server.close(5)
+        await server.close(timeout_s=5)
 
 
 def socket_path(tmp_path: Path, depth: int = 0) -> Path:
@@ -87,6 +87,7 @@ async def test_large_response_is_not_truncated(tmp_path: Path) -> None:
 
 
 async def test_unknown_error_class_becomes_its_nearest_known_base_class(tmp_path: Path) -> None:
+    """The error keeps its suggested next step (`next`) and its extra data."""
     async with run_server(socket_path(tmp_path)) as path:
         with pytest.raises(ConflictError, match="thing: cause") as caught:
             await asyncio.to_thread(send_raw, path, {"command": "refuse"}, print)
@@ -121,6 +122,7 @@ async def test_client_that_does_not_read_is_disconnected(
         with socket.socket(socket.AF_UNIX, socket.SOCK_STREAM) as client:
             client.connect(str(path))
             client.sendall(encode_frame({"command": "flood"}))
+            # The server runs one task per connection, in addition to this test's own task.
             await until_async("the request is being served", lambda: len(asyncio.all_tasks()) > 1)
             await until_async("the handler has finished", lambda: len(asyncio.all_tasks()) == 1)
 
@@ -170,8 +172,9 @@ async def test_without_a_supervisor_the_error_says_how_to_start_one(tmp_path: Pa
 async def test_error_suggests_waiting_while_the_holder_restarts_the_supervisor(
     tmp_path: Path,
 ) -> None:
-    """Suggesting `stead sup run` would be wrong, because that command fails while the lock is
-    held.
+    """The holder, the supervisor's parent process, holds the lock during the restart.
+
+    Suggesting `stead sup run` would be wrong, because that command fails while the lock is held.
     """
     path = socket_path(tmp_path)
     path.parent.mkdir(parents=True, exist_ok=True)

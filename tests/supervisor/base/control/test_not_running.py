@@ -1,6 +1,8 @@
 """Tests for the diagnosis that commands print when no supervisor responds.
 
-The holder, the supervisor's parent process, restarts the supervisor and counts its failures.
+The holder, the supervisor's parent process, restarts the supervisor and counts its failures. A
+supervisor is "attached" once it has taken over the services. An error's `next` attribute is the
+suggested next step.
 """
 
 from __future__ import annotations
@@ -50,7 +52,7 @@ def make_error(root: Root) -> UnavailableError:
         f"supervisor of {root.path}",
         "is not running",
         next=f"start it: stead sup run --root {root.path}",
-        lost=True,
+        lost=True,  # Extra error data, which the diagnosis must preserve.
     )
 
 
@@ -102,9 +104,10 @@ def test_a_supervisor_that_cannot_start_is_reported_with_its_reason(tmp_path: Pa
 @pytest.mark.parametrize(
     "status",
     [
-        None,
+        None,  # The holder sends no status.
         {**FAILED_SUPERVISOR, "failures": 0},
         {**FAILED_SUPERVISOR, "attached": True},
+        # These two statuses are malformed.
         {"failures": "many"},
         {**FAILED_SUPERVISOR, "ended": None},
     ],
@@ -124,10 +127,8 @@ def test_first_start_suggests_waiting(tmp_path: Path) -> None:
         root, {"pid": 7, "attached": False, "failures": 0, "ended": "", "starts_in_s": None}
     ):
         diagnosis = add_diagnosis(make_error(root), root, is_root_explicit=True)
-    assert (diagnosis.cause.startswith("is starting"), diagnosis.next) == (
-        True,
-        "stead sup status --wait 30",
-    )
+    assert diagnosis.cause.startswith("is starting")
+    assert diagnosis.next == "stead sup status --wait 30"
 
 
 def test_missing_exit_reason_suggests_journalctl() -> None:
@@ -168,16 +169,13 @@ def test_unset_root_suggests_the_root_of_a_running_supervisor(
     root = Root(tmp_path)
     monkeypatch.setattr(not_running, "find_running_roots", lambda: ["/srv/stead"])
     diagnosis = add_diagnosis(make_error(root), root, is_root_explicit=False)
-    assert ("STEAD_ROOT is not set" in diagnosis.cause, diagnosis.next) == (
-        True,
-        "export STEAD_ROOT=/srv/stead: a supervisor is running there",
-    )
+    assert "STEAD_ROOT is not set" in diagnosis.cause
+    assert diagnosis.next == "export STEAD_ROOT=/srv/stead: a supervisor is running there"
+    # No supervisor is running under any other root.
     monkeypatch.setattr(not_running, "find_running_roots", list)
     diagnosis = add_diagnosis(make_error(root), root, is_root_explicit=False)
-    assert ("STEAD_ROOT is not set" in diagnosis.cause, "sup run" in diagnosis.next) == (
-        True,
-        False,
-    )
+    assert "STEAD_ROOT is not set" in diagnosis.cause
+    assert "sup run" not in diagnosis.next
     (root.sup / "specs").mkdir(parents=True)  # A supervisor has used this root before.
     before = make_error(root)
     assert add_diagnosis(before, root, is_root_explicit=False) is before
@@ -186,6 +184,7 @@ def test_unset_root_suggests_the_root_of_a_running_supervisor(
 
 def test_supervisors_are_found_by_their_command_lines(tmp_path: Path) -> None:
     """Unrelated processes and processes that have exited are skipped."""
+    # The temporary directory stands in for /proc. Process 13 has exited and has no cmdline.
     lines = {
         "10": ["/usr/bin/python3", "-P", "-m", "supervisor.run", "--root=/srv/b", "--zone="],
         "11": ["/usr/bin/python3", "-P", "-m", "supervisor.run", "--root=/srv/a"],
@@ -235,6 +234,7 @@ def test_commands_report_why_the_supervisor_cannot_start(tmp_path: Path) -> None
             next(line for line in process.stderr if b"restarting it" in line)
             for arguments in (["svc", "status"], ["sup", "status"], ["svc", "stop", "web"]):
                 result = stead(root, *arguments)
+                # Exit code 7 means "unavailable".
                 assert (result.returncode, "cannot start: " in result.stderr) == (7, True), (
                     result.stderr
                 )
@@ -268,6 +268,7 @@ def test_late_disk_error_is_reported_without_a_traceback(tmp_path: Path) -> None
                 break
         assert "Traceback" not in "".join(stderr_lines)
         result = stead(root, "svc", "status")
+        # Exit code 7 means "unavailable".
         assert (result.returncode, "control.sock: is a directory" in result.stderr) == (7, True), (
             result.stderr
         )

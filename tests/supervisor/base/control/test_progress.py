@@ -23,6 +23,7 @@ switching = partial(RolloutEvent, state="rolling", host="h1", step="switching")
 
 @pytest.mark.asyncio
 async def test_events_survive_unredaction_and_the_control_socket(tmp_path: Path) -> None:
+    """The host name "db1" is redacted internally and restored in both the text and the event."""
     redactor, received = Redactor(), list[str]()
     redacted = redactor.redact("cannot reach db1", {"db1": "db.host"})
 
@@ -37,7 +38,7 @@ async def test_events_survive_unredaction_and_the_control_socket(tmp_path: Path)
     try:
         await asyncio.to_thread(send_raw, control.path, {}, received.append)
     finally:
-        await control.close(5)
+        await control.close(timeout_s=5)
     assert received == ["cannot reach db1", "plain"]
     assert list(map(get_event, received)) == [switching(reason="cannot reach db1"), None]
 
@@ -62,6 +63,7 @@ def test_invalid_event_falls_back_to_plain_text(event: object) -> None:
         ),
         ("turning back: it failed on h1", RolloutEvent(state="turning back")),
         ("warning: no service is in group a.b yet", WarningEvent()),
+        # This text matches no event.
         ("web: restart: its files have changed", None),
     ],
 )

@@ -41,6 +41,7 @@ def test_invalid_service_name_is_rejected(text: str) -> None:
         ("web.default", "web.default"),
         ("web.default@acme", "web.default"),
         ("core/web.default", "web.default"),
+        # Text without a group is left unchanged.
         ("web", "web"),
         ("core/web/1.2", "core/web/1.2"),
         ("core/web", "core/web"),

@@ -56,7 +56,9 @@ def test_parse_returns_valid_entries_and_counts_invalid_lines() -> None:
         b'{"at": 1, "kind": "a", "subject": "b", "because": "c"}',
         b"[" * 100_000,
     ]
-    assert parse(lines) == ([valid_entry], 5)
+    entries, invalid_count = parse(lines)
+    assert entries == [valid_entry]
+    assert invalid_count == 5
 
 
 def test_service_filter_includes_group_and_supervisor_entries() -> None:
@@ -67,6 +69,7 @@ def test_service_filter_includes_group_and_supervisor_entries() -> None:
         entry("web.default", "version 2 is applied", 3),
         entry("supervisor", "stopping all services", 4),
     ]
+    # The supervisor's "up" entry is omitted, because it precedes the service's first entry.
     assert [item.message for item in filter_entries(entries, "web")] == [
         "its spec says up",
         "version 2 is applied",
@@ -94,6 +97,7 @@ def test_service_filter_includes_group_and_supervisor_entries() -> None:
         ("2026-01-01", "2026-01-01T00:00:00Z"),
         ("2026-01-01T03:00", "2026-01-01T03:00:00Z"),
         ("2026-01-01T03:00:00+02:00", "2026-01-01T01:00:00Z"),
+        # A duration that reaches back before 1970 sets no lower bound.
         ("99999999d", ""),
     ],
 )
@@ -120,8 +124,8 @@ def make_crash_loop(cycles: int, at: int = 0) -> list[JournalEntry]:
 
 
 def test_crash_loop_is_collapsed_into_one_cycle() -> None:
-    before, after = entry("web", "loaded", 0), entry("web", "unloaded", 900)
-    lines = collapse_cycles([before, *make_crash_loop(100, 1), after])
+    before, after = entry("web", "loaded", second=0), entry("web", "unloaded", second=900)
+    lines = collapse_cycles([before, *make_crash_loop(cycles=100, at=1), after])
     assert [item.entry.state for item in lines] == [
         "",
         "waiting",
@@ -130,6 +134,7 @@ def test_crash_loop_is_collapsed_into_one_cycle() -> None:
         "backoff",
         "",
     ]
+    # The first line of the cycle carries the counts: 100 repetitions of 4 states.
     assert (lines[1].repetitions, lines[1].cycle_length, lines[1].since) == (
         100,
         4,
@@ -160,11 +165,13 @@ def test_collapsing_accounts_for_every_entry() -> None:
     """Each entry is either shown or counted in a cycle whose last repetition is shown."""
     entries = [
         *make_crash_loop(5),
-        *make_crash_loop(2, 100),
-        *(entry("web", word, 200) for word in "abcabcabcabd"),
-        *make_crash_loop(3, 300),
+        *make_crash_loop(2, at=100),
+        *(entry("web", word, second=200) for word in "abcabcabcabd"),
+        *make_crash_loop(3, at=300),
     ]
     lines = collapse_cycles(entries)
+    # The first line of a cycle counts for all its entries, except for the `cycle_length - 1`
+    # entries that follow as lines of their own. Every other line counts as one entry.
     assert sum(
         item.repetitions * item.cycle_length - (item.cycle_length - 1) for item in lines
     ) == len(entries)

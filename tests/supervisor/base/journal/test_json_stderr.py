@@ -1,4 +1,7 @@
-"""`sup run --json-logs`: every line on the terminal is one JSON object."""
+"""`sup run --json-logs`: every line on the terminal is one JSON object.
+
+The key `because` holds the message, and `at` holds the timestamp.
+"""
 
 from __future__ import annotations
 
@@ -16,6 +19,7 @@ from hypothesis import strategies as st
 from supervisor.base.journal.json_stderr import JsonLines
 from supervisor.base.journal.writer import Journal, format_json_line
 
+# speak_json() switches stderr to JSON. Calling it twice must not wrap the output twice.
 SCRIPT = """
 import asyncio, logging, sys, warnings
 from pathlib import Path
@@ -104,7 +108,7 @@ def test_long_unterminated_output_is_flushed() -> None:
     read_end, write_end = os.pipe()
     with os.fdopen(read_end) as reader, os.fdopen(write_end, "w") as writer:
         lines = JsonLines(writer)
-        for _ in range(65):
+        for _ in range(65):  # 65 KiB without a newline exceeds the line limit.
             lines.write("x" * 1024)
         writer.close()
         assert len(reader.read().splitlines()) == 1
@@ -151,7 +155,7 @@ def test_holder_logs_json_if_the_supervisor_does(tmp_path: Path) -> None:
             check=False,
             cwd=tmp_path,
         )
-        assert result.returncode == 9
+        assert result.returncode == 9  # A storage error: the state directory is unusable.
         (line,) = result.stderr.splitlines()
         if is_json:
             record = json.loads(line)

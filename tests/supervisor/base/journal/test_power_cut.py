@@ -21,11 +21,13 @@ def test_nul_bytes_left_by_older_versions_are_ignored() -> None:
     entries, broken = history.parse(
         [LINE, bytes(300) + LINE, LINE[:30] + bytes(9) + LINE, bytes(5)]
     )
+    # Each of the first three lines ends with a complete entry. The fourth has only NUL bytes.
     assert (len(entries), broken) == (3, 0)
 
 
 @pytest.mark.parametrize("tail", [b"", bytes(70_000), LINE[:30], LINE[:30] + bytes(40)], ids=len)
 def test_why_shows_that_the_host_went_down_during_a_rollout(tmp_path: Path, tail: bytes) -> None:
+    """`tail` is what the power failure leaves at the end of the journal."""
     install_package(root := Root(tmp_path), WEB)
     with simulated(root, in_ring=True) as host:
         host.load("t/web", strategy="rolling")
@@ -46,6 +48,7 @@ def test_supervisor_restart_is_not_reported_as_a_power_cut(tmp_path: Path) -> No
     with simulated(Root(tmp_path)) as host:
         host.cut_power()
         host.kill_supervisor()
+        # Only the real power cut is reported.
         assert host.log().count("the host did not shut down") == 1
 
 
@@ -56,6 +59,7 @@ def test_the_steps_of_a_rollout_are_synced_to_disk(
     monkeypatch.setattr(os, "fsync", lambda fd: synced_sizes.append(os.fstat(fd).st_size))
     journal.write("service", "web", "ready")
     journal.write("change", "web", "its turn")
+    # Only the second entry causes an fsync, because "change" is the kind for rollout steps.
     assert synced_sizes == [journal.path.stat().st_size]
 
 

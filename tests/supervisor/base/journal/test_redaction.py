@@ -15,6 +15,7 @@ from supervisor.base.journal.history import parse
 from supervisor.base.journal.redaction import MAX_REDACTED_VALUES, Redactor, restore_values
 from supervisor.base.journal.writer import Journal
 
+# Each configuration value, mapped to its key.
 SETTINGS = {"db.internal": "db.host", "db.internal.example": "db.name", "5432": "db.port"}
 ORIGINAL = "cannot reach db.internal:5432, nor db.internal.example"
 REDACTED = "cannot reach {{cfg.db.host}}:{{cfg.db.port}}, nor {{cfg.db.name}}"
@@ -52,6 +53,7 @@ def test_the_number_of_kept_values_is_limited() -> None:
         redactor.redact(f"value-{number}", {f"value-{number}": "key"})
         for number in range(MAX_REDACTED_VALUES + 1)
     ]
+    # The oldest value has been evicted, so its placeholder stays.
     assert redactor.restore(placeholders[0]) == placeholders[0]
     assert redactor.restore(placeholders[-1]) == f"value-{MAX_REDACTED_VALUES}"
 
@@ -65,11 +67,13 @@ def test_journal_can_restore_values_but_log_output_stays_redacted(
         log.seek(0)
         assert log.read() == f"web: {REDACTED}\n"
     lines = list(journal.lines())
+    # parse() returns (entries, invalid line count), so [0][0] is the first entry.
     assert [parse(lines, restore=restore)[0][0].message for restore in (True, False)] == [
         ORIGINAL,
         REDACTED,
     ]
     assert parse(lines, restore=False)[0][0].data == {}
+    # The file stores the message under the key `because`.
     assert ORIGINAL not in json.loads(lines[0])["because"]
 
 
@@ -92,6 +96,7 @@ async def test_results_progress_and_errors_are_restored() -> None:
     )
     with pytest.raises(ServiceError) as caught:
         await redactor.run_unredacted(fail, progress.append)
+    # `next` is the error's suggested next step.
     assert (caught.value.cause, caught.value.next) == (ORIGINAL, ORIGINAL)
 
 

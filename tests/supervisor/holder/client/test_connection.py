@@ -1,6 +1,7 @@
 """Tests for HolderClient against a scripted server.
 
-The supervisor uses this client to control the holder, the parent process of all services.
+The supervisor uses this client to control the holder, the parent process of all services. An
+error's `thing` attribute is its subject, and `next` is the suggested next step.
 """
 
 from __future__ import annotations
@@ -120,10 +121,11 @@ async def test_out_of_order_replies_are_matched_to_their_requests(
         "group": False,
     }
     holder.send(
-        {"id": 99, "ok": True},
+        {"id": 99, "ok": True},  # A reply to no request is ignored.
         {"id": two["id"], "ok": True, "sent": False},
         {"id": one["id"], "ok": True, "sent": True},
     )
+    # Each call returns the `sent` field of its own reply.
     assert list(await asyncio.gather(first, second)) == [True, False]
 
 
@@ -157,7 +159,7 @@ async def test_unsupported_fields_are_not_sent_to_an_older_holder(
         version=1,
         boot_id="b",
         pid=3,
-        takes=["argv", "env", "cwd", "log"],
+        takes=["argv", "env", "cwd", "log"],  # The start request fields that it supports.
     )
     task = asyncio.ensure_future(client.start("web", REQUEST))
     request = await holder.next_request()
@@ -176,7 +178,7 @@ async def test_start_fails_if_holder_lacks_readiness_notification(
         version=1,
         boot_id="b",
         pid=3,
-        takes=["argv", "env", "cwd", "log"],
+        takes=["argv", "env", "cwd", "log"],  # The start request fields that it supports.
     )
     for overrides in ({"notify": "/run/n"}, {"notify_fd": 3}):
         with pytest.raises(ServiceError, match="which this holder does not support") as caught:

@@ -46,7 +46,14 @@ def make_reporting_member(
 def test_report_is_classified_by_revision_and_outcome(
     revision: int, outcome: UpdateOutcome, tally: Tally
 ) -> None:
-    assert tally_acknowledgements([make_reporting_member(revision, outcome, "why")], 7) == tally
+    """The tally is for revision 7, so older reports are pending and newer ones supersede it.
+
+    ACCEPTED means that the version is valid, and RENDERED means that the process also uses it.
+    """
+    assert (
+        tally_acknowledgements([make_reporting_member(revision, outcome, "why")], revision=7)
+        == tally
+    )
     assert tally.is_complete is (tally.pending == ())
 
 
@@ -59,14 +66,18 @@ def test_summary_names_failed_hosts_and_reasons() -> None:
             7, UpdateOutcome.FAILED, "port: is not a number", key=THIRD, hostname="h3"
         ),
     ]
-    assert str(tally_acknowledgements(members, 7)) == (
+    assert str(tally_acknowledgements(members, revision=7)) == (
         "applied on 1 of 3 hosts; takes effect at the next start on h2; failed on h3: port: "
         "is not a number"
     )
-    assert tally_acknowledgements(members, 7).failed == (("h3", "port: is not a number"),)
-    assert "waiting for h1, h2, h3 to acknowledge" in str(tally_acknowledgements(members, 8))
-    assert "a newer version is applied on h1, h2, h3" in str(tally_acknowledgements(members, 6))
-    assert str(tally_acknowledgements([], 7)) == "applied on 0 of 0 hosts"
+    assert tally_acknowledgements(members, revision=7).failed == (("h3", "port: is not a number"),)
+    assert "waiting for h1, h2, h3 to acknowledge" in str(
+        tally_acknowledgements(members, revision=8)
+    )
+    assert "a newer version is applied on h1, h2, h3" in str(
+        tally_acknowledgements(members, revision=6)
+    )
+    assert str(tally_acknowledgements([], revision=7)) == "applied on 0 of 0 hosts"
 
 
 def test_duplicate_host_names_get_an_id_suffix() -> None:

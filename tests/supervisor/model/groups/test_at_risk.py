@@ -12,7 +12,7 @@ def test_at_risk_host_publishes_its_reason():
     records = make_record_store(
         [
             fact(PEER, at_risk.FACT_NAME, encode_risk_fact("EC2 may take it back")),
-            fact(THIRD, at_risk.FACT_NAME, None),
+            fact(THIRD, at_risk.FACT_NAME, body=None),  # A withdrawn fact.
         ]
     )
     assert read_risk_reason(records, PEER.id) == "EC2 may take it back"
@@ -21,6 +21,7 @@ def test_at_risk_host_publishes_its_reason():
 
 @pytest.mark.parametrize("body", [b"", b"\xff", encode([1]), encode({}), encode({"because": 7})])
 def test_host_with_unreadable_reason_is_still_at_risk(body):
+    """A valid body is a map with the reason as a string under the key `because`."""
     assert (
         read_risk_reason(make_record_store([fact(PEER, at_risk.FACT_NAME, body)]), PEER.id)
         == "no reason given"

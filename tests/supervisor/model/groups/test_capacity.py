@@ -19,6 +19,7 @@ DEAD, DEPARTED = (
 def get_warnings(
     alive: int, dead: int = 0, features: tuple[str, ...] = SUPPORTED_FEATURES
 ) -> list[str]:
+    """Return the warnings for a group that also has 500 departed members, which never count."""
     members = [*[DEAD] * dead, *[ALIVE] * alive, *[DEPARTED] * 500]
     return [
         str(warning)
@@ -27,21 +28,24 @@ def get_warnings(
 
 
 def test_group_warns_at_90_percent_of_the_reachable_member_limit() -> None:
-    assert get_warnings(921, dead=500) == []
-    (warning,) = get_warnings(922)
+    """The limit is 1,024 reachable members, so the warning starts at 922."""
+    assert get_warnings(alive=921, dead=500) == []
+    (warning,) = get_warnings(alive=922)
     assert "has 922 reachable members" in warning
     assert "--group NAME --force" in warning
 
 
 def test_warning_counts_unreachable_members_that_fill_the_group() -> None:
-    (warning,) = get_warnings(500, dead=1400)
+    """The limit for all members is 2,048, and 1,900 is more than 90% of that."""
+    (warning,) = get_warnings(alive=500, dead=1400)
     assert "1,400 are unreachable" in warning
     assert "stead ring depart HOST" in warning
 
 
 def test_warning_names_older_hosts_with_a_lower_limit() -> None:
-    assert get_warnings(230, features=("alarms",)) == []
-    (warning,) = get_warnings(200, dead=31, features=("alarms",))
+    """Without the "large rollouts" feature, the limit is 256, so the warning starts at 231."""
+    assert get_warnings(alive=230, features=("alarms",)) == []
+    (warning,) = get_warnings(alive=200, dead=31, features=("alarms",))
     assert warning.endswith(f"exceeds 256; next: run `stead sup upgrade` on {ALIVE.sys.hostname}")
 
 
@@ -50,8 +54,11 @@ def test_a_group_without_rollouts_has_no_limit() -> None:
 
 
 def test_ring_warns_about_host_count_and_metadata_size() -> None:
-    assert list(ring_warnings(4499, RING_FACTS_BYTES * 8 // 10)) == []
-    assert [warning.condition for warning in ring_warnings(4500, RING_FACTS_BYTES)] == [
+    """The warnings start at 90% of 5,000 hosts and at 90% of the metadata quota."""
+    assert list(ring_warnings(reachable=4499, facts_bytes=RING_FACTS_BYTES * 8 // 10)) == []
+    assert [
+        warning.condition for warning in ring_warnings(reachable=4500, facts_bytes=RING_FACTS_BYTES)
+    ] == [
         "the ring has 4,500 reachable hosts",
         "the metadata of all hosts uses 256 MiB",
     ]

@@ -1,6 +1,8 @@
 """Tests for resolving binds from the census and exposing them to templates.
 
 The census lists the members of each service group. A bind is a named dependency on another group.
+`resolve_binds()` returns the members of each bind, and the reason why the service is degraded, if
+any. Keywords such as `port=1` in `make_group_member()` are the values that the member exports.
 """
 
 from __future__ import annotations
@@ -48,17 +50,21 @@ def test_bind_requires_a_serving_member_with_the_required_exports(
     census: Census, expected: str | None
 ) -> None:
     reason = explain_unsatisfied_bind(census, Bind("redis", "redis.default"), ["port"])
-    assert reason is None if expected is None else expected in (reason or "")
+    if expected is None:
+        assert reason is None
+    else:
+        assert expected in (reason or "")
 
 
 def test_unsatisfied_strict_bind_blocks_and_relaxed_bind_is_omitted() -> None:
+    """NotFedError means that a strict bind has no usable member."""
     with pytest.raises(NotFedError, match=r"is waiting for bind redis: no host runs redis.default"):
-        resolve_binds(SPEC, METADATA, Census(), {}, is_waiting_to_start=True)
+        resolve_binds(SPEC, METADATA, Census(), previous_members={}, is_waiting_to_start=True)
     assert resolve_binds(
         replace(SPEC, binding_mode=BindingMode.RELAXED),
         METADATA,
         Census(),
-        {},
+        previous_members={},
         is_waiting_to_start=True,
     ) == ({}, "")
 
@@ -67,7 +73,11 @@ def test_missing_export_of_a_relaxed_bind_is_reported() -> None:
     """Otherwise, a load balancer would have no backends and return 503 without any explanation."""
     relaxed = replace(SPEC, binding_mode=BindingMode.RELAXED)
     assert resolve_binds(
-        relaxed, METADATA, build_census([make_group_member(http=80)]), {}, is_waiting_to_start=True
+        relaxed,
+        METADATA,
+        build_census([make_group_member(http=80)]),
+        previous_members={},
+        is_waiting_to_start=True,
     ) == (
         {},
         "bind redis: redis.default does not export port",
@@ -76,7 +86,9 @@ def test_missing_export_of_a_relaxed_bind_is_reported() -> None:
 
 def test_lost_bind_keeps_its_last_members_and_reports_degradation() -> None:
     """A producer that restarts must not restart its consumers."""
-    binds, degraded = resolve_binds(SPEC, METADATA, REDIS_UP, {}, is_waiting_to_start=False)
+    binds, degraded = resolve_binds(
+        SPEC, METADATA, REDIS_UP, previous_members={}, is_waiting_to_start=False
+    )
     assert degraded == ""
     binds_after_loss, degraded = resolve_binds(
         SPEC,
@@ -93,7 +105,9 @@ def test_lost_bind_keeps_its_last_members_and_reports_degradation() -> None:
 
 def test_context_has_the_keys_that_habitat_templates_use() -> None:
     me = make_group_member("h1", "web", serving=False)
-    binds, _ = resolve_binds(SPEC, METADATA, REDIS_UP, {}, is_waiting_to_start=True)
+    binds, _ = resolve_binds(
+        SPEC, METADATA, REDIS_UP, previous_members={}, is_waiting_to_start=True
+    )
     context = build_template_context(make_package_view(), {"word": "x"}, REDIS_UP, me, binds)
     assert set(context) == {"sys", "pkg", "cfg", "svc", "bind"}
     assert context["pkg"]["svc_config_path"] == "/hab/svc/web/config"
@@ -117,6 +131,7 @@ def test_becoming_ready_changes_nothing_that_is_rendered() -> None:
 
 
 def test_non_serving_peers_are_hidden_from_templates() -> None:
+    """The local member, h2, is always listed."""
     me = make_group_member("h2", "web", serving=False)
     census = build_census(
         [me, make_group_member("h1", "web"), make_group_member("h3", "web", serving=False)]
@@ -126,6 +141,7 @@ def test_non_serving_peers_are_hidden_from_templates() -> None:
 
 
 def test_exports_are_looked_up_by_dotted_key() -> None:
+    """The package exports `http.port` as `port`."""
     assert collect_exports(METADATA, {"http": {"port": 8080}}) == {"port": 8080}
 
 
@@ -151,24 +167,18 @@ def test_members_of_dead_hosts_appear_only_in_all_members() -> None:
     census = build_census(
         [dead_member, replace(make_group_member("h2", port=2), host_health=MemberHealth.SUSPECT)]
     )
-    binds, _ = resolve_binds(SPEC, METADATA, census, {}, is_waiting_to_start=True)
+    binds, _ = resolve_binds(SPEC, METADATA, census, previous_members={}, is_waiting_to_start=True)
     visible = build_template_context(
         make_package_view(), {}, census, make_group_member("h1", "web", serving=False), binds
     )["bind"]["redis"]
     assert [entry["member_id"] for entry in visible["members"]] == ["h2"]
-    assert (
-        visible["first"]["member_id"],
-        visible["first"]["suspect"],
-        visible["first"]["alive"],
-    ) == (
-        "h2",
-        True,
-        False,
-    )
+    assert visible["first"]["member_id"] == "h2"
+    assert visible["first"]["suspect"] is True
+    assert visible["first"]["alive"] is False
     flags = ("alive", "suspect", "confirmed", "departed")
     assert [[entry[flag] for flag in flags] for entry in visible["all_members"]] == [
-        [False, False, True, False],
-        [False, True, False, False],
+        [False, False, True, False],  # h1 is confirmed dead.
+        [False, True, False, False],  # h2 is suspect.
     ]
     assert (
         explain_unsatisfied_bind(build_census([dead_member]), SPEC.binds[0], ["port"])
@@ -181,20 +191,20 @@ def test_lost_bind_has_no_members_but_keeps_first() -> None:
     address.
     """
     me = make_group_member("h1", "web", serving=False)
-    binds, _ = resolve_binds(SPEC, METADATA, REDIS_UP, {}, is_waiting_to_start=False)
+    binds, _ = resolve_binds(
+        SPEC, METADATA, REDIS_UP, previous_members={}, is_waiting_to_start=False
+    )
     down = build_census([make_group_member(serving=False, port=6379)])
     lost, degraded = resolve_binds(SPEC, METADATA, down, binds, is_waiting_to_start=False)
     visible = build_template_context(make_package_view(), {}, down, me, lost)["bind"]["redis"]
-    assert (visible["members"], visible["first"]["cfg"], bool(degraded)) == (
-        [],
-        {"port": 6379},
-        True,
-    )
+    assert visible["members"] == []
+    assert visible["first"]["cfg"] == {"port": 6379}
+    assert degraded
 
 
 def test_stopped_member_is_removed_from_a_bind_with_other_members() -> None:
     both = build_census([make_group_member("h1", port=1), make_group_member("h2", port=2)])
-    binds, _ = resolve_binds(SPEC, METADATA, both, {}, is_waiting_to_start=False)
+    binds, _ = resolve_binds(SPEC, METADATA, both, previous_members={}, is_waiting_to_start=False)
     binds, degraded = resolve_binds(
         SPEC,
         METADATA,

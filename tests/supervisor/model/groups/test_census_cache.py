@@ -1,6 +1,7 @@
 """Tests for CensusCache, which incrementally builds the census (the members of each service group).
 
-Its inputs are facts, the records that hosts gossip about their own services.
+Its inputs are facts, the records that hosts gossip about their own services. A fact with a
+higher counter replaces an earlier one, and a fact without a body withdraws it.
 """
 
 from __future__ import annotations
@@ -52,7 +53,7 @@ def test_withdrawn_fact_removes_the_member_immediately() -> None:
     ring = CensusHarness()
     ring.records.merge(make_service_fact(member(PEER), PEER))
     assert ring.census().members("web.default") != ()
-    ring.records.merge(fact(PEER, "service/web.default", None, 2))
+    ring.records.merge(fact(PEER, "service/web.default", body=None, counter=2))
     assert ring.census().members("web.default") == ()
 
 
@@ -60,6 +61,7 @@ def test_withdrawn_fact_removes_the_member_immediately() -> None:
     ("generation", "is_kept"), [(2, True), (1, False)], ids=["reboot", "unload"]
 )
 def test_a_withdrawn_member_is_kept_while_its_host_reboots(generation, is_kept):
+    """A generation counts supervisor starts, so a withdrawal in a new one indicates a reboot."""
     ring, body = CensusHarness(), facts.encode_service_fact(member(PEER))
 
     def publish(generation, counter, body):
@@ -70,10 +72,11 @@ def test_a_withdrawn_member_is_kept_while_its_host_reboots(generation, is_kept):
         ring.records.merge(sign_record(PEER, ring=RING, record_key=key, version=version, body=body))
         return ring.census()
 
-    publish(1, 1, body)
-    census = publish(generation, 2, None)
-    assert (census.members("web.default"), len(census.rebooting)) == ((), is_kept)
-    assert publish(generation, 3, body).rebooting == ()
+    publish(generation=1, counter=1, body=body)
+    census = publish(generation, counter=2, body=None)
+    assert census.members("web.default") == ()
+    assert len(census.rebooting) == (1 if is_kept else 0)
+    assert publish(generation, counter=3, body=body).rebooting == ()
 
 
 def test_only_alive_and_suspect_hosts_are_serving() -> None:
@@ -96,7 +99,7 @@ def test_only_alive_and_suspect_hosts_are_serving() -> None:
             present,
         )
         assert census.members("web.default")[0].host_health is health
-    ring.healths[PEER.id] = None
+    ring.healths[PEER.id] = None  # The host has been forgotten.
     assert ring.census().members("web.default") == ()
 
 
@@ -108,7 +111,9 @@ def test_rejoined_host_serves_only_after_republishing() -> None:
     # The host rejoins with a new generation number.
     ring.records.get_joined_generation = lambda _: 2
     rejoined = ring.census().members("web.default")[0]
-    assert (rejoined.is_reachable, rejoined.serving, rejoined.state) == (True, False, "")
+    assert rejoined.is_reachable
+    assert not rejoined.serving
+    assert rejoined.state == ""
     new_fact = sign_record(
         PEER,
         ring=RING,
@@ -170,15 +175,15 @@ def test_visible_census_ignores_changes_that_templates_cannot_see() -> None:
         make_service_fact(
             replace(peer, state="ready", health="healthy", config_report=ConfigReport(revision=3)),
             PEER,
-            2,
+            counter=2,
         )
     )
-    ring.records.merge(make_service_fact(member(PEER, "other"), PEER, 3))
+    ring.records.merge(make_service_fact(member(PEER, "other"), PEER, counter=3))
     assert get_visible(local) == before
-    ring.records.merge(make_service_fact(replace(database, exports={"port": 2}), THIRD, 2))
+    ring.records.merge(make_service_fact(replace(database, exports={"port": 2}), THIRD, counter=2))
     assert get_visible(local) != before
     before = get_visible(local)
-    ring.records.merge(make_service_fact(replace(peer, serving=False), PEER, 4))
+    ring.records.merge(make_service_fact(replace(peer, serving=False), PEER, counter=4))
     assert get_visible(local) != before
 
 
@@ -192,11 +197,9 @@ def test_invalid_fact_is_skipped_and_reported_once() -> None:
     assert len(ring.cache.take_errors()) == 1
     ring.records.merge(fact(PEER, "service/api.default", b"\xc1"))
     ring.census()
-    assert (
-        len(ring.cache.take_errors()),
-        ring.cache.invalid_fact_count,
-        ring.cache.take_errors(),
-    ) == (1, 2, [])
+    assert len(ring.cache.take_errors()) == 1  # Only the new fact is reported.
+    assert ring.cache.invalid_fact_count == 2
+    assert ring.cache.take_errors() == []
 
 
 @pytest.mark.parametrize("seed", range(5))
@@ -209,7 +212,7 @@ def test_incremental_census_matches_a_full_rebuild(
     for counter in range(1, 150):
         key, service = rng.choice((PEER, THIRD)), rng.choice(("web", "db"))
         match rng.choice(("told", "told", "withdrawn", "health", "dropped")):
-            case "told":
+            case "told":  # The host publishes a fact.
                 ring.records.merge(
                     make_service_fact(
                         member(key, service, serving=rng.random() < 0.5, state=str(counter % 2)),
@@ -242,6 +245,6 @@ def test_refresh_examines_only_the_changed_host() -> None:
         ring.records.merge(make_service_fact(member(key), key))
     ring.cache.refresh([], ME.id, ring.records, health_of, presence)
     queried_hosts.clear()
-    ring.records.merge(make_service_fact(member(PEER, serving=False), PEER, 2))
+    ring.records.merge(make_service_fact(member(PEER, serving=False), PEER, counter=2))
     ring.cache.refresh([], ME.id, ring.records, health_of, presence)
     assert queried_hosts == [PEER.id]

@@ -24,21 +24,17 @@ from tests.support.ring.records import PEER, WEB, config, make_record_store, put
 def test_newest_document_is_current_and_recent_versions_are_kept() -> None:
     records = make_record_store()
     groups = GroupConfigs(records)
-    assert (
-        groups.current(WEB),
-        groups.current_version(WEB),
-        groups.versions(WEB),
-        groups.list_group_names(),
-    ) == (
-        None,
-        0,
-        [],
-        [],
-    )
+    assert groups.current(WEB) is None
+    assert groups.current_version(WEB) == 0
+    assert groups.versions(WEB) == []
+    assert groups.list_group_names() == []
     for number in range(1, RING_CONFIG_KEPT + 4):
         config(records, f"n = {number}\n")
     current = groups.current(WEB)
-    assert current == ConfigDocument(14, "n = 14\n", "ann@h1", 1.5, "because")
+    # Of the 14 versions, the last 11 (RING_CONFIG_KEPT) are kept. config() supplies the metadata.
+    assert current == ConfigDocument(
+        14, "n = 14\n", author="ann@h1", applied_at=1.5, reason="because"
+    )
     assert current.parse_table(WEB) == {"n": 14}
     assert groups.versions(WEB) == list(range(4, 15))
     assert groups.get_document(WEB, 5).text == "n = 5\n"
@@ -54,7 +50,9 @@ def test_document_round_trips_through_a_record() -> None:
         make_config_key(WEB),
         ConfigDocument(1, "a = 1\n", author="ann", applied_at=7.0, reason="x\ny").encode_body(),
     )
-    assert GroupConfigs(records).current(WEB) == ConfigDocument(1, "a = 1\n", "ann", 7.0, "x y")
+    assert GroupConfigs(records).current(WEB) == ConfigDocument(
+        1, "a = 1\n", author="ann", applied_at=7.0, reason="x y"
+    )
 
 
 def test_the_largest_text_fits_a_record_with_its_envelope() -> None:
@@ -101,12 +99,10 @@ def test_withdrawn_document_keeps_its_version_number() -> None:
     config(records, "a = 1\n")
     put(records, make_config_key(WEB), None)
     groups = GroupConfigs(records)
-    assert (
-        groups.current(WEB),
-        groups.current_version(WEB),
-        groups.versions(WEB),
-        groups.candidates(WEB),
-    ) == (None, 2, [], [None])
+    assert groups.current(WEB) is None
+    assert groups.current_version(WEB) == 2  # The withdrawal is version 2.
+    assert groups.versions(WEB) == []
+    assert groups.candidates(WEB) == [None]  # Members can only run without a configuration.
 
 
 def test_conflicting_documents_resolve_to_one_version() -> None:
@@ -123,6 +119,7 @@ def test_conflicting_documents_resolve_to_one_version() -> None:
 
 
 def list_candidate_versions(groups: GroupConfigs, minimum: int = 0) -> list[int | None]:
+    """Return the versions that a member may use, in order of preference."""
     return [
         None if document is None else document.version
         for document in groups.candidates(WEB, minimum)
@@ -130,6 +127,7 @@ def list_candidate_versions(groups: GroupConfigs, minimum: int = 0) -> list[int 
 
 
 def test_missing_pinned_version_does_not_fall_back() -> None:
+    """A pinned version is the one that a rollout has selected for a member."""
     records = make_record_store()
     config(records, "a = 1\n")
     with pytest.raises(NotFoundError):
@@ -144,10 +142,11 @@ def test_candidates_are_newest_first_down_to_the_active_version() -> None:
     for number in (3, 4, 7):
         config(records, "", revision=number)
     assert list_candidate_versions(groups) == [7, 4, 3, None]
-    assert list_candidate_versions(groups, 4) == [7, 4]
-    assert list_candidate_versions(groups, 99) == [7]
+    assert list_candidate_versions(groups, minimum=4) == [7, 4]
+    assert list_candidate_versions(groups, minimum=99) == [7]  # The newest is always usable.
     for _ in range(RING_CONFIG_KEPT):
         config(records, "")
+    # Versions 8 to 18 have displaced the older ones, so the history is no longer complete.
     assert list_candidate_versions(groups) == list(range(18, 7, -1))
 
 
@@ -173,6 +172,7 @@ def test_candidates_after_rollouts_overflow_the_history() -> None:
     """
     records = make_record_store()
     for number in range(1, RING_CONFIG_KEPT + 3):
+        # `rolled` marks a version that a member may use only if a rollout has pinned it.
         config(records, f"word = {number}\n", rolled=True)
     groups = GroupConfigs(records)
     newest = groups.current_version(WEB)

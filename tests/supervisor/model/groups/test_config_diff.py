@@ -1,4 +1,8 @@
-"""Tests for the key-by-key diff of two configurations."""
+"""Tests for the key-by-key diff of two configurations.
+
+`diff_configs()` takes the redacted pair, which it displays, and then the real pair, which it
+compares.
+"""
 
 from __future__ import annotations
 

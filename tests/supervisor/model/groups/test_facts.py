@@ -85,6 +85,7 @@ VALID_BODY = decode(facts.encode_service_fact(member(PEER)), thing="it")
 @pytest.mark.parametrize(
     "change",
     [
+        # Each field is incomplete, of the wrong type, out of range, too long or unprintable.
         {"pkg": "t/web"},
         {"pkg": "../../x/1/20260101000000"},
         {"pkg": 7},
@@ -110,6 +111,7 @@ VALID_BODY = decode(facts.encode_service_fact(member(PEER)), thing="it")
         {"state": "\x1b[2J"},
         {"config": {}},
         {"config": {"revision": "7", "in_force": 0}},
+        # `in_force` is the active revision. `because` is the failure reason, of at most 300 bytes.
         {"config": {"revision": 7, "in_force": 0, "because": "x" * 301}},
     ],
 )
@@ -144,7 +146,10 @@ def test_arbitrary_bytes_raise_input_error(body: bytes) -> None:
 
 @pytest.mark.parametrize("head", ["t/web", "what is this", "t/web/1.0/20260101000000"])
 def test_invalid_channel_head_is_dropped(head: str) -> None:
-    """Later code can then parse the channel head without handling errors."""
+    """The head, a channel's latest release, must have the form origin/name/version/release.
+
+    Later code can then parse it without handling errors.
+    """
     parsed = facts.parse_service_fact(fact(PEER, NAME, encode(VALID_BODY | {"head": head})))
     assert parsed.channel_head == (head if head.count("/") == 3 else "")
 
@@ -199,6 +204,7 @@ def test_host_publishes_a_host_fact_and_one_fact_per_service() -> None:
         make_sys_info(ME)
     ) | {
         "services": 2,
+        # The features that this version of Stead supports.
         "knows": [
             "alarms",
             "traffic_check",

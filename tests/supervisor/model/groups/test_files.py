@@ -82,7 +82,9 @@ def test_accepted_name_cannot_escape_its_directory(name: str) -> None:
         return
     path = PurePosixPath("/svc/web/files") / name
     assert path.parent == PurePosixPath("/svc/web/files")
-    assert (path.name, name.isprintable(), name.isascii()) == (name, True, True)
+    assert path.name == name
+    assert name.isprintable()
+    assert name.isascii()
 
 
 @pytest.mark.parametrize("name", UNSAFE_NAMES.values(), ids=UNSAFE_NAMES.keys())
@@ -131,11 +133,9 @@ def test_the_largest_file_fits_a_record_with_its_envelope() -> None:
 def test_group_files_reflect_the_ring_records() -> None:
     records = make_record_store()
     files = RingFiles(records)
-    assert (files.files(WEB), files.revision(WEB, "b"), dict(files.records(WEB))) == (
-        ([], []),
-        0,
-        {},
-    )
+    assert files.files(WEB) == ([], [])  # No files and no errors.
+    assert files.revision(WEB, "b") == 0
+    assert dict(files.records(WEB)) == {}
     for name in ("b", "a"):
         put(
             records,
@@ -152,6 +152,7 @@ def test_group_files_reflect_the_ring_records() -> None:
     before = files.records(WEB)
     config(records, "x = 2\n")
     assert files.records(WEB) == before, "configuration must not affect files"
+    # A record without a body deletes the file and counts as its second revision.
     put(records, make_file_key(WEB, "b"), None)
     assert (list(files.records(WEB)), files.revision(WEB, "b")) == (["a"], 2)
 
@@ -173,6 +174,5 @@ def test_invalid_file_does_not_hide_valid_files() -> None:
 @given(st.from_regex(FILE_NAME_PATTERN, fullmatch=True))
 def test_valid_file_names_are_valid_record_keys(name: str) -> None:
     """The two rules are defined separately and must agree."""
-    assert (classify_key(f"{make_file_prefix(WEB)}{name}") is not None) is (
-        len(name) <= FILE_NAME_MAX
-    )
+    is_valid_key = classify_key(f"{make_file_prefix(WEB)}{name}") is not None
+    assert is_valid_key is (len(name) <= FILE_NAME_MAX)

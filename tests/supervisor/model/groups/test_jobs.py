@@ -36,6 +36,7 @@ def test_job_process_of_a_service_is_hidden_from_older_versions() -> None:
     """Older versions would display the job instead of its service."""
     nightly = replace(FAILED, process="nightly")
     assert read(write([BACKUP, nightly])) == (BACKUP, nightly)
+    # Older versions read only `rows`.
     assert decode_map(write([nightly]), subject="jobs", limit=RING_FACT_MAX)["rows"] == []
 
 
@@ -51,9 +52,9 @@ def test_failed_job_survives_truncation_of_the_list() -> None:
 @pytest.mark.parametrize(
     "row",
     [
-        {"group": "x", "release": "a/b"},
+        {"group": "x", "release": "a/b"},  # The group is not SERVICE.GROUP.
         {"group": "x.y", "release": "!"},
-        {"group": "x.y", "release": "a/b", "trouble": 1},
+        {"group": "x.y", "release": "a/b", "trouble": 1},  # The failure has the wrong type.
     ],
 )
 def test_invalid_row_is_rejected(row: dict[str, object]) -> None:

@@ -37,6 +37,7 @@ DONE = HookReport(HookState.DONE, hash_release(RELEASE))
 def test_members_run_one_at_a_time_in_id_order(
     others: dict[bytes, HookReport], blocker: bytes | None
 ) -> None:
+    """Member B waits for a running member, or else for a waiting member with a lower ID."""
     assert find_blocking_member(B, others) == blocker
 
 

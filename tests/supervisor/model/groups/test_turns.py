@@ -1,7 +1,8 @@
 """Tests for the protocol by which the members of a service group take turns to restart.
 
 A member requests a turn in a numbered round and waits for its peers to acknowledge that round. No
-more than `max-unavailable` members may be down at once, however late their reports arrive.
+more than `max-unavailable` members may be down at once, however late their reports arrive. Within a
+round, members go in ID order, so "h1" is ahead of the local member "h5", and "h9" is behind it.
 """
 
 from __future__ import annotations
@@ -20,8 +21,8 @@ from tests.support.ring.census import make_group_member
 
 ME = "h5"
 POLICY = Policy()
-WAITING = TurnState(report=TurnReport(1, TurnStep.WAITING))
-HOLDING = TurnState(report=TurnReport(1, TurnStep.ACTIVE))
+WAITING = TurnState(report=TurnReport(round=1, step=TurnStep.WAITING))
+HOLDING = TurnState(report=TurnReport(round=1, step=TurnStep.ACTIVE))
 DEAD = {"host_health": MemberHealth.DEAD}
 UNHEALTHY = {"serving": False, "health": "unhealthy"}
 
@@ -45,7 +46,7 @@ def decide(state, *members, now=0.0, policy=POLICY, **fields) -> TurnState:
         pytest.param([peer("h1", round_number=0)], "h1", id="not acknowledged"),
         pytest.param([peer("h1", TurnStep.WAITING)], "h1", id="ahead"),
         pytest.param([peer("h9", TurnStep.WAITING)], None, id="behind"),
-        pytest.param([peer("h1", TurnStep.WAITING, 2)], None, id="in the next round"),
+        pytest.param([peer("h1", TurnStep.WAITING, round_number=2)], None, id="in the next round"),
         pytest.param([peer("h1"), peer("h9", TurnStep.ACTIVE)], "h9", id="in its turn"),
         pytest.param([peer("h1"), peer("h9", TurnStep.FAILED)], "h9", id="failed its turn"),
         pytest.param([peer("h1"), peer("h9", awaits_balancer=True)], "h9", id="registering"),
@@ -61,6 +62,7 @@ def decide(state, *members, now=0.0, policy=POLICY, **fields) -> TurnState:
 def test_waiting_member_starts_its_turn_or_names_its_blocker(others, blocker) -> None:
     state = decide(WAITING, *others, wants_turn=True)
     assert state.report.step is (TurnStep.WAITING if blocker else TurnStep.ACTIVE)
+    # The reason starts with the name of the blocking host.
     assert state.wait_reason.partition(" ")[0] == (blocker or "")
 
 
@@ -87,6 +89,7 @@ def test_a_member_that_shut_down_in_its_turn_keeps_it_until_the_deadline(
 
 
 def test_an_idle_member_starts_the_deadline_when_a_peer_reboots() -> None:
+    """`has_news()` tells an idle member to decide again, which it must do only once per reboot."""
     census = Census(rebooting=(peer("h9"),))
     assert turns.has_news(TurnState(), census, "web.default")
     state = decide(TurnState(), rebooting=census.rebooting)
@@ -112,12 +115,14 @@ def test_a_lost_member_that_may_be_restarting_gets_the_deadline_to_finish(lost, 
 
 
 def test_a_member_that_was_lost_while_the_group_was_idle_delays_no_later_round() -> None:
-    state, lost = TurnState(report=TurnReport(1)), peer("h9", **DEAD)
+    state, lost = TurnState(report=TurnReport(round=1)), peer("h9", **DEAD)
+    # h1 requests turns in rounds 2 and 3. The local member then requests round 4, and needs only
+    # h1's acknowledgement.
     for round_number in (2, 3):
         state = decide(state, peer("h1", TurnStep.WAITING, round_number), lost)
     state = decide(state, peer("h1", round_number=3), lost, wants_turn=True)
     state = decide(state, peer("h1", round_number=4), lost, wants_turn=True)
-    assert state.report == TurnReport(4, TurnStep.ACTIVE)
+    assert state.report == TurnReport(round=4, step=TurnStep.ACTIVE)
 
 
 def test_a_supervisor_that_starts_in_a_partition_does_not_assume_that_it_is_alone() -> None:
@@ -125,6 +130,7 @@ def test_a_supervisor_that_starts_in_a_partition_does_not_assume_that_it_is_alon
 
 
 def test_a_turn_ends_after_an_uninterrupted_health_period() -> None:
+    """The period is 10 s. The failure at 9 s resets it, so it runs from 10 s to 20 s."""
     state, steps = HOLDING, []
     for now, is_healthy in [(1, True), (9, False), (10, True), (19, True), (20, True)]:
         state = decide(state, peer("h1"), now=now, is_healthy=is_healthy)
@@ -145,20 +151,23 @@ def test_a_member_that_does_not_recover_keeps_its_turn(fields) -> None:
         (peer("h1", TurnStep.FAILED), False),
         (peer("h1", TurnStep.ACTIVE), True),
         (peer("h1", TurnStep.WAITING), True),
+        # This peer has not acknowledged the round, so it may still request a turn in it.
         (peer("h1", round_number=0), True),
     ],
 )
 def test_a_rollout_waits_only_for_turns_that_will_end(other, must_wait) -> None:
-    state = decide(TurnState(report=TurnReport(1)), other, rollout=RolloutRole.DUE)
+    """DUE means that the rollout has reached the local member. A failed turn may never end."""
+    state = decide(TurnState(report=TurnReport(round=1)), other, rollout=RolloutRole.DUE)
     assert (state.report.step, bool(state.wait_reason)) == (TurnStep.ROLLOUT, must_wait)
 
 
 def test_a_waiting_member_yields_to_a_rollout_until_it_pauses() -> None:
+    """The member becomes idle, and asks again once it has seen no rollout for ROLLOUT_GAP_S."""
     state = decide(WAITING, peer("h1", TurnStep.ROLLOUT), wants_turn=True)
-    assert state.report == TurnReport(1)
-    assert decide(state, peer("h1"), now=1, wants_turn=True).report == TurnReport(1)
+    assert state.report == TurnReport(round=1)
+    assert decide(state, peer("h1"), now=1, wants_turn=True).report == TurnReport(round=1)
     resumed = decide(state, peer("h1"), now=turns.ROLLOUT_GAP_S, wants_turn=True)
-    assert resumed.report == TurnReport(2, TurnStep.WAITING)
+    assert resumed.report == TurnReport(round=2, step=TurnStep.WAITING)
 
 
 class SimulatedGroup:
@@ -170,6 +179,7 @@ class SimulatedGroup:
         self.ids = [f"h{number}" for number in range(size)]
         self.states = dict.fromkeys(self.ids, TurnState())
         self.history = {name: [peer(name, round_number=0)] for name in self.ids}
+        # For each member, the index of the latest report that it has received from each peer.
         self.seen = {name: dict.fromkeys(self.ids, 0) for name in self.ids}
         self.requesting: set[str] = set()
         self.down: set[str] = set()
@@ -178,6 +188,7 @@ class SimulatedGroup:
         self.now = 0.0
 
     def step(self) -> None:
+        """Let a random member receive some reports, possibly recover, and decide again."""
         self.now += 0.1
         name = self.random.choice(self.ids)
         for other in self.random.sample(self.ids, 2):
@@ -218,6 +229,7 @@ class SimulatedGroup:
 def test_late_reports_never_exceed_the_limit_and_every_request_is_served(seed) -> None:
     limit = 1 + seed % 2
     group = SimulatedGroup(seed, size=3 + seed % 3, limit=limit)
+    # Requests arrive during the first 600 ticks, and one rollout starts among them.
     for tick in range(5000):
         if tick < 600 and group.random.random() < 0.05:
             group.requesting.add(group.random.choice(group.ids))
@@ -231,18 +243,20 @@ def test_late_reports_never_exceed_the_limit_and_every_request_is_served(seed) -
 
 
 def test_restarting_a_whole_group_costs_each_member_few_writes() -> None:
-    group = SimulatedGroup(1, size=8, limit=1)
+    group = SimulatedGroup(seed=1, size=8, limit=1)
     group.requesting.update(group.ids)
     for _ in range(20_000):
         if group.requesting or group.down:
             group.step()
     assert not group.requesting
+    # Each history entry is one published report. The bound is below the group's size, so members
+    # cannot be writing once for every peer's turn.
     assert max(map(len, group.history.values())) <= 6
 
 
 def test_a_healthy_member_keeps_a_reserved_turn_beyond_the_deadline() -> None:
     """Another service on the same host may wait longer than the deadline for its own turn."""
-    active = TurnState(report=TurnReport(1, TurnStep.ACTIVE), began_at=0.0)
+    active = TurnState(report=TurnReport(round=1, step=TurnStep.ACTIVE), began_at=0.0)
     inputs = {"now": 2 * POLICY.deadline_s, "wants_turn": True, "is_reserved": True}
     assert decide(active, peer("h1"), **inputs).report.step is TurnStep.ACTIVE
     assert decide(active, peer("h1"), **inputs, is_healthy=False).report.step is TurnStep.FAILED

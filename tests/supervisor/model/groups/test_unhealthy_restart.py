@@ -1,4 +1,7 @@
-"""Tests for deciding when an unhealthy member may restart without taking down its service group."""
+"""Tests for deciding when an unhealthy member may restart without taking down its service group.
+
+An empty `wait_reason` allows the restart. `overdue_s` is how long the restart has been due.
+"""
 
 from __future__ import annotations
 
@@ -90,8 +93,10 @@ def test_simultaneously_unhealthy_members_restart_in_sequence() -> None:
 
 def test_reason_for_not_restarting_is_explained() -> None:
     assert (
-        explain_no_restart(0, was_healthy=True, name="web")
+        explain_no_restart(restart_after=0, was_healthy=True, name="web")
         == "not restarted automatically: restart_after is not set; next: stead svc restart web"
     )
-    assert "no health check has passed" in explain_no_restart(3, was_healthy=False, name="web")
-    assert explain_no_restart(3, was_healthy=True, name="web") == ""
+    assert "no health check has passed" in explain_no_restart(
+        restart_after=3, was_healthy=False, name="web"
+    )
+    assert explain_no_restart(restart_after=3, was_healthy=True, name="web") == ""

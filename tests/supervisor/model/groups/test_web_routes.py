@@ -82,6 +82,7 @@ def test_dead_host_does_not_withhold_a_domain_from_another_group() -> None:
 def test_routes_are_rebuilt_only_when_a_backend_changes() -> None:
     local, remote = member(ME, web=SHOP), with_ip("10.0.0.2", member(PEER, web=SHOP))
     census = build_census([local, remote, member(PEER, "db")])
+    # Changes that do not affect routing reuse the same address list.
     (before,) = web_routes(census, LOCAL_ID)
     census = update_census(
         census,
@@ -90,6 +91,7 @@ def test_routes_are_rebuilt_only_when_a_backend_changes() -> None:
         ),
     )
     assert web_routes(census, LOCAL_ID)[0].addresses is before.addresses
+    # Each of these changes alters the routes, with the same result as a full rebuild.
     others = [
         dataclasses.replace(remote, serving=False),
         with_ip("10.0.0.9", remote),
@@ -107,6 +109,7 @@ def test_routes_are_rebuilt_only_when_a_backend_changes() -> None:
             != [before]
         )
     assert (
+        # Mapping both members to None removes them.
         web_routes(update_census(census, dict.fromkeys(index_members([local, remote]))), LOCAL_ID)
         == []
     )
@@ -146,10 +149,10 @@ def test_a_restart_of_the_only_member_changes_nothing() -> None:
 
 def test_routes_are_ordered_by_exact_domain_then_longest_path() -> None:
     members = [
-        member(ME, "a-all", web=WebTable(("*",), ("/", "/long/path"), 1)),
-        member(ME, "b-wild", web=WebTable(("*.example.org",), ("/", "/api/v1"), 2)),
+        member(ME, "a-all", web=WebTable(("*",), ("/", "/long/path"), port=1)),
+        member(ME, "b-wild", web=WebTable(("*.example.org",), ("/", "/api/v1"), port=2)),
         member(ME, "c-shop", web=WebTable(("shop.example.org", "www.example.org"), port=3)),
-        member(ME, "d-api", web=WebTable(("shop.example.org",), ("/api",), 4)),
+        member(ME, "d-api", web=WebTable(("shop.example.org",), ("/api",), port=4)),
     ]
     assert [
         (domains, path, addresses[0].rpartition(":")[2])
@@ -215,5 +218,6 @@ def test_requests_wait_instead_of_going_to_a_member_that_is_being_stopped() -> N
     assert list_routes(dataclasses.replace(stopping, state="draining")) == [
         ("shop.example.org", "/", [])
     ]
+    # With an explicit drain period, the process is expected to keep responding.
     draining = dataclasses.replace(stopping, state="draining", drain_s=10.0)
     assert list_routes(draining) == [("shop.example.org", "/", ["127.0.0.1:8080"])]

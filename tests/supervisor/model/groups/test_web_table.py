@@ -76,6 +76,7 @@ def test_table_too_large_to_gossip_is_rejected() -> None:
         ({"metrics-port": 9000, "port": "8080"}, 8080),
         ({"port": 5000, "http": 8080}, 8080),
         ({"name": "shop", "listen": 8080}, 8080),
+        # A result of 0 means that there is no usable port.
         ({"name": "shop", "ratio": True}, 0),
         ({"port": 0}, 0),
     ],
@@ -97,6 +98,7 @@ def test_requests_go_to_the_exported_port(exports: dict[str, Any], port: int) ->
     ],
 )
 def test_unrelated_table_named_web_is_ignored(cfg: dict[str, Any], expected: bool) -> None:
+    """The table counts only if it has `domains` and no unknown keys."""
     assert has_web_table(cfg) is expected
 
 

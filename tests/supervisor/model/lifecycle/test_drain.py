@@ -16,6 +16,8 @@ from supervisor.model.lifecycle.drain import (
 )
 from supervisor.model.lifecycle.events import ServicePlan
 
+# All four steps: leave the load balancer, run the pre-stop hook, wait 2 s for the news to propagate
+# to other hosts, and poll the `drained` hook until no clients remain.
 FULL_PLAN = ServicePlan(balancer=True, pre_stop=True, drained=True, drain_s=2.0)
 
 
@@ -30,10 +32,12 @@ def test_drain_includes_only_applicable_steps() -> None:
     assert plan_drain(ServicePlan(), was_ready=True, propagation_s=0.0, now=10.0) is None
     assert start_drain(FULL_PLAN, was_ready=False).remaining_steps == (DrainStep.PRE_STOP,)
     assert start_drain(ServicePlan(), propagation_s=1.0).remaining_steps == (DrainStep.PROPAGATE,)
+    # An explicit delay of 0 overrides the propagation time.
     assert plan_drain(ServicePlan(drain_s=0.0), was_ready=True, propagation_s=1.0, now=10.0) is None
 
 
 def test_delay_runs_from_the_start_and_timeout_bounds_all_steps() -> None:
+    """The drain starts at 10 s, so its delay of 2 s ends at 12 s."""
     drain = start_drain(FULL_PLAN)
     assert (drain.propagated_at, drain.timeout_at, drain.next_deadline) == (
         12.0,
@@ -45,15 +49,17 @@ def test_delay_runs_from_the_start_and_timeout_bounds_all_steps() -> None:
         DrainStep.PROPAGATE,
         12.0,
     )
-    retrying = propagating.complete_step().schedule_retry("3 left", 12.5)
+    retrying = propagating.complete_step().schedule_retry("3 left", now=12.5)
     assert (retrying.next_deadline, retrying.start_retry().next_deadline) == (
         12.5 + DRAIN_POLL_S,
         drain.timeout_at,
     )
+    # A retry is never scheduled after the timeout.
     assert retrying.schedule_retry("3 left", drain.timeout_at).next_deadline == drain.timeout_at
 
 
 def test_longer_operator_delay_extends_the_package_timeout() -> None:
+    """The drain starts at 10 s and may last for the whole delay of 90 s."""
     assert start_drain(ServicePlan(drain_s=90.0, drain_timeout_s=60.0)).timeout_at == 100.0
 
 
@@ -64,7 +70,7 @@ def test_description_lists_the_remaining_steps() -> None:
     )
     assert (
         start_drain(ServicePlan(drained=True))
-        .schedule_retry("exited with code 1: 3 left", 11.0)
+        .schedule_retry("exited with code 1: 3 left", now=11.0)
         .remaining_description
         == "drained hook (exited with code 1: 3 left)"
     )

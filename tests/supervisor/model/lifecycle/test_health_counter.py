@@ -11,6 +11,10 @@ from supervisor.model.lifecycle.health_counter import NO_CHECKS, PASSING_RESULTS
 
 
 def apply_checks(*checks: Check, failures: int = 3, successes: int = 2) -> HealthCounters:
+    """Apply check results in order. WARNING counts as a pass.
+
+    `failures` consecutive failures make a service unhealthy, and `successes` passes restore it.
+    """
     counters = NO_CHECKS
     for check in checks:
         counters = counters.add_result(check, failures=failures, successes=successes)

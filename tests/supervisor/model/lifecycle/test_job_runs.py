@@ -1,4 +1,7 @@
-"""Tests for scheduling the runs of a job and recording their history."""
+"""Tests for scheduling the runs of a job and recording their history.
+
+A history's `anchor` is the time from which the next due time is calculated.
+"""
 
 from __future__ import annotations
 
@@ -87,9 +90,11 @@ def test_unknown_outcome_preserves_the_rest_of_the_history() -> None:
         (Overlap.SKIP, 165, False, 0, 5, JobAction.RUN, 160),
         (Overlap.SKIP, 160, True, 0, 0, JobAction.SKIP, 160),
         (Overlap.QUEUE, 160, True, 0, 0, JobAction.QUEUE, 160),
+        # Only one run can be queued.
         (Overlap.QUEUE, 220, True, 160, 0, JobAction.SKIP, 160),
         (Overlap.QUEUE, 150, False, 140, 0, JobAction.RUN, 140),
         (Overlap.REPLACE, 160, True, 0, 0, JobAction.REPLACE, 160),
+        # Setting the clock back resets the schedule only if the step exceeds 60 s.
         (Overlap.SKIP, 20, False, 0, 0, JobAction.RESET_SCHEDULE, 20),
         (Overlap.SKIP, 90, False, 0, 0, JobAction.WAIT, 160),
     ],
@@ -103,6 +108,11 @@ def test_action_depends_on_due_time_overlap_policy_and_jitter(
     action: JobAction,
     at: float,
 ) -> None:
+    """With an anchor of 100, the next run is due at 160.
+
+    `busy` means that a run is in progress, and `queued` is the due time of a queued run, or 0. `at`
+    is the end of the wait for WAIT, the new anchor for a reset, and otherwise the run's due time.
+    """
     history = JobHistory(anchor=100, queued_due_at=queued)
     verdict = decide(
         replace(EVERY_MINUTE, overlap=overlap), history, busy=busy, now=now, jitter_s=jitter_s
@@ -115,10 +125,8 @@ def test_missed_runs_are_caught_up_with_a_single_run() -> None:
     """After a day of downtime, a job runs once and then resumes its normal schedule."""
     now, history = 100_000.0, JobHistory(anchor=100)
     verdict = decide(EVERY_MINUTE, history, busy=False, now=now, jitter_s=0)
-    assert (verdict.action, "running once to catch up on missed runs" in verdict.reason) == (
-        JobAction.RUN,
-        True,
-    )
+    assert verdict.action is JobAction.RUN
+    assert "running once to catch up on missed runs" in verdict.reason
     history = apply_verdict(EVERY_MINUTE, history, verdict, now)
     assert decide(EVERY_MINUTE, history, busy=False, now=now, jitter_s=0).action is JobAction.WAIT
     assert (
@@ -176,6 +184,7 @@ def test_exit_status_maps_to_outcome_and_exit_code(
     outcome: JobOutcome,
     expected_code: int,
 ) -> None:
+    """A signal gives 128 plus its number, a timeout gives 124, and an unknown result gives 125."""
     assert classify_exit(code, signal, should_run=should_run, timed_out=timed_out) is outcome
     run = Run(id="x", outcome=outcome, code=-1 if code is None else code, signal=signal or 0)
     assert exit_code(run) == expected_code
@@ -197,7 +206,12 @@ def test_run_that_never_started_has_exit_code_126() -> None:
 def test_unfinished_run_is_retried_only_if_it_cannot_have_started(
     run: Run, outcome: JobOutcome
 ) -> None:
-    assert recover_unfinished_run(run, "this")[0] is outcome
+    """The holder, the parent process of all jobs, would know of any process that it had started.
+
+    If it has been replaced, or the run has a start ID, the job may have run. REQUESTED means a
+    retry.
+    """
+    assert recover_unfinished_run(run, holder="this")[0] is outcome
 
 
 DAILY = Schedule(cron="0 3 * * *")
@@ -214,7 +228,7 @@ class Host:
             JobHistory(anchor=anchor),
             list[float](),
         )
-        self.behind_s = 0.0
+        self.behind_s = 0.0  # How long the clock has been earlier than the last handled run.
 
     def poll(self, now: float, leadership: JobLeadership | None = None) -> JobAction:
         """Evaluate the schedule, starting at most one run, which finishes instantly."""
@@ -242,25 +256,26 @@ def test_clock_reset_to_1970_does_not_repeat_a_run(set_after_s: float) -> None:
 
     The host then reboots with an unset clock, which is synchronized later.
     """
-    host = Host(DAILY, THREE_AM - DAY)
+    host = Host(DAILY, anchor=THREE_AM - DAY)
     assert host.poll(THREE_AM) is JobAction.RUN
     for second in (5.0, 20.0, 700.0, 2 * 3600.0):
         if second < set_after_s:
             host.behind_s = second
             assert host.poll(second) is JobAction.WAIT
+    # The clock is corrected to about 10:00 on the day of the first run.
     assert host.poll(THREE_AM + 7 * 3600 + set_after_s % DAY) is JobAction.WAIT
     assert host.poll(THREE_AM + DAY) is JobAction.RUN
     assert host.run_times == [THREE_AM, THREE_AM + DAY]
 
 
 def test_missed_run_is_caught_up_once_the_clock_is_set() -> None:
-    host = Host(DAILY, THREE_AM)
+    host = Host(DAILY, anchor=THREE_AM)
     assert host.poll(9.0) is JobAction.WAIT
     assert host.poll(THREE_AM + DAY + 60) is JobAction.RUN
 
 
 def test_job_loaded_before_the_clock_is_set_has_no_missed_run() -> None:
-    host = Host(DAILY, 12.0)
+    host = Host(DAILY, anchor=12.0)
     assert host.poll(THREE_AM + 3600) is JobAction.WAIT
     assert host.poll(THREE_AM + DAY) is JobAction.RUN
 
@@ -268,10 +283,11 @@ def test_job_loaded_before_the_clock_is_set_has_no_missed_run() -> None:
 @pytest.mark.parametrize("jump_s", [DAY + 3600, 300 * DAY, 3000 * DAY])
 def test_schedule_survives_a_clock_jump_forward_and_back(jump_s: float) -> None:
     """The jump causes at most one extra run."""
-    host = Host(DAILY, THREE_AM)
+    host = Host(DAILY, anchor=THREE_AM)
     host.poll(THREE_AM + 3600 + jump_s)
     assert len(host.run_times) <= 1
     host.run_times.clear()
+    # The clock is corrected. Over the next four days, the daily runs resume.
     for hour in range(1, 24 * 4):
         host.behind_s = (hour - 1) * 3600.0
         host.poll(THREE_AM + hour * 3600)
@@ -280,7 +296,7 @@ def test_schedule_survives_a_clock_jump_forward_and_back(jump_s: float) -> None:
 
 
 def test_setting_the_clock_back_an_hour_does_not_repeat_a_run() -> None:
-    host = Host(DAILY, THREE_AM - DAY)
+    host = Host(DAILY, anchor=THREE_AM - DAY)
     for minute in range(10):
         host.poll(THREE_AM + minute * 60)
     for minute in range(120):
@@ -293,7 +309,12 @@ def test_setting_the_clock_back_an_hour_does_not_repeat_a_run() -> None:
 def test_due_run_executes_once_across_a_leader_failover(
     lost_at: int, gap_s: int, spread_s: int
 ) -> None:
-    """Either the old or the new leader runs the job, regardless of when the failover happens."""
+    """Either the old or the new leader runs the job, regardless of when the failover happens.
+
+    Host 0 fails `lost_at` seconds after the due time, and host 1 takes over `gap_s` later. A leader
+    claims the run first, and the claim takes `spread_s` to reach the others. `claims` maps each
+    host to the due time that it claimed and the time at which the others learn of it.
+    """
     hosts, claims = (
         [Host(Schedule(every_s=DAY), THREE_AM - DAY) for _ in range(3)],
         dict[int, tuple[float, float]](),
@@ -345,6 +366,7 @@ def test_due_run_executes_once_across_a_leader_failover(
     ("args", "message"),
     [
         (["x" * 131_072], "an argument is 131072 bytes"),
+        # The total is measured as JSON, in which these characters take six and two bytes.
         (["\u0436" * 40_000], "are 240004 bytes"),
         (['"' * 60_000] * 2, "are 240008 bytes"),
     ],
@@ -353,5 +375,5 @@ def test_oversized_arguments_are_rejected(args: list[str], message: str) -> None
     """Both the kernel's limit and the size limit of a start request apply."""
     with pytest.raises(LimitError, match=message) as caught:
         check_arguments(args, "job x")
-    assert caught.value.next
+    assert caught.value.next  # The error suggests a next step.
     check_arguments(["x" * 90_000, "y" * 90_000], "job x")

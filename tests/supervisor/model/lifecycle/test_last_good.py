@@ -18,6 +18,8 @@ def make_state(release: Ident, spec: ServiceSpec = SPEC) -> GoodState:
     return GoodState(release, spec.render())
 
 
+# Release ONE was the last to serve, and is stable: it has passed its health-check period.
+# get_rollback_target() takes the failing state, and after_replacement() takes the replaced state.
 STABLE = GoodStates(last_serving=make_state(ONE), last_stable=make_state(ONE))
 
 
@@ -66,7 +68,8 @@ def test_states_differ_only_by_settings_that_affect_the_process(
     spec: ServiceSpec, is_equivalent: bool
 ) -> None:
     assert make_state(ONE, spec).is_equivalent(make_state(ONE)) is is_equivalent
-    assert (STABLE.get_rollback_target(make_state(ONE, spec)) is None) is is_equivalent
+    can_roll_back = STABLE.get_rollback_target(make_state(ONE, spec)) is not None
+    assert can_roll_back == (not is_equivalent)
 
 
 def test_state_saved_by_an_older_version_has_no_settings() -> None:

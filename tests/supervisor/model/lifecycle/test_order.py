@@ -1,4 +1,8 @@
-"""Tests for the order in which services start and stop, based on their dependencies."""
+"""Tests for the order in which services start and stop, based on their dependencies.
+
+`make_spec("lb", "web")` describes a service lb that binds to (depends on) web. `stop_order()`
+returns batches of services that stop together.
+"""
 
 from __future__ import annotations
 
@@ -58,9 +62,8 @@ def test_dependents_stop_first_and_start_last() -> None:
 def test_after_waits_only_for_a_dependency_that_is_starting(state: ServiceState) -> None:
     """Unlike `requires_ready`, `after` does not wait for a dependency that has failed."""
     web = make_spec("web", after=("db",))
-    assert (describe_unmet_dependency(web, {"db": make_dependency_state(state)}) is not None) == (
-        state in NOT_STARTED
-    )
+    must_wait = describe_unmet_dependency(web, {"db": make_dependency_state(state)}) is not None
+    assert must_wait == (state in NOT_STARTED)
     assert (
         describe_unmet_dependency(web, {"db": make_dependency_state(state, should_run=False)})
         is None
@@ -117,7 +120,7 @@ def test_a_reverse_proxy_stops_before_the_services_behind_it() -> None:
         "web": make_spec("web", after=("db",)),
         "db": make_spec("db"),
     }
-    assert stop_order(specs, {"proxy": {"web", "proxy"}}) == [["proxy"], ["web"], ["db"]]
+    assert stop_order(specs, routes={"proxy": {"web", "proxy"}}) == [["proxy"], ["web"], ["db"]]
 
 
 def test_an_explicit_order_wins_over_a_route() -> None:
@@ -126,4 +129,4 @@ def test_an_explicit_order_wins_over_a_route() -> None:
         "web": make_spec("web", after=("db", "proxy")),
         "db": make_spec("db"),
     }
-    assert stop_order(specs, {"proxy": {"web"}}) == [["web"], ["db", "proxy"]]
+    assert stop_order(specs, routes={"proxy": {"web"}}) == [["web"], ["db", "proxy"]]

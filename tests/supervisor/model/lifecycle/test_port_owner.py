@@ -37,6 +37,7 @@ from supervisor.model.lifecycle.port_owner import (
 def test_accepting_socket_follows_kernel_precedence(
     sockets: list[tuple[str, int]], host: str, inodes: set[int]
 ) -> None:
+    """Each socket is (bound address, inode). `inodes` are those that get connections to `host`."""
     assert (
         find_accepting_sockets([Listener(bound, 8900, inode) for bound, inode in sockets], host)
         == inodes
@@ -56,6 +57,7 @@ def make_process(
         (True, make_process(service=True), Owner.SERVICE),  # Both processes share the socket.
         # The owner cannot be inspected, or the port is forwarded by NAT.
         (False, None, Owner.UNKNOWN),
+        # A process that is older than the service cannot belong to it.
         (False, make_process(started=50), Owner.OTHER),
         (False, make_process(started=150), Owner.UNKNOWN),  # a helper that left the session
         (
@@ -63,6 +65,7 @@ def make_process(
             make_process(started=150, service=True),
             Owner.OTHER,
         ),  # two services that start together
+        # Docker's proxy may forward the port to the service's own container.
         (False, make_process("docker-proxy", started=50), Owner.UNKNOWN),
         # Docker itself runs as a service.
         (False, make_process("docker-proxy", started=150, service=True), Owner.UNKNOWN),

@@ -1,4 +1,8 @@
-"""Tests for parsing readiness and health probes and interpreting their results."""
+"""Tests for parsing readiness and health probes and interpreting their results.
+
+A probe whose `kind` is None runs a hook. The argument `interval_s` is the operator's override, and
+`thing` and `subject` only name the input in error messages.
+"""
 
 from __future__ import annotations
 
@@ -81,39 +85,23 @@ def test_readiness_notification_replaces_the_ready_hook() -> None:
         interval_s=None,
         subject="it",
     )
-    assert (
-        sd_notify.notifies_ready,
-        sd_notify.uses_sd_notify,
-        sd_notify.notify_fd,
-        sd_notify.ready_deadline_s,
-    ) == (
-        True,
-        True,
-        None,
-        5,
-    )
+    assert sd_notify.notifies_ready
+    assert sd_notify.uses_sd_notify
+    assert sd_notify.notify_fd is None
+    assert sd_notify.ready_deadline_s == 5
     assert sd_notify.awaited_notification == "no READY=1 received on its notify socket"
     fd_notify = parse_probes(
         loads("[ready]\nfd = 3\n", thing="it"), hooks, interval_s=None, subject="it"
     )
-    assert (fd_notify.notifies_ready, fd_notify.uses_sd_notify, fd_notify.notify_fd) == (
-        True,
-        False,
-        3,
-    )
+    assert fd_notify.notifies_ready
+    assert not fd_notify.uses_sd_notify
+    assert fd_notify.notify_fd == 3
     assert fd_notify.awaited_notification == "no newline received on file descriptor 3"
     polled = parse_probes({}, hooks, interval_s=None, subject="it")
-    assert (
-        polled.notifies_ready,
-        polled.uses_sd_notify,
-        polled.notify_fd,
-        polled.awaited_notification,
-    ) == (
-        False,
-        False,
-        None,
-        "",
-    )
+    assert not polled.notifies_ready
+    assert not polled.uses_sd_notify
+    assert polled.notify_fd is None
+    assert polled.awaited_notification == ""
 
 
 @pytest.mark.parametrize(
@@ -158,7 +146,7 @@ def test_threshold_and_splay_have_defaults_and_splay_is_capped() -> None:
     assert (shorter.health.interval_s, shorter.health.splay_s) == (4, 4)
     hook = parse_probes({}, frozenset({"health-check"}), interval_s=None, subject="it")
     assert hook.health is not None
-    assert hook.health.splay_s == hook.health.interval_s == 30
+    assert hook.health.splay_s == hook.health.interval_s == 30  # The default interval.
 
 
 @pytest.mark.parametrize(
@@ -230,7 +218,8 @@ def test_only_2xx_is_ok_and_malformed_status_is_unknown(line: bytes, check: Chec
 @given(st.binary(max_size=60))
 def test_arbitrary_response_is_ok_only_with_a_2xx_status(line: bytes) -> None:
     check, _ = interpret_status_line(line)
-    assert check is not Check.OK or line.split()[1].startswith(b"2")
+    if check is Check.OK:
+        assert line.split()[1].startswith(b"2")
 
 
 @pytest.mark.parametrize(

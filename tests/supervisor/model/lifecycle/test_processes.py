@@ -23,6 +23,7 @@ SERVICE_TABLE = {
 def test_instance_counts_come_from_the_package_unless_overridden() -> None:
     processes = parse_processes(SERVICE_TABLE, new_privileges=None, subject="service.toml")
     assert list(iter_instance_names(processes, {})) == ["worker", "worker.2", "nightly"]
+    # A scheduled job has a single instance, even if more are requested.
     assert list(iter_instance_names(processes, {"worker": 0, "nightly": 5})) == ["nightly"]
     assert processes["nightly"].run_timeout_s == 60
 

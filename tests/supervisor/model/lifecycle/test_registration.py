@@ -34,6 +34,7 @@ def test_a_ready_service_is_registered_until_the_balancer_finds_it_healthy(
     reading = TargetReading(state)
     assert [
         next_register_step(reading, since_request_s=elapsed_s)
+        # None means that no request has been sent yet.
         for elapsed_s in (None, 1.0, REPEAT_REQUEST_S)
     ] == [first_step, step_after_1s, step_at_retry]
 
@@ -44,7 +45,7 @@ def test_a_ready_service_is_registered_until_the_balancer_finds_it_healthy(
         (TargetState.ABSENT, DONE, DONE, DONE),
         (TargetState.DRAINING, WAIT, WAIT, GIVE_UP),
         (TargetState.HEALTHY, WAIT, DEREGISTER, GIVE_UP),
-        (None, WAIT, WAIT, GIVE_UP),
+        (None, WAIT, WAIT, GIVE_UP),  # The state is unknown.
     ],
 )
 def test_a_stopping_service_waits_until_it_is_drained_or_the_deadline_passes(
@@ -65,4 +66,5 @@ def test_a_stopping_service_waits_until_it_is_drained_or_the_deadline_passes(
 
 
 def test_poll_delay_grows_over_time():
+    """The delay is a quarter of the time waited, between 1 s and 10 s."""
     assert [get_poll_delay(waited_s) for waited_s in (0.0, 20.0, 600.0)] == [1.0, 5.0, 10.0]

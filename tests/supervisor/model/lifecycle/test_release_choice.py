@@ -89,20 +89,24 @@ def test_changing_options_keeps_the_release() -> None:
 
 @pytest.mark.parametrize(("failures", "mean_s"), [(0, 60), (1, 120), (2, 240), (4, 600), (50, 600)])
 def test_polling_has_jitter_and_backs_off_after_failures(failures: int, mean_s: float) -> None:
-    assert next_poll_s(60, failures, 0.0) == pytest.approx(mean_s * 0.8)
-    assert next_poll_s(60, failures, 0.5) == pytest.approx(mean_s)
-    assert next_poll_s(60, failures, 1.0) == pytest.approx(mean_s * 1.2)
+    """The period of 60 s doubles with each failure, up to 600 s, and varies by 20%."""
+    assert next_poll_s(60, failures, random_fraction=0.0) == pytest.approx(mean_s * 0.8)
+    assert next_poll_s(60, failures, random_fraction=0.5) == pytest.approx(mean_s)
+    assert next_poll_s(60, failures, random_fraction=1.0) == pytest.approx(mean_s * 1.2)
 
 
 def test_recovery_does_not_guess_among_installed_releases() -> None:
-    """The newest installed release may be quarantined or not yet deployed."""
+    """If the recorded choice is lost, the only installed release or the last one run is used.
+
+    The newest installed release may be quarantined or not yet deployed.
+    """
     one, two = release(1), release(2)
-    assert recover_release([one], "") == one
-    assert recover_release([one, two], str(one)) == one
-    assert recover_release([one, two], "") is None
-    assert recover_release([one, two], str(release(3))) is None
-    assert recover_release([], str(one)) == one, "a missing release is reinstalled"
-    assert recover_release([], "") is None
+    assert recover_release([one], last_release="") == one
+    assert recover_release([one, two], last_release=str(one)) == one
+    assert recover_release([one, two], last_release="") is None
+    assert recover_release([one, two], last_release=str(release(3))) is None
+    assert recover_release([], last_release=str(one)) == one, "a missing release is reinstalled"
+    assert recover_release([], last_release="") is None
 
 
 def test_a_quarantine_ends_when_the_channel_has_another_release() -> None:
@@ -110,13 +114,13 @@ def test_a_quarantine_ends_when_the_channel_has_another_release() -> None:
     retried.
     """
     failed = ReleaseChoice(release=release(2), quarantined=release(3))
-    assert expire_quarantine(failed, release(3), release(3)) == failed
+    assert expire_quarantine(failed, previous_head=release(3), head=release(3)) == failed
     for previous_head in (None, release(2)):  # The failed release was never the head.
         assert expire_quarantine(failed, previous_head, release(2)) == failed
     assert "until channel stable has another release" in decide(SPEC, failed, release(3)).reason
     for head in (release(2), release(4), None):
         assert decide(
-            SPEC, expire_quarantine(failed, release(3), head), release(3)
+            SPEC, expire_quarantine(failed, previous_head=release(3), head=head), release(3)
         ).target == release(3)
 
 
@@ -135,12 +139,13 @@ def test_a_quarantine_ends_when_the_channel_has_another_release() -> None:
 def test_a_newer_release_is_shown_for_every_strategy(
     spec: ServiceSpec, running: int, channel: str, expected: Ident | None
 ) -> None:
-    """A head that was observed in a different channel is ignored."""
+    """The head is release 3. It is ignored if it was observed in a different channel."""
     available = ChannelHead(release=release(3), channel=channel, seen_at=1.0)
     assert (
         find_available_update(spec, ReleaseChoice(release=release(running)), available) == expected
     )
     assert (
+        # Without a running release or without a head, there is no update.
         find_available_update(spec, None, available)
         is find_available_update(spec, RUNNING_2, None)
         is None
@@ -148,6 +153,7 @@ def test_a_newer_release_is_shown_for_every_strategy(
 
 
 def test_depot_is_polled_less_often_without_automatic_updates() -> None:
+    """The period is then 60 times as long, up to a day, but never shorter than configured."""
     manual = replace(SPEC, strategy=Strategy.NONE)
     assert [poll_period_s(SPEC, period) for period in (1, 60, 1e6)] == [1, 60, 1e6]
     assert [poll_period_s(manual, period) for period in (1, 60, 7200, 1e6)] == [
@@ -156,6 +162,7 @@ def test_depot_is_polled_less_often_without_automatic_updates() -> None:
         86_400,
         1e6,
     ]
+    # A service that is pinned to one release still polls for any release of its package.
     assert (get_polled_ident(SPEC), get_polled_ident(replace(SPEC, ident=release(2)))) == (
         SPEC.ident,
         SPEC.ident,

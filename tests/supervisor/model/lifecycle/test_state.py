@@ -1,7 +1,9 @@
 """Tests for the service lifecycle state machine.
 
 The machine does no I/O: it receives events and returns effects, such as starting a process or
-running a hook. A ServicePlan describes the service's hooks, probes and timeouts.
+running a hook. A ServicePlan describes the service's hooks, probes and timeouts. The event
+ATTACHED means that a restarted supervisor has adopted a running process. The second argument of
+`StateMachine.handle()` is the current time.
 """
 
 from __future__ import annotations
@@ -163,6 +165,7 @@ def test_trial_passes_after_an_uninterrupted_healthy_period() -> None:
     assert service.wait(0.2) == [TrialPassed()]
     assert service.wait(400) == []
     assert not service.machine.consecutive_failures
+    # An exit just before the end of the trial is a failure.
     flapping = ServiceDriver(ServicePlan(ready_probe=True, trial_s=10)).make_ready()
     flapping.wait(9.9)
     assert Failed("exited with code 1") in flapping.handle(
@@ -181,6 +184,7 @@ def test_notifying_service_is_ready_only_after_its_notification() -> None:
     assert service.machine.state is ServiceState.STARTING
     assert service.handle(Event.READY_OK) == [BecameReady(), WatchHealth()]
     assert service.handle(Event.READY_OK) == []
+    # A service that never notifies misses its deadline.
     silent = ServiceDriver(plan)
     for event in (Event.WANTED_UP, Event.PREPARED, Event.STARTED):
         silent.handle(event)
@@ -243,6 +247,7 @@ def test_consecutive_failed_checks_request_a_restart() -> None:
     assert RequestRestart("3 failed health checks in a row: no answer") in service.handle(
         Event.HEALTH, Check.CRITICAL, reason="no answer"
     )
+    # The supervisor grants the request by sending UNRESPONSIVE.
     assert service.handle(Event.UNRESPONSIVE, reason="restart after 3 failed health checks") == [
         Failed("restart after 3 failed health checks"),
         StopWatching(),
@@ -309,7 +314,7 @@ def test_a_stop_drains_signals_waits_and_finishes() -> None:
     service = ServiceDriver(FULL_PLAN).make_ready()
     assert service.handle(Event.WANTED_DOWN) == [StopWatching(), RunHook("pre-stop")]
     assert service.handle(Event.PRE_STOP_ENDED) == [SignalProcess()]
-    assert service.wait(7.9) == []
+    assert service.wait(7.9) == []  # The stop timeout is 8 s.
     assert service.wait(0.2) == [KillProcess()]
     assert service.machine.state is ServiceState.STOPPING
     assert service.wait(5.0) == [KillProcess()], "the kill must be repeated until the process exits"
@@ -338,6 +343,7 @@ def test_drain_steps_run_in_order() -> None:
         RunHook("pre-stop")
     ]
     assert service.handle(Event.PRE_STOP_ENDED) == []
+    # The 3 s delay counts from the start of the drain, 1 s ago.
     assert service.wait(1.9) == []
     assert service.machine.state is ServiceState.DRAINING
     assert service.wait(0.2) == [RunHook("drained")]
@@ -373,7 +379,9 @@ def test_drain_timeout_cancels_and_reports_unfinished_steps() -> None:
         "drain timed out after 30 s, sending the stop signal; unfinished steps: "
         "drained hook (1 left)"
     )
+    # The hook was polled once per second, more than 25 times.
     assert len(polling.machine.decisions) < 12, "polls must not be logged as decisions"
+    # The same timeout applies if the first step never finishes.
     stuck = ServiceDriver(DRAIN_PLAN).make_ready()
     stuck.handle(Event.WANTED_DOWN)
     assert stuck.wait(30) == [Cancel(), SignalProcess()]
@@ -506,7 +514,7 @@ def test_ready_deadline_doubles_after_each_timeout() -> None:
     """Otherwise, a slow host would abort the startup at the same point every time."""
     service = ServiceDriver(ServicePlan(ready_probe=True, ready_deadline_s=60))
     service.handle(Event.WANTED_UP)
-    for deadline_s in (60, 120, 240, 480, 480):
+    for deadline_s in (60, 120, 240, 480, 480):  # The cap is eight times the first deadline.
         for event in (Event.PREPARED, Event.STARTED):
             service.handle(event)
         assert service.wait(deadline_s - 1) == []
@@ -528,12 +536,13 @@ def test_crashes_back_off_and_long_uptime_resets_the_count() -> None:
         assert service.wait(waits[-1]) == [Prepare()]
         for event in (Event.PREPARED, Event.STARTED, Event.READY_OK):
             service.handle(event)
+    # Jitter shortens the delays of 1, 2 and 4 s by up to half.
     assert 0.5 <= waits[0] <= 1 < waits[1] <= 2 < waits[2] <= 4
     assert service.machine.consecutive_failures == 3
     assert f"exited with code 1, 3 times in {sum(waits[:2]):.0f} s" in [
         entry.reason.split(";")[0] for entry in service.machine.decisions
     ]
-    service.wait(300)
+    service.wait(300)  # The cooldown period.
     assert service.machine.consecutive_failures == 0
     assert "exited with code 1" in [
         decision.reason.split(";")[0] for decision in service.machine.decisions
@@ -547,6 +556,7 @@ def test_requested_restart_resets_the_crash_loop() -> None:
         service.handle(Event.EXITED, reason="exited with code 1")
         before = service.machine.state
         service.handle(
+            # The first two backoffs expire. After the third crash, the operator restarts.
             Event.RESTART if service.machine.consecutive_failures == 3 else Event.DEADLINE,
             reason="asked for",
         )
@@ -646,7 +656,7 @@ def test_stop_gives_the_init_hook_time_to_exit() -> None:
         assert service.handle(Event.WANTED_DOWN, reason="stopped") == [StopInit()]
         assert service.handle(Event.WANTED_DOWN, reason="stopped again") == [], "no second signal"
         assert service.machine.reason == "stopped again; waiting for the hook to exit"
-        assert service.wait(7.9) == []
+        assert service.wait(7.9) == []  # The stop timeout is 8 s.
         assert service.handle(end, reason="the init hook ended by SIGTERM") == [
             RunHook("post-stop")
         ]
@@ -712,7 +722,7 @@ def test_a_restart_during_a_failing_stop_needs_no_backoff() -> None:
     service = ServiceDriver(PROBED_PLAN)
     for event in (Event.WANTED_UP, Event.PREPARED, Event.STARTED):
         service.handle(event)
-    service.wait(60)
+    service.wait(60)  # The service misses its ready deadline and is being stopped.
     service.handle(Event.RESTART, reason="back to the release before")
     service.handle(Event.EXITED)
     assert service.machine.state is ServiceState.WAITING
@@ -726,6 +736,7 @@ def test_adopted_job_keeps_its_remaining_timeout() -> None:
         ),
         1000,
     )
+    # At time 1000, the job has used 50 of its 60 seconds.
     assert (adopted.state, adopted.deadline) == (ServiceState.RUNNING, 1010)
 
 
@@ -848,8 +859,10 @@ def test_any_event_order_runs_one_process_at_most_and_converges(  # noqa: C901
             if isinstance(effect, (SignalProcess, KillProcess)):
                 assert is_alive, "signalled a nonexistent process"
         assert (is_alive or is_spawning) == (service.machine.state in HAS_PROCESS)
-        assert service.machine.should_run == should_run or not should_run
-        assert not service.machine.serving or is_alive
+        if should_run:
+            assert service.machine.should_run
+        if service.machine.serving:
+            assert is_alive
     # From here on, every step succeeds, so the service must reach the desired state.
     for _ in range(40):
         for event in (Event.PREPARED, Event.INIT_OK, *DRAIN_EVENTS, Event.POST_STOP_ENDED):

@@ -25,7 +25,7 @@ def test_record_round_trips_and_ignores_unknown_keys() -> None:
 def test_history_keeps_last_five_plus_running_release_and_predecessor() -> None:
     record = Record()
     for number in range(200):
-        record = record.with_deployment(Deployment(release=str(number)), {str(number - 1)})
+        record = record.with_deployment(Deployment(release=str(number)), running={str(number - 1)})
     assert [deployment.release for deployment in record.deployments] == [
         "195",
         "196",
@@ -33,8 +33,9 @@ def test_history_keeps_last_five_plus_running_release_and_predecessor() -> None:
         "198",
         "199",
     ]
+    # Twenty deployments fail, so release 199 keeps running.
     for number in range(200, 220):
-        record = record.with_deployment(Deployment(release=str(number)), {"199"})
+        record = record.with_deployment(Deployment(release=str(number)), running={"199"})
     assert [deployment.release for deployment in record.deployments] == [
         "198",
         "199",
@@ -49,12 +50,13 @@ def test_history_keeps_last_five_plus_running_release_and_predecessor() -> None:
 @pytest.mark.parametrize(
     ("commit", "committed", "relation", "older"),
     [
-        ("b", 1, "included", False),
-        ("b", 9, "ahead", True),
+        ("b", 1, "included", False),  # The new commit contains the running one.
+        ("b", 9, "ahead", True),  # The running commit contains the new one.
+        # Neither contains the other, so the new commit must be later than the running one (5).
         ("b", 9, "apart", False),
         ("b", 5, "apart", True),
-        ("b", 9, "unknown", True),
-        ("", 0, "apart", True),
+        ("b", 9, "unknown", True),  # The running commit has not been pulled.
+        ("", 0, "apart", True),  # A directory without Git could be of any age.
     ],
 )
 def test_older_commit_is_detected_by_ancestry_or_else_by_time(
@@ -65,6 +67,7 @@ def test_older_commit_is_detected_by_ancestry_or_else_by_time(
         replaces_newer_commit(new, Deployment(release="old", commit="a", committed_at=5), relation)
         is older
     )
+    # A running deployment without a commit is never considered newer.
     assert not replaces_newer_commit(new, Deployment(release="old"), relation)
 
 
@@ -81,6 +84,10 @@ def test_older_commit_is_detected_by_ancestry_or_else_by_time(
     ],
 )
 def test_old_or_untested_backup_causes_a_warning(days_ago: dict[str, float], expected: str) -> None:
+    """Backups are daily, and a restore test is overdue after 14 days. Today is day 100.
+
+    `since` is when backups were set up, `saved` is the last backup, and `tested` the last test.
+    """
     warning = BackupState(
         **{name: (100 - days) * DAY_S for name, days in days_ago.items()}
     ).get_warning(Schedule(cron="17 3 * * *"), 100 * DAY_S)
@@ -89,6 +96,7 @@ def test_old_or_untested_backup_causes_a_warning(days_ago: dict[str, float], exp
 
 
 def test_backup_is_overdue_only_after_its_next_scheduled_run() -> None:
+    """The next run is due on February 1 at 03:00, and has a grace period of two hours."""
     monthly, january = Schedule(cron="0 3 1 * *"), BackupState(saved=4 * 3600, tested=4 * 3600)
     assert january.get_warning(monthly, 31 * DAY_S + 4 * 3600) == ""
     assert january.get_warning(monthly, 31 * DAY_S + 6 * 3600).startswith("the last backup is 31 d")

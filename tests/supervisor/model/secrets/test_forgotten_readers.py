@@ -11,6 +11,13 @@ KEYS = [number.to_bytes(32, "little") for number in range(1000)]
 
 
 def test_oldest_surplus_readers_are_pruned_unless_still_cluster_members():
+    """The newest FORGOTTEN_KEPT readers that have left the cluster are kept.
+
+    Of the three older readers, the first is still a member, so only the other two are pruned.
+    """
     admitted = KEYS[: FORGOTTEN_KEPT + 3]
+    # The ciphertext and each reader's encrypted key are placeholders.
     secret = sealed.SealedSecret(b"", dict.fromkeys(KEYS, bytes(80))).with_admitted(admitted)
-    assert select_surplus(sealed.parse(secret.encode_body()), {KEYS[0]}) == set(KEYS[1:3])
+    assert select_surplus(sealed.parse(secret.encode_body()), known_hosts={KEYS[0]}) == set(
+        KEYS[1:3]
+    )

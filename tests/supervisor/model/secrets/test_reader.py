@@ -14,6 +14,7 @@ from supervisor.model.secrets.reader import Secrets
 from tests.support.sim import virtual_loop
 from tests.support.waiting import until_async
 
+# Two keys of the JSON secret "db" in AWS Secrets Manager.
 PASSWORD, USER = (
     SecretReference("aws-sm", "db", "password"),
     SecretReference("aws-sm", "db", "user"),

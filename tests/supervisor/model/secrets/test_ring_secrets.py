@@ -1,5 +1,8 @@
-"""Tests for `config apply --secret` and `config secret-readers` on a ring (cluster) of two
-hosts.
+"""Tests for `config apply --secret` and `config secret-readers` on a ring (cluster) of two hosts.
+
+A secret's readers are the hosts for which it is encrypted. In `stead()`, `given` is the standard
+input and `code` is the expected exit code: 2 for a usage error, 3 for invalid input, 8 for denied
+access and 11 for a service failure.
 """
 
 from __future__ import annotations
@@ -34,6 +37,7 @@ def test_host_can_read_a_secret_only_while_it_is_a_reader(
     hosts: tuple[RealSupervisor, RealSupervisor],
 ) -> None:
     host1, host2 = hosts
+    # A new secret needs explicit readers. At first, only host1 is one.
     host1.load("t/web")
     output = stead(
         host1,
@@ -63,6 +67,7 @@ def test_host_can_read_a_secret_only_while_it_is_a_reader(
         "0o600",
     )
 
+    # host2 cannot start the service until a reader adds it. `because` is the status reason.
     host2.load("t/web", wait_s=0)
     host2.until(
         "the second host reports that it cannot decrypt the secret",
@@ -77,7 +82,14 @@ def test_host_can_read_a_secret_only_while_it_is_a_reader(
     assert read_rendered_password(host2.root) == "first-value"
 
     output = stead(
-        host2, "config", "apply", "--secret", "web.default", "password", given="second-value"
+        # Any reader can change the value for all readers.
+        host2,
+        "config",
+        "apply",
+        "--secret",
+        "web.default",
+        "password",
+        given="second-value",
     )
     assert "updated password for web.default; in use by web" in output
     assert "nothing to change" not in output
@@ -90,7 +102,13 @@ def test_host_can_read_a_secret_only_while_it_is_a_reader(
         host.until_state("web", "ready")
 
     output = stead(
-        host1, "config", "secret-readers", "web.default", "--remove", get_member_id(host2)
+        # A removed host keeps running with the old value, but cannot read a new one.
+        host1,
+        "config",
+        "secret-readers",
+        "web.default",
+        "--remove",
+        get_member_id(host2),
     )
     assert "a removed host had access to password: rotate the secret" in output
     stead(host1, "config", "apply", "--secret", "web.default", "password", given="third-value")
@@ -106,6 +124,7 @@ def test_host_can_read_a_secret_only_while_it_is_a_reader(
     assert host2.service_status("web")["state"] == "ready"
     rows = json.loads(stead(host1, "config", "secret-readers", "web.default", "--json"))["rows"]
     assert [(row["key"], len(row["hosts"])) for row in rows] == [("password", 1)]
+    # Delete the secret, and check that none of its values was ever logged.
     stead(host1, "config", "apply", "web.default", "--unset", "password")
     assert "stores no secrets" in stead(
         host1, "config", "secret-readers", "web.default", "--forget", "password"

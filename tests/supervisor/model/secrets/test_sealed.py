@@ -1,6 +1,7 @@
 """Tests for sealed secrets, which are encrypted for a set of hosts called readers.
 
-Only a reader can decrypt a secret or add other readers.
+Only a reader can decrypt a secret or add other readers. A secret's `box` is its ciphertext, and an
+error's `next` is the suggested next step.
 """
 
 from __future__ import annotations
@@ -87,16 +88,17 @@ def test_removed_reader_cannot_decrypt_with_its_old_key() -> None:
     assert after.box != before.box
     with pytest.raises(TrustError):
         unseal(replace(after, readers=before.readers), *LOCATION, TWO)
-    with pytest.raises(UsageError):
+    with pytest.raises(UsageError):  # The last reader cannot be removed.
         change_readers(after, *LOCATION, ONE, remove=[ONE.public_key])
 
 
 def test_explicit_readers_override_previous_readers() -> None:
+    """The default is the readers of the current value, or else of the group's newest secret."""
     old, new = seal_for(ONE, at=1), seal_for(TWO, at=2)
-    assert choose_readers([], None, []) == frozenset()
-    assert choose_readers([EVE.public_key], old, [new]) == {EVE.public_key}
-    assert choose_readers([], old, [new]) == {ONE.public_key}
-    assert choose_readers([], None, [old, new]) == {TWO.public_key}
+    assert choose_readers(requested=[], current=None, others=[]) == frozenset()
+    assert choose_readers(requested=[EVE.public_key], current=old, others=[new]) == {EVE.public_key}
+    assert choose_readers(requested=[], current=old, others=[new]) == {ONE.public_key}
+    assert choose_readers(requested=[], current=None, others=[old, new]) == {TWO.public_key}
 
 
 @pytest.mark.parametrize(

@@ -1,4 +1,8 @@
-"""Tests for secret references in a service's configuration, using a simulated supervisor."""
+"""Tests for secret references in a service's configuration, using a simulated supervisor.
+
+`host.apply()` takes a group, a version number and the configuration. A status's `because` is the
+reason for the service's state, and an error's `next` is the suggested next step.
+"""
 
 from __future__ import annotations
 
@@ -38,6 +42,7 @@ def test_changed_file_secret_restarts_the_service(tmp_path: Path) -> None:
         host.load("t/web")
         host.apply("web.default", 1, f'password = {{ secret = "file:{file}" }}', wait_s=20)
         assert read_rendered_password(root) == "first-secret"
+        # Only the file that contains the secret is private.
         assert (read_config_mode(root, "service.json"), read_config_mode(root, "public.json")) == (
             "0o600",
             "0o740",
@@ -47,6 +52,7 @@ def test_changed_file_secret_restarts_the_service(tmp_path: Path) -> None:
         host.until_restarted("web", pid)
         assert read_rendered_password(root) == "second-secret"
         pid = host.service_status("web")["pid"]
+        # The service keeps running while the secret is missing, even under a new supervisor.
         file.unlink()
         host.until("the failure is logged", lambda: "using the last known value" in host.log())
         host.kill_supervisor()
@@ -56,6 +62,7 @@ def test_changed_file_secret_restarts_the_service(tmp_path: Path) -> None:
         )
         assert host.service_status("web")["pid"] == pid, "the service must keep running"
         assert read_rendered_password(root) == "second-secret"
+        # The same value returns, so no restart is needed.
         file.write_text("second-secret")
         host.until("the service has recovered", lambda: not host.service_status("web")["degraded"])
         assert host.service_status("web")["pid"] == pid
@@ -152,7 +159,7 @@ def test_apply_waits_for_the_result_while_the_service_is_retrying(
             host.stead(
                 "config", "apply", "--secret", "web.default", "password", stdin="wrong"
             ).returncode
-            == 11
+            == 11  # The exit code for a service failure.
         )
         host.until_state("web", "waiting")
         result = host.stead("config", "apply", "--secret", "web.default", "password", stdin="right")

@@ -25,7 +25,7 @@ from supervisor.model.secrets.source_rules import (
         (["env:DB"], "env:DB_PASSWORD", False),
         (["env:DB_*"], "env:DB_PASSWORD", True),
         (["env:/etc/*", "env:*"], "file:/etc/db", False),
-        ([], "aws-sm:any", True),
+        ([], "aws-sm:any", True),  # AWS Secrets Manager needs no entry.
     ],
 )
 def test_files_and_variables_must_be_on_the_allowlist(
@@ -37,6 +37,7 @@ def test_files_and_variables_must_be_on_the_allowlist(
         return
     with pytest.raises(DeniedError) as caught:
         check_allowed(allowed, source, name)
+    # `next` is the error's suggested next step.
     assert caught.value.next == f"stead sup run --allow-secret {reference}"
 
 
@@ -83,6 +84,13 @@ def test_missing_key_error_does_not_leak_the_secret(text: str, key: str) -> None
 
 
 def test_refresh_has_jitter_and_backs_off_after_failures() -> None:
-    assert [next_read_s(300, 0, random_fraction) for random_fraction in (0.0, 0.5)] == [240, 300]
-    assert [next_read_s(300, failures, 0.0) for failures in (1, 2, 3, 20)] == [2, 4, 8, 300]
-    assert next_read_s(1, 5, 0.0) == 1
+    """The period varies by 20%. Retries start at 2 s and double, up to the period."""
+    assert [
+        next_read_s(period_s=300, failures=0, random_fraction=random_fraction)
+        for random_fraction in (0.0, 0.5)
+    ] == [240, 300]
+    assert [
+        next_read_s(period_s=300, failures=failures, random_fraction=0.0)
+        for failures in (1, 2, 3, 20)
+    ] == [2, 4, 8, 300]
+    assert next_read_s(period_s=1, failures=5, random_fraction=0.0) == 1

@@ -67,7 +67,9 @@ def test_empty_or_non_utf8_secret_is_rejected_without_leaking_it(
     (file := tmp_path.resolve() / "db").write_bytes(content)
     with pytest.raises(FormatError, match=message) as caught:
         read(f"file:{file}")
+    # `next` is the error's suggested next step.
     assert "Geheim" not in f"{caught.value}{caught.value.next}"
+    # Python's decoding error would quote a byte of the secret.
     assert "0x" not in str(caught.value)
 
 
@@ -124,6 +126,7 @@ def test_a_secret_that_an_earlier_version_stored_keeps_its_value() -> None:
 
 def test_a_value_that_hosts_would_refuse_as_too_large_is_not_stored() -> None:
     with pytest.raises(LimitError):
+        # The value is exactly at the limit, but the encoding that preserves its newline exceeds it.
         encode_secret("x" * (SECRET_MAX - 1) + "\n", "secret")
 
 

@@ -42,6 +42,7 @@ def test_durations_are_stored_in_habitat_format(
 def test_invalid_duration_is_left_unchanged(value: object) -> None:
     for key in ("health_check_interval", "shutdown_timeout"):
         assert (
+            # Compare as strings, because NaN does not equal itself.
             str(encode_durations({key: value}))
             == str(decode_durations({key: value}))
             == str({key: value})
@@ -52,10 +53,12 @@ def test_exact_value_is_ignored_once_the_rounded_value_changes() -> None:
     """Older versions of Stead update `shutdown_timeout` but leave `shutdown_timeout_exact`
     unchanged.
     """
+    # The exact value 8.5 rounds up to 9, so it applies only in the first case.
     for timeout, expected in ((9, 8.5), (12, 12), (12.5, 12.5)):
         table = {"ident": "t/web", "shutdown_timeout": timeout, "shutdown_timeout_exact": 8.5}
         spec = ServiceSpec.parse(dumps(table), thing="it")
-        assert (spec.shutdown_timeout_s, spec.other) == (expected, {})
+        assert spec.shutdown_timeout_s == expected
+        assert spec.other == {}  # The exact value is not kept as an unknown key.
     assert encode_durations({"shutdown_timeout": 12.5, "shutdown_timeout_exact": 8.5}) == {
         "shutdown_timeout": 13,
         "shutdown_timeout_exact": 12.5,

@@ -29,6 +29,7 @@ def test_current_spec_has_no_unknown_values() -> None:
         ('update_strategy = "blue-green"', "strategy", Strategy.NONE),
         ('topology = "quorum"', "topology", Topology.LEADER),
         ('binding_mode = "lazy"', "binding_mode", "strict"),
+        # An unknown condition or time window disables updates, but an unknown policy key does not.
         ('update_condition = "signed"\nupdate_strategy = "at-once"', "strategy", Strategy.NONE),
         (
             'update = {canary = 2, max_surge = 3}\nupdate_strategy = "rolling"',
@@ -41,6 +42,7 @@ def test_current_spec_has_no_unknown_values() -> None:
             Strategy.NONE,
         ),
         ('limits = {memory = "64MiB", swap = 0}', "limits", {"memory": 64 * 1024 * 1024}),
+        # In these two cases, an unrelated field keeps its value.
         ('cron = "0 3 * * *"\noverlap = "merge"', "desired", "down"),
         ('a_new_field = "x"\ntopology = "quorum"', "condition", Condition.LATEST),
     ],
@@ -59,6 +61,7 @@ def test_unknown_value_falls_back_and_is_preserved_in_the_file(
     )
     assert unreadable_reason(spec) == ""
     assert unknown_values(spec)
+    # Every original key and value is still in the rendered file.
     assert (
         loads(f"{BASE_SPEC}{line}\n", thing="it").items()
         <= loads(spec.render(), thing="it").items()
@@ -80,6 +83,7 @@ def test_invalid_value_marks_the_spec_unreadable(line: str, message: str) -> Non
     spec = read_spec(f"{BASE_SPEC}{line}\n", subject="it")
     assert message in unreadable_reason(spec)
     assert (spec.group, spec.should_run) == ("prod", False)
+    # Every original key and value is still in the rendered file.
     assert (
         loads(f"{BASE_SPEC}{line}\n", thing="it").items()
         <= loads(spec.render(), thing="it").items()
@@ -93,12 +97,10 @@ def test_unknown_time_zone_does_not_make_the_spec_unreadable() -> None:
         subject="it",
     )
     assert spec.schedule is not None
-    assert (
-        spec.schedule.time_zone,
-        spec.schedule.overlap,
-        spec.other,
-        unreadable_reason(spec),
-    ) == ("Mars/Olympus", "queue", {}, "")
+    assert spec.schedule.time_zone == "Mars/Olympus"
+    assert spec.schedule.overlap == "queue"
+    assert spec.other == {}  # Nothing was set aside as unknown.
+    assert unreadable_reason(spec) == ""
     assert read_spec(spec.render(), subject="it") == spec
 
 

@@ -21,7 +21,7 @@ def test_name_or_arn_is_parsed_with_options():
         "",
         30.0,
     )
-    assert LoadBalancer.parse("aws-target-group:web").drain_s == 60.0
+    assert LoadBalancer.parse("aws-target-group:web").drain_s == 60.0  # The default.
 
 
 @pytest.mark.parametrize(

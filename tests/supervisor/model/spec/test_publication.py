@@ -25,6 +25,7 @@ SPEC = ServiceSpec(ident=Ident("t", "db"), isolate=True)
     ],
 )
 def test_a_source_is_normalized(text, normalized, is_group):
+    """The syntax is [PORT=]SOURCE, where the source is `any`, a network or a service group."""
     publication = Publication.parse(text)
     assert (str(publication), publication.is_group) == (normalized, is_group)
 
@@ -41,5 +42,6 @@ def test_publishing_is_stored_needs_no_restart_and_can_be_cleared():
     spec = with_options(SPEC, LoadOptions(publish=["shop.default", "80=any"]))
     assert ServiceSpec.parse(spec.render(), thing="spec") == spec != SPEC
     assert reconcile(SPEC, spec).action is ReconcileAction.ADOPT_SPEC
+    # Omitting the option keeps the value, and an empty string clears it.
     assert with_options(spec, LoadOptions()) == spec
     assert with_options(spec, LoadOptions(publish=[""])) == replace(spec, publish=())

@@ -15,8 +15,11 @@ from supervisor.model.spec.restart_backoff import (
 
 def test_delay_doubles_up_to_the_maximum_with_jitter() -> None:
     policy = RestartBackoff(min_s=2, max_s=7, cooldown_s=300)
-    assert [get_restart_delay(policy, failures, 0.0) for failures in (1, 2, 3, 4)] == [2, 4, 7, 7]
-    assert get_restart_delay(policy, 1, 0.5) == 1.5
+    assert [
+        get_restart_delay(policy, failures, random_fraction=0.0) for failures in (1, 2, 3, 4)
+    ] == [2, 4, 7, 7]
+    # Jitter shortens the delay by up to half, so a fraction of 0.5 takes a quarter off 2 s.
+    assert get_restart_delay(policy, failures=1, random_fraction=0.5) == 1.5
 
 
 @pytest.mark.parametrize(
@@ -28,7 +31,7 @@ def test_invalid_backoff_policy_is_rejected(min_s: float, max_s: float, cooldown
         RestartBackoff(min_s=min_s, max_s=max_s, cooldown_s=cooldown_s)
 
 
-FIRST_FAILURE = Failure(0, "exited with code 1")
+FIRST_FAILURE = Failure(at=0, reason="exited with code 1")
 
 
 @pytest.mark.parametrize(
@@ -42,17 +45,17 @@ FIRST_FAILURE = Failure(0, "exited with code 1")
         ),
         (
             3,
-            [FIRST_FAILURE, FIRST_FAILURE, Failure(6.4, "ended by SIGSEGV")],
+            [FIRST_FAILURE, FIRST_FAILURE, Failure(at=6.4, reason="ended by SIGSEGV")],
             "ended by SIGSEGV; 3 failures in a row in 6 s",
         ),
         (
             40,
-            [FIRST_FAILURE, Failure(60, FIRST_FAILURE.reason)],
+            [FIRST_FAILURE, Failure(at=60, reason=FIRST_FAILURE.reason)],
             "exited with code 1, 40 times, the last 2 in 1 min",
         ),
         (
             40,
-            [FIRST_FAILURE, Failure(60, "ended by SIGSEGV")],
+            [FIRST_FAILURE, Failure(at=60, reason="ended by SIGSEGV")],
             "ended by SIGSEGV; 40 failures in a row, the last 2 in 1 min",
         ),
     ],

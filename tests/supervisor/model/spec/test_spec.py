@@ -1,6 +1,8 @@
 """Tests for parsing service specs and choosing the action that a spec change requires.
 
-A spec is the file that tells a supervisor which package to run and with which settings.
+A spec is the file that tells a supervisor which package to run and with which settings. A bind is
+a named dependency on another service group. The action ADOPT_SPEC keeps the process running, and
+REPLACE restarts it. The argument `thing` only names the input in error messages.
 """
 
 from __future__ import annotations
@@ -130,7 +132,7 @@ nanos = 500000000
 def test_invalid_spec_error_names_the_problem(text: str, message: str) -> None:
     with pytest.raises(FormatError) as caught:
         ServiceSpec.parse(text, thing="it")
-    assert message in str(caught.value) + caught.value.next
+    assert message in str(caught.value) + caught.value.next  # `next` is the suggested fix.
 
 
 @pytest.mark.parametrize(
@@ -163,12 +165,12 @@ def test_reconcile_chooses_the_least_disruptive_action(
 
 def test_required_binds_must_be_given_once() -> None:
     spec = replace(SPEC, binds=(Bind("redis", "redis.default"),))
-    check_binds(spec, {"redis"})
-    check_binds(spec, ())
+    check_binds(spec, required={"redis"})
+    check_binds(spec, required=())
     with pytest.raises(ConfigError, match="needs the bind redis"):
-        check_binds(SPEC, {"redis"})
+        check_binds(SPEC, required={"redis"})
     with pytest.raises(ConfigError, match="twice"):
-        check_binds(replace(SPEC, binds=(Bind("a", "b.c"), Bind("a", "d.e"))), {"a"})
+        check_binds(replace(SPEC, binds=(Bind("a", "b.c"), Bind("a", "d.e"))), required={"a"})
 
 
 @pytest.mark.parametrize(
@@ -176,7 +178,7 @@ def test_required_binds_must_be_given_once() -> None:
     [
         ({"cache"}, ReconcileAction.ADOPT_SPEC),
         ({"redis"}, ReconcileAction.REPLACE),
-        (None, ReconcileAction.REPLACE),
+        (None, ReconcileAction.REPLACE),  # The release's binds are unknown.
     ],
 )
 def test_only_a_bind_that_the_release_declares_needs_a_restart(

@@ -1,4 +1,8 @@
-"""Tests for parsing and validating the policy that controls a service's rolling updates."""
+"""Tests for parsing and validating the policy that controls a service's rolling updates.
+
+The second argument of each parser only names the input in error messages. An error's `next` is its
+hint. The `absent` policy says whether a rollout waits for unreachable members or skips them.
+"""
 
 import pytest
 
@@ -66,6 +70,7 @@ def test_policy_round_trips_and_omits_defaults() -> None:
         ({"canary": -1}, "canary"),
         ({"canary": "many"}, "canary"),
         ({"failure_budget": True}, "failure_budget"),
+        # The deadline must exceed the minimum healthy time, which is 10 s by default.
         ({"deadline": "5s"}, "deadline"),
         ({"min_healthy_time": "soon"}, "min_healthy_time"),
         ({"min_healthy_time": "9000d"}, "min_healthy_time"),
@@ -84,6 +89,7 @@ def test_invalid_policy_error_names_the_key(table: dict[str, object], key: str) 
 def test_omitted_keys_keep_their_previous_values() -> None:
     """`svc load --force` changes only the options that it is given."""
     before = read({"canary": 2, "deadline": "10m"}, "x")
+    # The canary count returns to its default of 0, and the deadline is kept.
     assert read({"canary": 0}, "x", before) == read({"deadline": "10m"}, "x")
 
 

@@ -1,4 +1,8 @@
-"""Tests for maintenance windows, which restrict when updates may start."""
+"""Tests for maintenance windows, which restrict when updates may start.
+
+`explain_closed_windows(windows, now)` returns "" if updates are allowed at that time. An error's
+`next` is its hint.
+"""
 
 import datetime as dt
 from zoneinfo import ZoneInfoNotFoundError
@@ -89,11 +93,13 @@ def test_utc_works_without_tzdata(monkeypatch: pytest.MonkeyPatch) -> None:
         ("mon-fri 09:00-17:00 UTC", "2026-11-27T17:00+00:00", False),
         ("mon-fri 09:00-17:00 UTC", "2026-11-28T12:00+00:00", False),
         ("mon-fri 09:00-17:00 Europe/Berlin", "2026-11-27T08:30+00:00", True),
+        # An overnight window belongs to the day on which it starts.
         ("fri 22:00-04:00 UTC", "2026-11-28T03:59+00:00", True),
         ("fri 22:00-04:00 UTC", "2026-11-27T03:00+00:00", False),
         ("fri-mon 00:00-24:00 UTC", "2026-11-29T12:00+00:00", True),
         # Daylight saving time skips this half hour, so the window opens an hour later.
         ("daily 02:15-02:45 Europe/Berlin", "2026-03-29T01:20+00:00", True),
+        # 02:40 occurs twice on this day, and the window is open the first time.
         ("daily 02:30-03:30 Europe/Berlin", "2026-10-25T00:40+00:00", True),
     ],
 )

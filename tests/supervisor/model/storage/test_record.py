@@ -18,8 +18,8 @@ def test_record_round_trips(tmp_path: Path) -> None:
         choice=ReleaseChoice(release=TWO),
         run=RunRecord(release=TWO, revision=4),
         previous=ONE,
-        coming=THREE,
-        pin=4,
+        coming=THREE,  # The release that a rollout is preparing.
+        pin=4,  # The configuration version that a rollout has selected.
     )
     write_record(tmp_path, "web", record)
     assert read_record(tmp_path, "web") == record
@@ -41,10 +41,12 @@ def test_previous_and_upcoming_releases_are_protected_from_uninstall(tmp_path: P
             coming=THREE,
         ),
     )
+    # supervisor_pins() returns the releases that must stay installed.
     assert {ONE, TWO, THREE} <= supervisor_pins(root, [ONE, TWO, THREE])
 
 
 def test_has_served_is_inferred_for_records_of_older_versions() -> None:
+    """An old record counts as having served if it has a known good configuration (`proven`)."""
     older = (
         ServiceRecord(run=RunRecord(release=ONE, revision=4), proven=4)
         .render()

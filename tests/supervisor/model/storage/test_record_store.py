@@ -1,4 +1,7 @@
-"""Tests for RecordStore, which persists a service's state despite write errors and corruption."""
+"""Tests for RecordStore, which persists a service's state despite write errors and corruption.
+
+A record's `choice` is the release for the next start, and `pin` is a configuration version.
+"""
 
 from dataclasses import dataclass, field
 from pathlib import Path
@@ -57,8 +60,10 @@ async def test_deferred_save_is_written_with_the_next_change_or_after_a_delay(
     records = RecordStore(tmp_path, cast(Journal, FakeJournal()), "web")
     records.save_later(restarts=1)
     records.save_later(serving=True)
-    records.save(restarts=1)
-    assert (records.current.restarts, records.current.run.serving, written) == (1, True, [])
+    records.save(restarts=1)  # This changes nothing, so it causes no write.
+    assert records.current.restarts == 1
+    assert records.current.run.serving
+    assert written == []
     records.save(start_id="a")
     assert written == [ServiceRecord(restarts=1, run=RunRecord(serving=True, start_id="a"))]
     records.save_later(restarts=2)
@@ -82,10 +87,11 @@ def test_corrupt_record_falls_back_to_its_backup_or_is_marked_lost(
 
     records = RecordStore(tmp_path, journal, "web")
     records.save(choice=ReleaseChoice(release=RELEASE_2), pin=7)
-    records.save(was_ready=True)
+    records.save(was_ready=True)  # The first version becomes the backup.
     corrupt_record()
     assert RecordStore(tmp_path, journal, "web").current.choice == ReleaseChoice(release=RELEASE_2)
     assert "using the previous version of the record" in cast(FakeJournal, journal).messages[-1]
+    # Corrupt the record again, this time without a backup.
     file.with_suffix(".previous").unlink()
     corrupt_record()
     for _ in range(2):
@@ -103,27 +109,32 @@ def test_channel_head_is_written_only_when_it_changes(tmp_path: Path) -> None:
     records = RecordStore(tmp_path, cast(Journal, FakeJournal()), "web")
     release_3 = Ident.parse_full("me/web/3.0.0/20260101000000")
     records.save(choice=ReleaseChoice(release=RELEASE_2, quarantined=release_3))
-    records.record_channel_head(release_3, "stable", 10.0)
+    records.record_channel_head(release_3, "stable", at=10.0)
     written = (tmp_path / "web.toml").stat().st_ino
-    records.record_channel_head(release_3, "stable", 20.0)
+    records.record_channel_head(release_3, "stable", at=20.0)
     assert (tmp_path / "web.toml").stat().st_ino == written
     assert records.channel_head == ChannelHead(release=release_3, channel="stable", seen_at=20.0)
     assert records.current.choice == ReleaseChoice(release=RELEASE_2, quarantined=release_3)
-    records.record_channel_head(RELEASE_2, "stable", 30.0)
+    records.record_channel_head(RELEASE_2, "stable", at=30.0)
     reloaded = RecordStore(tmp_path, cast(Journal, FakeJournal()), "web")
     assert reloaded.channel_head == ChannelHead(release=RELEASE_2, channel="stable", seen_at=30.0)
     assert reloaded.current.choice == ReleaseChoice(release=RELEASE_2)
-    records.record_channel_head(None, "stable", 40.0)
+    records.record_channel_head(None, "stable", at=40.0)
     assert records.channel_head is None
 
 
 def test_digests_are_recorded_for_both_old_and_new_stead_versions(tmp_path: Path) -> None:
-    """An earlier version compares `applied`, and restarts the service for any difference."""
+    """After an upgrade, Stead may render the same values to a file with a different digest.
+
+    An older version compares the stored `applied` digests and restarts the service for any
+    difference, so they must stay unchanged in case of a downgrade.
+    """
     records = RecordStore(tmp_path, cast(Journal, FakeJournal()), "web")
     records.save(applied={"hooks/run": "old", "config/a": "a"})
     records.record_rerendered_digests({"hooks/run": "new", "config/a": "a"})
 
     def read_digests() -> tuple[Any, Any]:
+        """Return the digests as an older version and as this version read them."""
         return loads((tmp_path / "web.toml").read_text(), thing="it")["applied"], read_record(
             tmp_path, "web"
         ).run.applied
@@ -137,6 +148,7 @@ def test_digests_are_recorded_for_both_old_and_new_stead_versions(tmp_path: Path
         {"hooks/run": "old", "config/a": "a"},
         {"hooks/run": "newer", "config/a": "a"},
     )
+    # A real change to a file is visible to both versions.
     records.save(applied={"hooks/run": "newer", "config/a": "b"})
     assert read_digests() == (
         {"hooks/run": "old", "config/a": "b"},

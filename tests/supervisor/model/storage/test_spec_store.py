@@ -32,7 +32,8 @@ def test_unknown_value_in_an_edited_spec_is_treated_as_a_typo(tmp_path: Path) ->
     assert "'at_once' is not one of none, at-once, rolling" in changes.errors["web"]
     with pytest.raises(FormatError, match="is not one of") as caught:
         specs.require("web")
-    assert "stead svc unload web" in caught.value.next
+    assert "stead svc unload web" in caught.value.next  # The suggested next step.
+    # A new SpecDir accepts the value on its first read. The existing one must be told to.
     for spec_dir in (SpecDir(tmp_path / "specs"), specs):
         if spec_dir is specs:
             spec_dir.accept_unknown_values("web", SpecDir(tmp_path / "specs").require("web"))
@@ -73,6 +74,7 @@ def test_service_limit_is_enforced_before_writing(tmp_path: Path) -> None:
     with pytest.raises(LimitError):
         specs.check_capacity(["s001", "zzz"])
     specs.write(replace(SPEC, instance="s255", desired=DesiredState.DOWN))
+    # A record in running/ marks a service as started.
     (tmp_path / "running").mkdir()
     for number in range(SERVICES_MAX):
         (tmp_path / "running" / f"s{number:03}.toml").touch()
@@ -93,6 +95,7 @@ def test_durations_are_written_and_migrated_to_habitat_format(tmp_path: Path) ->
     written = (tmp_path / "web.spec").read_text()
     assert "[health_check_interval]\nsecs = 30\nnanos = 0\n" in written
     assert "shutdown_timeout = 9\n" in written
+    # render() writes durations as plain numbers, which need the migration.
     (tmp_path / "web.spec").write_text(spec.render())
     (tmp_path / "bad.spec").write_text('ident = "t/bad"\nhealth_check_interval = nan\n')
     (tmp_path / "worse.spec").write_text("health_check_interval = 3.0\n")

@@ -8,6 +8,7 @@ from steadlib.errors import ConfigError, ServiceError, TemplateError
 from supervisor.model.groups.config import ConfigDocument
 from supervisor.model.template_rendering.config_fallback import apply_newest_valid
 
+# Versions 7, 6 and 2, in order of preference. None means running without a group configuration.
 DOCUMENTS = [ConfigDocument(7, "seven"), ConfigDocument(6, "six"), ConfigDocument(2, "two"), None]
 REJECTION = (
     "configuration version 7 was not applied ({}): configuration of web.default: does not like 7"
@@ -15,6 +16,11 @@ REJECTION = (
 
 
 def reject_versions(*invalid_versions: int | None) -> object:
+    """Return a callback that fails for the given versions.
+
+    Version 6 fails with a template error, to show that both kinds of error cause a fallback.
+    """
+
     def attempt(document: ConfigDocument | None) -> str:
         number = document.version if document is not None else None
         if number in invalid_versions:

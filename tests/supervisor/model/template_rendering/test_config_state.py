@@ -18,6 +18,9 @@ REJECTED = ConfigState(
     newest_version=7, document=ConfigDocument(6, ""), rejection_reason="does not fit"
 )
 WAITING = ConfigState(newest_version=7, waiting_for="has lost bind redis")
+# `applied` is the version in use, and `acted_on` means that the process has picked up all rendered
+# files. `blocked` is the reason why a start is waiting, and `trouble` is the last reconfigure
+# error.
 DEFAULT_ARGS: dict[str, Any] = {"applied": 7, "acted_on": True, "blocked": "", "trouble": ""}
 
 
@@ -75,7 +78,11 @@ def test_outcome_depends_on_config_state_and_service_state(
     outcome: UpdateOutcome,
     reason: str,
 ) -> None:
-    """The outcome is RENDERED only if the service is ready and uses all the new files."""
+    """The outcome is RENDERED only if the service is ready and uses all the new files.
+
+    ACCEPTED means that the version is valid but not yet in use. "it is so" stands for the reason
+    for the service's state.
+    """
     arguments = DEFAULT_ARGS | overrides
     assert build_config_report(config_state, state, "it is so", **arguments) == ConfigReport(
         revision=7, active_revision=arguments["applied"], outcome=outcome, failure_reason=reason
@@ -84,6 +91,8 @@ def test_outcome_depends_on_config_state_and_service_state(
 
 @pytest.mark.parametrize("state", ServiceState)
 def test_only_a_ready_service_reports_rendered(state: ServiceState) -> None:
-    assert (
-        build_config_report(VERSION_7, state, "", **DEFAULT_ARGS).outcome is UpdateOutcome.RENDERED
-    ) is (state is ServiceState.READY)
+    outcome = build_config_report(VERSION_7, state, "", **DEFAULT_ARGS).outcome
+    if state is ServiceState.READY:
+        assert outcome is UpdateOutcome.RENDERED
+    else:
+        assert outcome is not UpdateOutcome.RENDERED

@@ -42,6 +42,7 @@ CFG = {
     "db": {"host": "h", "token": "t"},
     "srv": {"port": 80, "name": "s"},
 }
+# The values that the service shares with other services: export name to configuration key.
 EXPORTS = {"http": "srv.port", "password": "password", "word": "word", "db": "db", "note": "note"}
 SYS = Sys(version="1", member_id="ab" * 16, ip="192.0.2.1", hostname="h1")
 
@@ -79,7 +80,7 @@ def test_each_disclosure_level_redacts_the_expected_values() -> None:
     }
 
 
-@pytest.mark.parametrize("release", [None, make_release(None, exports={})])
+@pytest.mark.parametrize("release", [None, make_release(schema=None, exports={})])
 def test_values_without_a_schema_are_hidden_only_from_the_public(
     release: PreparedRelease | None,
 ) -> None:
@@ -103,7 +104,7 @@ def test_secret_port_is_hidden_even_if_exported() -> None:
 
 
 def test_port_is_recognized_by_name_or_by_being_exposed() -> None:
-    release = make_release(None, exports={"http": "web"}, exposes=(80,))
+    release = make_release(schema=None, exports={"http": "web"}, exposes=(80,))
     assert [
         redact_config(release, {"web": value}, Disclosure.PUBLIC)["web"]
         for value in (80, 81, "80", True)
@@ -139,7 +140,7 @@ def test_export_is_public_only_if_all_its_values_are() -> None:
     }
     assert public_exports(make_release(SCHEMA), exports) == {"http", "word"}
     assert public_exports(make_release(SCHEMA), {"db": {"host": "h"}}) == {"db"}
-    assert public_exports(make_release(None), exports) == {"http"}
+    assert public_exports(make_release(schema=None), exports) == {"http"}
 
 
 def test_member_declares_its_own_public_exports() -> None:
@@ -166,9 +167,15 @@ def test_member_declares_its_own_public_exports() -> None:
         "password": "***",
         "word": "w",
     }
-    assert get_visible_exports(None, make_release(SCHEMA, EXPORTS | {"port": "port"})) == {
+    assert get_visible_exports(
+        public=None, release=make_release(SCHEMA, EXPORTS | {"port": "port"})
+    ) == {
         "port": 80,
         "password": "***",
         "word": "w",
     }
-    assert get_visible_exports(None, None) == {"port": 80, "password": "***", "word": "***"}
+    assert get_visible_exports(public=None, release=None) == {
+        "port": 80,
+        "password": "***",
+        "word": "***",
+    }

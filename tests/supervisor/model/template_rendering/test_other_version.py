@@ -17,6 +17,7 @@ INPUTS = {"configuration": "c", "address": "a", "members": "m"}
 @pytest.mark.parametrize(
     ("record", "differing"),
     [
+        # If digests were recorded, the revision is ignored.
         (RunRecord(by="0.2", inputs=INPUTS, revision=1, term=7), set()),
         (RunRecord(by="0.2", inputs=INPUTS, revision=1, term=6), {"leader"}),
         (
@@ -27,19 +28,22 @@ INPUTS = {"configuration": "c", "address": "a", "members": "m"}
             RunRecord(by="0.2", inputs={**INPUTS, "a later version's": "x"}, revision=1, term=7),
             set(),
         ),
+        # Without digests, the revision is compared, and the members are assumed to have changed.
         (RunRecord(by="0.2", revision=2, term=7), {"members"}),
         (RunRecord(by="0.2", revision=1, term=7), {"members", "configuration"}),
+        # The first Stead release did not record the term.
         (RunRecord(by=FIRST_STEAD_RELEASE, revision=2), {"members"}),
     ],
 )
 def test_inputs_changed_since_another_version_rendered_are_found(
     record: RunRecord, differing: set[str]
 ) -> None:
-    """Without recorded digests, the members are assumed to have changed.
+    """The record describes the last rendering, and is compared with the current values.
 
-    The first Stead release did not record leadership.
+    `by` is the Stead version, `inputs` holds digests, `revision` is the configuration version and
+    `term` is the leader term.
     """
-    assert find_differing_inputs(record, 2, 7, INPUTS) == differing
+    assert find_differing_inputs(record, revision=2, term=7, inputs=INPUTS) == differing
 
 
 def test_files_rendered_by_only_one_version_are_ignored() -> None:

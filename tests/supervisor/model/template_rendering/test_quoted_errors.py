@@ -23,6 +23,7 @@ OPEN_SCHEMA = {
     "additionalProperties": {"type": "string", "maxLength": 9},
     "properties": {"python": {"type": "string"}},
 }
+# The word "planted" marks the values that must not leak.
 LONG_VALUE = (
     'planted in a long text with "quotes" and an ending that nobody shows, as certificates have it'
 )

@@ -24,6 +24,7 @@ def test_cache_key_changes_with_the_spec_and_package_files(tmp_path: Path) -> No
     before = compute_cache_key(package().path, spec)
     assert before == compute_cache_key(package().path, spec)
     assert before != compute_cache_key(package().path, replace(spec, limits={"pids": 5.0}))
+    # Templates from a local directory (`config_from`) are never cached, so there is no key.
     assert compute_cache_key(package().path, replace(spec, config_from=str(tmp_path))) is None
     path = package().path
     for file, text in (

@@ -120,6 +120,7 @@ def test_editor_files_in_a_plan_directory_are_ignored(tmp_path: Path) -> None:
 
 
 def test_a_hook_with_its_current_name_wins_over_the_habitat_1_name(tmp_path: Path) -> None:
+    """Habitat 1 spelled hook names with underscores instead of hyphens."""
     files = {"hooks__post-run": "new", "hooks__post_run": "old", "hooks__post_stop": "old"}
     source = write_package(tmp_path, hooks__run="", **files)
     rendered = load_templates(source, config_from=None, strict=False).render(CONTEXT)

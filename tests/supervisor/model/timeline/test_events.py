@@ -1,4 +1,8 @@
-"""Tests for recording, grouping, filtering and storing the events that `stead events` displays."""
+"""Tests for recording, grouping, filtering and storing the events that `stead events` displays.
+
+`folded()` merges identical events from several hosts into rows. In a row, `what` is the text and
+`by` is the user. A takeover is the start of a new supervisor that adopts the running services.
+"""
 
 from __future__ import annotations
 
@@ -35,6 +39,7 @@ from tests.support.supervisor.real_supervisor import install_package
 from tests.support.supervisor.simulated_programs import fails
 from tests.support.supervisor.simulated_supervisor import simulated
 
+NOT_FOUND_EXIT_CODE = 5
 STARTED = Entry(
     at=100.0, kind="start", code=EntryCode.RESTART, text="restarted", group="web.default", host="h1"
 )
@@ -56,12 +61,13 @@ STARTED = Entry(
     ],
 )
 def test_only_settled_states_of_reachable_members_are_events(states, texts):
+    """`states` are successive snapshots of one member. None means that it is not loaded."""
     first, *later = (census(*filter(None, [snapshot])) for snapshot in states)
     changes = ServiceChanges(first)
     assert [
         entry.text
         for snapshot in later
-        for entry in changes.iter_events(snapshot, 1000.0, lambda _: False)
+        for entry in changes.iter_events(snapshot, now=1000.0, is_job=lambda _: False)
     ] == texts
 
 
@@ -71,13 +77,14 @@ def test_event_is_grouped_across_hosts_but_not_across_repetitions():
         [*entries, replace(STARTED, at=301.0), *[replace(STARTED, host="", id="x", at=50.0)] * 2]
     )
     assert [(row["first"].at, row["until"], len(row["hosts"])) for row in rows] == [
-        (50, 50, 0),
-        (100, 299, 200),
-        (301, 301, 1),
+        (50, 50, 0),  # Two copies of one event that belongs to no host.
+        (100, 299, 200),  # One restart on each of 200 hosts.
+        (301, 301, 1),  # The second restart on h1.
     ]
 
 
 def test_supervisor_takeover_is_not_listed_as_a_service_restart():
+    """The rows are the restart on h2 and the takeover on h1, which hides the restart there."""
     takeover = Entry(
         at=101.0, kind="membership", code=EntryCode.SUPERVISOR_START, text="any text", host="h1"
     )
@@ -104,6 +111,7 @@ def test_supervisor_takeover_is_not_listed_as_a_service_restart():
     ids=["two rollouts", "without ids", "order on a host", "noticed after the end"],
 )
 def test_a_row_stays_within_one_rollout_and_keeps_the_order_on_each_host(events, hosts):
+    """Each event overrides fields of a restart on h1. `hosts` lists the hosts of each row."""
     rows = folded(replace(STARTED, at=at, **fields) for at, fields in enumerate(events))
     assert [row["hosts"] for row in rows] == hosts
 
@@ -119,6 +127,7 @@ def test_a_restart_soon_after_a_takeover_is_listed_once_with_its_rollout(tmp_pat
         host.wait(15)
         host.stead("config", "apply", "web.default", "word=second")
         host.wait(30)
+        # `change` is the rollout's ID.
         good_rollout = host.send_command("deploy status", group="web.default")["change"]
         host.stead("svc", "restart", "web")
         host.wait(30)
@@ -126,10 +135,11 @@ def test_a_restart_soon_after_a_takeover_is_listed_once_with_its_rollout(tmp_pat
             row["rollout"] for row in host.send_command("events") if row["what"] == "restarted"
         ] == [
             good_rollout,
-            "",
+            "",  # The manual restart belongs to no rollout.
         ]
         host.stead("config", "apply", "web.default", "crash=true")
         host.wait(30)
+        # Each rollout has a start and an end event, and the bad one also has a crash.
         bad_rollout = host.send_command("deploy status", group="web.default")["change"]
         assert [
             row["rollout"] for row in host.send_command("events", kinds=["rollout", "crash"])
@@ -151,6 +161,7 @@ def test_filter_includes_events_of_related_hosts_and_groups():
         EntryFilter(groups={"web.default"}, related_names={"h1"}),
         EntryFilter(hosts={"h1"}, related_names={"web.default"}),
     ):
+        # The last three entries concern neither web.default nor h1.
         assert [*filter(entry_filter.matches, entries)] == entries[:3]
 
 
@@ -159,9 +170,10 @@ def test_file_is_bounded_and_only_a_truncated_line_is_lost(tmp_path, monkeypatch
     path = tmp_path / "events.jsonl"
     for number in range(1, 100):
         entry_file.append(path, [replace(STARTED, at=float(number))])
-    path.write_bytes(path.read_bytes()[:-9])
+    path.write_bytes(path.read_bytes()[:-9])  # Truncate event 99.
     entry_file.append(path, [STARTED])
     assert [item.at for item in entry_file.read(path)][:3] == [100, 98, 97]
+    # There are two files, each of which may exceed 1,000 bytes by one line.
     assert sum(item.stat().st_size for item in tmp_path.iterdir()) < 2200
 
 
@@ -182,6 +194,7 @@ def test_command_is_recorded_without_its_values():
         == "stead config apply --secret web.default"
     )
     assert (
+        # Commands that change nothing are not recorded.
         format_cli_command({"command": "load", "ident": "t/web", "dry_run": True})
         == format_cli_command({"command": "sup token list"})
         == ""
@@ -191,6 +204,7 @@ def test_command_is_recorded_without_its_values():
 def test_listing_the_readers_of_secrets_is_not_an_event():
     request = {"command": "config secret-readers", "group": "web.default"}
     assert not format_cli_command(request)
+    # These two requests change the readers, so they are events.
     assert format_cli_command(request | {"rules": ""})
     assert format_cli_command(request | {"remove": ["web2"]})
 
@@ -218,7 +232,7 @@ def test_events_survive_a_supervisor_restart_and_a_full_disk(tmp_path, monkeypat
         host.wait(15)
         with monkeypatch.context() as patch:
             patch.setattr(entry_file, "append", fail_with_enospc)
-            assert host.stead("svc", "stop", "other").returncode == 5
+            assert host.stead("svc", "stop", "other").returncode == NOT_FOUND_EXIT_CODE
             host.stead("svc", "stop", "web")
             assert list_events("--kind=stop") == [("stop", "stopped", "")]
         host.stead("config", "apply", "web.default", "-m", "louder", stdin='word = "b"')
@@ -255,7 +269,9 @@ def test_a_crash_loop_is_one_event_and_is_dated_by_its_first_failure(tmp_path):
         host.wait(100)
         host.until_state("web", "crash-looping")
         assert host.service_status("web")["since"] == since
-        assert len(host.send_command("events", kinds=["crash"])) == 4 < len(host.start_times("web"))
+        # The first three crashes are listed, followed by one event for the whole loop.
+        assert len(host.send_command("events", kinds=["crash"])) == 4
+        assert len(host.start_times("web")) > 4
 
 
 def test_misspelled_name_is_reported_and_unloaded_service_keeps_events(tmp_path):
@@ -273,8 +289,9 @@ def test_misspelled_name_is_reported_and_unloaded_service_keeps_events(tmp_path)
         host.wait(45)
         assert "stopped" in host.stead("events", "payments").stdout
         misspelt = host.stead("events", "paymets")
-        assert (misspelt.returncode, "did you mean payments?" in misspelt.stderr) == (5, True)
-        assert host.stead("events", "--host=nowhere").returncode == 5
+        assert misspelt.returncode == NOT_FOUND_EXIT_CODE
+        assert "did you mean payments?" in misspelt.stderr
+        assert host.stead("events", "--host=nowhere").returncode == NOT_FOUND_EXIT_CODE
 
 
 @pytest.mark.parametrize(
@@ -290,12 +307,14 @@ def test_misspelled_name_is_reported_and_unloaded_service_keeps_events(tmp_path)
     ],
 )
 def test_event_code_is_inferred_from_text_only_for_old_releases(kind, text, code):
+    # Old releases stored and published entries without a code.
     assert parse(json.dumps({"at": 1, "kind": kind, "text": text}).encode()).code == code
     assert (
         own_entries.decode_entries(encode({"rows": [["id", 1, kind, "", text, ""]]}))[0].code
         == code
     )
 
+    # Current entries keep their own code, which is INFO by default. They are listed newest first.
     published = own_entries.OwnEntries()
     published.record(1, EntryKind(kind), text)
     published.record(2, EntryKind(kind), "reworded", code=code)

@@ -29,6 +29,7 @@ CONFIG: dict[str, Any] = {
 
 
 def compute_inputs(config: dict[str, Any], others: object = ()) -> RenderInputs:
+    """Return the digests of a configuration and of `others`, which stands for the peers."""
     inputs = compute_render_inputs(config, RELOADABLE_KEYS, others)
     assert inputs is not None
     return inputs
@@ -61,10 +62,12 @@ def test_no_digests_are_computed_without_reloadable_keys() -> None:
 
 def test_peer_changes_are_tracked_separately_from_configuration() -> None:
     before, after = compute_inputs(CONFIG, ("db", 1)), compute_inputs(CONFIG, ("db", 2))
-    assert (before.others != after.others, find_changed_keys(before, after)) == (True, [])
+    assert before.others != after.others
+    assert find_changed_keys(before, after) == []
 
 
 def test_record_stores_digests_but_no_values() -> None:
+    """The record stores the input digests as `basis`."""
     inputs = compute_inputs({**CONFIG, "password": "hunter2-the-secret", 'odd "key"': 1})
     text = ServiceRecord(run=RunRecord(basis=inputs, applied={"run": "1"})).render()
     assert "hunter2" not in text

@@ -1,7 +1,8 @@
 """Tests for deciding whether changed files require a restart, a reload or only a rewrite.
 
 The dictionaries map file paths or configuration keys to digests. A schema can mark keys as
-reloadable.
+reloadable. `choose_file_action()` takes the old and new files, and then the old and new inputs.
+RECONFIGURE reloads the service through its reconfigure hook.
 """
 
 from __future__ import annotations

@@ -17,15 +17,21 @@ RESTART, RELOAD = FileAction.RESTART, FileAction.RECONFIGURE
     ("action", "flags", "timing"),
     [
         (RESTART, "", Timing.NOW),
+        # With the rolling strategy, members take turns, unless the operator skips the rollout.
         (RESTART, "is_rolling", Timing.IN_TURN),
         (RESTART, "is_rolling is_applied_at_once", Timing.NOW),
+        # A change of leader never waits, because a former leader must stop at once.
         (RESTART, "is_rolling changes_leader lacks_strict_bind", Timing.NOW),
+        # Without a leader or a required dependency (strict bind), the service could not start
+        # again. It waits for them, unless the leader or its own configuration has changed.
         (RESTART, "lacks_leader", Timing.WHEN_BOUND),
         (RESTART, "lacks_leader changes_leader", Timing.NOW),
         (RESTART, "lacks_strict_bind", Timing.WHEN_BOUND),
         (RESTART, "lacks_strict_bind changes_config", Timing.NOW),
+        # A reload stops no process, unless the service has workers.
         (RELOAD, "is_rolling lacks_strict_bind", Timing.NOW),
         (RELOAD, "is_rolling has_workers", Timing.IN_TURN),
+        # A starting process may have no signal handler yet.
         (RELOAD, "is_starting_up", Timing.WHEN_READY),
         (RELOAD, "is_starting_up changes_leader", Timing.NOW),
         (FileAction.REWRITE, "is_rolling has_workers is_starting_up", Timing.NOW),
@@ -36,6 +42,7 @@ def test_a_change_waits_only_if_applying_it_now_could_cause_an_outage(action, fl
 
 
 def test_a_leader_whose_address_arrives_after_its_lease_is_new():
+    """`has_new_leader()` compares the old template values with the new ones."""
     lease_only = {"leader_term": 13, "leader": None}
     complete = {"leader_term": 13, "leader": {"sys": {"ip": "192.0.2.1"}}}
     assert has_new_leader(lease_only, complete)
