@@ -35,6 +35,7 @@ from steadlib.errors import (
 KEY = generate_signing_pair("acme", "20240102030405", bytes(32))
 NEWER_KEY = generate_signing_pair("acme", "20250102030405", bytes([1] * 32))
 OTHER_ORIGIN_KEY = generate_signing_pair("evil", "20240102030405", bytes([2] * 32))
+HEADER_SIZE_WITHOUT_KEY_NAME = 190
 TRUSTED = {key.key: key.public for key in (KEY, NEWER_KEY, OTHER_ORIGIN_KEY)}
 
 
@@ -73,9 +74,9 @@ def test_layout_matches_habitat() -> None:
     assert lines[:3] == [b"HART-1", b"acme-20240102030405", b"BLAKE2b"]
     assert base64.b64decode(lines[3]) == KEY.sign(digest)
     assert lines[4:] == [b"", b"pay\nload"]
-    assert read_header(io.BytesIO(sign_bytes(b"", KEY))).payload_offset == 190 + len(
-        "acme-20240102030405"
-    )
+    assert read_header(
+        io.BytesIO(sign_bytes(b"", KEY))
+    ).payload_offset == HEADER_SIZE_WITHOUT_KEY_NAME + len("acme-20240102030405")
 
 
 @given(st.binary(max_size=300))
@@ -158,6 +159,7 @@ def test_white_space_around_header_lines_is_tolerated() -> None:
         (replace_header_line(2, "ac\u00e9-20240102030405".encode()), "line 2"),
         (replace_header_line(2, b"a" * 490 + b"-20240102030405"), "line 2"),
         (replace_header_line(3, b"SHA256"), "line 3: expected 'BLAKE2b', found 'SHA256'"),
+        # A valid line 4 encodes 128 bytes (a signature and a hex digest) in 172 characters.
         (replace_header_line(4, b""), "line 4: the signature has 0 bytes"),
         (replace_header_line(4, b"AAAA"), "line 4: the signature has 3 bytes"),
         (replace_header_line(4, b"!" * 172), "line 4: is not base64"),
@@ -186,7 +188,7 @@ def test_a_malformed_header_is_refused_with_its_line(data: bytes, cause: str) ->
     """The message stays short and ASCII regardless of the input."""
     with pytest.raises(FormatError, match=cause) as caught:
         read_header(io.BytesIO(data), thing="x.hart")
-    assert caught.value.thing == "x.hart"
+    assert caught.value.thing == "x.hart"  # The subject of the error.
     assert len(str(caught.value)) < 300
     assert str(caught.value).isascii()
 
@@ -281,7 +283,7 @@ def test_key_lookup_error_propagates_before_the_payload_is_read() -> None:
     stream = io.BytesIO(sign_bytes(b"payload" * 100, unknown_key))
     with pytest.raises(NotFoundError, match="stranger-20240102030405"):
         verify(stream, trust, thing="file")
-    assert stream.tell() == 190 + len(str(unknown_key.key))
+    assert stream.tell() == HEADER_SIZE_WITHOUT_KEY_NAME + len(str(unknown_key.key))
 
 
 class Zeros(io.RawIOBase):
@@ -322,6 +324,7 @@ def test_verify_takes_constant_memory() -> None:
     tracemalloc.start()
     try:
         assert verify(stream, trust, thing="large").size == size
+        # The peak memory use stays far below the payload's 48 MiB.
         assert tracemalloc.get_traced_memory()[1] < 4 * 1024 * 1024
     finally:
         tracemalloc.stop()

@@ -51,14 +51,13 @@ def test_invalid_bundle_is_reported_with_the_key_path(
     services: dict[str, Any], path: tuple[str, ...], cause: str
 ) -> None:
     ((problem_path, message),) = find_problems(services)
-    assert (problem_path, cause in message) == (path, True), message
+    assert problem_path == path, message
+    assert cause in message
 
 
 def test_cycle_is_reported_only_for_its_own_members() -> None:
     dependencies = {"a": ["b"], "b": ["c"], "c": ["b"], "own": ["own"]}
-    assert [find_cycle(dependencies, name) for name in ("a", "b", "own", "nobody")] == [
-        [],
-        ["b", "c", "b"],
-        ["own", "own"],
-        [],
-    ]
+    assert find_cycle(dependencies, "a") == []  # It depends on a cycle, but is not part of it.
+    assert find_cycle(dependencies, "b") == ["b", "c", "b"]
+    assert find_cycle(dependencies, "own") == ["own", "own"]
+    assert find_cycle(dependencies, "nobody") == []

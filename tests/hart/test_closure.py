@@ -16,12 +16,13 @@ A, B, C, D = (ident(name) for name in "abcd")
 
 def test_a_repeated_package_moves_to_the_end() -> None:
     """A dependency must come after every package that needs it."""
+    # Each pair is a direct dependency and its own tdeps.
     assert merge_tdeps([(A, [C, D]), (B, [C]), (C, [])]) == (A, B, D, C)
     assert merge_tdeps([]) == ()
 
 
 def test_transitive_dependencies_are_computed_from_metadata() -> None:
-    assert transitive([metadata(A, [C]), metadata(C)]) == (A, C)
+    assert transitive([metadata(A, tdeps=[C]), metadata(C)]) == (A, C)
 
 
 GRAPHS = st.lists(st.sets(st.integers(0, 7), max_size=3), min_size=8, max_size=8)
@@ -44,7 +45,12 @@ def test_reversed_tdeps_are_a_valid_install_order(edges: list[set[int]]) -> None
 def test_runtime_path_lists_own_then_direct_then_transitive_directories() -> None:
     """Only the first occurrence of a directory is kept."""
     b, c = metadata(B, path=("/b",)), metadata(C, path=("/c", "/shared"))
-    assert runtime_path(["/own", "/shared"], [b], [b, c]) == ("/own", "/shared", "/b", "/c")
+    assert runtime_path(["/own", "/shared"], direct=[b], tdeps=[b, c]) == (
+        "/own",
+        "/shared",
+        "/b",
+        "/c",
+    )
 
 
 def test_package_environment_overrides_the_inherited_one() -> None:

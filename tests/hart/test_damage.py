@@ -90,6 +90,7 @@ def test_flipped_bit_or_truncation_is_refused(
     assert try_install(good, root)
     for offset in range(0, len(good), step):
         flipped = good[:offset] + bytes([good[offset] ^ 1 << offset % 8]) + good[offset + 1 :]
+        # The package must be refused, unless only whitespace in its header changed.
         assert normalize(flipped) == normalize(good) or not try_install(flipped, root), offset
         assert not try_install(good[:offset], root), offset
     assert not try_install(good + b"\0", root)
@@ -130,6 +131,7 @@ def test_damaged_packages_are_refused(
     )
     for number in range(count):
         data = corrupt(good, other, rng)
+        # The package must be refused, unless the changes happened to produce a valid one.
         assert normalize(data) in (normalize(good), normalize(other)) or not try_install(
             data, root
         ), number
@@ -167,4 +169,5 @@ def test_a_signed_package_with_wrong_content_is_refused_or_complete(
         make_package(ident()), make_package(ident(version="1.1")), random.Random(1)
     )
     accepted = sum(try_install(next(packages), tmp_path / "root") for _ in range(count))
+    # Some changes are harmless, such as one to a timestamp, but most must be refused.
     assert accepted < count / 2

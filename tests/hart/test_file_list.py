@@ -30,6 +30,7 @@ def test_list_format_matches_habitat(tree: Path) -> None:
     Regular files are listed in byte order, except the top-level MANIFEST and FILES.
     """
     lines = files_list(tree, PREFIX).decode().splitlines()
+    # The path follows 64 hex digits and two spaces.
     assert [line[66:] for line in lines] == [
         f"{PREFIX}/{name}" for name in ("bin/run", "lib-x", "lib/MANIFEST", "lib/a")
     ]

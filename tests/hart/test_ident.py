@@ -105,6 +105,7 @@ def test_ident_satisfies_its_prefixes_but_no_other_name(ident: Ident, other_name
     """Missing parts of the wanted ident match anything."""
     assert ident.satisfies(ident)
     assert ident.satisfies(Ident(ident.origin, ident.name, ident.version))
+    # `family` is the ident without its version and release.
     assert ident.satisfies(ident.family)
     assert ident.satisfies(Ident(ident.origin, other_name)) == (other_name == ident.name)
     assert not ident.family.satisfies(ident)

@@ -64,6 +64,7 @@ def test_all_metafiles_are_read() -> None:
     )
     assert meta.deps == meta.tdeps == (LIB,)
     assert meta.path == (f"{PREFIX}/bin", f"{PREFIX}/sbin")
+    # PATH and the line without "=" are dropped, as are the invalid ports below.
     assert meta.runtime_environment == {"JAVA_OPTS": "-Xa=b -c", "EMPTY": ""}
     assert meta.runtime_environment_provenance == {"JAVA_OPTS": (str(LIB), str(WEB))}
     assert meta.exports["port"] == "server.port"
@@ -96,7 +97,7 @@ def test_path_entries_outside_the_package_are_dropped() -> None:
     ).path == (
         f"{PREFIX}/bin",
         PREFIX,
-        f"/opt{PREFIX}/bin",
+        f"/opt{PREFIX}/bin",  # Habitat uses /opt/hab on macOS.
     )
 
 
@@ -113,11 +114,13 @@ def test_path_entries_cannot_escape_with_dot_dot() -> None:
 def test_relative_path_entries_and_control_characters_are_dropped(name: str, entry: str) -> None:
     """A relative entry would run programs from the current directory."""
     meta = parse_with(**{name: f"{entry}:{PREFIX}/bin".encode()})
-    assert {
+    entries_by_metafile = {
         "PATH": meta.path,
         "RUNTIME_PATH": meta.runtime_path,
         "LD_RUN_PATH": meta.ld_run_path,
-    }.get(name, meta.pkg_config_path) == (f"{PREFIX}/bin",)
+        "PKG_CONFIG_PATH": meta.pkg_config_path,
+    }
+    assert entries_by_metafile[name] == (f"{PREFIX}/bin",)
 
 
 def test_nul_byte_becomes_a_replacement_character() -> None:
@@ -263,6 +266,7 @@ def test_metadata_round_trips(meta: Metadata) -> None:
     """Rendering produces only known file names."""
     files = render(meta)
     assert parse(files) == meta
+    # INDEXED holds the names of the files that are read as metadata.
     assert set(files) <= INDEXED
     assert {
         "default.toml",
@@ -348,6 +352,7 @@ def test_release_removed_during_a_read_never_gives_partial_metadata(
         (release / name).write_bytes(data)
     expected = read(release)
     reads = len(INDEXED)
+    # Remove the release just before the first file is read, then before the second, and so on.
     for removed_before in range(reads):
         count = iter(range(reads))
 
@@ -385,4 +390,4 @@ def test_missing_oversized_or_non_regular_metafile_is_an_error(tmp_path: Path) -
     open_fds = list_entry_names(Path("/proc/self/fd"))
     with pytest.raises(FormatError, match="is a directory"):
         read(tmp_path)
-    assert list_entry_names(Path("/proc/self/fd")) == open_fds
+    assert list_entry_names(Path("/proc/self/fd")) == open_fds  # No descriptor was leaked.

@@ -31,8 +31,8 @@ def test_an_unknown_target_is_refused(text: str) -> None:
     """Guessing could run a package on the wrong platform."""
     with pytest.raises(FormatError) as caught:
         Target.parse(text)
-    assert "x86_64-linux" in caught.value.next
-    assert len(str(caught.value)) < 200
+    assert "x86_64-linux" in caught.value.next  # The hint lists the valid targets.
+    assert len(str(caught.value)) < 200  # Long input is truncated in the message.
 
 
 @pytest.mark.parametrize(

@@ -90,6 +90,7 @@ def test_an_error_names_line_and_column(text: str | bytes, line: int, column: in
     """The position appears both in the message and in the error's structured data."""
     with pytest.raises(FormatError, match=f"plan.toml: line {line}, column {column}: ") as caught:
         toml.loads(text, thing="plan.toml")
+    # A syntax error also has a "problem" entry, which the encoding error lacks.
     if isinstance(text, str):
         assert caught.value.cause.endswith(f": {caught.value.data.pop('problem')}")
     assert caught.value.data == {"line": line, "column": column}

@@ -73,7 +73,10 @@ def reference_compare(a: str, b: str) -> int:
     ],
 )
 def test_order_matches_habitat(older: str, newer: str) -> None:
-    """Habitat orders some of these pairs in a surprising way."""
+    """Habitat compares the leading dotted numbers, and then the remaining suffix as text.
+
+    Hence "u80" sorts before "u9". A version with a suffix is older than one without.
+    """
     assert compare_versions(older, newer) == -1
     assert compare_versions(newer, older) == 1
 

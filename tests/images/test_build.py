@@ -184,13 +184,16 @@ def test_a_dockerfile_is_rebuilt_only_when_its_sources_change(workshop, tools) -
     with pytest.raises(FormatError):
         parse_signal(first.metadata.shutdown_signal, subject="")
     with pytest.raises(UsageError):
+        # An image package cannot be exported.
         select_packages([first], None, InstalledTree(workshop.root))
 
     (application / "stead.toml").write_text("hosts = []")
     assert build(workshop, application, tools).reused
+    # A change to the package's configuration keeps the same image.
     (application / "habitat/default.toml").write_text("a = 1")
     second = workshop.install(build(workshop, application, tools))
     assert read_image_settings(second.metadata) == read_image_settings(first.metadata)
+    # A source change rebuilds the image. The random ID in /built shows that RUN stayed cached.
     (application / "code").write_text("2")
     third = workshop.install(build(workshop, application, tools))
     assert read_image_settings(third.metadata) != read_image_settings(first.metadata)
@@ -201,6 +204,7 @@ def test_a_dockerfile_is_rebuilt_only_when_its_sources_change(workshop, tools) -
     )
     assert tags.split().count("localhost/stead/web") == 1  # Older images can be pruned.
 
+    # Without a target, the last stage is built, and it fails.
     write_plan(workshop, "web", 'dockerfile = "Dockerfile"')
     with pytest.raises(BuildError):
         build(workshop, application, tools)
@@ -228,8 +232,10 @@ def test_registry_image_needs_a_pinned_digest_and_login_but_no_builder(
         application, cache=workshop.root.sources, environ=environ, allow_private=False, say=print
     )
     with pytest.raises(UnavailableError):
+        # This directory has no registry credentials.
         build(workshop, application, environ | {"DOCKER_CONFIG": str(application)})
     result = build(workshop, application, environ)
+    # Each image's command is its platform name, which shows that the right one was chosen.
     assert read_image_settings(workshop.install(result).metadata).command == (PLATFORM,)
     envelopes = map(json.loads, beside(result.path).read_text().splitlines())
     sbom, provenance = (base64.b64decode(envelope["payload"]).decode() for envelope in envelopes)
@@ -262,6 +268,7 @@ def test_a_remote_builder_returns_the_pinned_plan(
     assert f'reference = "{base}@sha256:' in (tmp_path / "habitat/plan.toml").read_text()
     (tmp_path / "Dockerfile").write_text("FROM base\nCOPY . /app\n")
     second = deploy("Dockerfile")
+    # Without an image argument, the deployment keeps the plan and reuses the release.
     assert first != second == deploy("")
 
 

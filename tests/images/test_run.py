@@ -2,6 +2,10 @@
 
 `host` is the supervisor. `build(root, N)` installs version N of a web server that responds with its
 version. SHOP and BLOG are two such services, and a plan is a package's build recipe.
+
+Capitalised keywords of `build` set the image's configuration. Its entry point writes $GREETING to
+/etc/greeting, runs $SETUP, and starts the server as user 33. `get` returns the server's response,
+and `host.apply(group, N, text)` applies version N of a service's configuration.
 """
 
 from __future__ import annotations
@@ -110,6 +114,7 @@ def update(host: RealSupervisor, release: str) -> None:
     host.until("the release serves", lambda: get(PORTS[ident.name]) == ident.version)
     host.until(
         "one instance is left",
+        # These keys describe the old and the new instance during an update.
         lambda: {"earlier", "next"}.isdisjoint(host.service_status(ident.name)),
     )
 
@@ -120,20 +125,24 @@ def test_image_settings_apply_and_container_root_is_unprivileged(root, host) -> 
     assert run_in_container(root, "id -u; pwd; cat /etc/greeting").split() == ["0", "/app", "hello"]
     run_in_container(root, "echo >/data/by-root; ! unshare --user ls")
     uid, volume = pwd.getpwnam(f"hab-{SHOP}").pw_uid, root.service(SHOP) / "data/data"
+    # The container's root is the service user, and other users map into a private ID range.
     assert (volume / "by-root").stat().st_uid == uid
     assert (volume / "seed").stat().st_uid == get_range_start(uid) + 33
     assert (
         stead(root, "svc", "exec", SHOP, "sh", "-c", "read a; exit $a", input="7\n").returncode == 7
     )
+    # All processes of the container are in the service's cgroup.
     pids = [pid]
     for parent in pids:
         pids += procfs.list_children(parent)  # This visits all descendants.
     assert len({Path(f"/proc/{pid}/cgroup").read_text() for pid in pids}) == 1
 
+    # A configuration change restarts the container, using the image's stop signal.
     host.apply(f"{SHOP}.default", 1, "port = 9000\n[env]\nGREETING = \"a 'b'\\n$c\"")
     host.until_restarted(SHOP, pid)
     assert (get(9000), run_in_container(root, "cat /etc/greeting")) == ("1", "a 'b'\n$c")
     assert "got QUIT" in (root.service(SHOP) / "logs/run.log").read_text()
+    # Commands can still use the volume while the service is stopped.
     host.send_command("stop", name=SHOP, wait_s=60)
     assert run_in_container(root, "ls /data").split() == ["by-root", "seed"]
 
@@ -146,6 +155,7 @@ def test_the_port_is_discovered_and_stays_closed_until_the_image_listens(root, h
     )
     log = root.service(SHOP) / "logs/run.log"
     host.until("the entry point runs", lambda: "started" in log.read_text())
+    # "because" explains the service's state. 125 is the container launcher's failure code.
     host.until("a probe has failed", lambda: "code 125" in host.service_status(SHOP)["because"])
     assert get() == "ConnectionRefusedError"
     run_in_container(root, "echo >/tmp/go")
@@ -165,6 +175,7 @@ def test_the_health_check_runs_in_the_instance_and_is_killed_if_it_hangs(root, h
     )
     run_in_container(root, "rm /tmp/hang")
     host.until("the service is healthy", lambda: host.service_status(SHOP)["health"] == "healthy")
+    # Hung checks (`sleep 777`) do not accumulate: at most one is still running.
     assert run_in_container(root, "grep -las '77[7]' /proc/*/cmdline | grep -c . || :") in (
         "0",
         "1",
@@ -197,6 +208,7 @@ def test_names_are_resolved_by_a_server_on_the_loopback_of_the_host(root, tmp_pa
 
         def respond() -> None:
             query, client = server.recvfrom(512)
+            # Reply with one A record for 192.0.2.9.
             answer = bytes.fromhex("c00c 0001 0001 00000001 0004 c0000209")
             server.sendto(query[:2] + bytes.fromhex("8180 0001 0001") + query[8:] + answer, client)
 
@@ -235,6 +247,7 @@ def test_two_images_on_port_80_serve_through_updates_and_kills(root, host) -> No
         with pytest.raises(ServiceError):
             host.load(broken, force=True)
         update(host, first)
+        # The containers survive SIGKILL of the supervisor, and a new supervisor adopts them.
         pids = [host.service_status(name)["pid"] for name in PORTS]
         host.kill_supervisor()
         supervisor_pid = host.send_command("sup status")["pid"]
@@ -245,6 +258,7 @@ def test_two_images_on_port_80_serve_through_updates_and_kills(root, host) -> No
         assert [successor.until_listed(name, "ready")["pid"] for name in PORTS] == pids
         update(successor, second)
     print(responses)
+    # No request failed, and the broken version 3 never responded.
     assert set(responses) == {"1", "2", "4"}
 
 
@@ -257,6 +271,7 @@ def test_data_outside_volumes_blocks_updates_until_the_plan_declares_it(root, ho
         "mkdir uploads; echo a >uploads/a; chown -R 33 uploads; echo b >x.db; echo c >x.db-wal",
     )
     read_script, data = "cat uploads/a x.db; stat -c %u uploads/a", ["a", "b", "33"]
+    # The data survives a crash and a configuration change.
     os.kill(pid, signal.SIGKILL)
     pid = host.until_restarted(SHOP, pid)["pid"]
     host.apply(f"{SHOP}.default", 1, '[env]\nGREETING = "hi"')
@@ -264,12 +279,14 @@ def test_data_outside_volumes_blocks_updates_until_the_plan_declares_it(root, ho
     assert run_in_container(root, read_script).split() == data
 
     with pytest.raises(ServiceError) as caught:
+        # The update is refused, and "unsaved" in the status suggests the missing volumes.
         host.load(build(root, 2), force=True)
     assert caught.value.error_code == ErrorCode.UNSAVED_DATA
     row = host.service_status(SHOP)
     assert row["pid"] == pid
     assert row["unsaved"]["volumes"] == {"directories": ["/app/uploads"], "files": ["/app/x.db"]}
 
+    # An update that declares the volumes keeps the data, and so does a rollback.
     for release in (
         build(root, 3, 'volumes = ["/app/uploads"]\ndata_files = ["/app/x.db"]'),
         first,
@@ -279,6 +296,7 @@ def test_data_outside_volumes_blocks_updates_until_the_plan_declares_it(root, ho
         assert "unsaved" not in host.service_status(SHOP)
     assert (root.service(SHOP) / "data/.files/app/x.db-wal").read_text() == "c\n"
     with pytest.raises(ServiceError) as caught:
+        # A release that is not an image is refused too.
         host.load(str(install_package(root, f"t/{SHOP}/4/20260101000000")), force=True)
     assert caught.value.error_code == ErrorCode.UNSAVED_DATA
 
@@ -314,6 +332,7 @@ def test_no_sequence_of_changes_loses_a_write(root, host, seed) -> None:
             releases.pop()
             update(host, releases[-1])
         else:
+            # Update to a plan that declares the volumes that the status suggests.
             advice = Volumes(**row.get("unsaved", {}).get("volumes", {})).format_settings()
             releases.append(build(root, step, advice.replace(" and ", "\n")))
             update(host, releases[-1])

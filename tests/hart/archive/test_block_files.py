@@ -27,6 +27,7 @@ Entry = tuple[TarMember, bytes]
 
 @pytest.fixture(autouse=True, params=[0, 10**9], ids=["parallel", "small-files"])
 def three_cpus(request, monkeypatch):
+    """Simulate three CPUs. Run each test with no file, and with every file, counted as small."""
     monkeypatch.setattr(os, "sched_getaffinity", lambda _: {0, 1, 2})
     monkeypatch.setattr(block_files, "SMALL_FILE_SIZE", request.param)
 
@@ -34,27 +35,33 @@ def three_cpus(request, monkeypatch):
 def file_entry(
     name: str, data: bytes = b"x", mode: int = 0o644, prefix: str = RELEASE_DIR
 ) -> Entry:
-    return TarMember(prefix + name, MemberKind.FILE, len(data), mode, 100, ""), data
+    return TarMember(
+        prefix + name, MemberKind.FILE, size=len(data), mode=mode, mtime=100, link=""
+    ), data
 
 
 def link_entry(kind: MemberKind, name: str, link: str = "") -> Entry:
-    return TarMember(RELEASE_DIR + name, kind, 0, 0o755, 100, link), b""
+    return TarMember(RELEASE_DIR + name, kind, size=0, mode=0o755, mtime=100, link=link), b""
 
 
 def unpack(
     into: Path,
     *entries: Entry,
     size: int = 8,
-    pack=lambda data: compress(data, 1),
+    pack=lambda data: compress(data, level=1),
     corrupt=lambda data: data,
 ) -> None:
+    """Build an archive with blocks of `size` bytes and extract it.
+
+    `pack` compresses one block. `corrupt` alters the data after the checksums are computed.
+    """
     content = b"".join(data for _, data in entries)
     packed = [pack(content[offset : offset + size]) for offset in range(0, len(content), size)]
     blocks = [PackedBlock(len(data), blake2b(data, digest_size=32).digest()) for data in packed]
     index = ArchiveIndex(
         release=str(IDENT),
         mtime=100,
-        first=0,
+        first=0,  # There is no leading block of metadata files.
         size=size,
         members=[member for member, _ in entries],
         blocks=blocks,
@@ -68,7 +75,7 @@ def test_files_may_begin_and_end_anywhere_in_a_block(tmp_path, size):
         f"d{length % 3}/e/{length}": bytes(range(length, 2 * length))
         for length in (0, 1, 7, 8, 16, 3, 40, 5)
     }
-    entries = [file_entry(name, data, 0o4555) for name, data in files.items()]
+    entries = [file_entry(name, data, mode=0o4555) for name, data in files.items()]
     unpack(
         tmp_path,
         *entries,
@@ -84,7 +91,7 @@ def test_files_may_begin_and_end_anywhere_in_a_block(tmp_path, size):
             file_stat.st_mtime,
         ) == (
             data,
-            0o555,
+            0o555,  # The setuid bit is dropped.
             100,
         )
     assert (tmp_path / "twin").samefile(tmp_path / "f")
@@ -136,11 +143,11 @@ def test_hostile_members_are_refused(tmp_path, entries, message):
 @pytest.mark.parametrize(
     ("pack", "message"),
     [
-        (lambda data: compress(data + b"x", 1), "unpacks to more"),
-        (lambda data: compress(data[1:], 1), "size does not match the index"),
-        (lambda data: compress(data, 1)[:-1], "damaged"),
-        (lambda data: compress(data, 1) + b"x", "damaged"),
-        (lambda data: compress(data, 1) + compress(b"", 1), "damaged"),
+        (lambda data: compress(data + b"x", level=1), "unpacks to more"),
+        (lambda data: compress(data[1:], level=1), "size does not match the index"),
+        (lambda data: compress(data, level=1)[:-1], "damaged"),
+        (lambda data: compress(data, level=1) + b"x", "damaged"),
+        (lambda data: compress(data, level=1) + compress(b"", level=1), "damaged"),
     ],
 )
 def test_block_must_be_one_frame_of_the_declared_size(tmp_path, pack, message):
@@ -149,6 +156,7 @@ def test_block_must_be_one_frame_of_the_declared_size(tmp_path, pack, message):
 
 
 def test_tampered_block_is_not_written_to_disk(tmp_path):
+    """Each file fills one block, and the last byte belongs to the block of `d`."""
     with pytest.raises(TrustError, match="does not match its signed checksum"):
         unpack(
             tmp_path,

@@ -114,6 +114,7 @@ def test_corrupted_or_truncated_artifact_is_rejected(tmp_path, check):
     good = make_block_artifact(tmp_path).read_bytes()
     root = Root(tmp_path / "root")
     damaged = tmp_path / "x.hart"
+    # Sample the header and the index densely, and the blocks sparsely.
     offsets = [*range(0, 900, 7), *range(900, len(good), 9973), len(good) - 1]
     for offset in offsets:
         for data in (good[:offset], good[:offset] + bytes([good[offset] ^ 1]) + good[offset + 1 :]):
@@ -146,11 +147,12 @@ def test_signature_is_not_valid_for_the_other_format(tmp_path):
             verify(io.BytesIO(other_magic + data[6:]), trust, thing="x")
 
 
-FILE = ["f", "hab/pkgs/acme/web/1/20260102030405/x", 0o644, 100]
-BLOCK = [50, bytes(32)]
+FILE = ["f", "hab/pkgs/acme/web/1/20260102030405/x", 0o644, 100]  # Type, path, mode and size.
+BLOCK = [50, bytes(32)]  # Compressed size and checksum.
 
 
 @pytest.mark.parametrize(
+    # `first` and `size` are the uncompressed sizes of the first block and of the later ones.
     ("first", "size", "members", "blocks", "message"),
     [
         # The decoder must not enumerate eight billion blocks.

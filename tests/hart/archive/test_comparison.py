@@ -65,6 +65,7 @@ def test_identical_files_compare_equal_across_formats(tmp_path: Path) -> None:
     ("change", "differing_path"),
     [
         (lambda tree: (tree / "data").write_bytes(b"x" * 99_999 + b"y"), "data"),
+        # bin/same is a hard link to bin/web, so it changes too, and its name sorts first.
         (lambda tree: (tree / "bin/web").chmod(0o644), "bin/same"),
         (lambda tree: (tree / "new").write_bytes(b""), "new"),
         (lambda tree: (tree / "data").unlink(), "data"),

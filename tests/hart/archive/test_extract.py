@@ -3,6 +3,9 @@
 All members must be inside the release directory, hab/pkgs/ORIGIN/NAME/VERSION/RELEASE. A store is a
 directory of installed packages, such as /hab/pkgs. Metafiles, such as IDENT and TDEPS, hold a
 package's metadata. Stead writes them first and marks the archive so that readers can stop early.
+
+The tar type flags used here are 0 (file), 1 (hard link), 2 (symlink), 5 (directory), L (GNU long
+name), x (pax header) and g (global pax header).
 """
 
 from __future__ import annotations
@@ -46,6 +49,7 @@ from tests.support.packages.uncompressed import pack_stored
 from tests.support.paths import VECTORS
 
 HARTS = VECTORS / "hart"
+PREFIX_FIELD_AT = 345  # The offset of the tar header's prefix field. Stead's mark follows it.
 
 Unpack = Callable[..., Path]
 
@@ -251,7 +255,7 @@ def test_owners_come_from_the_caller_and_times_from_the_archive(unpack: Unpack) 
     assert (file_stat.st_uid, file_stat.st_gid, file_stat.st_mtime) == (
         os.geteuid(),
         os.getegid(),
-        100,
+        100,  # 144 in octal.
     )
 
 
@@ -918,14 +922,14 @@ def test_reading_stops_after_the_metafiles_of_our_own_archives(tmp_path: Path) -
     pack_stored(tmp_path, IDENT, payload, mtime=0)
     payload.seek(0)
     assert parse(read_metafiles(payload)) == meta
-    assert payload.tell() < 300_000
+    assert payload.tell() < 300_000  # Less than a tenth of the archive was read.
 
 
 def test_a_metafile_that_comes_late_in_a_marked_archive_is_refused(unpack: Unpack) -> None:
     """A reader that stops early would miss it, and the depot would show other dependencies than the
     host.
     """
-    marked = tar_header(RELEASE_DIR, b"5", prefix=bytes(MARK_AT - 345) + MARK)
+    marked = tar_header(RELEASE_DIR, b"5", prefix=bytes(MARK_AT - PREFIX_FIELD_AT) + MARK)
     ident, late = (
         file(RELEASE_DIR + "IDENT", str(IDENT).encode()),
         file(RELEASE_DIR + "TDEPS", b"evil/lib/1/20260102030405"),
@@ -943,13 +947,13 @@ def test_a_metafile_that_comes_late_in_a_marked_archive_is_refused(unpack: Unpac
 )
 def test_directory_member_ends_the_metafile_section(unpack: Unpack, between: bytes) -> None:
     """`read_metafiles` stops at the directory, so extraction must refuse any later metafile."""
-    marked = tar_header(RELEASE_DIR, b"5", prefix=bytes(MARK_AT - 345) + MARK)
+    marked = tar_header(RELEASE_DIR, b"5", prefix=bytes(MARK_AT - PREFIX_FIELD_AT) + MARK)
     ident, late = (
         file(RELEASE_DIR + "IDENT", str(IDENT).encode()),
         file(RELEASE_DIR + "TDEPS", b"evil/lib/1/20260102030405"),
     )
     if between == directory(RELEASE_DIR):
-        marked = tar_header("hab/", b"5", prefix=bytes(MARK_AT - 345) + MARK)
+        marked = tar_header("hab/", b"5", prefix=bytes(MARK_AT - PREFIX_FIELD_AT) + MARK)
     payload = archive(marked, ident, between, late)
     assert set(read_metafiles(io.BytesIO(payload))) == {"IDENT"}
     assert_rejected(unpack, payload, "TDEPS follows other members")
@@ -970,7 +974,9 @@ def test_directory_member_ends_the_metafile_section(unpack: Unpack, between: byt
 )
 def test_metafile_must_be_a_regular_file(unpack: Unpack, member: bytes, *, marked: bool) -> None:
     """Otherwise installation and `pkg info` would see different dependencies."""
-    first = tar_header(RELEASE_DIR, b"5", prefix=bytes(MARK_AT - 345) + MARK if marked else b"")
+    first = tar_header(
+        RELEASE_DIR, b"5", prefix=bytes(MARK_AT - PREFIX_FIELD_AT) + MARK if marked else b""
+    )
     payload = archive(first, file(RELEASE_DIR + "IDENT", str(IDENT).encode()), member)
     with pytest.raises(FormatError, match="metafile TDEPS is not a regular file"):
         read_metafiles(io.BytesIO(payload))
@@ -980,6 +986,7 @@ def test_metafile_must_be_a_regular_file(unpack: Unpack, member: bytes, *, marke
 def test_trailing_data_is_detected_at_a_read_boundary(unpack: Unpack) -> None:
     whole = archive(file(RELEASE_DIR + "f"))
     with pytest.raises(FormatError, match="unexpected data after the end of the compressed stream"):
+        # Unpacking an archive without files provides an empty target directory.
         extract(ChunkedStream([whole, b"x"]), unpack(archive(directory(RELEASE_DIR))), IDENT)
 
 
@@ -1123,9 +1130,11 @@ def test_a_mutated_archive_never_escapes_and_only_our_errors_are_raised(
     for _ in range(data.draw(st.integers(1, 4))):
         offset = data.draw(st.integers(0, len(raw) - 1))
         raw[offset] = data.draw(
+            # These bytes matter to a tar reader: NUL, ".", "/", type flags and non-ASCII bytes.
             st.sampled_from([0, 0x2E, 0x2F, 0x30, 0x31, 0x32, 0x35, 0x78, 0x80, 0xFF])
         )
         head = offset // 512 * 512
+        # If the block is a header (magic at offset 257), recompute its checksum (offset 148).
         if raw[head + 257 : head + 262] == b"ustar":
             raw[head + 148 : head + 156] = b" " * 8
             raw[head + 148 : head + 156] = b"%06o\0 " % sum(raw[head : head + 512])

@@ -93,13 +93,13 @@ def test_members_are_in_order_and_owned_by_root(tree: Path) -> None:
 def test_archive_is_one_xz_stream_in_gnu_tar_format(tree: Path) -> None:
     """`hab pkg install` reads no other format, and every xz decoder supports CRC32."""
     payload = pack_payload(tree, WEB)
-    assert payload[:8] == b"\xfd7zXZ\x00\x00\x01"
+    assert payload[:8] == b"\xfd7zXZ\x00\x00\x01"  # The xz magic and the flag for CRC32.
     decoder = lzma.LZMADecompressor(format=lzma.FORMAT_XZ)
     raw = decoder.decompress(payload)
     assert decoder.eof
     assert decoder.unused_data == b""
-    assert raw[257:265] == b"ustar  \x00"
-    assert len(raw) % 10_240 == 0
+    assert raw[257:265] == b"ustar  \x00"  # The magic of GNU tar.
+    assert len(raw) % 10_240 == 0  # The archive is padded to whole tar records.
     assert b"PaxHeader" not in raw
 
 
@@ -157,7 +157,7 @@ def test_changed_modes_are_reported(tree: Path, tmp_path: Path, before: int, aft
     assert warning == ("" if before == after else f"{MODE_WARNING}: z {before:04o} → {after:04o}")
     (tmp_path / "out").mkdir()
     out.seek(0)
-    assert extract(out, tmp_path / "out", WEB).modes == ""
+    assert extract(out, tmp_path / "out", WEB).modes == ""  # There is no warning about modes.
     assert (tmp_path / "out/z").stat().st_mode & 0o7777 == after
 
 

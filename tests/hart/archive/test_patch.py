@@ -43,6 +43,10 @@ def build_package(directory: Path, release: Ident, files: dict[str, bytes | str]
 
 
 def make_index(release: Ident, files: dict[str, int]) -> ArchiveIndex:
+    """Return an index with 4 MiB blocks, after a 100-byte metadata block.
+
+    `files` maps paths to sizes.
+    """
     members = [
         TarMember(
             name=f"hab/pkgs/{release}/{path}",
@@ -78,6 +82,10 @@ def make_index(release: Ident, files: dict[str, int]) -> ArchiveIndex:
     ],
 )
 def test_block_references_old_files_with_matching_names(old, new, expected) -> None:
+    """`expected` has one list of Part(path, start, length) for each block of the new release.
+
+    Digits in names are ignored. A range is widened by MARGIN in case the content has shifted.
+    """
     assert (
         list(similar(make_index(NEW, {"IDENT": 100} | new), make_index(OLD, {"IDENT": 100} | old)))
         == expected
@@ -95,6 +103,7 @@ def test_block_of_a_grown_file_references_both_candidate_ranges() -> None:
     ):
         assert 0 < sum(part.length for part in parts) <= OLD_MAX
         assert all(one.start + one.length <= next_.start for one, next_ in pairwise(parts))
+    # The last new block refers to the last 4 MiB of the old file.
     assert parts[-1] == Part("a", 36 * MIB - MARGIN, 4 * MIB + MARGIN)
 
 
@@ -112,6 +121,7 @@ def test_block_of_a_grown_file_references_both_candidate_ranges() -> None:
     ],
 )
 def test_an_invalid_list_of_parts_is_refused(parts) -> None:
+    """A part is (relative path, start, length), with a length from 1 to OLD_MAX."""
     with pytest.raises(FormatError, match="invalid list of old files"):
         decode(encode(parts), thing="x")
 
@@ -146,7 +156,7 @@ class Host:
     def __init__(self, home: Path) -> None:
         old, self.full_package = build_package(home, OLD, FILES), build_package(home, NEW, CHANGED)
         self.tree, self.home = InstalledTree(Root(home / "root")), home
-        self.previous = self.install(old, None)
+        self.previous = self.install(old, previous=None)
         self.patch = b"".join(generate_patch(io.BytesIO(old), io.BytesIO(self.full_package)))
 
     def install(
@@ -161,7 +171,7 @@ class Host:
 def test_patch_installs_the_same_tree_as_the_full_package(tmp_path) -> None:
     host = Host(tmp_path)
     full_install, updated = (
-        host.install(host.full_package, None, into="other"),
+        host.install(host.full_package, previous=None, into="other"),
         host.install(host.patch, host.previous),
     )
     assert snapshot_tree(updated.path) == snapshot_tree(full_install.path)
@@ -185,7 +195,7 @@ def test_modified_old_release_fails_the_update_and_installs_nothing(tmp_path) ->
 def test_a_damaged_patch_installs_the_right_files_or_none(tmp_path) -> None:
     """A flipped bit can be harmless if it selects another range with identical content."""
     host = Host(tmp_path)
-    full_install = snapshot_tree(host.install(host.full_package, None, into="other").path)
+    full_install = snapshot_tree(host.install(host.full_package, previous=None, into="other").path)
     for offset in sorted(RANDOM.sample(range(len(host.patch)), 40)):
         with pytest.raises(SteadError):
             host.install(host.patch[:offset], host.previous)

@@ -19,10 +19,12 @@ def test_private_modes_times_and_links_are_kept(tmp_path: Path) -> None:
     members = [
         (member("keys", kind=tarfile.DIRTYPE, mode=0o700), b""),
         (key, LARGE),
+        # A hard link to its own name must not destroy the file.
         (member("keys/a", kind=tarfile.LNKTYPE, link="keys/a"), b""),
         (member("link", kind=tarfile.SYMTYPE, link=str(tmp_path)), b""),
     ]
     extract(write_tar(tmp_path / "a.tar", members, "w").read_bytes(), root := tmp_path / "root")
+    # The setuid bit is dropped.
     assert [(root / name).stat().st_mode & 0o7777 for name in ("keys", "keys/a")] == [0o700, 0o400]
     assert ((root / "keys/a").read_bytes(), (root / "keys/a").stat().st_mtime) == (LARGE, 1000.5)
     assert (root / "link").readlink() == tmp_path
@@ -37,6 +39,7 @@ def test_rejected_archive_does_not_block_the_sender(tmp_path: Path) -> None:
 
 @pytest.mark.parametrize("size", [0, 700, 2000])
 def test_a_truncated_archive_is_refused(tmp_path: Path, size: int) -> None:
+    """The stream is empty, ends inside the second header, or ends inside the second file."""
     data = write_tar(
         tmp_path / "a.tar", [(member("a"), b""), (member("b"), LARGE)], "w"
     ).read_bytes()

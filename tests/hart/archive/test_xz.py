@@ -22,7 +22,7 @@ from hart.archive.xz_reader import XzReader
 from hart.archive.xz_writer import XzWriter
 from steadlib.errors import FormatError, LimitError, SteadError
 
-DATA = random.Random(1).randbytes(1000) * 300 + b"end"
+DATA = random.Random(1).randbytes(1000) * 300 + b"end"  # 300,003 bytes.
 
 
 @pytest.fixture(autouse=True)
@@ -48,6 +48,7 @@ def write_xz(data=DATA, level=0, parts=None):
 
 
 def read_xz(stream, blocks=None):
+    """Decompress in parallel using the stream's block index, or sequentially if `blocks` is ()."""
     source = io.BytesIO(stream)
     reader = XzReader(
         source, DEFAULT, thing="it", blocks=read_blocks(source) if blocks is None else blocks
@@ -63,6 +64,7 @@ def test_lzma_module_and_xz_command_read_the_output(data):
         subprocess.run(["xz", "-dc", "-T2"], input=stream, capture_output=True, check=True).stdout
         == data
     )
+    # A short remainder does not get a block of its own.
     assert len(read_blocks(io.BytesIO(stream))) == max(1, len(data) // 100_000)
 
 
@@ -84,7 +86,7 @@ def test_multi_block_output_of_the_xz_command_is_read(two_cores):
     stream = subprocess.run(
         ["xz", "-T2", "--block-size=50000"], input=DATA, capture_output=True, check=True
     ).stdout
-    assert len(read_blocks(io.BytesIO(stream))) == 7
+    assert len(read_blocks(io.BytesIO(stream))) == 7  # Six full blocks and three more bytes.
     assert read_xz(stream) == DATA
 
 
@@ -148,15 +150,16 @@ def test_parts_of_the_previous_archive_are_reused(tmp_path, compressed):
     archive, expected = tmp_path / "archive", write_xz(changed)
     parts = CompressedParts(tmp_path / "parts")
     archive.write_bytes(b"head" + write_xz(parts=parts))
-    parts.keep(archive, 4)
+    parts.keep(archive, header_size=4)
 
     def count_recompressed_parts():
         compressed.clear()
         assert write_xz(changed, parts=CompressedParts(tmp_path / "parts")) == expected
         return sum(part.apart for part in compressed)
 
+    # Of the 13 reusable parts, only the one with the changed byte is compressed again.
     assert count_recompressed_parts() == 1
-    parts.keep(archive, 0)
+    parts.keep(archive, header_size=0)  # The wrong size makes every recorded offset invalid.
     assert count_recompressed_parts() > 10
     archive.unlink()
     assert count_recompressed_parts() > 10
@@ -167,12 +170,14 @@ def test_parts_of_the_previous_archive_are_reused(tmp_path, compressed):
 def test_changed_level_or_library_prevents_reuse(tmp_path, compressed, monkeypatch):
     parts = CompressedParts(tmp_path / "parts")
     (tmp_path / "archive").write_bytes(write_xz(parts=parts))
-    parts.keep(tmp_path / "archive", 0)
+    parts.keep(tmp_path / "archive", header_size=0)
+    # The first round changes the level. The second has the original level but another library.
     for level in (1, 0):
         compressed.clear()
         assert write_xz(level=level, parts=CompressedParts(tmp_path / "parts")) == write_xz(
             level=level
         )
+        # Both calls compressed their 13 reusable parts. With reuse, only one call would have.
         assert sum(part.apart for part in compressed) > 20
         monkeypatch.setattr(compressed_parts, "identify_library", lambda: "another")
 

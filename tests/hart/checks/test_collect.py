@@ -54,6 +54,7 @@ def test_command_checks_use_the_environment_and_timeout(get_failure):
 
 
 def test_a_check_is_repeated_until_it_passes(get_failure, tmp_path):
+    """The command succeeds on its third run."""
     count = f"echo x >> {tmp_path}/count; test $(wc -l < {tmp_path}/count) = 3"
     assert not get_failure(f"exec.'{count}' = {{within_s = 30}}")
 
@@ -66,6 +67,7 @@ def test_process_and_user_checks(get_failure):
         f'process."{name}" = {{count = 1, user = "{getpass.getuser()}"}}',
         list_pids=lambda: [os.getpid()],
     )
+    # Without `list_pids`, the service has no processes.
     assert get_failure(f'process."{name}" = true') == "does not run"
     assert not get_failure(f"user.{getpass.getuser()} = true")
     assert get_failure("user.nobody-of-this-name = true") == "does not exist"

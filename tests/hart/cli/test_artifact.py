@@ -150,6 +150,7 @@ def test_sign_takes_the_origin_from_the_environment(
 
 def test_failed_sign_creates_no_output_file(tmp_path: Path) -> None:
     for origin, error_type in (
+        # The causes are a missing key, a missing input file and an invalid origin name.
         ("stranger", NotFoundError),
         ("acme", NotFoundError),
         ("Acme", FormatError),
@@ -237,6 +238,7 @@ def test_a_directory_named_like_an_ident_does_not_hide_the_package(
     )
     (tmp_path / "acme" / "web").mkdir(parents=True)
     monkeypatch.chdir(tmp_path)
+    # The installed package is verified, and its list of problems is empty.
     assert json.loads(run("verify", "acme/web", "--json").stdout) == []
 
 
@@ -246,6 +248,7 @@ def test_signing_onto_a_directory_reports_the_destination_path(tmp_path: Path) -
     (tmp_path / "out").mkdir()
     with pytest.raises(StorageError) as caught:
         run("sign", "--origin", "acme", tmp_path / "list", tmp_path / "out")
+    # `thing` is the subject of the error message.
     assert (caught.value.thing, caught.value.cause) == (str(tmp_path / "out"), "is a directory")
 
 

@@ -189,7 +189,8 @@ def test_import_refuses_a_revoked_key(tmp_path: Path, revocation_dir: str) -> No
     ]
     with file.open("rb") as stdin:
         result = subprocess.run(command, stdin=stdin, capture_output=True, text=True, check=False)
-    assert (result.returncode, "was revoked by acme" in result.stderr) == (4, True)
+    assert result.returncode == 4  # The exit code of TrustError.
+    assert "was revoked by acme" in result.stderr
     assert not KeyCache(tmp_path / "cache").list()
 
 
@@ -212,7 +213,7 @@ def test_export_of_a_missing_key_is_an_error(cache: KeyCache) -> None:
     ):
         with pytest.raises(NotFoundError):
             run(*args)
-    assert run("export", "acme", "-t", "both").exit_code == 2
+    assert run("export", "acme", "-t", "both").exit_code == 2  # A usage error.
 
 
 def test_list_shows_fingerprints_and_problems(cache: KeyCache) -> None:
@@ -238,6 +239,7 @@ def test_the_cache_is_chosen_by_option_and_environment(
 ) -> None:
     """In increasing precedence: --root, HAB_CACHE_KEY_PATH, STEAD_KEYS, --cache-key-path."""
     run("generate", "acme", "--root", str(tmp_path / "a"))
+    # Each call creates two files, the public key and the secret key.
     assert len(KeyCache(tmp_path / "a" / "cache" / "keys").list()) == 2
     monkeypatch.setenv("HAB_CACHE_KEY_PATH", str(tmp_path / "b"))
     run("generate", "acme", "--root", str(tmp_path / "a"))
@@ -268,7 +270,7 @@ def test_process_exit_code_matches_the_error_class(tmp_path: Path) -> None:
     export_result = subprocess.run(
         [*program, "export", "acme"], env=environment, capture_output=True, text=True, check=False
     )
-    assert (export_result.returncode, export_result.stdout) == (5, "")
+    assert (export_result.returncode, export_result.stdout) == (5, "")  # 5 is NotFoundError.
     assert export_result.stderr.startswith("error: public signing key of acme: ")
     assert "\n  next: stead origin key download acme\n" in export_result.stderr
     generate_result = subprocess.run(

@@ -112,6 +112,7 @@ def test_env_is_safe_to_evaluate(root: Path) -> None:
 
 
 def test_dependencies_lists_forward_and_reverse_dependencies(root: Path) -> None:
+    """-t includes transitive dependencies, and -r lists the packages that depend on this one."""
     assert run(packages.dependencies, "acme/web").stdout.split() == [str(LIB)]
     assert run(packages.dependencies, "acme/web", "-t").stdout.split() == [str(LIB)]
     assert run(packages.dependencies, "acme/lib", "-r").stdout.split() == [str(OLD), str(WEB)]
@@ -160,7 +161,7 @@ def test_exec_runs_in_the_packages_environment(root: Path) -> None:
     failed = subprocess.run(
         [*stead, "acme/web", "no-such-command"], capture_output=True, text=True, check=False
     )
-    assert failed.returncode == 5
+    assert failed.returncode == 5  # The exit code of NotFoundError.
     assert "next: stead pkg provides no-such-command" in failed.stderr
 
 
@@ -168,6 +169,7 @@ STEAD = [sys.executable, "-m", "stead"]
 
 
 @pytest.mark.parametrize(
+    # Exit code 9 is a storage error, and 2 is a usage error.
     ("arguments", "redirection", "code", "cause"),
     [
         ("pkg path acme/lib", ">&-", 9, "standard output: is closed"),

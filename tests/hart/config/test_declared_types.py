@@ -63,6 +63,7 @@ def test_value_is_converted_only_if_the_conversion_is_lossless(
     supplied: dict[str, Any], expected: dict[str, Any]
 ) -> None:
     """Other values stay unchanged so that validation can report them by key."""
+    # Comparing JSON distinguishes 1, 1.0 and True, which are equal in Python.
     assert json.dumps(convert_to_declared_types(supplied, SCHEMA)) == json.dumps(expected)
 
 

@@ -30,13 +30,17 @@ def convert(value, default, schema=None):
         ("", ["a"], []),
         (False, ["a"], False),
         (0, ["a"], 0),
-        (0, [8080], [0]),
+        (0, [8080], [0]),  # In a list of numbers, 0 is an ordinary item.
         ("{ c = 1 }", {}, {"c": 1}),
         ({"secret": "env:A"}, False, {"secret": "env:A"}),
         ("False", None, "False"),
     ],
 )
 def test_value_is_converted_to_the_type_of_its_default(value, default, expected):
+    """False and 0 are kept for a string or list setting, because they may be meant to disable it.
+
+    Comparing JSON distinguishes 0 from False, which are equal in Python.
+    """
     assert json.dumps(convert(value, default)) == json.dumps(expected)
 
 
@@ -44,8 +48,8 @@ def test_value_is_converted_to_the_type_of_its_default(value, default, expected)
 def test_unconvertible_value_is_rejected_without_being_echoed(value, default):
     with pytest.raises(ConfigError) as raised:
         convert(value, default)
-    assert raised.value.thing == "a.b"
-    assert "hush" not in f"{raised.value} {raised.value.next}"
+    assert raised.value.thing == "a.b"  # The error's subject is the key.
+    assert "hush" not in f"{raised.value} {raised.value.next}"  # The message and the hint.
 
 
 @pytest.mark.parametrize(

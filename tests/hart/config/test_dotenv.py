@@ -7,6 +7,7 @@ import pytest
 from hart.config.dotenv import DOTENV_EXPANSION_MAX, Problem, read
 from steadlib.limits import TOML_MAX
 
+# Each entry maps the text of a file to the resulting value of A.
 EXPECTED_VALUES = {
     "A=b": "b",
     "A = b ": "b",
@@ -74,6 +75,7 @@ def test_invalid_lines_are_reported_by_number() -> None:
     ],
 )
 def test_ambiguous_line_is_reported_by_number(line: str, problem: Problem) -> None:
+    # KEY's value spans two lines, so the line under test is line 3.
     assert read(f"KEY='$(two)\n$lines'\n{line}\nLATER=1\n").problems == {3: problem}
 
 

@@ -169,7 +169,7 @@ def test_error_for_an_invalid_variable_shows_its_name_but_not_its_value(
     """The value may hold a secret."""
     with pytest.raises(ConfigError, match=cause) as caught:
         environment_layer("web", {"HAB_WEB": text})
-    assert "HAB_WEB" in caught.value.thing
+    assert "HAB_WEB" in caught.value.thing  # `thing` is the subject of the error.
     assert "secret-value" not in str(caught.value)
 
 

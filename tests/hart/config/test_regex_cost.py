@@ -86,6 +86,7 @@ def test_pattern_with_catastrophic_backtracking_is_rejected(pattern: str) -> Non
 )
 def test_unsupported_or_invalid_syntax_is_rejected(pattern: str) -> None:
     """Backreferences, lookaround, flags, and lazy or possessive quantifiers are unsupported."""
+    # Any message is accepted that starts with a lowercase letter or a quote.
     with pytest.raises(ValueError, match=r"^[a-z'\"]"):
         safe_pattern(pattern)
 
@@ -94,6 +95,7 @@ def test_more_quantifiers_lower_the_maximum_input_length() -> None:
     """Limiting the input length bounds the matching time."""
     assert safe_pattern("^a*$").longest == 4096
     assert safe_pattern("^a*b*c*$").longest < 500
+    # An unanchored pattern is tried at every position, which costs more.
     assert safe_pattern("a*b*c*").longest < safe_pattern("^a*b*c*$").longest
 
 

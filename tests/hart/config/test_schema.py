@@ -168,6 +168,7 @@ def test_messages_never_contain_secret_values(config: dict[str, Any]) -> None:
     """This includes a scalar given in place of a table that contains secrets."""
     problems = validate(config)
     assert problems
+    # Keys are not secret, so a message about an unknown key may name it.
     assert "hunter2" not in " ".join(
         problem for problem in problems if "is not a known configuration key" not in problem
     )
@@ -252,7 +253,7 @@ def test_only_declared_non_secret_values_are_public() -> None:
         "since": date(2026, 1, 31),
     }
     assert public_values(
-        {"port": 1, "db": {"host": "h", "proxy": reference}, "users": [{"name": "a"}]}, None
+        {"port": 1, "db": {"host": "h", "proxy": reference}, "users": [{"name": "a"}]}, schema=None
     ) == {
         "port": "***",
         "db": {"host": "***", "proxy": reference},
@@ -292,7 +293,10 @@ def test_value_in_an_open_table_is_hidden_unless_declared_public(
         }
     )
     public = public_values({"settings": {"a": "v"}}, schema)["settings"]
-    assert public == ("***" if "$ref" in str(settings) else {"a": expected})
+    if "$ref" in str(settings):  # The referenced schema marks the whole table as secret.
+        assert public == "***"
+    else:
+        assert public == {"a": expected}
 
 
 def test_unmarked_values_are_listed_by_dotted_key() -> None:
@@ -308,14 +312,14 @@ def test_unmarked_values_are_listed_by_dotted_key() -> None:
         "odd key": {"a": 1},
         "free": {},
     }
-    assert unmarked(config, {"log", "users.*.quota"}) == {
+    assert unmarked(config, marks={"log", "users.*.quota"}) == {
         "port": 1,
         "users[0].name": "a",
         "tags": ["x"],
         '"odd key".a': 1,
         "free": {},
     }
-    assert unmarked(config, {"log.level", "users.*", "tags.*", '"odd key"', "free.x"}) == {
+    assert unmarked(config, marks={"log.level", "users.*", "tags.*", '"odd key"', "free.x"}) == {
         "port": 1
     }
     assert unmarked({"log": {}, "tags": []}, {"log.level", "tags.*"}) == {}

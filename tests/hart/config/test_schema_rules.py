@@ -83,6 +83,7 @@ def find_reference_violations(schema: Any, value: Any) -> set[tuple[tuple[Any, .
     errors = Draft202012Validator(
         schema, format_checker=FormatChecker(["date", "date-time", "ipv4", "ipv6"])
     ).iter_errors(value)
+    # Translate the library's keyword names to Stead's.
     names = {"None": "False schema", "minContains": "contains", "maxContains": "contains"}
     return {
         (tuple(error.absolute_path), names.get(str(error.validator), str(error.validator)))
@@ -103,7 +104,7 @@ def test_violations_match_the_jsonschema_library(schema: Any, value: Any) -> Non
 @pytest.mark.parametrize(
     ("schema", "value", "is_valid"),
     [
-        ({"const": 1}, True, False),
+        ({"const": 1}, True, False),  # Unlike in Python, true is not 1.
         ({"const": [{"a": 1}]}, [{"a": 1.0}], True),
         ({"enum": [[0]]}, [False], False),
         ({"type": "integer"}, 2.0, True),
@@ -113,11 +114,15 @@ def test_violations_match_the_jsonschema_library(schema: Any, value: Any) -> Non
         ({"format": "hostname"}, "a.example", True),
         ({"maxContains": 1, "contains": {"const": 1}}, [1, 1], False),
         ({"minContains": 0, "contains": {"const": 1}}, [], True),
-        ({"maxContains": 0}, [1], True),
+        ({"maxContains": 0}, [1], True),  # The keyword has no effect without `contains`.
     ],
 )
 def test_keyword_edge_cases(schema: Any, value: Any, *, is_valid: bool) -> None:
-    assert (next(violations(schema, value, {}), None) is None) == is_valid
+    first_violation = next(violations(schema, value, {}), None)
+    if is_valid:
+        assert first_violation is None
+    else:
+        assert first_violation is not None
 
 
 def test_every_accepted_keyword_is_validated_or_is_an_annotation() -> None:

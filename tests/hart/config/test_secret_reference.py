@@ -82,8 +82,9 @@ def test_error_for_a_malformed_reference_shows_the_key_but_not_the_text(text: st
     """The user may have entered the secret itself by mistake."""
     with pytest.raises(ConfigError) as caught:
         references({"db": {"passwords": [{"secret": text}]}})
-    assert caught.value.thing == "cfg.db.passwords[0]"
-    assert text.partition(":")[2] not in f"{caught.value.cause}" or text.endswith(":")
+    assert caught.value.thing == "cfg.db.passwords[0]"  # The subject of the error.
+    if secret_name := text.partition(":")[2]:
+        assert secret_name not in f"{caught.value.cause}"
 
 
 def test_references_are_replaced_by_resolved_values() -> None:
@@ -136,9 +137,11 @@ def test_schema_validates_the_resolved_value_without_revealing_it() -> None:
         "twice": [PASSWORD, PASSWORD],
     }
     assert SCHEMA.check(config) == []
+    # The length of a list can be checked before its references are resolved.
     assert [problem.key for problem in SCHEMA.check({"twice": [PASSWORD, PASSWORD, 1]})] == [
         "twice"
     ]
+    # Resolved values are validated, but messages do not quote them.
     assert SCHEMA.check({"password": PASSWORD}, values={PARSED_REFERENCE: "longenough"}) == []
     (problem,) = SCHEMA.check({"password": PASSWORD}, values={PARSED_REFERENCE: "Sho"})[:1]
     assert "Sho" not in str(problem)

@@ -90,10 +90,15 @@ def test_merge_removes_duplicates_and_limits_the_count() -> None:
     second = sign(Kind.TESTS, SUBJECTS, {}, KEY)
     assert bundle.merge(SIGNED_SBOM, SIGNED_SBOM + second, thing="x") == SIGNED_SBOM + second
     with pytest.raises(LimitError):
+        # A bundle may have at most 100 lines.
         bundle.merge(b"", b"".join(b"%d\n" % number for number in range(101)), thing="x")
 
 
 def test_bundle_of_a_stead_format_artifact_is_found_in_the_parent_directory(tmp_path: Path) -> None:
+    """A build puts the artifact in Stead's format into the subdirectory `stead`.
+
+    `beside` returns the path of an artifact's bundle, and `of_artifact` reads the bundle.
+    """
     (tmp_path / "stead").mkdir()
     bundle.beside(tmp_path / "web.hart").write_bytes(SIGNED_SBOM)
     assert bundle.of_artifact(tmp_path / "stead/web.hart") == SIGNED_SBOM

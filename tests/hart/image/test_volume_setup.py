@@ -32,7 +32,7 @@ def read_files(directory: Path, pattern: str = "**/*") -> dict[str, str]:
 
 
 def set_up_volumes(service: Path, volumes: Volumes) -> None:
-    VolumeSetup(service, volumes, OWNER).apply("a")
+    VolumeSetup(service, volumes, OWNER).apply("a")  # "a" is the digest of the test image.
 
 
 class CrashError(BaseException):
@@ -53,6 +53,7 @@ def crash_after(patch: pytest.MonkeyPatch, change_count: int) -> None:
 
 
 def test_live_files_survive_a_crash_at_any_step(tmp_path) -> None:
+    """The main process's files win over the worker's, the old volume's and the image's."""
     volumes = Volumes(directories=("/data",), files=ONE_FILE.files)
     for change_count in itertools.count():
         service = create_service(
@@ -79,7 +80,7 @@ def test_live_files_survive_a_crash_at_any_step(tmp_path) -> None:
         assert not VolumeSetup(service, volumes, OWNER).is_needed()
         if not has_crashed:
             break
-    assert change_count > 15
+    assert change_count > 15  # The loop really did crash at many different steps.
 
 
 def test_file_that_replaced_its_symlink_is_backed_up_but_does_not_override_a_restore(
@@ -88,9 +89,11 @@ def test_file_that_replaced_its_symlink_is_backed_up_but_does_not_override_a_res
     service = create_service(tmp_path / "shop")
     set_up_volumes(service, ONE_FILE)
     run_instance(service, {"app/a.db": "saved"})
+    # Take a backup, and then let the container write again.
     VolumeSetup(service, ONE_FILE, OWNER).copy_replaced_files()
     shutil.copytree(service / "data", tmp_path / "backup")
     run_instance(service, {"app/a.db": "later"})
+    # Restore the backup.
     (service / "data").rename(tmp_path / "former")
     (tmp_path / "backup").rename(service / "data")
     set_up_volumes(service, ONE_FILE)
@@ -119,6 +122,10 @@ def test_a_link_in_the_data_directory_is_not_followed(tmp_path, name) -> None:
 
 
 def test_changed_inputs_create_a_new_layer_unless_the_old_one_has_data(tmp_path) -> None:
+    """`inputs` identifies an instance's settings, and `run_instance` returns its writable layer.
+
+    A generated configuration file is disposable, but a database is data.
+    """
     service = create_service(tmp_path)
     first = run_instance(service, {"etc/a/config": "1"}, inputs="1")
     assert run_instance(service, {}, inputs="1") == first

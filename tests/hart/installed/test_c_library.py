@@ -30,18 +30,18 @@ def test_required_version_is_read_only_from_the_manifest_header() -> None:
 
 def test_versions_are_compared_as_numbers() -> None:
     """2.4 is older than 2.34."""
-    require_glibc(SHOP, "2.4", "2.34")
-    require_glibc(SHOP, None, "2.34")
-    require_glibc(SHOP, "2.34", None)
+    require_glibc(SHOP, needed="2.4", host_version="2.34")
+    require_glibc(SHOP, needed=None, host_version="2.34")
+    require_glibc(SHOP, needed="2.34", host_version=None)
     with pytest.raises(UsageError, match=r"requires glibc 2\.34, but this host has 2\.4"):
-        require_glibc(SHOP, "2.34", "2.4")
+        require_glibc(SHOP, needed="2.34", host_version="2.4")
 
 
 def test_a_host_with_an_older_cxx_library_refuses_the_package() -> None:
     """Debian 12 has 3.4.30, and Red Hat Enterprise Linux 9 has 3.4.29."""
     manifest = f"# acme / shop\n\n{CXX_MANIFEST_LINE.format('3.4.30')}\n\n# Plan\n"
-    require_glibcxx(SHOP, manifest, "3.4.30")
-    require_glibcxx(SHOP, "# acme / shop\n", "3.4.29")
+    require_glibcxx(SHOP, manifest, host_version="3.4.30")
+    require_glibcxx(SHOP, "# acme / shop\n", host_version="3.4.29")
     with pytest.raises(UsageError) as raised:
-        require_glibcxx(SHOP, manifest, "3.4.29")
-    assert raised.value.data == {"needed": "3.4.30", "here": "3.4.29"}
+        require_glibcxx(SHOP, manifest, host_version="3.4.29")
+    assert raised.value.data == {"needed": "3.4.30", "here": "3.4.29"}  # "here" is the host.

@@ -2,6 +2,7 @@
 
 The supervisor pins the packages that its services use. It keeps a spec file for each loaded
 service, and a record of the running release. `ident.family` matches all releases of a package.
+`plan(dependencies, targets)` decides what uninstalling the targets removes and what it keeps.
 """
 
 from __future__ import annotations
@@ -57,9 +58,9 @@ def test_all_but_the_newest_are_outdated() -> None:
         ident(version="1.10"),
         ident(version="1.10", release="20270101000000"),
     )
-    assert outdated([new, old, mid], 1) == [old, mid]
-    assert outdated([new, old], 5) == []
-    assert outdated([new, old], 0) == [old, new]
+    assert outdated([new, old, mid], keep_latest=1) == [old, mid]
+    assert outdated([new, old], keep_latest=5) == []
+    assert outdated([new, old], keep_latest=0) == [old, new]
 
 
 IDENTS = [Ident("acme", f"p{number}", "1", "20260102030405") for number in range(8)]
@@ -84,6 +85,7 @@ def test_removal_never_breaks_a_remaining_package(
     Pinned and unrelated packages are kept.
     """
     removal = plan(needs, targets, pinned=pinned, no_deps=no_deps)
+    # `reach` returns the given packages and their transitive dependencies.
     assert not set(removal.remove) & reach(pinned, needs)
     assert set(removal.remove) <= reach(targets, needs)
     assert set(removal.remove) | {kept.ident for kept in removal.kept} >= targets
@@ -105,7 +107,7 @@ OLD, MID, NEW = (ident("web", version) for version in ("1.0", "2.0", "3.0"))
 
 
 def test_without_a_supervisor_nothing_is_pinned(tmp_path: Path) -> None:
-    assert supervisor_pins(Root(tmp_path), [OLD]) == set()
+    assert supervisor_pins(Root(tmp_path), installed=[OLD]) == set()
 
 
 def test_unmounted_state_directory_is_an_error(tmp_path: Path) -> None:
@@ -114,7 +116,7 @@ def test_unmounted_state_directory_is_an_error(tmp_path: Path) -> None:
     root.sup.parent.mkdir()
     root.sup.symlink_to(tmp_path / "not-mounted")
     with pytest.raises(StorageError, match="packages in use are unknown"):
-        supervisor_pins(root, [OLD])
+        supervisor_pins(root, installed=[OLD])
 
 
 def test_unlistable_spec_directory_is_an_error(
@@ -130,39 +132,42 @@ def test_unlistable_spec_directory_is_an_error(
         patched.setattr("os.scandir", deny_access)
         patched.setattr("os.listdir", deny_access)
         with pytest.raises(StorageError, match="specs"):
-            supervisor_pins(root, [OLD])
+            supervisor_pins(root, installed=[OLD])
 
 
 def test_a_loaded_service_pins_its_running_next_and_previous_release(tmp_path: Path) -> None:
-    """Older releases that the record does not mention may be removed."""
+    """Every release that the record mentions is pinned, under whichever key.
+
+    The newest installed release is pinned too, because the next start uses it.
+    """
     root = Root(tmp_path)
     write_state_files(
         root,
         specs__web_spec='ident = "acme/web"\n',
         running__web_toml=f'release = "{MID}"\nbase = "{MID}"\nchoice = "{NEW}"\n',
     )
-    assert supervisor_pins(root, [OLD, MID, NEW]) == {MID, NEW}
+    assert supervisor_pins(root, installed=[OLD, MID, NEW]) == {MID, NEW}
     write_state_files(root, running__web_toml=f'release = "{OLD}"\n')
-    assert supervisor_pins(root, [OLD, MID, NEW]) == {OLD, NEW}
-    assert supervisor_pins(root, []) == {OLD}
+    assert supervisor_pins(root, installed=[OLD, MID, NEW]) == {OLD, NEW}
+    assert supervisor_pins(root, installed=[]) == {OLD}
 
 
 def test_a_loaded_service_without_a_record_pins_every_release(tmp_path: Path) -> None:
     """Keeping too much is the safe choice, also when the record or spec is unreadable."""
     root = Root(tmp_path)
     write_state_files(root, specs__web_spec='ident = "acme/web"\n')
-    assert supervisor_pins(root, [OLD, NEW]) == {OLD.family}
+    assert supervisor_pins(root, installed=[OLD, NEW]) == {OLD.family}
     write_state_files(root, running__web_toml="not = [toml")
-    assert supervisor_pins(root, [OLD, NEW]) == {OLD.family}
+    assert supervisor_pins(root, installed=[OLD, NEW]) == {OLD.family}
     write_state_files(root, specs__web_spec="\x00 broken")
-    assert supervisor_pins(root, [OLD, NEW]) == {OLD.family}
+    assert supervisor_pins(root, installed=[OLD, NEW]) == {OLD.family}
     write_state_files(root, specs__web_spec="ident = 5\n", specs__gone_spec="")
-    assert supervisor_pins(root, [OLD, NEW]) == {OLD.family}
+    assert supervisor_pins(root, installed=[OLD, NEW]) == {OLD.family}
 
 
 def test_only_the_last_release_of_a_package_runs_its_uninstall_hook() -> None:
     """The effects of the install hook must remain while any release is installed."""
     one, two, other = ident("web", "1.9"), ident("web", "1.10"), ident("db")
-    assert last_of_their_name([one, two, other], [one, other]) == {other}
-    assert last_of_their_name([one, two, other], [one, two]) == {two}
-    assert last_of_their_name([one, two], []) == set()
+    assert last_of_their_name(installed=[one, two, other], remove=[one, other]) == {other}
+    assert last_of_their_name(installed=[one, two, other], remove=[one, two]) == {two}
+    assert last_of_their_name(installed=[one, two], remove=[]) == set()

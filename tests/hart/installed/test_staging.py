@@ -1,7 +1,8 @@
 """Tests for staging directories, which make installing and removing a release atomic.
 
 A release is extracted into a locked staging directory and then renamed into place. `sweep` deletes
-staging directories that crashed processes left behind.
+staging directories that crashed processes left behind. `Staging.beside` creates a staging
+directory, `become` renames it to the release, and `take` moves a release away for deletion.
 """
 
 from __future__ import annotations
@@ -166,6 +167,7 @@ def test_sync_tree_works_with_and_without_syncfs(
         sync_tree(fd, tmp_path)
     finally:
         os.close(fd)
+    # The closed descriptor causes an error, which proves that syncfs is really called.
     if syscall is not None:
         with pytest.raises(OSError, match="Bad file descriptor"):
             sync_tree(fd, tmp_path)

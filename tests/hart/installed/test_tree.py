@@ -3,6 +3,7 @@
 `InstalledTree` manages <root>/pkgs/ORIGIN/NAME/VERSION/RELEASE. An artifact is a signed package
 file. Metafiles such as IDENT hold its metadata, and FILES is its signed checksum list.
 `ident.family` matches all releases of a package, and an error's `next` is the hint for the user.
+`trust` looks up public keys, and `install(again=True)` repairs an installed release.
 """
 
 from __future__ import annotations
@@ -407,7 +408,7 @@ def test_a_dependency_removed_while_unpacking_is_noticed(tmp_path: Path) -> None
     """Dependencies are checked again under the lock that excludes uninstalls."""
     tree = InstalledTree(Root(tmp_path / "root"))
     install(tree, tmp_path, metadata(LIB))
-    artifact = make_artifact(tmp_path, metadata(WEB, [LIB]))
+    artifact = make_artifact(tmp_path, metadata(WEB, tdeps=[LIB]))
 
     class RacingTree(InstalledTree):
         def _commit_staging(
@@ -569,7 +570,7 @@ def test_path_of_a_legacy_package_includes_its_dependencies(
     web = install(
         tree,
         tmp_path,
-        metadata(WEB, [LIB], path=(f"/hab/pkgs/{WEB}/bin",), runtime_environment={"A": "1"}),
+        metadata(WEB, tdeps=[LIB], path=(f"/hab/pkgs/{WEB}/bin",), runtime_environment={"A": "1"}),
     )
     path = f"{tree.root.package(WEB)}/bin:{tree.root.package(LIB)}/bin"
     assert tree.environment(web, {"PATH": "/usr/bin", "HOME": "/"}) == {
@@ -780,7 +781,7 @@ def test_tree_fingerprint_changes_with_any_file(tree: InstalledTree, tmp_path: P
     (web.path / "bin/c").touch()
     fingerprints.append(fingerprint_tree(web.path))
     (web.path / "bin/c").unlink()
-    assert len({*fingerprints}) == 4
+    assert len({*fingerprints}) == 4  # The original and one for each of the three changes.
 
 
 # --- removing
@@ -790,7 +791,7 @@ def test_uninstall_removes_unused_dependencies(tree: InstalledTree, tmp_path: Pa
     """Dependants go first, so an interruption is safe. Empty parent directories are removed too."""
     install(tree, tmp_path, metadata(LIB))
     install(tree, tmp_path, metadata(ident("db")))
-    install(tree, tmp_path, metadata(WEB, [LIB]))
+    install(tree, tmp_path, metadata(WEB, tdeps=[LIB]))
     removed = tree.uninstall(WEB.family)
     assert removed.packages == (WEB, LIB)
     assert [package.ident for package in tree.list()] == [ident("db")]
@@ -800,7 +801,7 @@ def test_uninstall_removes_unused_dependencies(tree: InstalledTree, tmp_path: Pa
 def test_a_needed_package_is_not_uninstalled(tree: InstalledTree, tmp_path: Path) -> None:
     """The error lists the dependent packages."""
     install(tree, tmp_path, metadata(LIB))
-    install(tree, tmp_path, metadata(WEB, [LIB]))
+    install(tree, tmp_path, metadata(WEB, tdeps=[LIB]))
     with pytest.raises(ConflictError, match=f"is needed by {WEB}"):
         tree.uninstall(LIB.family)
     assert [package.ident for package in tree.dependants(LIB)] == [WEB]
@@ -843,13 +844,16 @@ def test_release_with_added_or_modified_files_is_not_uninstalled(
     ) as caught:
         tree.uninstall(old)
     assert "--delete-added" in caught.value.next
+    # Cleanup removes the release that only gained bytecode, and keeps the one with a database.
     removal = tree.uninstall(WEB.family, keep_latest=0)
     assert removal.packages == (new,)
     assert [(kept.ident, kept.files) for kept in removal.kept] == [(old, ("app/orders.db",))]
     assert tree.remove_unused([old]) == ()
+    # `delete_added` would remove both the release and its modified dependency.
     (lib.path / "notes.json").write_text('["changed"]')
     removal = tree.uninstall(old, delete_added=True, dry_run=True)
     assert removal.packages == (old, LIB)
+    # Without the database, the release is removed, but the modified dependency stays.
     (tree.root.package(old) / "app/orders.db").unlink()
     removal = tree.uninstall(old)
     assert (removal.packages, [(kept.ident, kept.files) for kept in removal.kept]) == (
@@ -874,7 +878,7 @@ def test_a_service_that_the_supervisor_runs_is_not_uninstalled(
 ) -> None:
     """The service's spec file pins the package and its dependencies."""
     install(tree, tmp_path, metadata(LIB))
-    install(tree, tmp_path, metadata(WEB, [LIB]))
+    install(tree, tmp_path, metadata(WEB, tdeps=[LIB]))
     specs = tree.root.sup / "specs"
     specs.mkdir(parents=True)
     (specs / "web.spec").write_text('ident = "acme/web"\n')
@@ -902,7 +906,8 @@ def test_not_found_error_suggests_installed_alternatives(
     install(tree, tmp_path, metadata(WEB))
     with pytest.raises(NotFoundError) as caught:
         tree.get(Ident.parse(query))
-    assert (cause in caught.value.cause, caught.value.next) == (True, hint)
+    assert cause in caught.value.cause
+    assert caught.value.next == hint
 
 
 def test_uninstalling_a_missing_package_is_an_error(tree: InstalledTree) -> None:
@@ -1003,9 +1008,10 @@ print("done", flush=True)
         packages = tree.list()
         for package in packages:
             assert tree.verify(package, trust) == []
+        # A finished install leaves the package present, and a finished uninstall leaves it absent.
         assert not has_finished or bool(packages) == (operation == "install")
         outcomes.add((operation, has_finished))
-    assert ("install", False) in outcomes
+    assert ("install", False) in outcomes  # At least one install was interrupted.
     if tree.find(WEB):
         tree.uninstall(WEB)
     tree.install(artifact, trust)

@@ -107,6 +107,7 @@ def test_key_name_constructor_validates_its_arguments() -> None:
 
 def test_the_longest_key_name_can_be_stored(cache: KeyCache) -> None:
     """The name, revision and suffix must fit in one file name."""
+    # 231 characters, "-", 14 digits and ".sig.key" stay within the limit of 255 bytes.
     key = generate_signing_pair("a" * 231, REVISION)
     assert cache.store(key).exists()
 
@@ -155,6 +156,8 @@ def test_key_round_trips_through_text(key: Key) -> None:
         ("SIG-PUB-1\nacme\n\n" + "A" * 43 + "=", "line 2"),
         ("SIG-PUB-1\nacme-20240102030405\n\n", "line 4"),
         ("SIG-PUB-1\nacme-20240102030405\n\n!!!!", "line 4"),
+        # 43 characters and "=" encode 32 bytes. The next cases are non-canonical base64, missing
+        # padding, a short key, and a secret key with 32 bytes instead of 64.
         ("SIG-PUB-1\nacme-20240102030405\n\n" + "A" * 42 + "B=", "line 4"),
         ("SIG-PUB-1\nacme-20240102030405\n\n" + "A" * 43, "line 4"),
         ("SIG-PUB-1\nacme-20240102030405\n\n" + "A" * 40, "line 4"),
@@ -240,11 +243,12 @@ def test_a_fingerprint_is_sha256_of_the_raw_public_key() -> None:
     expected = base64.b64encode(hashlib.sha256(SIGNING.public.raw).digest()).decode().rstrip("=")
     assert SIGNING.fingerprint == SIGNING.public.fingerprint == f"SHA256:{expected}"
     assert BOX.fingerprint == BOX.public.fingerprint
+    # A ring key is secret, so its fingerprint is not the plain hash of the key.
     assert RING.fingerprint not in (
         f"SHA256:{base64.b64encode(hashlib.sha256(RING.raw).digest()).decode().rstrip('=')}",
         "",
     )
-    assert len({key.fingerprint for key in KEYS}) == 3
+    assert len({key.fingerprint for key in KEYS}) == 3  # Two pairs and the ring key.
 
 
 # --- the cache
@@ -308,6 +312,7 @@ def test_signing_and_box_keys_with_the_same_revision_conflict(
     with pytest.raises(ConflictError, match="found BOX-PUB-1, expected SIG-PUB-1"):
         cache.store_pair(SIGNING)
     assert not (cache.path / f"acme-{REVISION}.sig.key").exists()
+    # 1704164645 is REVISION as a Unix time. It is taken for acme, so the next second is used.
     assert cache.free_revision("acme", 1704164645.0) == "20240102030406"
     assert cache.free_revision("acm", 1704164645.0) == REVISION
 
@@ -332,6 +337,7 @@ def test_concurrent_writers_conflict_only_if_their_keys_differ(cache: KeyCache) 
     for thread in threads:
         thread.join()
     stored = cache.latest_secret("acme").raw64
+    # Exactly those writers succeeded whose key is the one that was stored.
     assert sorted(outcomes) == sorted((key.raw64, key.raw64 == stored) for key in keys)
     assert len(list(cache.path.iterdir())) == 1
 
@@ -449,6 +455,7 @@ def test_the_list_shows_every_key_and_what_is_wrong_with_it(cache: KeyCache) -> 
         ("pair", generate_signing_pair("pair", REVISION).public.text()),
     ]:
         (cache.path / f"{name}-{REVISION}.pub").write_text(text)
+    # This secret key does not match the public key that was just written.
     cache.store(generate_signing_pair("pair", REVISION))
     (cache.path / "README").write_text("not a key")
     (cache.path / ".pair-20240102030405.pub").write_text("not a key")

@@ -1,6 +1,7 @@
 """Tests for messages encrypted with NaCl public-key boxes, in Habitat's text format.
 
-`seal` encrypts a message, and `Sealed.open` decrypts it.
+`seal` encrypts a message, and `Sealed.open` decrypts it. Both take the receiver's key (REDIS)
+and then, unless the message is anonymous, the sender's key (JANE).
 """
 
 from __future__ import annotations

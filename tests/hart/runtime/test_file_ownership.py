@@ -72,6 +72,7 @@ def test_files_are_transferred_to_the_new_user_and_back_on_rollback(
         ids = (account.uid or 0, account.gid or 0)
         assert {get_owner(service / name) for name in USER_DIRECTORIES} == {ids}
         assert {get_owner(path) for path in (file, file.parent, service / "config" / "a")} == {ids}
+        # The supervisor's own files still belong to root.
         assert {get_owner(service / name)[0] for name in (".", "hooks", "run", "logs")} == {0}
         assert find_differences(service, FILES, account) == {}
         assert start(service, account) == ""
@@ -85,10 +86,10 @@ def test_previous_user_is_inferred_without_an_owner_record(service: Path) -> Non
     make_directories(service, ROOT)
     file = write_as(service / "data" / "rows", ROOT)
     assert change_owner(service, ANN) != ""
-    assert get_owner(file) == (12345, 12345)
+    assert get_owner(file) == (ANN.uid, ANN.gid)
     (service / file_ownership.OWNER_FILE).unlink()
     assert change_owner(service, ROOT) == ""
-    assert get_owner(file) == (12345, 12345)
+    assert get_owner(file) == (ANN.uid, ANN.gid)
 
 
 def test_files_that_root_gave_to_a_third_user_keep_their_owner(service: Path) -> None:
@@ -99,10 +100,10 @@ def test_files_that_root_gave_to_a_third_user_keep_their_owner(service: Path) ->
     start(service, ROOT)
     file = write_as(service / "data" / "rows", BEN)
     assert start(service, ROOT) == ""
-    assert get_owner(file) == get_owner(service / "data") == (12346, 12346)
+    assert get_owner(file) == get_owner(service / "data") == (BEN.uid, BEN.gid)
     start(service, ANN)
-    assert get_owner(file) == (12346, 12346)
-    assert get_owner(service / "data") == (12345, 12345)
+    assert get_owner(file) == (BEN.uid, BEN.gid)
+    assert get_owner(service / "data") == (ANN.uid, ANN.gid)
 
 
 def test_links_do_not_change_the_owner_of_outside_files(service: Path, tmp_path: Path) -> None:
@@ -116,16 +117,16 @@ def test_links_do_not_change_the_owner_of_outside_files(service: Path, tmp_path:
     linked_file = write_as(data / "one", ANN)
     (service / "var" / "two").hardlink_to(linked_file)
     assert "; skipped 1 with hard links" in start(service, BEN)
-    assert {get_owner(path) for path in (outside, outside.parent)} == {(12345, 12345)}
-    assert get_owner(linked_file) == (12346, 12346)
+    assert {get_owner(path) for path in (outside, outside.parent)} == {(ANN.uid, ANN.gid)}
+    assert get_owner(linked_file) == (BEN.uid, BEN.gid)
 
 
 def test_custom_group_is_preserved(service: Path) -> None:
     """For example, a service may give a web server's group access to its socket directory."""
     start(service, ANN)
-    os.chown(service / "var", -1, 33)
+    os.chown(service / "var", uid=-1, gid=33)
     start(service, BEN)
-    assert get_owner(service / "var") == (12346, 33)
+    assert get_owner(service / "var") == (BEN.uid, 33)
 
 
 def test_interrupted_transfer_is_completed_on_the_next_start(
@@ -138,8 +139,9 @@ def test_interrupted_transfer_is_completed_on_the_next_start(
     with pytest.raises(StorageError, match="more than 3 files"):
         start(service, BEN)
     monkeypatch.undo()
+    # The transfer stopped partway, so both users own some of the files.
     assert len({get_owner(path) for path in [service / "config", *files]}) == 2
     start(service, ANN)
     assert {
         get_owner(path) for path in [*(service / name for name in USER_DIRECTORIES), *files]
-    } == {(12345, 12345)}
+    } == {(ANN.uid, ANN.gid)}

@@ -1,6 +1,7 @@
 """Tests for the timeouts of hooks, which are a package's lifecycle scripts.
 
 The package can set them in service.toml, and the operator can override them with HOOK=SECONDS.
+`resolve_timeout_s` takes the hook's name, the operator's timeouts and the package's timeouts.
 """
 
 from __future__ import annotations

@@ -9,7 +9,7 @@ from steadlib.errors import FormatError
 def test_files_and_directories_are_accepted() -> None:
     settings = {"readable_paths": ["/srv/a/"], "writable_paths": ["/srv/ab/", "/var/log/a.log"]}
     assert parse_host_paths(settings, subject="it") == HostPaths(
-        ("/srv/a/",), ("/srv/ab/", "/var/log/a.log")
+        readable=("/srv/a/",), writable=("/srv/ab/", "/var/log/a.log")
     )
 
 

@@ -31,7 +31,9 @@ def test_every_probe_kind_is_polled_or_self_reported() -> None:
 )
 def test_probe_value_round_trips(kind: ProbeKind, value: object) -> None:
     rules = PROBES[kind]
-    assert rules.value(rules.read(value) if rules.read is not None else value) == value
+    # `read` parses the TOML value, if this kind needs parsing, and `value` converts it back.
+    parsed = rules.read(value) if rules.read is not None else value
+    assert rules.value(parsed) == value
 
 
 def test_http_probe_accepts_an_ipv6_address_without_brackets() -> None:

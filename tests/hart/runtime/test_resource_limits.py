@@ -1,6 +1,7 @@
 """Tests for parsing a service's resource limits.
 
-`build_containment` merges the package's limits and isolation settings with the operator's.
+`build_containment` merges the package's limits and isolation settings with the operator's. Its
+first argument is the package's service.toml. `limits` and `new_privileges` come from the operator.
 """
 
 from __future__ import annotations
@@ -94,27 +95,27 @@ def test_formatted_amount_round_trips(name: str, fraction: float) -> None:
 def test_operator_overrides_package_which_overrides_defaults() -> None:
     settings = {"limits": {"memory": "64 MiB", "pids": 50}, "private_tmp": True}
     containment = build_containment(
-        settings, {"memory": 128.0 * MIB}, new_privileges=None, subject="it"
+        settings, limits={"memory": 128.0 * MIB}, new_privileges=None, subject="it"
     )
     assert containment == Containment(
         limits={**DEFAULTS, "memory": 128 * MIB, "pids": 50}, private_tmp=True
     )
-    assert build_containment({}, {}, new_privileges=None, subject="it") == Containment()
+    assert build_containment({}, limits={}, new_privileges=None, subject="it") == Containment()
     logs = build_containment(
-        {"logs": {"keep": "2 MiB", "rate": 0}}, {}, new_privileges=None, subject="it"
+        {"logs": {"keep": "2 MiB", "rate": 0}}, limits={}, new_privileges=None, subject="it"
     )
     assert logs == Containment(log_keep=2 * MIB, log_rate=0)
 
 
 def test_new_privileges_are_disabled_by_default() -> None:
-    assert not build_containment({}, {}, new_privileges=None, subject="it").new_privileges
+    assert not build_containment({}, limits={}, new_privileges=None, subject="it").new_privileges
     assert build_containment(
-        {"new_privileges": True}, {}, new_privileges=None, subject="it"
+        {"new_privileges": True}, limits={}, new_privileges=None, subject="it"
     ).new_privileges
     assert not build_containment(
-        {"new_privileges": True}, {}, new_privileges=False, subject="it"
+        {"new_privileges": True}, limits={}, new_privileges=False, subject="it"
     ).new_privileges
-    assert build_containment({}, {}, new_privileges=True, subject="it").new_privileges
+    assert build_containment({}, limits={}, new_privileges=True, subject="it").new_privileges
 
 
 @pytest.mark.parametrize(
@@ -130,7 +131,7 @@ def test_new_privileges_are_disabled_by_default() -> None:
 )
 def test_invalid_limits_in_service_toml_are_refused(settings: dict[str, object]) -> None:
     with pytest.raises(FormatError):
-        build_containment(settings, {}, new_privileges=None, subject="it")
+        build_containment(settings, limits={}, new_privileges=None, subject="it")
 
 
 def test_limits_table_is_parsed() -> None:
@@ -138,6 +139,7 @@ def test_limits_table_is_parsed() -> None:
 
 
 def test_only_sizes_get_a_standard_unit() -> None:
+    """`keep` is the amount of log data to retain, so it is a size like `memory`."""
     assert [normalize_amount(name, "500m") for name in ("memory", "keep", "cpu")] == [
         "500MiB",
         "500MiB",

@@ -138,6 +138,7 @@ def test_directory_in_place_of_a_file_is_reported_with_its_full_path(service: Pa
     (service / "hooks" / "run").mkdir()
     with pytest.raises(StorageError) as caught:
         write_rendered_files(service, {"hooks/run": b"x"}, get_current_account(), previous_paths=[])
+    # `thing` is the subject of the error message.
     assert caught.value.thing == str(service / "hooks" / "run")
     assert list((service / "hooks").iterdir()) == [service / "hooks" / "run"], (
         "a temporary file is left"
@@ -172,6 +173,7 @@ def test_drift_is_reported_and_not_repaired(tmp_path: Path) -> None:
         "hooks/init": "has mode 0777 instead of 0700",
     }
     assert find_differences(web, rendered, account) == expected
+    # The first call repaired nothing. Only rewriting the files removes the drift.
     assert find_differences(web, rendered, account) == expected
     write_rendered_files(
         web,
@@ -250,7 +252,7 @@ def test_hooks_are_owned_by_root_and_executable_by_the_service_group(service: Pa
         } == {
             "run": (0, gid, 0o750),
             "hooks/init": (0, gid, 0o750),
-            "config/a": (12345, 12345, 0o740),
+            "config/a": (12345, 12345, 0o740),  # This file keeps its first group.
         }
 
 

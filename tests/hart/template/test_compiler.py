@@ -137,7 +137,7 @@ def render_strict(text: str, context: Any = CONTEXT) -> str:
             "{{#cfg.none}}1{{else}}2{{/cfg.none}}{{^cfg.none}}3{{/cfg.none}}{{^if cfg.no}}4{{/if}}",
             "234",
         ),
-        # eachAlive
+        # eachAlive skips members that are not alive, and its index starts at 1
         (
             "{{#eachAlive members}}{{@index}}{{ip}}{{#unless @last}},{{/unless}}{{/eachAlive}}",
             "11,23",
@@ -194,6 +194,7 @@ def test_lenient_mode_ignores_extra_arguments() -> None:
         render_lenient(
             "[{{#with with cfg}}{{port}}{{/with}}{{toUppercase cfg.name 2}}{{len cfg.name x=1}}]"
         )
+        # The block is empty because `with` is undefined. The helpers give "WEB" and 3.
         == "[WEB3]"
     )
     for text in (

@@ -58,6 +58,7 @@ def test_strict_mode_rejects_an_undefined_name_in_any_position(text: str) -> Non
     error = get_render_error(f"first\n  {text}")
     assert error.data["name"] == "hooks/run"
     assert error.data["line"] == 2
+    # Columns start at 1, and the line is indented by two spaces.
     assert error.data["column"] == 3 + text.index("cfg.prot")
     assert error.data["source"] == text
     assert "cfg.prot is not defined" in str(error)
@@ -134,7 +135,9 @@ def test_lenient_hooks_are_rendered_as_habitat_does() -> None:
 
 def test_template_exposes_its_name_and_options() -> None:
     template = compile_template("a", name="redis.conf", strict=True)
-    assert (template.name, template.strict, template.hook) == ("redis.conf", True, False)
+    assert template.name == "redis.conf"
+    assert template.strict is True
+    assert template.hook is False
 
 
 def test_a_template_that_is_too_large_is_refused() -> None:
@@ -263,6 +266,7 @@ def test_newline_in_a_value_inside_a_shell_comment_is_rejected() -> None:
     ("text", "may_read"),
     [
         ("{{svc.me.ip}} {{cfg.members}} svc.members", False),
+        # Inside `each` or `with`, `svc` is looked up in the block's value and not at the root.
         ("{{#each cfg.list}}{{svc.members}}{{this}}{{/each}}", False),
         ("{{#with cfg}}{{#on}}{{svc.members}}{{/on}}{{/with}}", False),
         ("{{#cfg.on}}x{{/cfg.on}}{{#each cfg.list}}{{this}}{{/each}}", False),
@@ -287,4 +291,5 @@ def test_may_read_detects_every_way_to_access_a_value(text: str, may_read: bool)
     one, two = (
         {"cfg": cfg, "svc": {"members": [{"ip": count, "alive": True}] * count}} for count in (1, 2)
     )
-    assert may_read or template.render(one) == template.render(two)
+    if not may_read:  # Confirm that different members give the same output.
+        assert template.render(one) == template.render(two)

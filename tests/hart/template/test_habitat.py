@@ -69,7 +69,11 @@ def render_as_habitat(template: str, value: Any) -> str:
     text, obstacles = translate(template, name="run")
     assert obstacles == ()
     return compile_template(
-        text.replace("{{!-- stead:", "{{!-- "), name="run", strict=True, hook=True
+        # Without the marker in these comments, Stead's engine cannot restore the original tags.
+        text.replace("{{!-- stead:", "{{!-- "),
+        name="run",
+        strict=True,
+        hook=True,
     ).render({"cfg": {"it": value}})
 
 
@@ -91,6 +95,7 @@ def format_value(value: Any) -> str:
 
 
 def build_expected_output(text: str) -> list[str]:
+    """Return the six arguments that SCRIPT prints. `$(...)` strips trailing newlines."""
     return [text, f"<{text}>", f"<{text}>", text.rstrip("\n"), f"<{text}>", f"<{text}>"]
 
 
@@ -169,6 +174,7 @@ def test_index_syntax_is_rewritten_with_a_dot() -> None:
         ("a {{~! why ~}} b", "a comment with ~"),
         ("a {{! why ~}} b", "a comment with ~"),
         ("{{& toJson cfg.a}}", "a helper after &"),
+        # The remaining cases use template data that only Stead provides.
         ("{{svc.leader_term}}", "leader_term"),
         ("{{#each svc.all_members as |m|}}{{m.sys.ip}}{{/each}}", "all_members"),
         ("{{bind.db.first.sys.zone}}{{cfg.sys.zone}}{{cfg.all_members}}", "sys.zone"),

@@ -45,7 +45,7 @@ def render(text: str, *, strict: bool = True) -> str:
         ("lookup s 0", ""),
         ("lookup list true", ""),
         ("eq n 5", "true"),
-        ("eq n 5.0", "false"),
+        ("eq n 5.0", "false"),  # Values of different types are never equal.
         ("eq n '5'", "false"),
         ("eq n true", "false"),
         ("eq table same", "true"),
@@ -54,7 +54,7 @@ def render(text: str, *, strict: bool = True) -> str:
         ("gt 10 9", "true"),
         ("gt '10' 9", "true"),
         ("lt 9 '10'", "true"),
-        ("lt '10' '9'", "true"),
+        ("lt '10' '9'", "true"),  # Two strings are compared as text.
         ("gte 5 n", "true"),
         ("lte 5 n", "true"),
         ("lt s n", "false"),
@@ -68,9 +68,10 @@ def render(text: str, *, strict: bool = True) -> str:
         ("not ''", "true"),
         ("len list", "6"),
         ("len table", "2"),
-        ("len 'é'", "2"),
+        ("len 'é'", "2"),  # The length of a string is in UTF-8 bytes.
         ("len n", "0"),
         ("strConcat s '-' n null true", "Web-5true"),
+        # strConcat and strJoin skip tables and drop double quotes.
         ("strConcat 'a\"b' table", "ab"),
         ("strJoin list '|'", "a|1|true|qq|[1, 2]"),
         ("strReplace 'a.b.c' '.' '::'", "a::b::c"),

@@ -53,6 +53,10 @@ def parse_expression(text: str) -> Expression:
 def test_path_syntax_is_parsed(
     text: str, keys: tuple[str, ...], up: int, local: bool, root: bool, here: bool
 ) -> None:
+    """`up` counts the `../` segments, and the three flags describe how the path starts.
+
+    `local` means `@name`, `root` means `@root`, and `here` means `this` or `./`.
+    """
     path = parse_expression(text)
     assert isinstance(path, Path)
     assert (path.keys, path.up, path.local, path.root, path.here) == (keys, up, local, root, here)
@@ -105,18 +109,16 @@ def test_helper_call_has_positional_named_and_nested_arguments() -> None:
     assert isinstance(call, HelperCall)
     assert call.name == "f"
     assert [type(argument) for argument in call.arguments] == [Path, HelperCall]
-    assert [name for name, _ in call.hash] == ["n", "m"]
+    assert [name for name, _ in call.hash] == ["n", "m"]  # `hash` holds the named arguments.
 
 
 def test_block_has_parameters_a_body_and_an_else_branch() -> None:
     block = parse_single_node("{{#each a as |v k|}}x{{else}}y{{/each}}")
     assert isinstance(block, Block)
-    assert (block.helper, block.params, len(block.body), block.inverse is not None) == (
-        "each",
-        ("v", "k"),
-        1,
-        True,
-    )
+    assert block.helper == "each"
+    assert block.params == ("v", "k")
+    assert len(block.body) == 1
+    assert block.inverse is not None  # `inverse` is the else branch.
 
 
 def test_an_else_with_a_helper_chains() -> None:
@@ -188,6 +190,7 @@ def test_depth_and_counts_are_capped() -> None:
     ):
         with pytest.raises(LimitError):
             parse(TemplateSource("t", text))
+    # The limits themselves, 16 nested blocks and 100 else branches, are allowed.
     parse(TemplateSource("t", "{{#if a}}" * 16 + "{{/if}}" * 16))
     parse(TemplateSource("t", "{{#if a}}" + "{{else if a}}" * 100 + "{{/if}}"))
     with pytest.raises(TemplateError, match="parts"):

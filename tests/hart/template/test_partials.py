@@ -78,4 +78,5 @@ def test_a_supervisor_renders_the_partials_of_a_built_package(tmp_path):
     package = workshop.install(workshop.build(plan, sandbox=False))
     files = load_templates(package.path, config_from=None, strict=True).render(CONTEXT)
     assert files["config/site"] == b"server { listen 81; }"
+    # This file would mark the package as incompatible with Habitat's supervisor.
     assert not (package.path / "STEAD_ONLY").exists()

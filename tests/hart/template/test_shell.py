@@ -85,7 +85,7 @@ def test_values_are_followed_through_blocks() -> None:
         ('echo \\" {{sh cfg.x}}', False),
         ("# don't {{sh cfg.x}}", False),
         ("echo \"{{sh 'a'}}\" {{sh cfg.x}}", False),
-        ("'\n{{sh cfg.x}}", False),
+        ("'\n{{sh cfg.x}}", False),  # A quote on an earlier line is not considered.
     ],
 )
 def test_sh_inside_quotes_is_reported(text: str, is_inside_quotes: bool) -> None:

@@ -43,6 +43,7 @@ def find_tag_contexts(text: str) -> list[ShellPlace]:
     ],
 )
 def test_quoting_context_is_detected(text: str, expected: ShellPlace) -> None:
+    """WORD is unquoted, HERE is a here-document, and HERE_RAW is one with a quoted delimiter."""
     assert find_tag_contexts(text) == [expected]
 
 

@@ -72,6 +72,7 @@ redis = 6379
     with pytest.raises(PlanError) as caught:
         read_checks(text, thing="tests/checks.toml")
     messages = {problem["line"]: problem["message"] for problem in caught.value.data["problems"]}
+    # The text starts with an empty line. [port] and every entry in the other tables are invalid.
     assert list(messages) == [2, 5, 6, 8, 9, 11, 12, 14]
     assert messages[2] == "unknown key 'port', did you mean 'tcp'?"
     assert messages[6] == "unknown key 'stauts', did you mean 'status'?"

@@ -114,10 +114,16 @@ def test_passed_check_describes_its_expectations():
 def test_service_url_comes_from_the_readiness_probe_or_exported_port():
     """A check with only a path then works with any configured address and port."""
     context = {"cfg": {"host": "10.0.0.1", "port": 81}, "pkg": {"exports": {"http": "port"}}}
+    # The package exposes its default port 80, but the operator has configured port 81.
     probe = {"ready": {"http": "http://{{cfg.host}}:{{cfg.port}}/ready"}}
-    assert service_url(probe, context, (80,), {"port": 80}) == "http://10.0.0.1:81"
     assert (
-        service_url({"ready": {"exec": "true"}}, context, (80,), {"port": 80})
+        service_url(probe, context, exposed_ports=(80,), default_config={"port": 80})
+        == "http://10.0.0.1:81"
+    )
+    assert (
+        service_url(
+            {"ready": {"exec": "true"}}, context, exposed_ports=(80,), default_config={"port": 80}
+        )
         == "http://127.0.0.1:81"
     )
-    assert service_url({}, context, (), {}) == ""
+    assert service_url({}, context, exposed_ports=(), default_config={}) == ""

@@ -20,7 +20,7 @@ RESULTS = [
 
 
 def test_a_failed_check_shows_what_was_expected_and_found():
-    lines = list(format_results(RESULTS, lambda text, _: text))
+    lines = list(format_results(RESULTS, paint=lambda text, _: text))
     assert lines[0] == "  passed  http /"
     assert [line.strip() for line in lines[2:4]] == [
         "expected: exit_code 0",
@@ -40,4 +40,4 @@ def test_junit_report_counts_outcomes_and_escapes_output():
         "time": "0.250",
     }
     assert [case.get("name") for case in suite] == ["http /", 'exec web "a" <b>', "tcp 80"]
-    assert "exit_code 1" in suite[1][0].text
+    assert "exit_code 1" in suite[1][0].text  # The <failure> element of the second test case.
