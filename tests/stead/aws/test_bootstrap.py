@@ -1,6 +1,8 @@
 """Tests for `stead aws bootstrap`, which sets up a supervisor on a new EC2 instance.
 
 `systemctl` and `useradd` are stubs. The `systemctl` stub runs the unit's command.
+A ring is a cluster of supervisors that share a key. The exit codes are 3 (invalid input),
+4 (untrusted), 5 (not found), 8 (denied) and 11 (service failed).
 """
 
 import json
@@ -123,6 +125,7 @@ def test_bootstrap_is_idempotent(host, tmp_path, aws):
         f"{tmp_path}/etc/systemd/system/stead.service is up to date",
     )
     assert json.loads(forked.stead("svc", "status", "--json").stdout)[0]["pid"] == pid
+    # The first run reloads once for each of its two units, and the second run does not reload.
     assert (tmp_path / "log").read_text().splitlines().count("systemctl daemon-reload") == 2
 
 
@@ -140,6 +143,7 @@ def test_the_supervisor_knows_all_services_before_the_first_is_loaded(host, tmp_
     install_package(host, DB)
     result = bootstrap("--file", str(file))
     assert result.returncode == 0, result.stderr
+    # The `systemctl` stub copied the list at startup. The list is cleared once all are loaded.
     assert (tmp_path / "announced").read_text() == "db\nweb\n"
     assert read_announced_services(host.sup) == frozenset()
     assert 'group = "blue"' in (host.sup / "specs" / "web.spec").read_text()
@@ -173,6 +177,7 @@ def test_invalid_host_file_is_rejected_before_any_change(host, tmp_path):
     file = tmp_path / "host.toml"
     file.write_text("[services.web]\n")
     result = bootstrap("--file", str(file))
+    # The stubs wrote no log, so no system command ran.
     assert (result.returncode, (tmp_path / "log").exists()) == (3, False)
 
 
@@ -253,6 +258,7 @@ def test_supervisor_options_in_key_equals_value_form_are_recognized(host, tmp_pa
     )
     write_unit(settings)
     text = (tmp_path / "etc/systemd/system/stead.service").read_text()
+    # The unit has the explicit zone and the token, but not the instance's own zone.
     assert ("--zone=rack-1" in text, "eu-west-1a" in text, "STEAD_TOKEN=aws-sts" in text) == (
         True,
         False,

@@ -19,13 +19,17 @@ from tests.support.depot.simulator import ident, make_package
         ("2.34", "acme/web", "amazon-linux", "ok"),
         ("2.36", "acme/web", "ubuntu", "ok"),
         ("2.41", "acme/web", "ubuntu", "warning"),
-        ("2.36", "acme/web/9", "amazon-linux", "ok"),
-        ("2.41", "acme/web", "/stead/prod/image", "ok"),
+        ("2.36", "acme/web/9", "amazon-linux", "ok"),  # No local build has version 9.
+        ("2.41", "acme/web", "/stead/prod/image", "ok"),  # A custom image is not checked.
     ],
 )
 def test_glibc_requirement_of_the_latest_build_is_checked_against_the_image(
     tmp_path, monkeypatch, needed, service, image, outcome
 ) -> None:
+    """Amazon Linux has glibc 2.34, and Ubuntu has 2.39.
+
+    A mismatch is an error only for an exact release, because a channel may have another build.
+    """
     warnings = []
     monkeypatch.setenv("STEAD_ROOT", str(tmp_path))
     monkeypatch.setattr(image_glibc, "warn", warnings.append)

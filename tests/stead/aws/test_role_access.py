@@ -41,6 +41,7 @@ def test_unit_creates_the_rules_at_each_start() -> None:
         for line in render_metadata_unit().splitlines()
         if line.startswith("ExecStart=")
     ]
+    # Three commands prepare the table and chain. Two rules (IPv4 and IPv6) reject non-root users.
     assert lines[0] == "nft add table inet stead_metadata"
     assert all("meta skuid != { 0" in line and line.endswith("reject'") for line in lines[3:])
     assert len(lines) == 5
@@ -89,6 +90,7 @@ def test_only_root_and_named_users_reach_the_address(tmp_path: Path) -> None:
         timeout=60,
         check=False,
     )
+    # Root and user 4321 can connect, but user 1234 cannot.
     assert (result.returncode, result.stdout, result.stderr) == (0, "True False True\n", ""), (
         json.dumps(commands)
     )

@@ -34,7 +34,9 @@ ME, DEAD = bytes([1]) * 16, bytes([2]) * 16
 
 
 def test_load_balancer_type_of_the_provider_is_parsed(shelf):
-    assert LoadBalancer.parse("shelf-balancer:web,port=80").drain_s == 5.0
+    assert (
+        LoadBalancer.parse("shelf-balancer:web,port=80").drain_s == 5.0
+    )  # The provider's default.
     with pytest.raises(FormatError, match="unknown key 'zone' for shelf-balancer"):
         LoadBalancer.parse("shelf-balancer:web,zone=a")
     with pytest.raises(FormatError) as caught:
@@ -51,6 +53,7 @@ def test_targets_are_removed_only_after_their_instance_is_terminated(shelf):
     (shelf / "instances").mkdir()
     for target in ("one:80", "two:80"):
         (targets / target).write_text("healthy")
+    # This host is instance "one", and the unreachable host is instance "two".
     dead_host_targets = HostTargets(
         instance="two", account="shelf", region="here", targets=(("shelf-balancer:web", "two:80"),)
     )

@@ -1,4 +1,7 @@
-"""Tests that `stead aws doctor` reports each misconfiguration with a fix, using moto as AWS."""
+"""Tests that `stead aws doctor` reports each misconfiguration with a fix, using moto as AWS.
+
+Exit code 12 means that a check failed.
+"""
 
 import asyncio
 import json
@@ -155,6 +158,7 @@ def test_each_missing_permission_is_reported(aws, fleet, require_imdsv2):
         if feature not in ("dns", "dns-namespace", "ring-snapshot", *OPTIONAL_FEATURES)
     )
     permissions = sorted({action for actions in checked for action in actions} - WITHOUT_PROBE)
+    # Reserve the first rule, which `refuse` replaces for each permission in turn.
     aws.rules.insert(0, lambda _: None)
 
     def refuse(permission):
@@ -173,6 +177,7 @@ def test_each_missing_permission_is_reported(aws, fleet, require_imdsv2):
     ):
         (missing,) = filter_problems(findings)
         assert missing.description.startswith(f"{permission} is missing (required for "), missing
+        # The impact quotes AWS's error message, which is "because" in the stub.
         assert (missing.impact, missing.fix) == (
             "because",
             f"allow {permission} in the policy of user moto",

@@ -113,6 +113,7 @@ def compare(*options: str) -> Any:
 @pytest.mark.slow
 def test_a_template_is_compared_with_the_running_stack(aws: AwsProxy) -> None:
     """moto does not report replacements, so the test adds one to its response."""
+    # Before the stack exists, the command exits with 5 (not found).
     missing = compare()
     assert (missing.returncode, "stack fleet: does not exist" in missing.stderr) == (5, True), (
         missing.stderr
@@ -143,6 +144,7 @@ def test_a_template_is_compared_with_the_running_stack(aws: AwsProxy) -> None:
         "replaced",
         "changed in place",
     )
+    # The preview leaves no change set behind and does not update the stack.
     assert cloudformation.list_change_sets(StackName="fleet")["Summaries"] == []
     (stack,) = cloudformation.describe_stacks(StackName="fleet")["Stacks"]
     assert stack["StackStatus"] == "CREATE_COMPLETE"

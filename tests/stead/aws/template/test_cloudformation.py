@@ -85,6 +85,7 @@ def test_a_stack_is_created_updated_and_deleted(aws, name):
             )
 
         async def get_group_sizes():
+            """Return the minimum size and the instance count of each group of service hosts."""
             response = await connection.call("autoscaling", "DescribeAutoScalingGroups")
             groups = [
                 group
@@ -117,6 +118,7 @@ def test_a_stack_is_created_updated_and_deleted(aws, name):
             assert (status, await get_group_sizes()) == ("CREATE_COMPLETE", [(3, 3)])
             assert outputs.keys() == template["Outputs"].keys()
             databases = (await connection.call("rds", "DescribeDBInstances"))["DBInstances"]
+            # There is one database if the template declares it, and otherwise none.
             assert len(databases) == ("Database" in template["Resources"])
             assert all(
                 (database["StorageEncrypted"], database["PubliclyAccessible"]) == (True, False)

@@ -1,6 +1,8 @@
 """Tests for the command line of `stead aws template`.
 
 The template embeds a host file, a TOML file that lists the services each host runs.
+A service's `publish` setting lists who may connect to it when it is isolated. Exit code 2 means a
+usage error, and 3 means invalid input.
 """
 
 import json
@@ -57,6 +59,7 @@ def test_hosts_may_assume_only_the_roles_of_their_services(tmp_path):
     options = ("--file", str(file), "--service", "acme/web", "--service-role", f"web={policy}")
     result = run_template(*options, "--vpc-endpoints", "--nat-gateways", "1", "--json")
     web = extract_host_file(result)["service"]["web"]
+    # The test's renderer replaces a CloudFormation reference with its lowercase name.
     assert (web["isolate"], web["aws_role"]) == (True, "servicewebrole.arn")
     assert extract_host_file(result)["config"]["worker.default"] == {"greeting": "${NAME}"}
     resources = json.loads(result.stdout)["Resources"]
@@ -84,6 +87,7 @@ def test_service_role_without_policies_publishes_ports_and_sets_empty_policy_lis
 
 @pytest.mark.parametrize("values", [["api"], ["a-b=uploads"], ["a-b="], ["a-b", "a_b"]])
 def test_an_unusable_service_role_is_refused(values):
+    """The cases are an unknown service, a non-ARN policy, an empty policy and colliding names."""
     options = [f"--service-role={value}" for value in values]
     assert run_template("--service", "acme/a-b", "--service", "acme/a_b", *options).returncode == 2
 
@@ -102,6 +106,10 @@ def test_host_file_is_validated_when_the_template_is_generated(tmp_path):
 
 
 def test_operators_option_locks_the_ring_and_permits_the_initial_services(tmp_path):
+    """A locked ring (cluster) accepts only changes that a listed operator has signed.
+
+    `any-host GROUP` permits every host to run that service group.
+    """
     line = write_key(tmp_path, "ann")
     file = tmp_path / "host.toml"
     file.write_text('[service.web]\nident = "acme/web"\n')
@@ -109,6 +117,7 @@ def test_operators_option_locks_the_ring_and_permits_the_initial_services(tmp_pa
     text = run_template(*options).stdout
     assert all(part in text for part in (line, "any-host web.default", "--operators /etc/stead/"))
     assert "any-host" not in run_template(*options, "--ring-fingerprint", "0" * 32).stdout
+    # A configuration in the host file would be unsigned, so it is rejected.
     file.write_text('[service.web]\nident = "acme/web"\n[config."web.default"]\nport = 1\n')
     assert run_template(*options).returncode == 2
 
@@ -130,11 +139,8 @@ def test_invalid_option_combinations_suggest_a_fix():
     result = run_template("--vpc", "vpc-1")
     assert (result.returncode, "must be used together with --subnet" in result.stderr) == (2, True)
     result = run_template("--format", "terraform", "--json")
-    assert (result.returncode, "remove one of the two options" in result.stderr, result.stdout) == (
-        2,
-        True,
-        "",
-    )
+    assert (result.returncode, result.stdout) == (2, "")
+    assert "remove one of the two options" in result.stderr
 
 
 def test_services_on_a_stock_image_need_a_depot(tmp_path):
@@ -155,6 +161,7 @@ def test_template_above_the_inline_size_limit_suggests_s3_bucket_option():
 
 def test_every_isolated_service_admits_its_load_balancer(tmp_path):
     balancer = 'load_balancers = ["aws-target-group:web,port=81"]\n'
+    # Each service's settings and its expected `publish` value. An address range is kept as it is.
     cases = {
         "plain": (f"{balancer}isolate = true", ["any"]),
         "group": (f'{balancer}isolate = true\npublish = ["a.default"]', ["a.default", "any"]),

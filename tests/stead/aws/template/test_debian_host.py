@@ -214,8 +214,10 @@ def test_a_host_serves_before_and_after_a_reboot_and_drains_without_a_failed_req
         assert (instance, PORT) in balancer.serving()
         assert scenario.s3.head_object(Bucket="ring", Key="prod.snapshot")["ContentLength"] > 0
         if image:
+            # The Amazon Linux image has stubs for the AWS CLI and dnf, which log their calls.
             assert (host.disk / "var/log/stand-ins").read_text() == "aws\ndnf\n"
 
+        # Reboot the host.
         host.shut_down()
         assert not passes_health_check((instance, PORT))
         host.boot()
@@ -227,6 +229,7 @@ def test_a_host_serves_before_and_after_a_reboot_and_drains_without_a_failed_req
             within_s=READY_S,
         )
 
+        # Add a second target, then terminate the host under load.
         other = OtherServer(("127.0.0.1", 0), OtherHost)
         balancer.targets["i-other", other.server_port] = RegisteredTarget(time.monotonic())
         until("both hosts receive requests", lambda: len(balancer.serving()) == 2)

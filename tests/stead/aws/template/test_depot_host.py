@@ -54,6 +54,7 @@ def test_a_new_image_script_or_generation_replaces_only_the_depot_instance():
         "Depot",
         "DepotTemplate",
     }
+    # An operator changes the DepotGeneration parameter to force a new instance.
     assert find_replaced(old, old, {"DepotGeneration"}) == {
         "DepotGeneration",
         "Depot",

@@ -15,6 +15,7 @@ from tests.support.aws.fleets import FLEETS
 
 PATH = f"{os.defpath}:/usr/sbin:/sbin"
 pytestmark = pytest.mark.skipif(not shutil.which("mkfs.ext4", path=PATH), reason="needs e2fsprogs")
+# A line of `lsblk` output: the device name and its serial number, which is the volume ID.
 NVME = "ebs vol0123"
 COMMAND_STUBS = """\
 lsblk() { echo 'root vol0999'; echo 'store AWS1A2B3C'; [ "$(grep -c sleep log)" -lt 3 ] || echo "$DISK"; }

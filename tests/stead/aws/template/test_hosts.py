@@ -35,6 +35,10 @@ def test_stack_waits_for_one_signal_per_host():
     ("name", "should_wait"), [("plain", True), ("depot", False), ("depot-without-state", False)]
 )
 def test_creation_waits_for_services_unless_the_depot_is_new_too(name, should_wait):
+    """A new depot (package server) is empty, so the hosts cannot start their services yet.
+
+    They then signal success early with `stead-launch signal`, and Terraform does not wait either.
+    """
     assert ("stead-launch signal" not in render_host_script(FLEETS[name])) is should_wait
     assert (
         build_terraform_resources(FLEETS[name])["host_scaling"]["wait_for_capacity_timeout"] != "0"

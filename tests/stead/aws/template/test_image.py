@@ -72,6 +72,7 @@ def test_recipe_name_changes_with_the_archive() -> None:
         for fleet in (PLAIN, Fleet(archive=ARCHIVE, archive_sha256=SHA256[::-1]))
         for kind in ("Component", "Recipe")
     ]
+    # For each archive, the component and the recipe share a name.
     assert names[0] == names[1] != names[2] == names[3]
 
 

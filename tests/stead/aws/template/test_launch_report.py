@@ -1,6 +1,7 @@
 """Tests for the shell script with which a new host reports its launch result to AWS.
 
-A short stub script replaces the installation.
+A short stub script replaces the installation. `launch(script)` returns True if systemd would retry
+the launch, so `assert not launch(...)` means that the launch has reached a final result.
 """
 
 import json
@@ -107,6 +108,7 @@ def read_stored_failure():
 
 
 def test_a_failure_is_reported_once_and_retried_until_it_is_fixed(group, launch):
+    """An instance refresh that starts after the failure was reported is not cancelled."""
     assert launch(FAILURE)
     group.start_refresh()
     assert launch(FAILURE)
@@ -142,6 +144,7 @@ def test_a_host_that_reports_nothing_replaces_no_healthy_host(group):
 
 def test_any_output_becomes_valid_json(launch):
     launch(r"""printf '"a"\\ {{b}}\t\377 %%s\nlast'; exit 1""")
+    # Quotes, backslashes and braces are replaced, and unprintable bytes become spaces.
     assert read_stored_failure()["because"] == "'a'/ ((b)) %s last"
 
 
@@ -179,6 +182,7 @@ def test_a_temporary_error_is_retried_at_once(aws, group, launch, response):
 
 @pytest.mark.parametrize("code", ["Throttling", "AccessDenied"])
 def test_the_unit_repeats_a_refused_signal_without_installing_again(aws, group, launch, code):
+    """The second launch would fail if it ran the installation again."""
     fail_calls(aws, "SignalResource", query_error(code))
     assert launch("true")
     aws.rules.pop(0)
@@ -232,6 +236,7 @@ def test_an_old_failure_does_not_cancel_the_refresh_that_repairs_it(tmp_path, aw
     fail_calls(aws, "DescribeAutoScalingInstances", query_error("AccessDenied"))
     launch(FAILURE)
     aws.rules.pop(0)
+    # Backdate the stored failure.
     os.utime(tmp_path / "state" / "detail", (0, 0))
     group.start_refresh()
     launch(FAILURE)

@@ -233,6 +233,7 @@ def assert_hosts_find_the_volume(deployment, volume):
 
 @pytest.mark.parametrize("is_upgrade", [False, True], ids=["new", "ef783e63"])
 def test_the_depot_keeps_its_volume_and_name_through_the_life_of_a_stack(deployment, is_upgrade):
+    """The upgrade starts from the template of commit ef783e63, whose hosts use the depot's IP."""
     template = build_fleet_template(deployment.fleet, load_permissions())
     deployment.deploy(deployment.read_released_template() if is_upgrade else template, Hosts=1)
     volume = deployment.ids["DepotVolume"]
@@ -249,15 +250,18 @@ def test_the_depot_keeps_its_volume_and_name_through_the_life_of_a_stack(deploym
     assert_hosts_find_the_volume(deployment, volume)
 
     depot = deployment.ids["Depot"]
+    # Scaling out keeps the depot instance.
     deployment.deploy(template, Hosts=2)
     wait_until(lambda: len(deployment.list_hosts()) == 2)
     assert deployment.ids["Depot"] == depot
 
     hosts = deployment.list_hosts()
+    # A new generation replaces the depot instance, but no hosts.
     deployment.deploy(template, Hosts=2, DepotGeneration=2)
     assert deployment.read_instance(depot)["State"]["Name"] == "terminated"
     assert deployment.list_hosts() == hosts
     assert_hosts_find_the_volume(deployment, volume)
 
+    # Deleting the stack retains the volume.
     deployment.delete()
     wait_until(lambda: deployment.list_attached(volume) == [])

@@ -200,6 +200,8 @@ def test_option_grants_exactly_the_permissions_it_uses(
 
     called = asyncio.run(record_calls())
     assert called <= list_granted_actions(**options), "the role lacks a permission"
+    # Every permission that the option adds must be used. Without an option, this applies to the
+    # base role.
     assert called >= (
         list_granted_actions(**options) - list_granted_actions()
         if options

@@ -82,7 +82,5 @@ def test_command_accepts_archive_options_and_suggests_them_when_missing() -> Non
     assert result.returncode == 0, result.stderr
     assert SHA256 in str(json.loads(result.stdout)["Resources"]["HostTemplate"])
     result = forked.stead("aws", "template", env=environment)
-    assert (
-        result.returncode,
-        "next: run make release, then pass --archive URL --sha256 HEX" in result.stderr,
-    ) == (2, True)
+    assert result.returncode == 2  # A usage error.
+    assert "next: run make release, then pass --archive URL --sha256 HEX" in result.stderr

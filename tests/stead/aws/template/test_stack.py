@@ -217,7 +217,8 @@ def test_private_hosts_have_no_public_address_and_use_nat_gateways():
         "HostSubnetBWay": "SubnetBNat",
         "HostSubnetCWay": "SubnetBNat",
     }
-    # S3 traffic through the gateway endpoint is free.
+    # S3 traffic through the gateway endpoint is free, so the public route table and all three
+    # private ones use it.
     assert len(get_resources(fleet, "EC2::VPCEndpoint")["BucketEndpoint"]["RouteTableIds"]) == 4
     balancer = get_resources(fleet, "ElasticLoadBalancingV2::LoadBalancer")["Balancer"]
     assert [entry["Ref"] for entry in balancer["Subnets"]] == ["SubnetA", "SubnetB", "SubnetC"]
@@ -296,7 +297,7 @@ def test_the_number_of_hosts_is_fixed_unless_the_group_scales():
         build_fleet_template(FLEETS[name], load_permissions())["Parameters"]["MaxHosts"]["Default"]
         for name in ("plain", "all-options-of-hosts")
     ]
-    assert max_hosts == [0, 6]
+    assert max_hosts == [0, 6]  # 0 selects a fixed size, and 6 is twice the default size.
 
 
 def test_monitoring_options_are_passed_to_the_supervisor():
@@ -385,6 +386,8 @@ def test_stateless_depot_can_access_only_its_own_storage():
     assert {action for entry in statements for action in entry["Action"]} == load_permissions()[
         "depot"
     ].keys() - volume_actions
+    # The bucket, its objects, the database password, the secrets key (read and create), and the
+    # stack (for signals).
     assert [entry["Resource"] for entry in statements] == [
         {"Fn::GetAtt": ["DepotBucket", "Arn"]},
         {"Fn::Sub": "${DepotBucket.Arn}/*"},
@@ -501,6 +504,7 @@ def test_installation_retries_pip_and_is_idempotent(tmp_path):
         subprocess.run(["sh", "-c", f"sleep() {{ :; }}\n{script}"], check=True)
     venv_call, *pip_calls = log.read_text().splitlines()
     assert venv_call == f"python -m venv {tmp_path / 'stead'}"
+    # The first run needs three attempts, and the second run needs one.
     assert pip_calls == [f"pip install --quiet stead[aws] @ {WHEEL}"] * 4
 
 

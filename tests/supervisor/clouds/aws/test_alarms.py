@@ -62,6 +62,7 @@ def test_alarm_delays_the_start_of_a_rollout_and_later_rolls_it_back(
     assert "alarm errors is in ALARM since" in explanation
     assert "the test wants it; use --now to override" in explanation
 
+    # Missing data does not block the rollout. The alarm fires again after the first member.
     set_alarm_state("INSUFFICIENT_DATA")
     cluster.until(
         "the first member is done",

@@ -115,12 +115,13 @@ def test_zone_propagation_and_permission_errors_are_reported(aws, monkeypatch):
     zone = Zone(aws)
     with pytest.raises(NotFoundError, match="no public hosted zone"):
         add_challenge(name="_acme-challenge.example.net")
+    # A record that does not propagate in time is removed again.
     monkeypatch.setattr(txt_records, "PROPAGATION_TIMEOUT_S", 0.0)
     stub_pending_changes(aws, 1)
     with pytest.raises(UnavailableError, match="not INSYNC"), publish_challenge():
         pass
     assert zone.values() == []
-    Zone(aws)
+    Zone(aws)  # A second zone of the same name makes the choice ambiguous.
     with pytest.raises(ConflictError) as caught:
         add_challenge()
     assert "aws-route53:ZONE_ID" in caught.value.next

@@ -1,6 +1,8 @@
 """Tests for how a new depot (package server) instance takes over the EBS data volume.
 
-The instance must wait until CloudFormation has created or released the volume.
+The instance must wait until CloudFormation has created or released the volume. `device` is where
+the old instance has it attached. Older templates used `LEGACY_DEVICE`, and upgrading from them
+requires the old instance to be stopped.
 """
 
 import asyncio
@@ -88,6 +90,7 @@ def attach(account, owner=STACK):
     ids=["create", "replace", "upgrade"],
 )
 def test_the_volume_is_attached_once_after_the_stack_has_released_it(options):
+    """Each injected error occurs once, and the call is retried."""
     account = FakeAccount(
         **options, errors={"SignalResource": "AccessDenied", "AttachVolume": "IncorrectState"}
     )
@@ -114,6 +117,7 @@ def test_an_unsafe_update_fails_before_the_old_instance_loses_the_volume(options
 def test_a_volume_that_stays_in_use_is_never_taken():
     account = FakeAccount(device=DEVICE)
     with pytest.raises(UnavailableError, match="vol-1 is in-use"):
+        # With a volume ID instead of a stack, as under Terraform, no signal is sent.
         attach(account, "vol-1")
     assert account.events == []
 

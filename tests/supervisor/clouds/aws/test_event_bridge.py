@@ -19,7 +19,8 @@ EVENTS = [
 def send(*responses: Any) -> tuple[list[Event], SteadError | None]:
     """Send EVENTS to a stub, and return the accepted events and the error.
 
-    Each response is an exception to raise, or maps entry indexes to error codes.
+    Each response is an exception to raise, or maps entry indexes to error codes. A batch holds ten
+    events, so there are two calls.
     """
     remaining = iter(responses)
 

@@ -196,6 +196,7 @@ def test_an_instance_needs_only_its_tag_and_its_role(aws: AwsProxy, tmp_path: Pa
 def test_instance_that_does_not_match_is_rejected(
     ring: tuple[RealSupervisor, str], tmp_path: Path
 ) -> None:
+    """The reason appears only in the member's journal and is not revealed to the rejected host."""
     first, fingerprint = ring
     reason = "the tag ring is test, not prod"
     assert reason not in attempt_join(

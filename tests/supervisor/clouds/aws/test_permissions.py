@@ -84,6 +84,7 @@ def test_no_permission_is_missing_or_unused() -> None:
         if feature not in INDIRECT
         for action in actions
     }
+    # The depot makes these calls through obstore, and the previous test checks them.
     declared -= set().union(*OBJECT_STORE.values()) - called
     assert sorted(declared) == sorted(
         {get_iam_action("s3", call).partition(":")[2] for call in called - NEEDS_NO_PERMISSION}

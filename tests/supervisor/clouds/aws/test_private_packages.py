@@ -57,6 +57,7 @@ def test_private_package_is_installed_with_the_instance_role(
         }
         anonymous_env = base_env | {"STEAD_ROOT": str(host.path), "STEAD_DEPOT_URL": server.url}
         refused = forked.stead("pkg", "install", "t/web", env=anonymous_env)
+        # To an anonymous client, a private package is "not found" (exit code 5).
         assert refused.returncode == 5, refused.stderr
         role_env = anonymous_env | {"STEAD_TOKEN": "aws-sts"}
         result = forked.stead("pkg", "install", "t/web", env=role_env, timeout_s=300)
@@ -66,6 +67,7 @@ def test_private_package_is_installed_with_the_instance_role(
         with run_supervisor(second, env=role_env | {"STEAD_ROOT": str(second.path)}) as supervisor:
             supervisor.load("t/web", wait_s=300)
             supervisor.until_state("web", "ready")
+        # The depot issued one read-only token to the CLI and one to the supervisor.
         token_list = server.stead(
             "depot", "token", "list", "--data", str(tmp_path / "data"), "--json"
         )

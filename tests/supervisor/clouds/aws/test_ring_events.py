@@ -88,7 +88,7 @@ def test_each_event_is_sent_once_when_the_sender_fails_over(tmp_path: Path, aws:
             return [row["body"]["sent"] for row in rows if report_key in row["key"]]
 
         def roll_out(count: int) -> set[str]:
-            """Run a rollout and return the hosts that sent its events."""
+            """Run rollout number `count` and return the hosts that sent its events."""
             before = len(bus.events)
             third.send_command(
                 "deploy start", group="web.default", release=RELEASE, by="ann", wait_s=60
@@ -104,6 +104,7 @@ def test_each_event_is_sent_once_when_the_sender_fails_over(tmp_path: Path, aws:
         assert roll_out(2) == {"second"}
         third.until(
             "the third host knows which events were sent",
+            # Two hosts have each sent the two events of one rollout.
             lambda: [len(sent) for sent in list_sent_events()].count(2) == 2,
         )
         os.killpg(second.process.pid, signal.SIGKILL)

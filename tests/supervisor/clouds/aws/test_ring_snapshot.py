@@ -31,6 +31,7 @@ def test_write_with_an_outdated_version_is_rejected():
     async def write_twice(aws):
         stored = S3Object(aws, URL)
         for data in (b"first", b"second"):
+            # The argument of `read` is a size limit in bytes.
             _, version = await stored.read(100)
             assert await stored.write(data, replacing=version)
             assert not await stored.write(b"outdated", replacing=version)
@@ -63,6 +64,7 @@ def test_state_survives_replacing_the_only_host_and_scaling_to_zero(aws, tmp_pat
                 host.send_command("deploy status", group="web.default")["quarantine"]
             )
 
+        # The first host stores a setting and a secret, and quarantines a crashing release.
         (first,) = launch(1)
         first.until(
             "the first snapshot is saved",
@@ -80,9 +82,11 @@ def test_state_survives_replacing_the_only_host_and_scaling_to_zero(aws, tmp_pat
             ),
         )
 
+        # Its replacement starts while it is still running.
         (second,) = launch(1)
         assert_state_restored(second)
         terminate(first)
         terminate(second)
+        # With no host left, new hosts can only get the state from S3.
         for host in launch(2):
             assert_state_restored(host)

@@ -205,6 +205,7 @@ env = {{ secret = "env:PLANTED" }}
     assert other.send_command("ring records", prefix="group/web.default/secret/", reveal=True)[
         "rows"
     ], "the api host should replicate the encrypted secret"
+    # Make sure that the memory scan has processes to search.
     assert len(list_pids(other)) >= 2
     assert find_secrets(other, in_memory=True) == set()
     assert any("memory" in occurrence for occurrence in find_secrets(first, in_memory=True)), (

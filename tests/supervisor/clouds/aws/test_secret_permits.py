@@ -102,6 +102,7 @@ def test_a_new_host_gets_the_secrets_by_its_role(aws: AwsProxy, tmp_path: Path) 
                 in old.log()
             )
             assert "is not encrypted for this host" in other.service_status("web")["because"]
+            # The rejected host cannot grant itself access by changing the rules.
             error_output = stead(
                 other,
                 "config",
@@ -109,6 +110,6 @@ def test_a_new_host_gets_the_secrets_by_its_role(aws: AwsProxy, tmp_path: Path) 
                 "web.default",
                 "--rules",
                 str(tmp_path / "rules.toml"),
-                code=8,
+                code=8,  # Permission denied.
             )
             assert "can only be set from a host that can read the secrets" in error_output

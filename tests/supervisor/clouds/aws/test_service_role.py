@@ -62,8 +62,9 @@ def test_a_service_gets_only_its_own_role(
     other_credentials = root.service(OTHER) / "aws-role" / "credentials.json"
     result_file = root.service(WEB) / "data" / "result"
     with run_supervisor(root, env=host_env) as host:
-        # The endpoints keep the application's SDK on loopback. The host's credentials are in the
-        # environment of the holder.
+        # The endpoints keep the application's SDK on loopback. The application tries to use the
+        # other service's role and credentials file, and to read the host's credentials from the
+        # environment of Stead's parent process.
         command = (
             f"env AWS_ENDPOINT_URL={aws.url} AWS_EC2_METADATA_SERVICE_ENDPOINT={imds.url} {PYTHON} "
             f"{root.package(web)}/app.py {get_role_arn('other')} {other_credentials} "
@@ -77,12 +78,14 @@ def test_a_service_gets_only_its_own_role(
         result = json.loads(result_file.read_text())
         assert_has_only_own_role(result, WEB)
         assert (imds.request_counts, imds.tokens) == ({}, {})
-        # The file permissions also keep out the services that have no private view.
+        # The file permissions also keep out services that are not isolated.
         assert stat.S_IMODE(other_credentials.stat().st_mode) == 0o640
         assert (other_credentials.owner(), other_credentials.group()) == ("root", f"hab-{OTHER}")
 
+        # A role that the host may not assume is rejected.
         with pytest.raises(DeniedError):
             host.load(f"t/{WEB}", force=True, aws_role=get_role_arn("foreign"))
+        # After a supervisor restart, `svc exec` has the same access as the service.
         host.kill_supervisor()
         assert host.until_state(WEB, "ready")["pid"] == pid
         exec_result = forked.stead(

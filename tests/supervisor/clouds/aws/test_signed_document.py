@@ -1,4 +1,7 @@
-"""Tests for verifying the signature of an EC2 instance identity document."""
+"""Tests for verifying the signature of an EC2 instance identity document.
+
+`get_signing_identity()[1]` is the certificate of the test's signing key.
+"""
 
 from base64 import b64decode, b64encode
 
@@ -52,8 +55,8 @@ def test_malformed_certificate_is_rejected():
         "AAAA",
         "é",
         "MIAG",
-        b64encode(b"\x30\x80" * 50).decode(),
-        b64encode(b"\x30\x80" + b"\x04\0" * 8000).decode(),
+        b64encode(b"\x30\x80" * 50).decode(),  # Deeply nested ASN.1 sequences.
+        b64encode(b"\x30\x80" + b"\x04\0" * 8000).decode(),  # Too many elements.
         "A" * 30_000,
     ],
 )

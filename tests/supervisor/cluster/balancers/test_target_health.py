@@ -50,6 +50,7 @@ def test_unhealthy_target_is_detected_quickly(tmp_path, aws, monkeypatch):  # no
             )
             host.load("t/web", load_balancers=["aws-target-group:web"])
             hosts[host.send_command("sup status")["member_id"]] = host, (f"i-{number}", 80)
+        # The host with the lowest member ID polls, so the other host's target is made unhealthy.
         (first, _), (second, endpoint) = (hosts[member_id] for member_id in sorted(hosts))
         first.until("both are healthy", lambda: get_health(first)[0] and get_health(second)[0])
         unhealthy.add(endpoint)

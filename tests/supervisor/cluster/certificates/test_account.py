@@ -44,19 +44,26 @@ def test_account_is_trusted_only_if_its_author_could_read_the_previous_one(
         )
 
     def load_trusted_fields() -> Any:
+        """Return the account's fields except `seed` and `before`, or None if there is no
+        account.
+        """
         trusted_account = account.load_trusted_account(supervisor, GROUP)
         return trusted_account and trusted_account.fields
 
     assert load_trusted_fields() is None
+    # The first account is trusted, because there is nothing to compare it with.
     store(seed="planted before the first one")
     assert load_trusted_fields() == {}
     (planted_digest,) = account._read_known_digests(supervisor, GROUP)
+    # A new seed is trusted if it lists the previous account's digest.
     store(seed="one", before=[planted_digest])
     assert load_trusted_fields() == {}
+    # Updates that keep the seed are trusted.
     store(seed="one", key="of one host")
     assert load_trusted_fields() == {"key": "of one host"}
     store(seed="one", key="of another host at the same time")
     assert load_trusted_fields() == {"key": "of another host at the same time"}
+    # Without the current seed or digest, an account is rejected. An outdated digest is not enough.
     for fields in ({"seed": "two"}, {"seed": "two", "before": [planted_digest]}, {"key": "x"}, {}):
         store(**fields)
         with pytest.raises(DeniedError):

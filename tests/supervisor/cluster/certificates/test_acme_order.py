@@ -157,6 +157,7 @@ def test_a_revoked_certificate_is_due_for_renewal_at_once(authority: Pebble, sit
 
 
 def test_a_request_is_repeated_while_its_nonce_is_rejected(tmp_path: Path) -> None:
+    """Pebble rejects 50% of nonces. `answers` shows that an order reached its challenges."""
     with pebble(tmp_path, bad_nonces=50) as authority:
         assert all("answers" in run_order(authority, None) for _ in range(3))
 
@@ -170,7 +171,7 @@ def test_wildcard_is_validated_through_dns(authority: Pebble) -> None:
         error = run_order(authority, None, "*.example.org", dns=read_key_file(KEY_FILE, address))[
             "error"
         ]
-    assert error["type"] == "update"
+    assert error["type"] == "update"  # The DNS update failed.
     assert "has no zone for _acme-challenge.example.org" in error["detail"]
 
 
@@ -204,8 +205,10 @@ def test_validation_is_requested_only_after_the_record_is_visible(
     ):
         with monkeypatch.context() as changed:
             changed.setattr(visibility, "PROPAGATION_TIMEOUT_S", 0.0)
+            # The name server hides the record from one query.
             server.late = 1
             assert "is still missing on 127.0.0.1" in order_in_process()["error"]["detail"]
+        # A request to /chalZ asks Pebble to validate a challenge.
         assert not [path for path in proxy.paths if path.startswith("/chalZ")]
         assert "certificate" in order_in_process()
         assert [path for path in proxy.paths if path.startswith("/chalZ")]

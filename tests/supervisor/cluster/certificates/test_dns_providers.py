@@ -1,6 +1,8 @@
 """Tests for the providers that publish ACME DNS-01 challenge records.
 
 The DNS server and Cloudflare are fakes on loopback. The AWS tests cover Route 53.
+`server.late` counts down the TXT queries that still get an empty response. An error's `next` is its
+suggested fix, and `with_next` returns the message including that fix.
 """
 
 from __future__ import annotations
@@ -123,7 +125,7 @@ def test_malformed_provider_is_rejected_without_revealing_the_token(
 )
 def test_settings_that_cannot_be_read_are_an_error(provider_settings: Mapping[str, Any]) -> None:
     with pytest.raises(FormatError):
-        open_provider(provider_settings, {}, ())
+        open_provider(provider_settings, environ={}, allowed_programs=())
 
 
 # --- visibility
@@ -145,10 +147,8 @@ def test_a_record_that_stays_invisible_is_an_error_and_is_deleted(
     monkeypatch.setattr(visibility, "PROPAGATION_TIMEOUT_S", 0.0)
     server.late = 100
     error = capture_error(read_key_file(KEY_FILE, address))
-    assert ("is still missing on 127.0.0.1" in error.cause, error.next) == (
-        True,
-        f"dig TXT {NAME} @127.0.0.1",
-    )
+    assert "is still missing on 127.0.0.1" in error.cause
+    assert error.next == f"dig TXT {NAME} @127.0.0.1"
     assert server.texts == {}
 
 
@@ -192,7 +192,7 @@ def test_cloudflare_keeps_other_values_of_the_name(api: FakeCloudflare, server: 
 
 
 def test_cloudflare_takes_over_the_record_of_an_order_that_was_killed(api: FakeCloudflare) -> None:
-    asyncio.run(open_provider(CLOUDFLARE, {}, ()).add(NAME, "answer"))
+    asyncio.run(open_provider(CLOUDFLARE, environ={}, allowed_programs=()).add(NAME, "answer"))
     with publish_challenge(CLOUDFLARE):
         assert len(api.records) == 1
     assert api.records == {}
@@ -200,11 +200,9 @@ def test_cloudflare_takes_over_the_record_of_an_order_that_was_killed(api: FakeC
 
 def test_cloudflare_errors_are_classified(api: FakeCloudflare) -> None:
     error = capture_error({**CLOUDFLARE, "token": "w" * 40})
-    assert (type(error), "Invalid access token" in error.cause, "Zone:DNS:Edit" in error.next) == (
-        DeniedError,
-        True,
-        True,
-    )
+    assert type(error) is DeniedError
+    assert "Invalid access token" in error.cause
+    assert "Zone:DNS:Edit" in error.next
     assert "w" * 40 not in with_next(error)
     assert type(capture_error(CLOUDFLARE, "_acme-challenge.example.org")) is NotFoundError
     for response in (build_error(429, 971, "Please wait"), (502, b"<html>"), (200, [])):
@@ -274,11 +272,9 @@ def test_program_output_is_omitted_from_errors(tmp_path: Path) -> None:
         tmp_path, "echo its-password; echo its-password >&2; exit 3"
     )
     message = with_next(capture_error(provider_settings, allowed=(provider_settings["program"],)))
-    assert (
-        "exited with code 3" in message,
-        f"{provider_settings['program']} present {NAME}. test" in message,
-        "its-password" in message,
-    ) == (True, True, False)
+    assert "exited with code 3" in message
+    assert f"{provider_settings['program']} present {NAME}. test" in message
+    assert "its-password" not in message
 
 
 def test_allowed_programs_are_absolute_paths_and_reach_the_supervisor(tmp_path: Path) -> None:

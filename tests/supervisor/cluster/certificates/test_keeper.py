@@ -1,7 +1,11 @@
 """Tests for `stead certificate` and the `CertificateKeeper` that orders and installs certificates.
 
 The supervisor and the certificate authority (CA) are simulated. `authority.data` is the web
-service's data directory, where the certificate files are written.
+service's data directory, where the certificate files are written. The service appends "hup" to its
+`notes` file when it is reloaded. The CA's nth order yields the certificate "chain n".
+
+`code` is the expected exit code: 2 (usage), 3 (invalid input), 4 (untrusted), 5 (not found),
+6 (conflict), 7 (unavailable) or 8 (denied).
 """
 
 from __future__ import annotations
@@ -202,6 +206,7 @@ def test_unexpected_error_is_retried_with_backoff(
         host_with_ca, "add", "web", NAME, code=7
     )
     host_with_ca.wait(600)
+    # The order is retried, but only a few times in ten minutes.
     assert 2 <= len(authority.orders) <= 6
 
 
@@ -269,6 +274,7 @@ def test_forged_account_does_not_grant_access_to_the_next_private_key(
     assert "was replaced by a host" in run_certificate_cli(
         host, "authority", "web", "https://ca.example.com/dir", "--agree-tos", code=8
     )
+    # The operator recovers by naming the hosts that may read the new account.
     member_id = ring.identity.key.id.hex()
     run_certificate_cli(
         host, "authority", "web", "https://ca.example.com/dir", "--agree-tos", "--for", member_id
@@ -329,12 +335,14 @@ def test_the_authority_changes_only_after_it_has_issued_every_certificate(
 
     run_certificate_cli(host, "add", "web", NAME, other)
     before = capture_state()
+    # Order 3 succeeds but order 4 fails, so nothing changes.
     authority.errors = [None, DNS_ERROR]
     assert "NXDOMAIN; the previous CA and its certificates remain in use" in run_certificate_cli(
         host, *change, code=7
     )
     assert capture_state() == before
 
+    # The second attempt succeeds with orders 5 and 6.
     assert "stead certificate renew" not in run_certificate_cli(host, *change)
     chains, listing, _ = capture_state()
     assert chains == ["chain 5", "chain 6"]
@@ -342,6 +350,7 @@ def test_the_authority_changes_only_after_it_has_issued_every_certificate(
         new
     }
     run_certificate_cli(host, "renew", "web", NAME)
+    # Order 5 creates an account at the new CA, and later orders reuse its URI.
     assert [(order["directory"], "uri" in order["account"]) for order in authority.orders[4:]] == [
         (new, False),
         (new, True),
@@ -581,7 +590,8 @@ def test_conflicting_config_secret_is_reported_and_kept(
     ((_, description, advice),) = doctor_probes.find_certificate_problems(
         ListCertificates.read_reply(host.send_command("certificate list"))
     )
-    assert ("contains a value that is not" in description, forget in advice) == (True, True)
+    assert "contains a value that is not" in description
+    assert forget in advice
     assert authority.orders == []
     assert host.stead(*forget.split()[1:]).returncode == 0
     host.until(
@@ -648,6 +658,7 @@ def test_a_host_passes_on_the_dns_programs_that_it_allows(
 def test_an_account_binding_reaches_the_order_and_stays_with_the_account(
     host: SimulatedSupervisor, authority: FakeAuthority, tmp_path: Path
 ) -> None:
+    """An external account binding (EAB) needs both options, and a file with only the key."""
     key, file = "c2VjcmV0IG9mIHRoZSB0ZXN0cw", tmp_path / "eab.key"
     binding = ("--agree-tos", "--eab-kid", "kid-1", "--eab-key", str(file))
     assert "--eab-kid ID --eab-key FILE" in run_certificate_cli(

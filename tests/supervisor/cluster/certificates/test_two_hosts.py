@@ -1,6 +1,6 @@
 """Tests in which two real supervisors share certificates from Pebble, an ACME test CA.
 
-The test domain resolves to both hosts.
+The test domain resolves to both hosts. Exit code 6 means a conflict, and 7 means "unavailable".
 """
 
 from __future__ import annotations
@@ -123,6 +123,7 @@ def test_both_hosts_get_the_certificate_and_the_surviving_host_renews_it(
     )
 
     member_id = str(second.send_command("sup status")["member_id"])
+    # The listing warns while the second host has no access to the group's secrets.
     for option, expects_warning in (("--remove", True), ("--add", False)):
         result = forked.stead(
             "config", "secret-readers", "web", option, member_id, f"--root={first.root.path}"
@@ -131,6 +132,7 @@ def test_both_hosts_get_the_certificate_and_the_surviving_host_renews_it(
         assert ("cannot read it" in stead(first, "list")) is expects_warning
 
     wait_for_replication(first, second)
+    # The second host renews the certificate on its own.
     assert first.stop() == 0
     authority.point(NAME, "127.0.0.2")
     stead(second, "renew", "web", NAME)
@@ -204,4 +206,5 @@ def test_rate_limit_stops_orders_on_all_hosts_and_keeps_the_certificate(
             )
             assert "rate limit" in stead(host, "add", "web", NAME, code=7)
             assert read_chain(host) == original_chain
+    # Only the first renewal attempt reached the CA.
     assert proxy.paths == ["/dir", "/nonce-plz", "/order-plz"]

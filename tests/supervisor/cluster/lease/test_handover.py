@@ -8,6 +8,7 @@ from supervisor.cluster.lease.core.lease import LeaseOrders, Phase, Snapshot
 from tests.support.ring.lease_table import FULL_ELECTORATE, IDS, ElectorGroup
 
 ME, SECOND, THIRD = IDS
+# Orders are an operator's instructions, such as pinning the leader.
 NO_ORDERS = LeaseOrders()
 VOTED = Snapshot(accepted=7, holder=ME, holder_token=7)
 SNAPSHOTS = {SECOND: VOTED, THIRD: VOTED}
@@ -41,6 +42,7 @@ def test_elector_at_risk_requests_the_lease_last():
     lease = election.leases[ME]
     lease.next_request_at = 0.0
     snapshots = {member: election.leases[member].state for member in (SECOND, THIRD)}
+    # Ranked third, the host waits 2 s for each of the two others before it makes its request.
     for now, phase in ((0.1, Phase.IDLE), (3.9, Phase.IDLE), (4.1, Phase.PREPARE)):
         lease.update(
             now,

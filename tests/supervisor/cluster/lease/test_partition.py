@@ -127,8 +127,10 @@ def test_partitioned_leader_steps_down_before_another_host_leads(
             {name: get_lease_status(old_leader, name)["token"] for name in SERVICES},
             old_leader.service_status("reconfigures")["pid"],
         )
+        # The term is the lease's fencing token, and only the leader's environment has it.
         assert read_terms(old_leader)[-1] == f"term={tokens['environment']}"
         assert read_terms(old_leader)[-1] not in read_terms(other)
+        # Cut the leader off from the other hosts.
         net.part([0])
         for name in iter_failovers(other, tokens):
             row = old_leader.service_status(name)

@@ -40,11 +40,13 @@ PORT = {"FromPort": 9638, "ToPort": 9638}
             {"tcp", "udp"},
         ),
         ([{"IpProtocol": "-1", "Ipv6Ranges": [{"CidrIpv6": "2001:db8::/32"}]}], set()),
+        # The contents of a prefix list are unknown, so it is assumed to allow the host.
         ([{"IpProtocol": "-1", "PrefixListIds": [{"PrefixListId": "pl-1"}]}], set()),
     ],
 )
 def test_protocols_without_a_matching_ingress_rule_are_reported_as_blocked(
     rules, blocked_protocols
 ):
+    """Gossip needs port 9638 over both TCP and UDP. In a rule, protocol "-1" means all traffic."""
     assert set(find_blocked_hosts(rules, [HOST])) == blocked_protocols
-    assert find_blocked_hosts(rules, []) == {}
+    assert find_blocked_hosts(rules, []) == {}  # Without peers, nothing is blocked.

@@ -1,4 +1,8 @@
-"""Tests for registering hosts in DNS through Route 53 and AWS Cloud Map."""
+"""Tests for registering hosts in DNS through Route 53 and AWS Cloud Map.
+
+`Registrar` takes an entry and a drain timeout in seconds. `CloudMapEntry` takes a function that
+returns the service's port, where 0 means no port.
+"""
 
 import asyncio
 from types import SimpleNamespace
@@ -28,6 +32,8 @@ pytestmark = pytest.mark.slow
 
 
 class TargetStore:
+    """An in-memory record of the target that a host has registered."""
+
     def __init__(self):
         self.target = ""
 
@@ -258,7 +264,7 @@ def test_cloud_map_instance_is_registered_once_and_deregistered(aws, client, ser
 
     messages, second_messages, instances, deregistration = run(scenario)
     assert messages[-1] == f"10.0.0.4 in Cloud Map service {service} is healthy"
-    assert len(second_messages) == 1
+    assert len(second_messages) == 1  # The instance was healthy at the first check.
     assert [(instance["Id"], instance["Attributes"]) for instance in instances] == [
         ("web-10.0.0.4", {"AWS_INSTANCE_IPV4": "10.0.0.4", "AWS_INSTANCE_PORT": "8080"})
     ]

@@ -54,6 +54,7 @@ def test_no_request_is_lost_and_each_host_is_healthy_before_the_next_leaves(
         assert traffic.report.failed[:9] == [], len(traffic.report.failed)
         assert traffic.report.max_unavailable <= 1
         assert traffic.report.releases.keys() == {1, 2}, "requests went to one release only"
+        # Both releases served enough requests for the result to be meaningful.
         assert min(traffic.report.releases.values()) > 50
 
         stopped = [
@@ -71,6 +72,7 @@ def test_no_request_is_lost_and_each_host_is_healthy_before_the_next_leaves(
             "healthy",
         ] * 3, timeline
         assert all(
+            # Each run of five events belongs to one host.
             current[2] == following[2]
             for number, (current, following) in enumerate(pairwise(timeline))
             if number % 5 != 4

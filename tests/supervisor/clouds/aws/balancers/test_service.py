@@ -66,6 +66,7 @@ def test_targets_survive_a_supervisor_restart_and_change_only_when_the_spec_does
         ("registered", 82),
     ]
 
+    # Neither a supervisor restart nor a new drain timeout registers anything again.
     group.events.clear()
     host.kill_supervisor()
     until_healthy(host, "aws-target-group:web,port=81", "aws-target-group:web,port=82")
@@ -77,6 +78,7 @@ def test_targets_survive_a_supervisor_restart_and_change_only_when_the_spec_does
     until_healthy(host, "aws-target-group:web,drain=5,port=81", "aws-target-group:web,port=82")
     assert list_events(group) == []
 
+    # Removing one load balancer from the spec drains only its target.
     host.load("t/web", force=True, load_balancers=["aws-target-group:web,port=82"])
     host.until(
         "the target is drained",

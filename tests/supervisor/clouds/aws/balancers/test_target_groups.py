@@ -18,6 +18,8 @@ pytestmark = pytest.mark.slow
 
 
 class TargetStore:
+    """An in-memory record of the target that a host has registered."""
+
     def __init__(self):
         self.target = ""
 

@@ -91,12 +91,10 @@ def test_target_group_is_parsed_and_lambda_type_is_rejected():
         "IpAddressType": "ipv6",
     }
     group = parse_group(response)
-    assert (
-        group.by_instance,
-        group.ipv6,
-        group.port,
-        get_arn_region(group.arn),
-        get_arn_region("web"),
-    ) == (False, True, 80, "eu-west-1", "")
+    assert group.by_instance is False
+    assert group.ipv6 is True
+    assert group.port == 80
+    assert get_arn_region(group.arn) == "eu-west-1"
+    assert get_arn_region("web") == ""  # A plain name has no region.
     with pytest.raises(UsageError, match="type lambda"):
         parse_group(response | {"TargetType": "lambda"})

@@ -26,6 +26,7 @@ def test_services_stop_before_the_root_volume_is_replaced(tmp_path, neighbour, a
         group.states["i-1"] = "ReplacingRootVolume:Wait"
         imds.values["meta-data/autoscaling/target-lifecycle-state"] = "RootVolumeReplaced"
         assert host.process.wait(60) == 0
+        # The sample service recorded one start and one SIGTERM.
         assert host.recorded_events("web") == ["start first", "term"]
         assert group.states == {"i-1": "RootVolumeReplaced"}
         peer.until(

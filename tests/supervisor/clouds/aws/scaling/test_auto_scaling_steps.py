@@ -126,7 +126,7 @@ def test_scaled_in_host_stops_leaves_the_ring_and_completes_its_hook():
         "depart",
         "CompleteLifecycleAction stead-terminating",
     ]
-    assert host.scaling.stop_timeout_s == 900
+    assert host.scaling.stop_timeout_s == 900  # The lifecycle hook allows a long stop.
 
 
 def test_a_spot_instance_that_is_only_stopped_stays_a_member():
@@ -138,7 +138,10 @@ def test_a_spot_instance_that_is_only_stopped_stays_a_member():
 
 
 def test_service_without_a_permit_in_a_locked_ring_is_not_ready(tmp_path, monkeypatch):
-    """The service may have started before its host learned that the ring is locked."""
+    """In a locked ring (cluster), a host needs a permit to run a service group.
+
+    The service may have started before its host learned that the ring is locked.
+    """
     host = FakeHost()
     host.root = SimpleNamespace(sup=tmp_path)
     host.services = {name: make_ready_service(name) for name in ("web", "agent")}
@@ -188,6 +191,7 @@ def test_rebalance_recommendation_is_published_once_and_services_keep_running():
     assert host.poll_and_close() == ["publish at-risk"]
     assert "its services keep running" in host.journal_lines[0]
     del host.values[REBALANCE_PATH]
+    # The second publication is empty, which withdraws the at-risk flag.
     assert host.poll_and_close() == ["publish at-risk", "publish "]
     assert host.scaling.risk_reason == ""
 

@@ -44,6 +44,7 @@ def test_bad_release_is_rolled_back_while_hosts_are_added_and_removed(
     """
     with ExitStack() as stack:
         web = WebGroup(aws, tmp_path, stack)
+        # The arguments of `launch` are the preinstalled release numbers.
         initial_hosts = [web.launch(1) for _ in range(5)]
         watcher = web.instances.start(*web.instances.launch())
         cluster = Fleet([*initial_hosts, watcher], [], lambda number: initial_hosts[number])
@@ -52,6 +53,8 @@ def test_bad_release_is_rolled_back_while_hosts_are_added_and_removed(
             [], members=5, rate=20, ports=lambda: [port for _, port in web.balancer.serving()]
         ) as traffic:
             web.balancer.events.clear()
+            # On the second host, the release hangs until the test writes to the lock file, and then
+            # fails.
             bad = cluster.install_release(2, lock=str(web.lock))
             cluster.deploy(bad)
             cluster.until(

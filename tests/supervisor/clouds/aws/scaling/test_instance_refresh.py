@@ -24,6 +24,7 @@ def test_all_hosts_are_replaced_and_no_request_fails(tmp_path: Path, aws: AwsPro
     """Instances are replaced one at a time, as with a minimum healthy percentage of 66."""
     with ExitStack() as stack:
         web = WebGroup(aws, tmp_path, stack)
+        # Three hosts run release 1. The watcher runs no service and is not replaced.
         old_hosts = [web.launch(1) for _ in range(3)]
         watcher = web.instances.start(*web.instances.launch())
         cluster = Fleet([*old_hosts, watcher], [], lambda number: old_hosts[number])

@@ -84,20 +84,25 @@ def test_update_starts_only_after_aws_reports_no_active_refresh():
     """Otherwise a refresh and a rollout that start together could both take hosts out of
     service.
     """
-    host = FakeHost("")
-    assert (host.try_update(), host.query_count) == ([CHECKING, "", ""], 1)
+    host = FakeHost(refresh="")
+    reason_before, reason_after, freeze_reason = host.try_update()
+    assert reason_before == CHECKING
+    assert reason_after == freeze_reason == ""
+    assert host.query_count == 1
 
 
 def test_a_refresh_freezes_the_rollout():
     reason_before, reason_after, freeze_reason = FakeHost().try_update()
     assert (reason_before, reason_after) == (CHECKING, CHECKING)
     assert freeze_reason.startswith(
-        "web.default is frozen by Auto Scaling (instance refresh 1) until 2"
+        "web.default is frozen by Auto Scaling (instance refresh 1) until 2"  # A year follows.
     )
 
 
 def test_update_starts_if_the_aws_query_fails():
-    assert FakeHost(None).try_update() == [CHECKING, "", ""]
+    reason_before, reason_after, freeze_reason = FakeHost(refresh=None).try_update()
+    assert reason_before == CHECKING
+    assert reason_after == freeze_reason == ""
 
 
 def test_operator_freeze_is_not_overwritten():

@@ -46,6 +46,7 @@ def test_a_warm_instance_gets_requests_only_with_the_last_good_release(
 
         for host_root in (peer.root, root):
             install_package(host_root, NEW)
+        # The peer rolls out a new release while the instance is in the pool.
         peer.send_command("deploy start", group="web.default", release=NEW, by="ann")
         peer.until(
             "the rollout is done",
@@ -54,6 +55,7 @@ def test_a_warm_instance_gets_requests_only_with_the_last_good_release(
         assert peer.service_status("web")["release"] == NEW
         assert targets.events == []
 
+        # Auto Scaling takes the instance out of the pool.
         group.launch("i-1", imds)
         if not restarted:
             assert_in_service(host, group, targets)
@@ -62,13 +64,14 @@ def test_a_warm_instance_gets_requests_only_with_the_last_good_release(
                 "the instance is back in the warm pool", lambda: group.states == {"i-1": "Warmed"}
             )
             assert [event for _, event, _ in targets.events][2:] == ["deregistered", "drained"]
-            assert len(host.recorded_events("web")) == 3
+            assert len(host.recorded_events("web")) == 3  # The service was not stopped again.
     if restarted:
         with run_supervisor(root, "--auto-scaling", *options) as host:
             assert_in_service(host, group, targets)
 
 
 def assert_in_service(host, group, targets):
+    """Assert that the service restarted once, with the new release, and was registered once."""
     host.until("the instance is in service", lambda: group.states == {"i-1": "InService"})
     assert (host.service_status("web")["release"], host.recorded_events("web")) == (
         NEW,

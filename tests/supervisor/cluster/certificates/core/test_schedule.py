@@ -1,6 +1,8 @@
 """Tests for scheduling which host orders which certificate, and when.
 
 Hosts are ranked for each domain. A host claims a request before it orders the certificate.
+Each host waits `TURN_S` longer than the one ranked before it. `age_s` is the time since the request
+last changed, and `begins` and `ends` are the validity period of the current certificate.
 """
 
 from __future__ import annotations
@@ -41,7 +43,7 @@ def make_state(
 
 def make_failed_state(kind: ProblemKind, age_s: float = 0.0, **fields: Any) -> DomainState:
     failed = schedule.mark_failed(
-        CertificateRequest(**fields), Problem(kind=kind, reason="planted"), 0.0, 0.0
+        CertificateRequest(**fields), Problem(kind=kind, reason="planted"), wall_s=0.0, jitter=0.0
     )
     return DomainState(request=failed, age_s=age_s)
 
@@ -76,16 +78,19 @@ def test_domains_are_distributed_across_hosts() -> None:
 
 
 def test_claim_blocks_other_hosts_until_it_expires() -> None:
-    claim = schedule.mark_claimed(CertificateRequest(), FIRST, "h1", 0.0)
+    claim = schedule.mark_claimed(CertificateRequest(), FIRST, host="h1", wall_s=0.0)
     assert not should_order(SECOND, DomainState(request=claim, age_s=schedule.CLAIM_S - 1))
     expired_claim = DomainState(request=claim, age_s=schedule.CLAIM_S + schedule.TURN_S)
     assert should_order(SECOND, expired_claim)
-    assert schedule.mark_claimed(claim, SECOND, "h2", 0.0).failures == 1
+    # A claim that expired without a result counts as a failure.
+    assert schedule.mark_claimed(claim, SECOND, host="h2", wall_s=0.0).failures == 1
 
 
 def test_a_certificate_is_renewed_when_a_third_of_its_time_is_left() -> None:
     for lifetime_s in (90 * DAY, 6 * DAY, 1 * DAY):
-        state = make_state(Stage.DONE, lifetime_s, begins=100 * DAY, ends=100 * DAY + lifetime_s)
+        state = make_state(
+            Stage.DONE, age_s=lifetime_s, begins=100 * DAY, ends=100 * DAY + lifetime_s
+        )
         assert not should_order(FIRST, state, wall_s=100 * DAY + lifetime_s * 0.66)
         assert should_order(FIRST, state, wall_s=100 * DAY + lifetime_s * 0.67)
 
@@ -93,7 +98,7 @@ def test_a_certificate_is_renewed_when_a_third_of_its_time_is_left() -> None:
 def test_valid_certificate_is_renewed_only_when_forced() -> None:
     """After a network partition, a failure record can be newer than the certificate."""
     validity = {"begins": 99 * DAY, "ends": 189 * DAY}
-    request = make_failed_state(ProblemKind.UNAVAILABLE, 10 * DAY).request
+    request = make_failed_state(ProblemKind.UNAVAILABLE, age_s=10 * DAY).request
     assert not should_order(
         FIRST, DomainState(request=replace(request, failures=0), age_s=10 * DAY, **validity)
     )
@@ -110,14 +115,16 @@ def test_host_whose_clock_is_ahead_orders_at_most_once_a_day() -> None:
     begins = 100 * DAY
     state = {"begins": begins, "ends": begins + 90 * DAY}
     assert not should_order(
-        FIRST, make_state(Stage.DONE, DAY - 1, **state), wall_s=begins + 300 * DAY
+        FIRST, make_state(Stage.DONE, age_s=DAY - 1, **state), wall_s=begins + 300 * DAY
     )
-    assert should_order(FIRST, make_state(Stage.DONE, DAY, **state), wall_s=begins + 300 * DAY)
+    assert should_order(
+        FIRST, make_state(Stage.DONE, age_s=DAY, **state), wall_s=begins + 300 * DAY
+    )
 
 
 def test_issued_certificate_is_not_reordered_until_the_delivery_timeout() -> None:
-    assert not should_order(FIRST, make_state(Stage.DONE, 10))
-    assert should_order(FIRST, make_state(Stage.DONE, schedule.DELIVERY_TIMEOUT_S))
+    assert not should_order(FIRST, make_state(Stage.DONE, age_s=10))
+    assert should_order(FIRST, make_state(Stage.DONE, age_s=schedule.DELIVERY_TIMEOUT_S))
 
 
 @pytest.mark.parametrize("kind", ProblemKind)
@@ -139,7 +146,9 @@ def test_retry_after_is_honored_within_limits() -> None:
         problem = Problem(
             kind=ProblemKind.RATE_LIMIT, reason="planted", retry_after_s=retry_after_s
         )
-        return schedule.mark_failed(CertificateRequest(), problem, 0.0, 0.9).retry_delay_s
+        return schedule.mark_failed(
+            CertificateRequest(), problem, wall_s=0.0, jitter=0.9
+        ).retry_delay_s
 
     assert wait_s(3 * DAY) == 3 * DAY
     assert wait_s(1000 * DAY) == schedule.RETRY_AFTER_MAX_S, (
@@ -149,44 +158,63 @@ def test_retry_after_is_honored_within_limits() -> None:
 
 
 def test_domain_error_delays_only_other_failing_domains() -> None:
+    """An error about one domain (`NAME`) briefly delays other retries, but no first orders.
+
+    A rate limit or an unavailable CA briefly delays all domains.
+    """
+
     def choose(wrong: DomainState, other: DomainState) -> str | None:
         return choose_domain(
-            {"wrong.example.com": wrong, "other.example.com": other}, "aa", ["aa"], 0.0
+            {"wrong.example.com": wrong, "other.example.com": other},
+            this_member="aa",
+            hosts=["aa"],
+            wall_s=0.0,
         )
 
     recent_failure, old_failure = (
-        make_failed_state(ProblemKind.NAME, 1),
-        make_failed_state(ProblemKind.NAME, DAY),
+        make_failed_state(ProblemKind.NAME, age_s=1),
+        make_failed_state(ProblemKind.NAME, age_s=DAY),
     )
     assert choose(recent_failure, make_state()) == "other.example.com"
     assert choose(recent_failure, old_failure) is None
     assert choose(replace(recent_failure, age_s=300), old_failure) == "other.example.com"
-    assert choose(make_failed_state(ProblemKind.RATE_LIMIT, 1), make_state(age_s=DAY)) is None, (
-        "the rate limit may apply to the whole account"
+    assert (
+        choose(make_failed_state(ProblemKind.RATE_LIMIT, age_s=1), make_state(age_s=DAY)) is None
+    ), "the rate limit may apply to the whole account"
+    assert (
+        choose(make_failed_state(ProblemKind.RATE_LIMIT, age_s=600), make_state())
+        == "other.example.com"
     )
     assert (
-        choose(make_failed_state(ProblemKind.RATE_LIMIT, 600), make_state()) == "other.example.com"
+        choose(make_failed_state(ProblemKind.UNAVAILABLE, age_s=1), make_state(age_s=DAY)) is None
     )
-    assert choose(make_failed_state(ProblemKind.UNAVAILABLE, 1), make_state(age_s=DAY)) is None
 
 
 def test_orders_stay_within_the_account_rate_limit() -> None:
     names = {
-        f"{number}.example.com": make_state(Stage.DONE, 60, ends=90 * DAY)
+        f"{number}.example.com": make_state(Stage.DONE, age_s=60, ends=90 * DAY)
         for number in range(schedule.ORDERS_MAX)
     }
-    assert choose_domain({**names, "next.example.com": make_state()}, "aa", ["aa"], 0.0) is None
-    names["0.example.com"] = make_state(Stage.DONE, schedule.ORDER_WINDOW_S, ends=90 * DAY)
     assert (
-        choose_domain({**names, "next.example.com": make_state()}, "aa", ["aa"], 0.0)
+        choose_domain(
+            {**names, "next.example.com": make_state()}, this_member="aa", hosts=["aa"], wall_s=0.0
+        )
+        is None
+    )
+    # One order ages out of the rate limit's time window, which makes room for another.
+    names["0.example.com"] = make_state(Stage.DONE, age_s=schedule.ORDER_WINDOW_S, ends=90 * DAY)
+    assert (
+        choose_domain(
+            {**names, "next.example.com": make_state()}, this_member="aa", hosts=["aa"], wall_s=0.0
+        )
         == "next.example.com"
     )
 
 
 def test_oldest_request_without_failures_is_chosen_first() -> None:
     names = {
-        "failed": make_failed_state(ProblemKind.HOST, DAY),
+        "failed": make_failed_state(ProblemKind.HOST, age_s=DAY),
         "young": make_state(age_s=1),
         "old": make_state(age_s=2),
     }
-    assert choose_domain(names, "aa", ["aa"], 0.0) == "old"
+    assert choose_domain(names, this_member="aa", hosts=["aa"], wall_s=0.0) == "old"

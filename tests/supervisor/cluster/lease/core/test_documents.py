@@ -71,7 +71,9 @@ def test_record_with_an_invalid_duration_is_ignored(lease_s: Any) -> None:
 def test_a_later_electorate_keeps_the_duration() -> None:
     """The network preset of the host that changes the electorate has no effect."""
     for first in PRESETS.values():
-        before = Electorate(1, IDS, next_lease_s(None, first.lease_s))
+        before = Electorate(
+            revision=1, members=IDS, lease_s=next_lease_s(previous=None, preset_s=first.lease_s)
+        )
         assert {next_lease_s(before, preset.lease_s) for preset in PRESETS.values()} == {
             first.lease_s
         }

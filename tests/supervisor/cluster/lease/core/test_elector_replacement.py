@@ -11,9 +11,16 @@ ZONES = {A: "a", B: "b", C: "c", D: "b", E: "a"}
 
 
 def next_electors(*electors, leader=B, leaving=(A,), eligible=(B, C, D, E), zones=ZONES):
-    """Return the electors after one replacement step, or None if nothing changes."""
+    """Return the electors after one replacement step, or None if nothing changes.
+
+    By default, A is leaving and B is the leader.
+    """
     return choose_next_electors(
-        Electorate(1, electors), leader, leaving=leaving, eligible=eligible, zones=zones
+        Electorate(revision=1, members=electors),
+        leader,
+        leaving=leaving,
+        eligible=eligible,
+        zones=zones,
     )
 
 
@@ -25,6 +32,7 @@ def test_a_successor_is_added_before_the_other_elector_is_removed():
 
 def test_the_successor_is_in_the_zone_with_the_fewest_electors():
     """This minimizes the number of votes lost in a zone failure."""
+    # A's departure leaves zone a without an elector, so E is preferred to D.
     assert next_electors(A, B, C) == (A, B, C, E)
     assert next_electors(A, B, C, zones={}) == (A, B, C, D)
 
@@ -33,6 +41,7 @@ def test_an_elector_without_a_successor_stays():
     """The leaving elector may still be able to vote."""
     assert next_electors(A, B, C, eligible=(B, C)) is None
     assert next_electors(A, B, C, eligible=(B, C, D), leaving=(A, D)) is None
+    # An electorate of the maximum size has no room for a successor.
     full = [bytes([number]) * 16 for number in range(10, 10 + LEASE_ELECTORS_MAX)]
     assert next_electors(*full, leaving=full[:1]) is None
 
@@ -62,9 +71,12 @@ def test_all_electors_are_replaced_one_after_the_other(count):
 
 
 def test_lagging_electors_are_reported_until_a_majority_has_the_new_electorate():
+    # Each snapshot names the revision of the electorate that its host uses.
     snapshots = {A: Snapshot(electorate=2), B: Snapshot(electorate=1)}
-    assert find_lagging_electors(Electorate(2, (A, B, C)), snapshots) == [B, C]
+    assert find_lagging_electors(Electorate(revision=2, members=(A, B, C)), snapshots) == [B, C]
     assert (
-        find_lagging_electors(Electorate(2, (A, B, C)), snapshots | {C: Snapshot(electorate=2)})
+        find_lagging_electors(
+            Electorate(revision=2, members=(A, B, C)), snapshots | {C: Snapshot(electorate=2)}
+        )
         == []
     )

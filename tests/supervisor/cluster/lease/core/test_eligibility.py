@@ -33,8 +33,10 @@ def test_eligibility_depends_on_the_service_state(
     candidate: LeaderCandidate | None, reason: str
 ) -> None:
     """A waiting service may be waiting for a leader, and a job is normally down between runs."""
-    assert reason in explain_ineligibility(candidate)
-    assert bool(reason) is bool(explain_ineligibility(candidate))
+    if reason:
+        assert reason in explain_ineligibility(candidate)
+    else:
+        assert explain_ineligibility(candidate) == ""  # The host may lead.
 
 
 @pytest.mark.parametrize(
@@ -56,7 +58,7 @@ def test_a_lease_is_handed_over_to_a_service_that_is_ready(
 def test_leader_releases_the_lease_when_its_service_stays_down() -> None:
     """The grace period is half a lease, so that a restart does not change the leader."""
     election = ElectorGroup()
-    election.grant(IDS[0], 10.0)
+    election.grant(IDS[0], now=10.0)
     lease = election.leases[IDS[0]]
     for now, is_held in (
         (11.0, True),
@@ -85,8 +87,9 @@ def test_leader_releases_the_lease_when_its_service_stays_down() -> None:
 
 
 def test_leader_keeps_the_lease_during_short_restarts() -> None:
+    """The service is up every fifth second, which restarts the grace period."""
     election = ElectorGroup()
-    election.grant(IDS[0], 10.0)
+    election.grant(IDS[0], now=10.0)
     lease = election.leases[IDS[0]]
     for second in range(11, 20):
         lease.update(

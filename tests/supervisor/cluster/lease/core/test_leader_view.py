@@ -10,7 +10,7 @@ from supervisor.cluster.lease.core.leader_view import LeaderView
 from supervisor.cluster.lease.core.lease import LEASE_DRIFT, Electorate, Phase, Snapshot
 
 A, B, C = (bytes([number]) * 16 for number in (1, 2, 3))
-ELECTORATE = Electorate(1, (A, B, C))
+ELECTORATE = Electorate(revision=1, members=(A, B, C))
 MAX_LEASE_S = LEASE_S * (1 + LEASE_DRIFT)
 
 
@@ -26,19 +26,26 @@ def make_snapshots(token: int, accepted: int) -> dict[bytes, Snapshot]:
 def test_leader_expires_without_a_renewal() -> None:
     """Failure detection is not enough, because an isolated host can take a minute to react."""
     view = LeaderView()
-    assert view.update(ELECTORATE, make_snapshots(5, 5), 100.0) == (A, 5)
-    assert view.update(ELECTORATE, make_snapshots(5, 5), 100.0 + MAX_LEASE_S - 0.1) == (A, 5)
-    assert view.update(ELECTORATE, make_snapshots(5, 5), 100.0 + MAX_LEASE_S) is None
+    assert view.update(ELECTORATE, make_snapshots(token=5, accepted=5), now=100.0) == (A, 5)
+    assert view.update(
+        ELECTORATE, make_snapshots(token=5, accepted=5), now=100.0 + MAX_LEASE_S - 0.1
+    ) == (A, 5)
+    assert (
+        view.update(ELECTORATE, make_snapshots(token=5, accepted=5), now=100.0 + MAX_LEASE_S)
+        is None
+    )
 
 
 def test_renewals_keep_the_leader() -> None:
     view = LeaderView()
     for round_ in range(5, 50):
-        assert view.update(ELECTORATE, make_snapshots(5, round_), round_ * LEASE_S / 2) == (A, 5)
+        assert view.update(
+            ELECTORATE, make_snapshots(token=5, accepted=round_), now=round_ * LEASE_S / 2
+        ) == (A, 5)
 
 
 def test_released_or_newly_granted_lease_is_seen_immediately() -> None:
     view = LeaderView()
-    view.update(ELECTORATE, make_snapshots(5, 5), 0.0)
-    assert view.update(ELECTORATE, {}, 1.0) is None
-    assert view.update(ELECTORATE, make_snapshots(9, 9), 2.0) == (A, 9)
+    view.update(ELECTORATE, make_snapshots(token=5, accepted=5), now=0.0)
+    assert view.update(ELECTORATE, snapshots={}, now=1.0) is None
+    assert view.update(ELECTORATE, make_snapshots(token=9, accepted=9), now=2.0) == (A, 9)

@@ -2,6 +2,10 @@
 
 Three electors (voting hosts) run in one process. Each test advances them one step at a time, and
 chooses the clock value and which peers' states they receive.
+
+A candidate goes through the phases PREPARE, PROPOSE and HOLD. The holder is the leader, and the
+acceptors are the electors that voted for it. Setting `next_request_at` to -60 makes an elector
+request the lease immediately, and 60 keeps it from competing.
 """
 
 from __future__ import annotations
@@ -31,10 +35,10 @@ AFTER_SILENCE = 100.0
 def test_lease_expires_on_the_holder_before_any_acceptor() -> None:
     """The margin is twice the allowed clock drift."""
     election = ElectorGroup()
-    election.grant(IDS[0], 10.0)
+    election.grant(IDS[0], now=10.0)
     expires_at = 10.0 + LEASE_S * (1 - LEASE_DRIFT)
-    assert election.leases[IDS[0]].get_held_token(expires_at - 0.01) is not None
-    assert election.leases[IDS[0]].get_held_token(expires_at) is None
+    assert election.leases[IDS[0]].get_held_token(now=expires_at - 0.01) is not None
+    assert election.leases[IDS[0]].get_held_token(now=expires_at) is None
     assert election.update_elector(
         IDS[1], 10.0 + LEASE_S * (1 + LEASE_DRIFT) - 0.01, reachable=()
     ).accepted
@@ -49,36 +53,38 @@ def test_lease_duration_is_measured_from_the_request() -> None:
         election = ElectorGroup()
         first = election.leases[IDS[0]]
         first.next_request_at = -60.0
-        election.update_elector(IDS[0], 0.0)
+        election.update_elector(IDS[0], now=0.0)
         for other in IDS[1:]:
             election.leases[other].next_request_at = 60.0
-            election.update_elector(other, 0.0)
-        assert election.update_elector(IDS[0], 0.0).phase is Phase.PROPOSE
+            election.update_elector(other, now=0.0)
+        assert election.update_elector(IDS[0], now=0.0).phase is Phase.PROPOSE
         for other in IDS[1:]:
-            election.update_elector(other, 0.0)
-        election.update_elector(IDS[0], response_time)
-        assert (first.get_held_token(response_time) is not None) is held
-        assert first.get_held_token(LEASE_S * (1 - LEASE_DRIFT)) is None
+            election.update_elector(other, now=0.0)
+        election.update_elector(IDS[0], now=response_time)
+        assert (first.get_held_token(now=response_time) is not None) is held
+        assert first.get_held_token(now=LEASE_S * (1 - LEASE_DRIFT)) is None
 
 
 def test_token_is_stable_across_renewals_and_increases_with_a_new_lease() -> None:
     """The token increases even if the same member acquires the lease again."""
     election = ElectorGroup()
-    token = election.grant(IDS[0], 0.0)
+    token = election.grant(IDS[0], now=0.0)
+    # The holder renews halfway through the lease.
     for _ in range(3):
         for member in IDS:
-            election.update_elector(member, LEASE_S / 2)
-    assert election.leases[IDS[0]].get_held_token(LEASE_S * 1.2) == token
+            election.update_elector(member, now=LEASE_S / 2)
+    assert election.leases[IDS[0]].get_held_token(now=LEASE_S * 1.2) == token
+    # Much later, the lease has expired on every host.
     later = 5 * LEASE_S
     for member in IDS:
-        election.update_elector(member, later, reachable=())
-    assert election.grant(IDS[0], later) > token
+        election.update_elector(member, now=later, reachable=())
+    assert election.grant(IDS[0], now=later) > token
 
 
 def test_restarted_elector_does_not_vote_while_a_lease_may_be_active() -> None:
     """The elector may have voted for another host before it restarted."""
     election = ElectorGroup()
-    token = election.grant(IDS[0], 0.0)
+    token = election.grant(IDS[0], now=0.0)
     election.leases[IDS[1]] = Lease(
         IDS[1],
         FULL_ELECTORATE,
@@ -88,20 +94,24 @@ def test_restarted_elector_does_not_vote_while_a_lease_may_be_active() -> None:
     )
     assert election.leases[IDS[1]].state.promised >= token
     election.leases[IDS[2]].next_request_at = -60.0
-    election.update_elector(IDS[2], 2.0)
-    assert election.update_elector(IDS[1], 2.0).promised_to == b""
+    election.update_elector(IDS[2], now=2.0)
+    assert election.update_elector(IDS[1], now=2.0).promised_to == b""
     assert "does not vote" in election.leases[IDS[1]].status_reason
 
 
 @pytest.mark.parametrize("orders", [LeaseOrders(step_down_token=99), LeaseOrders(pinned=IDS[2])])
 def test_holder_releases_on_request_and_acceptors_follow_immediately(orders: LeaseOrders) -> None:
-    """No host has to wait for the lease to expire."""
+    """No host has to wait for the lease to expire.
+
+    The operator either asks holders of tokens up to 99 to step down, or pins another host as
+    leader.
+    """
     election = ElectorGroup()
-    election.grant(IDS[0], 0.0)
+    election.grant(IDS[0], now=0.0)
     election.orders = orders
-    assert election.update_elector(IDS[0], 1.0).phase is Phase.RELEASE
-    assert election.leases[IDS[0]].get_held_token(1.0) is None
-    assert not election.update_elector(IDS[1], 1.0).accepted
+    assert election.update_elector(IDS[0], now=1.0).phase is Phase.RELEASE
+    assert election.leases[IDS[0]].get_held_token(now=1.0) is None
+    assert not election.update_elector(IDS[1], now=1.0).accepted
 
 
 def test_an_elector_that_missed_the_round_votes_for_its_holder() -> None:
@@ -112,13 +122,14 @@ def test_an_elector_that_missed_the_round_votes_for_its_holder() -> None:
     election = ElectorGroup()
     first, second, third = IDS
     election.leases[first].next_request_at = -60.0
+    # Prepare, promise, propose, accept and hold, all without the third elector.
     for member in (first, second, first, second, first):
         election.leases[second].next_request_at = 60.0
-        election.update_elector(member, 0.0, reachable=(first, second))
-    token = election.leases[first].get_held_token(0.0)
+        election.update_elector(member, now=0.0, reachable=(first, second))
+    token = election.leases[first].get_held_token(now=0.0)
     assert token is not None
     assert not election.leases[third].state.accepted
-    assert election.update_elector(third, 1.0).holder == first
+    assert election.update_elector(third, now=1.0).holder == first
     # The second elector is restarting.
     votes = {elector: election.leases[elector].state for elector in (first, third)}
     assert find_lease_holder(FULL_ELECTORATE, votes) == (first, token)
@@ -139,9 +150,10 @@ def test_dead_holder_gets_no_late_votes() -> None:
     election = ElectorGroup()
     first, second, third = IDS
     election.leases[first].next_request_at = -60.0
+    # Prepare, promise, propose, accept and hold, all without the third elector.
     for member in (first, second, first, second, first):
         election.leases[second].next_request_at = 60.0
-        election.update_elector(member, 0.0, reachable=(first, second))
+        election.update_elector(member, now=0.0, reachable=(first, second))
     snapshots = {first: election.leases[first].state}
     election.leases[third].update(
         1.0, snapshots, election.orders, suitability=0, alive=frozenset({second, third})
@@ -152,7 +164,7 @@ def test_dead_holder_gets_no_late_votes() -> None:
 def test_holder_is_recognized_only_with_a_majority() -> None:
     """A host's own claim to hold the lease is not enough."""
     election = ElectorGroup()
-    token = election.grant(IDS[0], 0.0)
+    token = election.grant(IDS[0], now=0.0)
     snapshots = {elector: lease.state for elector, lease in election.leases.items()}
     assert find_lease_holder(FULL_ELECTORATE, snapshots) == (IDS[0], token)
     assert find_lease_holder(FULL_ELECTORATE, {IDS[0]: snapshots[IDS[0]]}) is None
@@ -161,11 +173,11 @@ def test_holder_is_recognized_only_with_a_majority() -> None:
 def test_most_suitable_host_requests_the_lease_first() -> None:
     election = ElectorGroup()
     for member, suitability in zip(IDS, (1, 9, 3), strict=True):
-        election.update_elector(member, 0.0, reachable=(), suitability=suitability)
+        election.update_elector(member, now=0.0, reachable=(), suitability=suitability)
         election.leases[member].state = Snapshot(electorate=1, suits=suitability)
         election.leases[member].next_request_at = 0.0
-    assert election.update_elector(IDS[2], 0.1, suitability=3).phase is Phase.IDLE
-    assert election.update_elector(IDS[1], 0.1, suitability=9).phase is Phase.PREPARE
+    assert election.update_elector(IDS[2], now=0.1, suitability=3).phase is Phase.IDLE
+    assert election.update_elector(IDS[1], now=0.1, suitability=9).phase is Phase.PREPARE
 
 
 def test_only_a_newer_electorate_is_adopted() -> None:
@@ -175,9 +187,9 @@ def test_only_a_newer_electorate_is_adopted() -> None:
     lease.next_request_at = -60
     lease.update(0.1, {}, LeaseOrders(), suitability=0, alive=frozenset(IDS))
     assert lease.state.phase is Phase.PREPARE
-    lease.adopt_electorate(Electorate(1, IDS[:1]), 0.2)
+    lease.adopt_electorate(Electorate(revision=1, members=IDS[:1]), now=0.2)
     assert lease.electorate == FULL_ELECTORATE
-    lease.adopt_electorate(Electorate(2, IDS[:2]), 0.2)
+    lease.adopt_electorate(Electorate(revision=2, members=IDS[:2]), now=0.2)
     assert (lease.state.electorate, lease.state.phase) == (2, Phase.IDLE)
 
 
@@ -189,18 +201,18 @@ def test_missing_electors_are_listed_only_without_a_quorum() -> None:
 def test_pinned_member_requests_a_released_lease_immediately() -> None:
     """The pinned member ignores its own backoff and the suitability of the others."""
     election = ElectorGroup()
-    election.grant(IDS[2], 0.0)
+    election.grant(IDS[2], now=0.0)
     for other in IDS[:2]:
         election.leases[other].next_request_at = 5.0
     election.orders = LeaseOrders(pinned=IDS[0])
-    assert election.update_elector(IDS[2], 1.0).phase is Phase.RELEASE
-    assert election.update_elector(IDS[0], 1.1).phase is Phase.PREPARE
+    assert election.update_elector(IDS[2], now=1.0).phase is Phase.RELEASE
+    assert election.update_elector(IDS[0], now=1.1).phase is Phase.PREPARE
 
 
 def test_leader_releases_immediately_when_its_service_is_stopped() -> None:
     """A restarting service gets a grace period, but a stopped service will not return by itself."""
     election = ElectorGroup()
-    election.grant(IDS[0], 0.0)
+    election.grant(IDS[0], now=0.0)
     first = election.leases[IDS[0]]
     first.update(
         1.0,
@@ -210,7 +222,7 @@ def test_leader_releases_immediately_when_its_service_is_stopped() -> None:
         alive=frozenset(IDS),
         ineligible_reason="its service is down",
     )
-    assert first.get_held_token(1.0) is not None
+    assert first.get_held_token(now=1.0) is not None
     first.update(
         1.1,
         {},

@@ -53,8 +53,9 @@ def make_instance(state="running", name="i-2", **fields):
     ],
 )
 def test_instance_is_accepted_or_rejected_with_a_reason(description, kind, address, reason):
+    """An `address` of None means that the instance is rejected."""
     (candidate,) = choose_candidates(
-        [description], Selector(address=AddressKind(kind), port=7), "i-1"
+        [description], Selector(address=AddressKind(kind), port=7), own_id="i-1"
     )
     assert (candidate.accepted, candidate.reason) == (address is not None, reason)
     if address:
@@ -65,7 +66,7 @@ def test_number_of_accepted_candidates_is_limited():
     candidates = choose_candidates(
         [make_instance(name=f"i-{number:05}") for number in range(DISCOVERY_PEERS_MAX + 3)],
         Selector(),
-        "",
+        own_id="",
     )
     assert sum(candidate.accepted for candidate in candidates) == DISCOVERY_PEERS_MAX
     assert candidates[-1].reason == f"only the first {DISCOVERY_PEERS_MAX} are tried"

@@ -1,6 +1,8 @@
 """Tests for choosing the ring member that polls EC2, and for removing terminated members.
 
 Each member publishes a record that describes its instance. A, B and C are member IDs.
+The poller queries a `--join` source for new peers, and the checker looks up the instances of
+unreachable members. Each task goes to the lowest ID for which it works.
 """
 
 import pytest
@@ -54,7 +56,7 @@ def test_invalid_instance_record_is_ignored(body):
 def test_only_the_first_member_polls_a_source():
     assert [
         is_designated_poller(
-            member, {A: make_instance(), B: make_instance(), C: make_instance()}, "s"
+            member, {A: make_instance(), B: make_instance(), C: make_instance()}, source="s"
         )
         for member in (A, B, C)
     ] == [
@@ -67,7 +69,9 @@ def test_only_the_first_member_polls_a_source():
 def test_next_member_polls_if_the_source_fails_on_the_first():
     assert [
         is_designated_poller(
-            member, {A: make_instance(sources=()), B: make_instance(), C: make_instance()}, "s"
+            member,
+            {A: make_instance(sources=()), B: make_instance(), C: make_instance()},
+            source="s",
         )
         for member in (B, C)
     ] == [True, False]
@@ -79,7 +83,7 @@ def test_pollers_are_chosen_per_region_and_account_and_checkers_per_account():
         B: make_instance(region="us-east-1"),
         C: make_instance(account="210987654321"),
     }
-    assert all(is_designated_poller(member, alive_members, "s") for member in alive_members)
+    assert all(is_designated_poller(member, alive_members, source="s") for member in alive_members)
     assert [is_designated_checker(member, alive_members) for member in alive_members] == [
         True,
         False,
@@ -97,7 +101,9 @@ def test_next_member_checks_instances_if_the_first_members_check_failed():
     ]
     assert [
         is_designated_checker(
-            member, {A: make_instance(checks=False), B: make_instance(checks=False)}
+            # If every member's check failed, the first member tries again.
+            member,
+            {A: make_instance(checks=False), B: make_instance(checks=False)},
         )
         for member in (A, B)
     ] == [True, False]
@@ -116,13 +122,16 @@ def test_next_member_checks_instances_if_the_first_members_check_failed():
 )
 def test_member_is_removed_if_its_instance_is_terminated_or_long_unlisted(state, dead_s, reason):
     states = {"i-1": "running"} | ({"i-2": state} if state else {})
-    assert find_terminated([(B, make_instance("i-2"), dead_s)], states, "i-1") == (
+    assert find_terminated([(B, make_instance("i-2"), dead_s)], states, own_id="i-1") == (
         {B: reason} if reason else {}
     )
 
 
 def test_credentials_of_another_account_remove_no_member():
-    assert not find_terminated([(B, make_instance("i-2"), UNLISTED_TIMEOUT_S)], {}, "i-1")
+    """If AWS does not even list this host's instance, the absence of another proves nothing."""
+    assert not find_terminated(
+        [(B, make_instance("i-2"), UNLISTED_TIMEOUT_S)], states={}, own_id="i-1"
+    )
 
 
 def test_poll_interval_backs_off_and_is_longest_once_the_ring_has_settled():

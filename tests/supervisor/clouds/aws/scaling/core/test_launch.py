@@ -34,6 +34,7 @@ def test_launch_continues_when_all_services_are_ready():
 
 
 def test_launch_waits_until_the_set_of_services_is_stable():
+    # The services must be unchanged for 10 s, because more may still be loaded.
     assert decide({"web": True}, unchanged_s=5.0).action is LaunchAction.WAIT
     assert decide({}).action is LaunchAction.WAIT
 
@@ -82,6 +83,7 @@ def test_ready_host_enters_service_even_if_isolated():
     "problem", [{"health": "unknown"}, {"ready": False}, {"awaits": "the reason"}]
 )
 def test_only_services_that_should_be_running_must_be_healthy(problem):
+    """Stopped services and jobs are exempt. `awaits` says what a service is still waiting for."""
     row = ServiceRow(
         service="web",
         state="ready",

@@ -1,4 +1,8 @@
-"""Tests for parsing Spot, Auto Scaling and rebalance notices from the EC2 metadata service."""
+"""Tests for parsing Spot, Auto Scaling and rebalance notices from the EC2 metadata service.
+
+`parse_shutdown` takes the Spot notice, the target lifecycle state and the current time. `can_wait`
+says whether the shutdown may be delayed, for example for a rollout.
+"""
 
 import pytest
 
@@ -19,6 +23,7 @@ def test_no_shutdown_without_a_notice(target):
 
 def test_spot_stop_timeout_leaves_time_for_cleanup():
     shutdown = parse_shutdown(make_spot_notice("terminate"), "InService", NOW_S)
+    # The notice gives 120 s, of which 20 s are reserved for the cleanup.
     assert (shutdown.stop_timeout_s, shutdown.is_permanent) == (100, True)
     assert (
         shutdown.reason
@@ -49,10 +54,9 @@ def test_auto_scaling_termination_is_a_permanent_shutdown():
         "its Auto Scaling group is terminating this instance",
         True,
     )
-    assert (shutdown.can_wait, parse_shutdown(None, "Warmed:Terminated", NOW_S).can_wait) == (
-        True,
-        False,
-    )
+    assert shutdown.can_wait is True
+    # An instance in a warm pool serves no requests, so it has no reason to wait.
+    assert parse_shutdown(None, "Warmed:Terminated", NOW_S).can_wait is False
 
 
 def test_root_volume_replacement_is_treated_as_a_termination():

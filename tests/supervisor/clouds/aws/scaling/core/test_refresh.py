@@ -47,9 +47,9 @@ def test_finished_refresh_is_ignored(status):
             0.0,
             "refresh 2 is waiting in case a rollout has just started updating other hosts",
         ),
-        ("refresh 2", [], 10.0, ""),
-        ("refresh 2", ["web-1"], 900.0, ""),
-        ("", ["web-1"], 0.0, ""),
+        ("refresh 2", [], 10.0, ""),  # The brief wait ends after 8 s.
+        ("refresh 2", ["web-1"], 900.0, ""),  # The wait for updating hosts ends after 900 s.
+        ("", ["web-1"], 0.0, ""),  # Without a refresh, this is a scale-in.
     ],
 )
 def test_refresh_waits_for_hosts_that_a_rollout_is_updating(
