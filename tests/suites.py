@@ -44,7 +44,7 @@ SUITES = {
             "released/test_released.py::test_data_stored_by_a_release_is_still_readable[79fb560]",
             "released/test_released.py::test_data_stored_by_a_release_is_still_readable[89ebd8b4]",
             "released/test_stored_project.py::test_the_backups_can_be_read[89ebd8b4]",
-            "released/test_upgrade.py::test_upgrade_and_downgrade_restart_no_service[89ebd8b4]",
+            "released/test_upgrade.py::test_upgrade_and_downgrade_restart_no_service[newest-only]",
         ),
         dist="load",
     ),

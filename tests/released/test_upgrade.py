@@ -81,14 +81,16 @@ def running(python: str, *arguments: str) -> Iterator[None]:
 
 
 @pytest.fixture(scope="module")
-def pythons(tmp_path_factory: pytest.TempPathFactory) -> dict[str, str]:
+def pythons(
+    request: pytest.FixtureRequest, tmp_path_factory: pytest.TempPathFactory
+) -> dict[str, str]:
     """Map each release, and the current version, to its Python interpreter."""
     directory = tmp_path_factory.mktemp("code")
     released = {
         release: write_python_wrapper(
             extract_release(release, directory), directory / f"python-{release}"
         )
-        for release in RELEASES
+        for release in getattr(request, "param", RELEASES)
     }
     return released | {CURRENT: write_python_wrapper(PROJECT, directory / "python")}
 
@@ -110,7 +112,16 @@ def build_root(pythons: Mapping[str, str], tmp_path_factory: pytest.TempPathFact
     return work / "root"
 
 
-@pytest.mark.parametrize("release", RELEASES)
+@pytest.mark.parametrize(
+    ("release", "pythons"),
+    [
+        *(pytest.param(release, RELEASES, id=release) for release in RELEASES),
+        # `make test` runs this case, which omits the packages of the other releases.
+        pytest.param("89ebd8b4", ["89ebd8b4"], id="newest-only"),
+    ],
+    indirect=["pythons"],
+    scope="module",
+)
 def test_upgrade_and_downgrade_restart_no_service(
     release: str, pythons: Mapping[str, str], build_root: Path, tmp_path: Path
 ) -> None:
