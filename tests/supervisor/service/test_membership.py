@@ -11,7 +11,8 @@ from itertools import pairwise
 import pytest
 
 from tests.support.sim.fleet.fleet import simulated_fleet
-from tests.support.sim.fleet.service import BOUND, PEERS, extend_config
+from tests.support.sim.fleet.service import BOUND as DB_ADDRESSES_TEMPLATE
+from tests.support.sim.fleet.service import PEERS, extend_config
 from tests.support.supervisor.simulated_programs import fails
 
 pytestmark = pytest.mark.simulation
@@ -75,7 +76,8 @@ def test_waiting_members_see_each_other_and_their_exports_at_their_first_start(
     first, *_ = fleet.add_hosts(3)
     fleet.wait(10)
     assert not fleet.processes
-    # End the wait in both cases: name the voters for the leader election, and start the bind.
+    # The members wait either for a leader election or for their dependency. Name the voters for
+    # the first case, and start the database for the second.
     first.stead("lease", "electorate", "web.default", "h1", "h2", "h3")
     first.load("t/db")
     fleet.until_serving(ports="8080 8080 8080 ")
@@ -91,7 +93,7 @@ def test_waiting_members_see_each_other_and_their_exports_at_their_first_start(
         stop_and_start,
     ],
 )
-def test_restart_does_not_restart_peers(fleet, restart):
+def test_restarting_one_member_does_not_restart_its_peers(fleet, restart):
     first, *_ = start_group(fleet, LISTS_PEERS)
     restart(first)
     fleet.wait(60)
@@ -114,7 +116,9 @@ def test_lost_or_unloaded_member_is_removed_from_peer_lists(fleet, remove, withi
 
 
 @pytest.mark.parametrize(("extra_files", "count"), [({}, "1"), (HABITAT, "2")])
-def test_reloaded_files_omit_stopped_member_except_in_habitat_packages(fleet, extra_files, count):
+def test_a_stopped_member_stays_in_reloaded_files_only_in_a_habitat_package(
+    fleet, extra_files, count
+):
     first, second = start_group(fleet, RELOADS | extra_files, size=2)
     first.send_command("stop", name="web")
     fleet.wait(10)
@@ -140,7 +144,7 @@ def test_member_that_stays_down_is_removed_from_client_config(fleet):
 
 
 @pytest.mark.parametrize("lost", [0, 1])
-def test_the_survivor_of_two_hosts_drops_the_dead_address(fleet, lost):
+def test_a_client_drops_the_database_address_when_the_only_other_host_is_lost(fleet, lost):
     fleet.load("t/db")
     hosts = start_group(fleet, size=2, strategy="rolling", **BIND)
     hosts.pop(lost).power_off()
@@ -173,7 +177,8 @@ def elect(hosts, group):
     return next(host for host in hosts if host.name == name)
 
 
-def test_leader_change_unused_by_templates_does_not_drop_rebooting_peer(fleet):
+def test_a_new_leader_causes_no_restarts_while_a_peer_reboots(fleet):
+    """The template does not use the leader, so the rebooting peer stays in the peer lists."""
     fleet.publish("t/web/1", LISTS_PEERS)
     fleet.load("t/web", topology="leader")
     hosts = fleet.add_hosts(3)
@@ -189,10 +194,12 @@ def test_leader_change_unused_by_templates_does_not_drop_rebooting_peer(fleet):
     assert not count_starts(fleet)
 
 
-def test_the_survivor_of_two_clients_follows_the_new_leader_of_its_bind(fleet):
+def test_a_client_follows_the_new_database_leader_when_its_only_peer_is_lost(fleet):
     template = "{{#if bind.db.leader}}{{bind.db.leader.sys.hostname}}{{/if}}"
-    text = extend_config(leader=template)["config/service.json"].replace(BOUND, "")
-    fleet.publish("t/web/1", {"config/service.json": text})
+    config = extend_config(leader=template)["config/service.json"]
+    # Remove the default list of database addresses, so that only the leader affects the file.
+    leader_only_config = config.replace(DB_ADDRESSES_TEMPLATE, "")
+    fleet.publish("t/web/1", {"config/service.json": leader_only_config})
     fleet.load("t/db", topology="leader")
     hosts = fleet.add_hosts(3)
     fleet.wait(10)
@@ -217,7 +224,7 @@ def test_a_waiting_member_without_an_export_does_not_keep_its_peers_from_startin
     assert configured.serves(ids="7")
 
 
-def test_a_habitat_package_waits_for_three_members_if_the_electorate_comes_first(fleet):
+def test_a_habitat_package_waits_for_three_members_if_the_voters_are_named_first(fleet):
     fleet.publish("t/web/1", LISTS_PEERS | HABITAT)
     hosts = fleet.add_hosts(3)
     fleet.wait(10)
@@ -229,7 +236,7 @@ def test_a_habitat_package_waits_for_three_members_if_the_electorate_comes_first
 
 
 @pytest.mark.parametrize("is_lost", [False, True])
-def test_rolling_restart_is_refused_if_it_would_break_majority(fleet, is_lost):
+def test_a_rolling_restart_waits_if_it_would_leave_no_majority_running(fleet, is_lost):
     first, _, third = start_group(fleet, RELOADS, strategy="rolling")
     if is_lost:
         third.power_off()

@@ -1,7 +1,10 @@
 """Tests for the shell script with which a new host reports its launch result to AWS.
 
-A short stub script replaces the installation. `launch(script)` returns True if systemd would retry
-the launch, so `assert not launch(...)` means that the launch has reached a final result.
+A systemd unit runs the script, and retries it until it exits with 0. The script installs Stead and
+sends CloudFormation a signal: a SignalResource call with the status SUCCESS or FAILURE. An instance
+refresh is the Auto Scaling operation that replaces a group's hosts.
+
+`launch(installation)` runs the script once, with a shell snippet in place of the installation.
 """
 
 import json
@@ -28,7 +31,8 @@ pytestmark = pytest.mark.slow
 TEMPLATE = build_fleet_template(
     replace(FLEETS["plain"], notify=("eventbridge",)), load_permissions()
 )
-FAILURE = "echo progress; echo 'error: no depot' >&2; exit 7"
+FAILING_INSTALL = "echo progress; echo 'error: no depot' >&2; exit 7"
+WORKING_INSTALL = "true"
 
 
 def authorize(call):
@@ -69,9 +73,12 @@ def group(aws, imds):
 
 @pytest.fixture
 def launch(tmp_path, group):
-    """Return a function that runs the launch script, and returns whether systemd would retry it."""
+    """Return a function that runs the launch script, and returns whether systemd would retry it.
 
-    def run(installation, *, is_late=False):
+    With `times_out`, the installation timeout expires as soon as the installation prints output.
+    """
+
+    def run(installation, *, times_out=False):
         (text,) = (
             file["content"]
             for file in yaml.safe_load(group.user_data())["write_files"]
@@ -83,7 +90,7 @@ def launch(tmp_path, group):
             ),
             "install": installation,
             "systemctl": "exit 3",
-            "sleep": "until [ -s log ]; do /bin/sleep 0.1; done" if is_late else "exit 1",
+            "sleep": "until [ -s log ]; do /bin/sleep 0.1; done" if times_out else "exit 1",
         }
         for name, script in programs.items():
             (tmp_path / name).write_text(f"#!/bin/sh\n{script}\n")
@@ -109,10 +116,13 @@ def read_stored_failure():
 
 def test_a_failure_is_reported_once_and_retried_until_it_is_fixed(group, launch):
     """An instance refresh that starts after the failure was reported is not cancelled."""
-    assert launch(FAILURE)
+    will_retry = launch(FAILING_INSTALL)
+    assert will_retry
     group.start_refresh()
-    assert launch(FAILURE)
-    assert not launch("true")
+    will_retry = launch(FAILING_INSTALL)
+    assert will_retry
+    will_retry = launch(WORKING_INSTALL)
+    assert not will_retry
     assert (
         group.notifications
         == [read_stored_failure()]
@@ -129,7 +139,8 @@ def test_a_failure_cancels_the_refresh_although_a_finished_stack_refuses_signals
         0, lambda call: query_error("ValidationError") if call.action == "SignalResource" else None
     )
     group.start_refresh()
-    assert not launch(FAILURE)
+    will_retry = launch(FAILING_INSTALL)
+    assert not will_retry
     assert (group.states, group.refreshes[0]["Status"]) == (
         {"i-old": "InService", "i-new": "Terminated"},
         "Cancelled",
@@ -152,7 +163,7 @@ def test_a_hanging_installation_is_reported(tmp_path, group, launch):
     group.start_refresh()
     launch(
         f"echo downloading; until [ -e {tmp_path}/state/done ]; do /bin/sleep 0.1; done; exit 1",
-        is_late=True,
+        times_out=True,
     )
     assert [event["because"] for event in group.notifications] == [
         f"Stead is not running after {INSTALL_TIMEOUT_S} s. Last output: downloading"
@@ -160,7 +171,7 @@ def test_a_hanging_installation_is_reported(tmp_path, group, launch):
 
 
 def test_the_installation_can_signal_before_its_services_are_healthy(tmp_path, group, launch):
-    launch(f"{tmp_path}/launch signal; {FAILURE}")
+    launch(f"{tmp_path}/launch signal; {FAILING_INSTALL}")
     assert group.signals == [("i-new", "SUCCESS")]
     assert len(group.notifications) == 1
 
@@ -176,32 +187,38 @@ def fail_calls(aws, action, response):
 def test_a_temporary_error_is_retried_at_once(aws, group, launch, response):
     responses = [response]
     aws.rules.insert(0, lambda _: responses.pop() if responses else None)
-    assert not launch("true")
+    will_retry = launch(WORKING_INSTALL)
+    assert not will_retry
     assert group.signals == [("i-new", "SUCCESS")]
 
 
 @pytest.mark.parametrize("code", ["Throttling", "AccessDenied"])
-def test_the_unit_repeats_a_refused_signal_without_installing_again(aws, group, launch, code):
+def test_the_next_attempt_repeats_a_refused_signal_without_installing_again(
+    aws, group, launch, code
+):
     """The second launch would fail if it ran the installation again."""
     fail_calls(aws, "SignalResource", query_error(code))
-    assert launch("true")
+    will_retry = launch(WORKING_INSTALL)
+    assert will_retry
     aws.rules.pop(0)
-    assert not launch(FAILURE)
+    will_retry = launch(FAILING_INSTALL)
+    assert not will_retry
     assert group.signals == [("i-new", "SUCCESS")]
 
 
 def test_a_stack_that_expects_no_signal_is_called_once(aws, launch):
     fail_calls(aws, "SignalResource", query_error("ValidationError"))
-    assert not launch("true")
+    will_retry = launch(WORKING_INSTALL)
+    assert not will_retry
     assert aws.calls["cloudformation:SignalResource"] == 1
 
 
 def test_a_refused_early_signal_does_not_become_a_failure(tmp_path, aws, group, launch):
-    installation = f"set -e; {tmp_path}/launch signal; {FAILURE}"
+    installation = f"set -e; {tmp_path}/launch signal; {FAILING_INSTALL}"
     fail_calls(aws, "SignalResource", query_error("Throttling"))
     launch(installation)
     aws.rules.pop(0)
-    launch(FAILURE)
+    launch(FAILING_INSTALL)
     assert group.signals == [("i-new", "SUCCESS")]
 
 
@@ -215,7 +232,7 @@ def test_a_refused_early_signal_does_not_become_a_failure(tmp_path, aws, group, 
 )
 def test_the_next_attempt_completes_a_failure_report(aws, group, launch, action, response):
     fail_calls(aws, action, response)
-    launch(FAILURE)
+    launch(FAILING_INSTALL)
     aws.rules.pop(0)
     launch("echo 'error: another reason'; exit 1")
     assert group.notifications == [read_stored_failure()]
@@ -226,18 +243,20 @@ def test_the_next_attempt_completes_a_failure_report(aws, group, launch, action,
 def test_the_next_attempt_repeats_a_refused_cancellation(aws, group, launch):
     group.start_refresh()
     fail_calls(aws, "CancelInstanceRefresh", query_error("Throttling"))
-    assert launch(FAILURE)
+    will_retry = launch(FAILING_INSTALL)
+    assert will_retry
     aws.rules.pop(0)
-    assert not launch(FAILURE)
+    will_retry = launch(FAILING_INSTALL)
+    assert not will_retry
     assert group.refreshes[0]["Status"] == "Cancelled"
 
 
 def test_an_old_failure_does_not_cancel_the_refresh_that_repairs_it(tmp_path, aws, group, launch):
     fail_calls(aws, "DescribeAutoScalingInstances", query_error("AccessDenied"))
-    launch(FAILURE)
+    launch(FAILING_INSTALL)
     aws.rules.pop(0)
     # Backdate the stored failure.
     os.utime(tmp_path / "state" / "detail", (0, 0))
     group.start_refresh()
-    launch(FAILURE)
+    launch(FAILING_INSTALL)
     assert group.refreshes[0]["Status"] == "InProgress"

@@ -4,8 +4,9 @@ Each host publishes a `SenderReport` with its status and the events that it has 
 `C` are host IDs.
 
 `assign_events(events, own_id, reports, now, lost_reports)` decides what the host `own_id` does with
-each event. The sample events occur at time 1000. After 300 s, the sender is assumed to have missed
-an event, and after 3600 s the event expires. Equal incidents within 120 s are duplicates.
+each event. The sample events occur at time 1000. If a working sender has not sent an event after
+300 s, it has missed the event, and the other working hosts discard it. After 3600 s, an unsent
+event expires even on the sender. Equal incidents within 120 s are duplicates.
 """
 
 from __future__ import annotations
@@ -29,28 +30,43 @@ from supervisor.monitoring.notifications.core.event_sender import (
 from supervisor.monitoring.notifications.core.events import Event, EventKind
 
 A, B, C = (bytes([number]) * 16 for number in (1, 2, 3))
-OLD_HOST, NEW_HOST = SenderReport(monitoring_since=10.0), SenderReport(monitoring_since=900.0)
+OLD_HOST_REPORT = SenderReport(monitoring_since=10.0)
+NEW_HOST_REPORT = SenderReport(monitoring_since=900.0)
 ROLLOUT_DONE = Event(kind=EventKind.DONE, subject="x", at=1000.0, detail={"group": "web.default"})
 CRASH_LOOP = Event(kind=EventKind.CRASH_LOOP, subject="web.default@h1", at=1000.0, detail={})
+AFTER_FIVE_MINUTES = ROLLOUT_DONE.at + 301
+AFTER_AN_HOUR = ROLLOUT_DONE.at + 3601
 
 
-def with_status(status: SenderStatus, report: SenderReport = OLD_HOST) -> SenderReport:
+def with_status(status: SenderStatus, report: SenderReport = OLD_HOST_REPORT) -> SenderReport:
     return replace(report, status=status)
 
 
 @pytest.mark.parametrize(
     ("reports", "expected"),
     [
-        (
-            {A: NEW_HOST, B: OLD_HOST},
-            B,
-        ),  # A has just started, and may have missed what happened before
-        ({A: OLD_HOST, B: OLD_HOST}, A),
-        ({A: with_status(SenderStatus.UNABLE), B: NEW_HOST}, B),
+        # A has just started, and may have missed earlier events.
+        ({A: NEW_HOST_REPORT, B: OLD_HOST_REPORT}, B),
+        ({A: OLD_HOST_REPORT, B: OLD_HOST_REPORT}, A),
+        ({A: with_status(SenderStatus.UNABLE), B: NEW_HOST_REPORT}, B),
         # AWS would refuse B's events too.
-        ({A: with_status(SenderStatus.DELAYED), B: NEW_HOST}, A),
-        ({A: with_status(SenderStatus.UNABLE), B: with_status(SenderStatus.UNABLE, NEW_HOST)}, A),
+        ({A: with_status(SenderStatus.DELAYED), B: NEW_HOST_REPORT}, A),
+        (
+            {
+                A: with_status(SenderStatus.UNABLE),
+                B: with_status(SenderStatus.UNABLE, NEW_HOST_REPORT),
+            },
+            A,
+        ),
         ({}, None),
+    ],
+    ids=[
+        "oldest host",
+        "lowest ID breaks a tie",
+        "unable host is skipped",
+        "delayed host remains the sender",
+        "all hosts are unable",
+        "no hosts",
     ],
 )
 def test_longest_monitoring_host_is_the_sender(
@@ -62,76 +78,101 @@ def test_longest_monitoring_host_is_the_sender(
 
 def test_exactly_one_host_sends_an_event() -> None:
     """The other hosts keep the event until the sender reports it as sent."""
-    reports = {A: NEW_HOST, B: OLD_HOST, C: NEW_HOST}
-    assert [assign_events([ROLLOUT_DONE], host_id, reports, 1001.0) for host_id in (A, B, C)] == [
+    reports = {A: NEW_HOST_REPORT, B: OLD_HOST_REPORT, C: NEW_HOST_REPORT}
+    assignments = [
+        assign_events([ROLLOUT_DONE], own_id=host_id, reports=reports, now=1001.0)
+        for host_id in (A, B, C)
+    ]
+    assert assignments == [
         EventAssignment(keep=(ROLLOUT_DONE,)),
         EventAssignment(send=(ROLLOUT_DONE,)),
         EventAssignment(keep=(ROLLOUT_DONE,)),
     ]
-    reports[B] = OLD_HOST.with_sent([ROLLOUT_DONE])
-    assert [assign_events([ROLLOUT_DONE], host_id, reports, 1003.0) for host_id in (A, B, C)] == [
-        EventAssignment()
-    ] * 3
+    reports[B] = OLD_HOST_REPORT.with_sent([ROLLOUT_DONE])
+    assignments = [
+        assign_events([ROLLOUT_DONE], own_id=host_id, reports=reports, now=1003.0)
+        for host_id in (A, B, C)
+    ]
+    assert assignments == [EventAssignment()] * 3
 
 
 def test_next_sender_delivers_the_unsent_events_of_a_lost_host() -> None:
     """The lost host's last report still lists the events that it sent."""
-    assert assign_events(
-        [ROLLOUT_DONE, CRASH_LOOP], B, {A: OLD_HOST, B: NEW_HOST}, 1001.0
-    ) == EventAssignment(keep=(ROLLOUT_DONE, CRASH_LOOP))
-    assert assign_events(
-        [ROLLOUT_DONE, CRASH_LOOP], B, {B: NEW_HOST, C: NEW_HOST}, 1010.0, [OLD_HOST]
-    ) == EventAssignment(send=(ROLLOUT_DONE, CRASH_LOOP))
-    assert assign_events(
+    assignment = assign_events(
         [ROLLOUT_DONE, CRASH_LOOP],
-        B,
-        {B: NEW_HOST, C: NEW_HOST},
-        1010.0,
-        [OLD_HOST.with_sent([ROLLOUT_DONE])],
-    ) == EventAssignment(send=(CRASH_LOOP,))
+        own_id=B,
+        reports={A: OLD_HOST_REPORT, B: NEW_HOST_REPORT},
+        now=1001.0,
+    )
+    assert assignment == EventAssignment(keep=(ROLLOUT_DONE, CRASH_LOOP))
+    assignment = assign_events(
+        [ROLLOUT_DONE, CRASH_LOOP],
+        own_id=B,
+        reports={B: NEW_HOST_REPORT, C: NEW_HOST_REPORT},
+        now=1010.0,
+        lost_reports=[OLD_HOST_REPORT],
+    )
+    assert assignment == EventAssignment(send=(ROLLOUT_DONE, CRASH_LOOP))
+    assignment = assign_events(
+        [ROLLOUT_DONE, CRASH_LOOP],
+        own_id=B,
+        reports={B: NEW_HOST_REPORT, C: NEW_HOST_REPORT},
+        now=1010.0,
+        lost_reports=[OLD_HOST_REPORT.with_sent([ROLLOUT_DONE])],
+    )
+    assert assignment == EventAssignment(send=(CRASH_LOOP,))
 
 
-def test_event_seen_only_by_a_newer_host_expires() -> None:
+def test_newer_host_discards_an_event_that_the_sender_has_missed() -> None:
     """The newer host keeps the event only while the sender may still be delivering it."""
-    reports = {A: OLD_HOST, B: NEW_HOST}
-    assert assign_events([CRASH_LOOP], B, reports, 1301.0) == EventAssignment()
-    assert assign_events(
-        [CRASH_LOOP], B, reports | {A: with_status(SenderStatus.DELAYED)}, 1301.0
-    ) == EventAssignment(keep=(CRASH_LOOP,))
+    reports = {A: OLD_HOST_REPORT, B: NEW_HOST_REPORT}
+    assignment = assign_events([CRASH_LOOP], own_id=B, reports=reports, now=AFTER_FIVE_MINUTES)
+    assert assignment == EventAssignment()
+    assignment = assign_events(
+        [CRASH_LOOP],
+        own_id=B,
+        reports=reports | {A: with_status(SenderStatus.DELAYED)},
+        now=AFTER_FIVE_MINUTES,
+    )
+    assert assignment == EventAssignment(keep=(CRASH_LOOP,))
 
 
 def test_host_that_failed_to_send_retries_an_event_that_only_it_saw() -> None:
     """The host that is able to send started too late to see the event."""
-    reports = {A: with_status(SenderStatus.UNABLE), B: NEW_HOST}
-    assert assign_events([ROLLOUT_DONE], A, reports, 1001.0) == EventAssignment(
-        keep=(ROLLOUT_DONE,)
-    )
-    assert assign_events([ROLLOUT_DONE], A, reports, 1301.0) == EventAssignment(
-        send=(ROLLOUT_DONE,)
-    )
+    reports = {A: with_status(SenderStatus.UNABLE), B: NEW_HOST_REPORT}
+    assignment = assign_events([ROLLOUT_DONE], own_id=A, reports=reports, now=1001.0)
+    assert assignment == EventAssignment(keep=(ROLLOUT_DONE,))
+    assignment = assign_events([ROLLOUT_DONE], own_id=A, reports=reports, now=AFTER_FIVE_MINUTES)
+    assert assignment == EventAssignment(send=(ROLLOUT_DONE,))
 
 
 def test_only_the_sender_drops_an_event_after_an_hour() -> None:
-    reports = {A: with_status(SenderStatus.UNABLE), B: with_status(SenderStatus.UNABLE, NEW_HOST)}
-    assert assign_events([ROLLOUT_DONE], A, reports, 4601.0) == EventAssignment(
-        drop=(ROLLOUT_DONE,)
-    )
-    assert assign_events([ROLLOUT_DONE], B, reports, 4601.0) == EventAssignment()
+    reports = {
+        A: with_status(SenderStatus.UNABLE),
+        B: with_status(SenderStatus.UNABLE, NEW_HOST_REPORT),
+    }
+    assignment = assign_events([ROLLOUT_DONE], own_id=A, reports=reports, now=AFTER_AN_HOUR)
+    assert assignment == EventAssignment(drop=(ROLLOUT_DONE,))
+    assignment = assign_events([ROLLOUT_DONE], own_id=B, reports=reports, now=AFTER_AN_HOUR)
+    assert assignment == EventAssignment()
 
 
 def test_incidents_can_recur_but_rollout_events_are_always_deduplicated() -> None:
     """Hosts detect the same event at different times, especially after a partition."""
-    reports = {A: OLD_HOST.with_sent([ROLLOUT_DONE, CRASH_LOOP])}
+    reports = {A: OLD_HOST_REPORT.with_sent([ROLLOUT_DONE, CRASH_LOOP])}
     again = [
         replace(ROLLOUT_DONE, at=5000.0),
         replace(CRASH_LOOP, at=1100.0),
         replace(CRASH_LOOP, at=5000.0),
     ]
-    assert assign_events(again, A, reports, 5001.0) == EventAssignment(send=(again[2],))
+    assignment = assign_events(again, own_id=A, reports=reports, now=5001.0)
+    assert assignment == EventAssignment(send=(again[2],))
 
 
 def test_report_round_trips_and_invalid_data_parses_as_none() -> None:
-    report = with_status(SenderStatus.DELAYED, OLD_HOST.with_sent([ROLLOUT_DONE, CRASH_LOOP]))
+    report = with_status(
+        SenderStatus.DELAYED, OLD_HOST_REPORT.with_sent([ROLLOUT_DONE, CRASH_LOOP])
+    )
     assert SenderReport.parse(report.encode_fact()) == report
     assert SenderReport.parse(b"\x01") is None
     assert SenderReport.parse(report.encode_fact().replace(b"delayed", b"another")) is None
@@ -204,7 +245,7 @@ class Host:
 def test_each_event_is_sent_once_despite_host_churn(seed: int) -> None:
     """A duplicate is only allowed if the sender is lost before its report reaches the others."""
     rng = Random(seed)
-    hosts = [Host(number, 0.0, rng) for number in range(5)]
+    hosts = [Host(number, started_at=0.0, rng=rng) for number in range(5)]
     event_times = {f"event {number}": rng.uniform(10, 900) for number in range(30)}
     sent: list[tuple[Host, float, str]] = []
     for step in range(1, 2500):
@@ -233,7 +274,8 @@ def test_recurring_incident_is_sent_again_after_its_resolution() -> None:
         kind=EventKind.RESOLVED, subject="crash loop: web.default@h1", at=1020.0, detail={}
     )
     again, late = replace(CRASH_LOOP, at=1040.0), replace(CRASH_LOOP, at=1003.0)
-    reports = {A: OLD_HOST.with_sent([CRASH_LOOP, ended])}
-    assert assign_events(
-        [again, late, replace(ended, at=1022.0)], A, reports, 1041.0
-    ) == EventAssignment(send=(again,))
+    reports = {A: OLD_HOST_REPORT.with_sent([CRASH_LOOP, ended])}
+    assignment = assign_events(
+        [again, late, replace(ended, at=1022.0)], own_id=A, reports=reports, now=1041.0
+    )
+    assert assignment == EventAssignment(send=(again,))

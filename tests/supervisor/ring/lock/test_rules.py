@@ -73,38 +73,45 @@ def test_invalid_operators_file_is_rejected(users, text):
 
 @pytest.mark.slow
 def test_new_list_must_be_signed_by_an_administrator_of_the_previous_list(users):
-    def sign_next(signer, previous, *names, **changes):
+    def sign_next(*, signer, previous, operators):
         users.log_in(signer)
-        wanted = parse_operators("\n".join(map(users.get_line, names)), "file")
+        wanted = parse_operators("\n".join(map(users.get_line, operators)), "file")
         ancestors = (previous.id, *previous.ancestors)
-        fields = {"generation": previous.generation + 1, "ancestors": ancestors, **changes}
-        return sign_list(replace(wanted, **fields), wanted.list_administrators())
+        unsigned = replace(wanted, generation=previous.generation + 1, ancestors=ancestors)
+        return sign_list(unsigned, wanted.list_administrators())
 
-    # The arguments are the signer, the previous list and the operators of the new list.
-    first = sign_next("ann", NEVER_LOCKED, "ann", "bob")
-    second = sign_next("bob", first, "bob", "eve")
-    third = sign_next("eve", second, "eve")
+    first = sign_next(signer="ann", previous=NEVER_LOCKED, operators=["ann", "bob"])
+    second = sign_next(signer="bob", previous=first, operators=["bob", "eve"])
+    third = sign_next(signer="eve", previous=second, operators=["eve"])
     assert find_latest(first, [third, second]) == third
     # Eve is not on the first list, so her signature needs the second list as a link.
     assert find_latest(first, [third]) == first
     # Ann was removed by the second list and can no longer sign.
-    assert find_latest(second, [first, sign_next("ann", second, "ann", "bob")]) == second
+    signed_by_ann = sign_next(signer="ann", previous=second, operators=["ann", "bob"])
+    assert find_latest(second, [first, signed_by_ann]) == second
     # A list from another branch, or one that was altered after signing, is ignored.
-    concurrent = sign_next("bob", sign_next("bob", first, "ann", "bob"), "ann", "bob")
-    assert find_latest(second, [concurrent]) == second
+    forked_second = sign_next(signer="bob", previous=first, operators=["ann", "bob"])
+    forked_third = sign_next(signer="bob", previous=forked_second, operators=["ann", "bob"])
+    assert find_latest(second, [forked_third]) == second
     assert find_latest(second, [replace(third, open_groups=("*",))]) == second
-    pin = parse_operators(users.get_line("ann"), "file")
+    only_ann = parse_operators(users.get_line("ann"), "file")
     # A host that only knows Ann's key can follow the whole chain.
-    assert find_latest(pin, [third, second, first]) == third
+    assert find_latest(only_ann, [third, second, first]) == third
 
 
 @pytest.mark.slow
 def test_a_user_with_several_keys_signs_with_the_most_privileged_one(users, tmp_path):
-    a, b, c = (write_key(tmp_path / "ann/.ssh", name) for name in "abc")
-    operators = parse_operators(f"role=view {a}\nrole=operate {b}\n{c}", "file")
+    view_key, operate_key, admin_key = (write_key(tmp_path / "ann/.ssh", name) for name in "abc")
+    operators = parse_operators(
+        f"role=view {view_key}\nrole=operate {operate_key}\n{admin_key}", "file"
+    )
     fingerprints = [compute_fingerprint(key) for key in operators.list_keys_by_privilege()]
-    for start, expected in enumerate((c, b, a)):
-        assert expected.startswith(find_signer(b"text", sign(b"text", fingerprints[start:])))
+    # Each round removes the most privileged key from the accepted keys.
+    for removed_count, expected_key_line in enumerate((admin_key, operate_key, view_key)):
+        accepted_fingerprints = fingerprints[removed_count:]
+        signature = sign(b"text", accepted_fingerprints)
+        signing_key = find_signer(b"text", signature)
+        assert expected_key_line.startswith(signing_key)
 
 
 @pytest.mark.slow
@@ -126,11 +133,11 @@ def test_a_key_file_that_ssh_keygen_cannot_use_is_reported_with_its_remedy(
 
 
 def test_a_host_whose_list_is_damaged_stays_locked(users, tmp_path):
-    pin = parse_operators(users.get_line("ann"), "file")
+    only_ann = parse_operators(users.get_line("ann"), "file")
     assert files.read_operators(tmp_path) == NEVER_LOCKED
-    files.write_operators(tmp_path, pin)
+    files.write_operators(tmp_path, only_ann)
     # The list is stored twice. It survives one damaged copy, and is unreadable after two.
-    for name, expected in zip(files.LIST_FILES, (pin, files.UNREADABLE), strict=True):
+    for name, expected in zip(files.LIST_FILES, (only_ann, files.UNREADABLE), strict=True):
         (tmp_path / name).write_bytes(b"")
         assert files.read_operators(tmp_path) == expected
 
@@ -153,8 +160,8 @@ def test_a_projects_host_gets_signatures_only_for_the_running_operation():
     assert not may_sign("shop", operations.Lock("ann"), request)
     assert may_sign("shop", operations.Lock("ann"), request, is_restore=True)
     # A project-wide operation may change only the project's own groups.
-    settle = operations.WithdrawOutcome("id")
-    assert may_sign("shop", settle, request)
-    assert not may_sign("shop", settle, {**request, "group": "bank.default"})
-    assert not may_sign("shop", settle, {**request, "group": "shop"})
-    assert not may_sign("shop", settle, {"command": "ring expel", "member": "web1"})
+    project_operation = operations.WithdrawOutcome("id")
+    assert may_sign("shop", project_operation, request)
+    assert not may_sign("shop", project_operation, {**request, "group": "bank.default"})
+    assert not may_sign("shop", project_operation, {**request, "group": "shop"})
+    assert not may_sign("shop", project_operation, {"command": "ring expel", "member": "web1"})
