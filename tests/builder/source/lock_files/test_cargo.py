@@ -77,7 +77,7 @@ directory = "/tmp/vendor"
 """
     sources = tomllib.loads(extract_vendor_config(output))["source"]
     assert sources["vendored-sources"] == {"directory": "cargo/vendor"}
-    assert len(sources) == 3  # crates.io, the Git source and the vendor directory.
+    assert len(sources) == 3  # The default registry, the Git source and the vendor directory.
 
 
 def test_vendor_config_is_empty_without_dependencies() -> None:
