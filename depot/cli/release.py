@@ -372,5 +372,7 @@ def prune(
         empty_message=f"{origin} has no releases to delete",
     )
     if pruned.releases:
-        verb = "would be" if dry_run else "were"
-        say(f"{len(pruned.releases)} releases ({decimal(pruned.size)}) {verb} deleted")
+        count = len(pruned.releases)
+        noun, past_verb = ("release", "was") if count == 1 else ("releases", "were")
+        verb = "would be" if dry_run else past_verb
+        say(f"{count} {noun} ({decimal(pruned.size)}) {verb} deleted")
