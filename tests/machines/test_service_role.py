@@ -29,10 +29,10 @@ RELEASE = "1.0/20260101000000"
 
 
 @pytest.fixture
-def front(guest: Guest) -> Iterator[AwsProxy]:
+def aws_proxy(guest: Guest) -> Iterator[AwsProxy]:
     """Run moto in the guest's network namespace."""
-    with moto() as port, serving((front := AwsProxy(port)).server):
-        yield front
+    with moto() as port, serving((proxy := AwsProxy(port)).server):
+        yield proxy
 
 
 def pack_services(root: Root, dependency: str) -> bytes:
