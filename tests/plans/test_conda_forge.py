@@ -1,22 +1,19 @@
 """Tests that packages with conda-forge dependencies run on a minimal system with glibc 2.34."""
 
-import os
 import shutil
 import subprocess
-from dataclasses import replace
 from textwrap import dedent
 
 import pytest
 
-from hart.archive.package_format import PackageFormat
 from hart.installed.tree import InstalledTree
-from hart.package import read_artifact
 from hart.root import Root
 from tests.support.builder.workshop import Workshop
+from tests.support.plans.packages import build_archives, install_archives
 
 pytestmark = [
     pytest.mark.network,
-    pytest.mark.timeout(1800),
+    pytest.mark.timeout(1500),
     pytest.mark.skipif(not shutil.which("bwrap"), reason="needs bubblewrap"),
 ]
 HEADER = '[package]\nname = "{}"\nversion = "1"\n'
@@ -26,13 +23,7 @@ class OldHost:
     """A root with Red Hat's glibc, a shell and basic tools, and none of this machine's files."""
 
     def __init__(self, base):
-        self.workshop = workshop = Workshop(base)
-        workshop.options = replace(
-            workshop.options,
-            environ=dict(os.environ),
-            formats=(PackageFormat.STEAD,),
-            compression=1,
-        )
+        self.keys = Workshop(base).keys
         self.tree = InstalledTree(Root(base / "host"))
         names = ("sysroot_linux-64/2.34", "bash", "coreutils", "gawk", "grep", "sed")
         system = self.deploy("system", f"deps = {[f'conda:{name}' for name in names]}")
@@ -42,12 +33,12 @@ class OldHost:
         text = (HEADER.format(name) if file == "plan.toml" else "") + dedent(text).strip()
         # Each use case must be possible with a short plan.
         assert len(text.splitlines()) <= 15
-        workshop = self.workshop
-        built = workshop.build(workshop.plan(text, name=name, file=file, **files))
-        for ident in (*read_artifact(built.path).metadata.tdeps, built.ident):
-            artifact = workshop.root.artifacts / ident.archive_name(built.target)
-            package = self.tree.install(artifact, workshop.keys.public)
-        return package
+
+        def build(workshop):
+            return workshop.build(workshop.plan(text, name=name, file=file, **files)).ident
+
+        archives = build_archives(f"old-glibc-{name}", build, recipe=repr((file, text, files)))
+        return install_archives(archives, self.tree.root, self.keys)
 
     def run(self, package, script):
         glibc = self.system / "x86_64-conda-linux-gnu/sysroot/lib64"

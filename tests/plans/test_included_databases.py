@@ -5,7 +5,6 @@ Stead includes these databases for projects. Both builds run under one real supe
 
 import os
 import shutil
-from dataclasses import replace
 
 import pytest
 
@@ -13,7 +12,6 @@ from builder.build import build
 from builder.execution.reporter import Reporter
 from builder.runtimes.included import provide
 from builder.runtimes.included.versions import choose_program_version
-from hart.archive.package_format import PackageFormat
 from hart.ident import Ident
 from hart.installed.tree import InstalledTree
 from stead.project.agent import databases
@@ -22,6 +20,10 @@ from stead.project.agent.programs import DiskGuard, ProgramRunner
 from tests.support.builder.workshop import Workshop
 from tests.support.fleet.demo_stages import stead
 from tests.support.paths import PROJECT
+from tests.support.plans.packages import (
+    build_archives,
+    install_archives,
+)
 from tests.support.plans.unprivileged_user import get_unprivileged_prefix
 from tests.support.ports import free_port
 from tests.support.supervisor.real_supervisor import run_supervisor
@@ -48,24 +50,22 @@ class UnprivilegedRunner(ProgramRunner):
         return super().serve([*get_unprivileged_prefix(), *argv], **options)
 
 
-def build_servers(workshop, kind):
-    """Install and yield the Debian build of a server, and then the conda-forge build."""
-    options = replace(
-        workshop.options, environ=dict(os.environ), formats=(PackageFormat.STEAD,), compression=1
-    )
-    dependency = Ident("included", kind)
-    for program in (
-        choose_program_version(dependency, provide.build_fetch_context(options, provide.PLANS)),
-        provide.choose_version(dependency, options, print),
-    ):
-        ident = provide.build_and_install(
-            Ident("acme", kind),
-            program,
-            options,
-            print,
-            lambda *args: build(*args, Reporter()).ident,
+def build_server(kind, distribution):
+    """Return the archives of a server from the distribution "debian" or "conda"."""
+
+    def build_package(workshop):
+        options, dependency = workshop.options, Ident("included", kind)
+        if distribution == "debian":
+            context = provide.build_fetch_context(options, provide.PLANS)
+            program = choose_program_version(dependency, context)
+        else:
+            program = provide.choose_version(dependency, options, print)
+        return provide.build_included_plan(
+            kind, program, "acme", options, lambda *args: build(*args, Reporter()).ident
         )
-        yield InstalledTree(workshop.root).get(ident)
+
+    # The included plan has symlinks to the hooks and templates in plans/.
+    return build_archives(f"{distribution}-{kind}", build_package, sources=[f"plans/{kind}"])
 
 
 def create_runner(root, name, package):
@@ -111,7 +111,8 @@ def test_data_reaches_another_major_version_only_through_a_restore(tmp_path, mon
     for module in (databases, postgresql, redis):
         monkeypatch.setattr(module, "ROOT", root)
     monkeypatch.setattr(databases, "can_switch_user", lambda: False)
-    debian, conda = build_servers(workshop, kind)
+    debian = install_archives(build_server(kind, "debian"), root, workshop.keys)
+    conda = install_archives(build_server(kind, "conda"), root, workshop.keys)
     is_upgrade = debian.ident.version.split(".")[0] != conda.ident.version.split(".")[0]
     with run_supervisor(root, "--http-disable", within=get_unprivileged_prefix()) as host:
 
@@ -126,6 +127,7 @@ def test_data_reaches_another_major_version_only_through_a_restore(tmp_path, mon
             until(
                 "the init hook rejects the data",
                 lambda: "next:" in run_svc(root, "logs", name, "--hook=init", check=False),
+                interval_s=0.5,
             )
             run_svc(root, "unload", name)
             assert read_data(root, name) == before

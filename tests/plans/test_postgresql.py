@@ -20,17 +20,21 @@ from pathlib import Path
 
 import pytest
 
-from hart.archive.package_format import PackageFormat
 from hart.installed.tree import InstalledTree
-from hart.keys.cache import KeyCache
 from hart.root import Root
 from hart.toml import dumps
+from supervisor.base.control.client import UnavailableError
 from tests.support.builder.workshop import Workshop
 from tests.support.fleet.demo_stages import stead
 from tests.support.paths import PROJECT
+from tests.support.plans.packages import (
+    build_plan,
+    install_archives,
+)
 from tests.support.plans.unprivileged_user import get_unprivileged_prefix
 from tests.support.ports import free_port
 from tests.support.supervisor.real_supervisor import RealSupervisor, run_supervisor
+from tests.support.waiting import until
 
 PROGRAMS = Path(min(Path("/usr/lib/postgresql").glob("*/bin"), default="/nowhere"))
 GROUP = "postgresql.default"
@@ -41,11 +45,16 @@ needs_postgresql = pytest.mark.skipif(
 )
 
 
-def build_package(base: Path) -> tuple[Path, KeyCache]:
-    """Build the plan with wrappers for the host's binaries, and return the artifact and keys."""
+@pytest.fixture(scope="module")
+def artifact(tmp_path_factory: pytest.TempPathFactory) -> Path:
+    """Build the plan with wrappers for the host's binaries."""
+    base = tmp_path_factory.mktemp("package")
     plan_dir = base / "postgresql"
     shutil.copytree(PROJECT / "plans/postgresql", plan_dir)
-    (base / "postgresql/hooks/pre-stop").write_text("#!/bin/sh\nsleep 2\n")
+    # A test can create the file `stop-slowly` to delay the next shutdown.
+    (plan_dir / "hooks/pre-stop").write_text(
+        "#!/bin/sh\nif rm {{sh pkg.svc_var_path}}/stop-slowly 2>/dev/null; then sleep 2; fi\n"
+    )
     plan = tomllib.loads((plan_dir / "plan.toml").read_text())
     del plan["package"]["deps"]
     (plan_dir / "conda.lock").unlink()
@@ -56,17 +65,16 @@ def build_package(base: Path) -> tuple[Path, KeyCache]:
     for program in PROGRAMS.iterdir():
         (plan_dir / "bin" / program.name).write_text(f'#!/bin/sh\nexec {program} "$@"\n')
         (plan_dir / "bin" / program.name).chmod(0o755)
-    workshop = Workshop(base)
-    return workshop.build(plan_dir).path, workshop.keys
+    return Workshop(base).build(plan_dir).path
 
 
 class Cluster:
     """Three connected supervisors that each run a PostgreSQL server."""
 
-    def __init__(self, base: Path, stack: ExitStack) -> None:
+    def __init__(self, base: Path, artifact: Path, stack: ExitStack) -> None:
         self.base, self.stack = base, stack
         self.gossip, self.ports = [free_port() for _ in range(3)], [free_port() for _ in range(3)]
-        artifact, keys = build_package(base)
+        keys = Workshop(base).keys
         for number in range(3):
             InstalledTree(self.root(number)).install(artifact, keys.public)
             file = self.root(number).user_config("postgresql")
@@ -129,17 +137,22 @@ class Cluster:
         ).stdout.strip()
 
     def leader(self) -> int | None:
-        """Return the number of the host that accepts writes, or None unless there is exactly
-        one.
-        """
+        """Return the host that accepts writes, or None unless there is exactly one."""
         primaries = [
             number for number in range(3) if self.sql(number, "SELECT pg_is_in_recovery()") == "f"
         ]
         return primaries[0] if len(primaries) == 1 else None
 
     def until(self, description: str, condition: Callable[[], object]) -> None:
-        next(host for host in self.hosts if host.process.poll() is None).until(
-            description, condition
+        until(
+            description,
+            condition,
+            within_s=120,  # One step can include several elections and retries of hooks.
+            retry_on=(UnavailableError, FileNotFoundError),
+            interval_s=0.5,  # Most conditions start several psql processes.
+            details=lambda: "\n".join(
+                f"host {number}:\n{host.log()[-4000:]}" for number, host in enumerate(self.hosts)
+            ),
         )
 
     def wait_for_sum(self, total: int) -> None:
@@ -160,12 +173,12 @@ class Cluster:
 
 
 @contextmanager
-def start_cluster(base: Path, *, is_pinned: bool = True) -> Iterator[Cluster]:
+def start_cluster(base: Path, artifact: Path, *, is_pinned: bool = True) -> Iterator[Cluster]:
     """Yield a cluster in which host 0 leads, and the table `t` contains the single value 1."""
     if os.geteuid() == 0 and not get_unprivileged_prefix():
         pytest.skip("PostgreSQL does not run as root")
     with ExitStack() as stack:
-        group = Cluster(base, stack)
+        group = Cluster(base, artifact, stack)
         first = group.hosts[0]
         first.until(
             "all hosts see each other",
@@ -191,56 +204,65 @@ def start_cluster(base: Path, *, is_pinned: bool = True) -> Iterator[Cluster]:
 
 
 @needs_postgresql
-def test_followers_replicate_and_take_over_from_the_leader(tmp_path: Path) -> None:
-    """A member without data never leads, and a former leader rejoins as a follower."""
-    with start_cluster(tmp_path, is_pinned=False) as group:
-        leader = group.leader()
-        assert leader == 0  # the only one that had data
-        # The leader steps down voluntarily.
-        group.hosts[0].send_command("lease step-down", group=GROUP, wait_s=60)
-        leader = group.wait_for_new_leader(leader)
-        group.sql(leader, "INSERT INTO t VALUES (2)")
-        group.wait_for_sum(3)
+def test_followers_replicate_and_take_over_from_the_leader(tmp_path: Path, artifact: Path) -> None:
+    """A step-down loses no write, a former leader rejoins, and an empty member never serves."""
+    with start_cluster(tmp_path, artifact, is_pinned=False) as group:
+        assert group.leader() == 0  # Only this host had data.
+
+        acknowledged = 1 + step_down_during_writes(group)  # The table started with one row.
+        leader = group.wait_for_new_leader(0)
+        total = int(group.sql(leader, "SELECT sum(n) FROM t"))
+        assert total >= acknowledged > 1
+        assert group.sql(leader, "INSERT INTO t VALUES (2) RETURNING n") == "2"
+        group.wait_for_sum(total + 2)
 
         # The next leader crashes, and rejoins after it has missed a write.
         group.crash(leader)
         lost, leader = leader, group.wait_for_new_leader(leader)
-        group.sql(leader, "INSERT INTO t VALUES (4)")
+        assert group.sql(leader, "INSERT INTO t VALUES (4) RETURNING n") == "4"
         group.hosts[lost] = group.boot(lost)
-        group.wait_for_sum(7)
+        group.wait_for_sum(total + 6)
 
-        # All hosts restart, and the last leader has lost its data.
-        for host in group.hosts:
-            host.stop()
+        # All hosts restart, and the leader is elected again although it has lost its data.
+        group.run(leader, "lease", "pin", GROUP, group.get_id(leader))
+        followers = [number for number in range(3) if number != leader]
+        for number in (*followers, leader):
+            group.hosts[number].stop()
         shutil.rmtree(group.data(leader))
+        offset = len(group.read_log(leader, "init"))
         group.hosts = [group.boot(number) for number in range(3)]
-        group.wait_for_sum(7)
+        group.until(
+            "the leader refuses to start",
+            lambda: "it has no data" in group.read_log(leader, "init")[offset:],
+        )
+        assert group.leader() is None
+        # An election cannot compare the followers' data now (see the plan's README). The one that
+        # stopped last may have more WAL, and would then be unable to follow the other.
+        group.run(leader, "lease", "pin", GROUP, group.get_id(followers[-1]))
+        group.wait_for_sum(total + 6)
 
 
-@needs_postgresql
-def test_a_step_down_loses_no_acknowledged_write(tmp_path: Path) -> None:
-    """The former leader accepts writes until it stops, which its pre-stop hook delays."""
-    with start_cluster(tmp_path) as group, ThreadPoolExecutor() as pool:
+def step_down_during_writes(group: Cluster) -> int:
+    """Make host 0 step down, and return the number of writes that it acknowledged meanwhile."""
 
-        def write_until_refused() -> int:
-            insert = "INSERT INTO t VALUES (1) RETURNING n"
-            return sum(1 for _ in takewhile(lambda _: group.sql(0, insert), range(5000)))
+    def write_until_refused() -> int:
+        insert = "INSERT INTO t VALUES (1) RETURNING n"
+        return sum(1 for _ in takewhile(lambda _: group.sql(0, insert), range(5000)))
 
+    # The former leader accepts writes until it stops.
+    (group.root(0).service("postgresql") / "var/stop-slowly").touch()
+    with ThreadPoolExecutor() as pool:
         writes = pool.submit(write_until_refused)
         group.hosts[0].send_command("lease step-down", group=GROUP, wait_s=60)
-        # Add the row that the table started with.
-        acknowledged = 1 + writes.result()
-        stored = int(group.sql(group.wait_for_new_leader(0), "SELECT sum(n) FROM t"))
-        assert stored >= acknowledged > 1
-        group.wait_for_sum(stored)
+        return writes.result()
 
 
 @needs_postgresql
 def test_diverged_former_leader_keeps_its_data_and_is_not_ready(
-    tmp_path: Path,
+    tmp_path: Path, artifact: Path
 ) -> None:
     """The member logs the problem, and copies the leader's data once its own is moved away."""
-    with start_cluster(tmp_path) as group:
+    with start_cluster(tmp_path, artifact) as group:
         group.crash(0)
         group.wait_for_new_leader(0)
         # Make the former leader diverge by starting it manually and writing to it.
@@ -289,12 +311,14 @@ def enable_synchronous_replication(group: Cluster) -> None:
 
 @needs_postgresql
 @pytest.mark.long
-def test_a_lagging_follower_is_promoted_only_with_the_confirmed_commits(tmp_path: Path) -> None:
+def test_a_lagging_follower_is_promoted_only_with_the_confirmed_commits(
+    tmp_path: Path, artifact: Path
+) -> None:
     """Host 2 misses a commit that host 1 confirmed, and must not lead until it has that commit.
 
     This holds even after the crashed leader has been removed with `ring depart`.
     """
-    with start_cluster(tmp_path) as group:
+    with start_cluster(tmp_path, artifact) as group:
         enable_synchronous_replication(group)
         _, confirming, lagging = group.hosts
         receiver = int(group.sql(2, "SELECT pid FROM pg_stat_wal_receiver"))
@@ -326,12 +350,14 @@ def test_a_lagging_follower_is_promoted_only_with_the_confirmed_commits(tmp_path
 
 @needs_postgresql
 @pytest.mark.long
-def test_a_former_leader_with_more_wal_does_not_replace_its_successor(tmp_path: Path) -> None:
+def test_a_former_leader_with_more_wal_does_not_replace_its_successor(
+    tmp_path: Path, artifact: Path
+) -> None:
     """Host 0 has many unreplicated writes, but lacks its successor's confirmed commit.
 
     It must decline promotion even when it is pinned.
     """
-    with start_cluster(tmp_path) as group:
+    with start_cluster(tmp_path, artifact) as group:
         enable_synchronous_replication(group)
         for host in group.hosts[1:]:
             host.send_command("stop", name="postgresql")
@@ -368,8 +394,8 @@ def test_a_former_leader_with_more_wal_does_not_replace_its_successor(tmp_path: 
 
 @needs_postgresql
 @pytest.mark.long
-def test_an_operator_can_promote_the_last_follower(tmp_path: Path) -> None:
-    with start_cluster(tmp_path) as group:
+def test_an_operator_can_promote_the_last_follower(tmp_path: Path, artifact: Path) -> None:
+    with start_cluster(tmp_path, artifact) as group:
         enable_synchronous_replication(group)
         group.hosts[1].send_command("stop", name="postgresql")
         group.crash(0)
@@ -383,14 +409,13 @@ def test_an_operator_can_promote_the_last_follower(tmp_path: Path) -> None:
 
 @needs_postgresql
 @pytest.mark.network
-def test_the_server_from_conda_forge_opens_existing_data(tmp_path: Path) -> None:
+def test_the_server_from_conda_forge_opens_existing_data(tmp_path: Path, artifact: Path) -> None:
     """Earlier packages compiled PostgreSQL 15, and recorded no collation library."""
     if PROGRAMS.parent.name != "15":
         pytest.skip("this host's PostgreSQL is not version 15")
-    artifact, keys = build_package(tmp_path)
     workshop = Workshop(tmp_path)
     root, port = workshop.root, free_port()
-    InstalledTree(root).install(artifact, keys.public)
+    InstalledTree(root).install(artifact, workshop.keys.public)
     root.user_config("postgresql").parent.mkdir(parents=True)
     root.user_config("postgresql").write_text(f'port = {port}\naccounts.shop.password = "one"\n')
     psql = [PROGRAMS / "psql", "-XAtq", f"postgresql://shop:one@127.0.0.1:{port}/shop", "-c"]
@@ -398,14 +423,8 @@ def test_the_server_from_conda_forge_opens_existing_data(tmp_path: Path) -> None
         host.send_command("load", ident="acme/postgresql", wait_s=120)
         fill = "CREATE TABLE names (name text PRIMARY KEY); INSERT INTO names VALUES ('ä'), ('B')"
         subprocess.run([*psql, fill], check=True)
-        built = workshop.build(
-            PROJECT / "plans/postgresql",
-            environ=dict(os.environ),
-            formats=(PackageFormat.STEAD,),
-            compression=1,
-        )
-        workshop.install(built)
+        package = install_archives(build_plan("postgresql"), root, workshop.keys)
         host.send_command("load", ident="acme/postgresql", force=True, wait_s=120)
-        assert host.service_status("postgresql")["release"] == str(built.ident)
+        assert host.service_status("postgresql")["release"] == str(package.ident)
         read = "SET enable_seqscan = off; SELECT name FROM names WHERE name > 'a'"
         assert subprocess.check_output([*psql, read], text=True) == "ä\n"

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import json
 import os
+import shutil
 import signal
 import subprocess
 import sys
@@ -15,17 +16,20 @@ import pytest
 
 from tests.support.builder.containers import Container, find_container_obstacle
 from tests.support.builder.exports import WEB_PLAN
+from tests.support.builder.workshop import RELEASE, Workshop
+from tests.support.plans.packages import (
+    build_plan,
+)
 from tests.support.ports import free_port
 from tests.support.waiting import until
 
-PROJECT = Path(__file__).parents[2]
-FIRST, SECOND = "20260102030405", "20260102030406"
+NEXT_RELEASE = "20990102030405"
 
 pytestmark = [pytest.mark.network, pytest.mark.timeout(1200)]
 
 
 class Host:
-    """A Stead root directory for two releases of Stead's own package and a web service."""
+    """A Stead root directory for Stead's own package and a web service."""
 
     def __init__(self, base: Path) -> None:
         self.base = base
@@ -53,12 +57,9 @@ class Host:
         assert result.returncode == 0, result.stderr
         return result.stdout
 
-    def install(self, release: str) -> None:
+    def link_newest_release(self) -> None:
         self.run_from_source(
-            "pkg", "install", str(next(self.base.glob(f"results/stead-stead-*{release}*.hart")))
-        )
-        self.run_from_source(
-            "pkg", "binlink", "stead/stead", "--dest", str(self.base / "bin"), "--force"
+            "pkg", "binlink", "acme/stead", "--dest", str(self.base / "bin"), "--force"
         )
 
 
@@ -69,26 +70,31 @@ def host(tmp_path_factory: pytest.TempPathFactory) -> Host:
     plan.mkdir()
     (plan / "plan.toml").write_text(WEB_PLAN)
     (plan / "default.toml").write_text(f"port = {instance.port}\n")
-    for origin in ("stead", "acme"):
-        instance.run_from_source("origin", "key", "generate", origin)
+    workshop = Workshop(instance.base)
+    shutil.copytree(workshop.keys.path, workshop.root.keys)
     instance.run_from_source("pkg", "build", str(plan), "--origin", "acme")
     instance.run_from_source(
         "pkg", "install", *map(str, instance.base.glob("results/acme-web-*.hart"))
     )
-    for release in (FIRST, SECOND):
-        instance.run_from_source(
-            "pkg",
-            "build",
-            str(PROJECT / "plans/stead"),
-            "--release",
-            release,
-            "--format",
-            "habitat",
-            "--compression",
-            "0",
-        )
-    instance.install(FIRST)
+    instance.run_from_source("pkg", "install", *map(str, build_plan("stead")))
+    instance.link_newest_release()
     return instance
+
+
+@pytest.fixture
+def next_release(host: Host) -> Iterator[Path]:
+    """Install a copy of Stead's package as a newer release, without linking its program."""
+    (original,) = host.base.glob(f"root/pkgs/acme/stead/*/{RELEASE}")
+    copy = original.with_name(NEXT_RELEASE)
+    shutil.copytree(original, copy, symlinks=True, copy_function=os.link)
+    # The files at the top hold the package's metadata, such as its name and its PATH.
+    for file in filter(Path.is_file, original.iterdir()):
+        (copy / file.name).unlink()
+        content = file.read_bytes().replace(RELEASE.encode(), NEXT_RELEASE.encode())
+        (copy / file.name).write_bytes(content)
+    yield copy
+    shutil.rmtree(copy)
+    host.link_newest_release()
 
 
 @pytest.fixture
@@ -107,7 +113,7 @@ def supervisor(host: Host) -> Iterator[subprocess.Popen[bytes]]:
 
 
 def test_stead_upgrades_itself_from_its_own_package_while_services_run(
-    host: Host, supervisor: subprocess.Popen[bytes]
+    host: Host, next_release: Path, supervisor: subprocess.Popen[bytes]
 ) -> None:
     def get_service_status() -> dict[str, Any]:
         (row,) = json.loads(host.run_installed("svc", "status", "web", "--json"))
@@ -116,12 +122,14 @@ def test_stead_upgrades_itself_from_its_own_package_while_services_run(
     host.run_installed("sup", "status", "--wait", "60")
     host.run_installed("svc", "load", "acme/web", "--wait", "60")
     before = get_service_status()
-    host.install(SECOND)
+    command_line = Path(f"/proc/{supervisor.pid}/cmdline")
+    assert next_release.name not in command_line.read_text()
+    host.link_newest_release()
     host.run_installed("sup", "upgrade")
     after = get_service_status()
     assert (after["pid"], after["state"]) == (before["pid"], "ready")
     # The supervisor has re-executed itself from the second release, keeping its PID.
-    assert SECOND in Path(f"/proc/{supervisor.pid}/cmdline").read_text()
+    assert next_release.name in command_line.read_text()
 
 
 @pytest.mark.skipif(bool(find_container_obstacle()), reason=find_container_obstacle())

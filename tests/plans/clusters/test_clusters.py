@@ -129,15 +129,16 @@ def test_a_cluster_keeps_its_writes(program, tmp_path):
             return sorted(total - before.get(n, 0) for n, total in lab.count_starts().items())
 
         assert count_starts(update) == [1, 1, 1]
-        # One member starts the bad release, and then the old release again.
-        assert count_starts(roll_out_crashing_release) in (
-            [0, 0, 2],
-            [0, 0, 3],
-        )  # It may be retried once.
+        # RabbitMQ starts slowly. It skips the two steps that test the order in which supervisors
+        # restart members, because etcd has the same topology.
+        if program is not RabbitMQ:
+            # One member starts the bad release once or twice, and then the old release again.
+            assert count_starts(roll_out_crashing_release) in ([0, 0, 2], [0, 0, 3])
         assert count_starts(change_secrets) == [0, 0, 0]
         # When one member fails, the other two are never restarted.
         assert count_starts(lose_leader)[:2] == [0, 0]
         assert count_starts(cut_off_leader)[:2] == [0, 0]
         assert count_starts(replace_host)[:2] == [0, 0]
-        assert count_starts(restart_all) == [1, 1, 1]
+        if program is not RabbitMQ:
+            assert count_starts(restart_all) == [1, 1, 1]
         count_starts(crash_all)

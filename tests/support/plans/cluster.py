@@ -9,18 +9,18 @@ from contextlib import ExitStack, contextmanager, suppress
 from itertools import count
 from pathlib import Path
 
-from hart.archive.package_format import PackageFormat
-from hart.installed.tree import InstalledTree
 from hart.keys.cache import KeyCache, generate_ring_key
 from hart.root import Root
 from steadlib.errors import SteadError
-from tests.support.build_cache import build_once, hash_files
 from tests.support.builder.workshop import Workshop
 from tests.support.fleet.demo_stages import stead
 from tests.support.fleet.namespaces import network
 from tests.support.network_isolation import entered, loopback_only
-from tests.support.paths import PROJECT
 from tests.support.plans.cluster_clients import CLIENT_ERRORS
+from tests.support.plans.packages import (
+    build_plan,
+    install_archives,
+)
 from tests.support.plans.unprivileged_user import get_unprivileged_prefix
 from tests.support.supervisor.real_supervisor import run_supervisor
 from tests.support.waiting import NOT_READY, until
@@ -29,32 +29,13 @@ RING_KEY = generate_ring_key("prod", "20260101000000")
 DEADLINE_S = 240  # One step can include several elections or restarts.
 
 
-def build_packages(name, workshop, root):
-    """Return the archives of a plan's cached dependency and of the plan, built under `root`."""
-    plan = PROJECT / "plans" / name
-    options = {"environ": dict(os.environ), "formats": (PackageFormat.STEAD,), "compression": 1}
-
-    def build_dependency(directory):
-        workshop.build(plan, root=root, **options)
-        shutil.copy(*root.artifacts.glob("acme-conda-*.hart"), directory)
-
-    inputs = (f"plans/{name}/conda.lock", "builder/conda")
-    cached = build_once("clusters", lambda: [hash_files(PROJECT, *inputs)], build_dependency)
-    (dependency,) = cached.iterdir()
-    root.artifacts.mkdir(parents=True, exist_ok=True)
-    shutil.copy(dependency, root.artifacts)
-    InstalledTree(root).install(dependency, workshop.keys.public)
-    return dependency, workshop.build(plan, root=root, **options).path
-
-
 class Lab:
     """A service group. `hosts` maps the number of each running host to its supervisor."""
 
     def __init__(self, program, base, stack):
         self.program, self.base, self.stack = program, base, stack
         self.name, self.group = program.name, f"{program.name}.default"
-        self.workshop = Workshop(base)
-        self.archives = build_packages(self.name, self.workshop, self.root(0))
+        self.archives, self.keys = build_plan(self.name), Workshop(base).keys
         stack.enter_context(loopback_only())
         self.network = stack.enter_context(network(4))
         self.hosts, self.writers, self.cluster_ids = {}, [], set()
@@ -67,10 +48,7 @@ class Lab:
 
     def add_host(self, number):
         root = self.root(number)
-        for archive in self.archives:
-            self.first_release = (
-                InstalledTree(root).install(archive, self.workshop.keys.public).ident
-            )
+        self.first_release = install_archives(self.archives, root, self.keys).ident
         KeyCache(root.keys).store(RING_KEY)
         self.boot(number)
         self.writers.append(threading.Thread(target=self.write, args=(number,), daemon=True))
@@ -85,7 +63,7 @@ class Lab:
         options = [f"--peer={address(peer)}:9638" for peer in range(3) if peer != number]
         options += [f"--listen-gossip={address(number)}:9638", "--ring=prod", "--http-disable"]
         options += [f"--sys-ip-address={address(number)}", f"--hostname=h{number}"]
-        # These are the defaults, which `supervised` shortens.
+        # These are the defaults, which `run_supervisor` shortens.
         options += ["--service-min-backoff-period=1", "--service-max-backoff-period=60"]
         within = (*self.network.within(number), *get_unprivileged_prefix())
         self.hosts[number] = self.stack.enter_context(
@@ -147,7 +125,7 @@ class Lab:
         with entered(Path("/run/netns", self.network.space(number))):
             yield self.program(self.network.address(number), self.password)
 
-    def send_command(self, number, method, *arguments):
+    def call_client(self, number, method, *arguments):
         with self.connect(number) as client:
             return getattr(client, method)(*arguments)
 
@@ -178,7 +156,7 @@ class Lab:
 
     def find_leader(self):
         def find():
-            (leader,) = (number for number in self.hosts if self.send_command(number, "is_leader"))
+            (leader,) = (number for number in self.hosts if self.call_client(number, "is_leader"))
             return [leader]
 
         return self.until("exactly one member leads", find)[0]
@@ -194,8 +172,8 @@ class Lab:
         expected = set(self.acknowledged)
 
         def has_all_writes(number):
-            self.cluster_ids.add(self.send_command(number, "identify_cluster"))
-            missing = expected - self.send_command(number, "read")
+            self.cluster_ids.add(self.call_client(number, "identify_cluster"))
+            missing = expected - self.call_client(number, "read")
             assert not missing, f"h{number} lacks {sorted(missing)}"
             return True
 
@@ -204,7 +182,7 @@ class Lab:
         addresses = sorted(map(self.network.address, self.hosts))
         self.until(
             "the hosts are the replicas",
-            lambda: sorted(self.send_command(self.find_leader(), "list_replicas")) == addresses,
+            lambda: sorted(self.call_client(self.find_leader(), "list_replicas")) == addresses,
         )
 
 
@@ -229,7 +207,7 @@ def start_cluster(program, base):
             lab.until_all("are healthy", lab.is_healthy)
             if program.topology == "leader":
                 lab.run("lease", "pin", lab.group, "--none")
-            lab.until("the client has logged in", lambda: lab.send_command(0, "prepare") is None)
+            lab.until("the client has logged in", lambda: lab.call_client(0, "prepare") is None)
             if program.later_settings:
                 lab.run(
                     "config", "apply", lab.group, *program.later_settings, "--min-healthy-time=1s"

@@ -17,6 +17,9 @@ import pytest
 
 from hart.root import Root
 from tests.support.paths import PROJECT
+from tests.support.plans.packages import (
+    share_downloads,
+)
 from tests.support.plans.unprivileged_user import get_unprivileged_prefix
 from tests.support.ports import free_port
 from tests.support.supervisor.real_supervisor import STEAD, run_supervisor
@@ -33,6 +36,7 @@ def build_environ(root: Root) -> dict[str, str]:
         "STEAD_ROOT": str(root.path),
         "STEAD_ORIGIN": "me",
         "STEAD_PACKAGE_FORMAT": "stead",
+        "STEAD_COMPRESSION": "1",
     }
 
 
@@ -47,6 +51,7 @@ def test_application_stores_data_in_its_automatically_loaded_database(
         pytest.skip(f"{', '.join(missing)} not found on PATH")
     directory, root = tmp_path / name, Root(tmp_path / "root")
     shutil.copytree(PROJECT / "tests/builder/applications" / name, directory)
+    share_downloads(root)
 
     def stead(*args: str, stdin: str = "") -> str:
         command = [*get_unprivileged_prefix(), *STEAD, *args]
@@ -88,7 +93,7 @@ def test_application_stores_data_in_its_automatically_loaded_database(
             re.findall(r"\b[0-9a-f]{64}\b", (root.service(name) / "hooks/run").read_text())
         )
         commands = subprocess.run(
-            ["ps", "-eo", "args"], capture_output=True, text=True, check=True
+            ["ps", "-ww", "-eo", "args"], capture_output=True, text=True, check=True
         ).stdout
         logs = "".join(stead("svc", "logs", service) for service in services)
         assert (
