@@ -18,8 +18,7 @@ from tests.support.waiting import until
 
 pytestmark = [pytest.mark.slow, pytest.mark.network, pytest.mark.timeout(2400)]
 ARCHIVER = "greeter-archiver"
-# The test hosts have no pgrep.
-FIND_RECEIVER = "grep -lx pg_receivewal /proc/[0-9]*/comm | cut -d/ -f3"
+FIND_RECEIVER = "pgrep -x pg_receivewal"
 
 
 def create_with_default_schedule(laptop):
@@ -39,10 +38,9 @@ def await_state(lab, host, name, predicate):
     """Wait until one of the project's JSON state files on a host satisfies a predicate."""
 
     def check():
-        lab.run(host, "sleep 2")
         return (state := read_state(lab, host, name)) and predicate(state)
 
-    until(f"{name}.json on {host} is as expected", check, within_s=300)
+    until(f"{name}.json on {host} is as expected", check, within_s=300, interval_s=3)
 
 
 def await_protection(ann, lab, data_host, copy_host):
@@ -133,6 +131,10 @@ def test_upgrade_adds_copy_host_without_restarting_database(ann, lab):
     assert run_sql(ann, first, "SELECT pg_postmaster_start_time()") == started_at
     assert len(list_archivers(ann)) == 2
 
+    # A host with data files of its own cannot be purged.
+    lab.run_checked(second, "touch /hab/svc/greeter/data/jobs.sqlite3")
+    ann.stead("host", "remove", second, "--purge", "--yes", code=Exit.CONFLICT)
+    lab.run_checked(second, "rm /hab/svc/greeter/data/jobs.sqlite3")
     # Without a copy host, the possible data loss has no bound.
     ann.stead("host", "remove", second, "--purge", "--yes")
     status = ann.json("status")

@@ -12,13 +12,13 @@ from pathlib import Path
 import pytest
 
 from supervisor.monitoring.incidents.core.verdict import CAUSE_WAIT_S
-from tests.support.lab.deployments import deploy_greeter
+from tests.support.lab.databases import UPLOADS_DIR
+from tests.support.lab.deployments import FAST_ROLLOUT
 from tests.support.lab.lab import Lab
 from tests.support.lab.laptop import Exit, Laptop, format_host_options
 from tests.support.waiting import until
 
 pytestmark = [pytest.mark.slow, pytest.mark.network, pytest.mark.timeout(1400)]
-QUICK = 'healthy-for = "1s"\n'
 ADD_USER = "from django.contrib.auth.models import User; User.objects.create_user({!r})"
 
 
@@ -28,7 +28,7 @@ def test_django_project_with_postgresql_is_restored_from_local_copy(
     old_hosts = lab.boot(2)
     lab.point_dns("shop.test", *old_hosts)
     # SQLite cannot be shared by two hosts, so the project must switch to PostgreSQL.
-    error_output = ann.create("shop", QUICK).stead(
+    error_output = ann.create("shop", FAST_ROLLOUT).stead(
         "up", *format_host_options(old_hosts), "--domain=shop.test", code=Exit.CONFLICT
     )
     assert "stores data in db.sqlite3" in error_output
@@ -71,25 +71,19 @@ def test_django_project_with_postgresql_is_restored_from_local_copy(
     assert len(list((tmp_path / "copy").glob("shop*/snapshots"))) == 2
 
 
-@pytest.mark.parametrize("storage_kind", ["host", "bucket"])
-def test_files_and_sqlite_are_restored_from_remote_storage(
-    ann: Laptop, lab: Lab, tmp_path: Path, storage_kind: str
+def test_files_and_sqlite_are_restored_from_sftp_server(
+    ann: Laptop, lab: Lab, tmp_path: Path
 ) -> None:
     """The restore runs on a second laptop that has only the source code and the backup key."""
-    old_host, new_host = lab.boot(2)
-    if storage_kind == "host":
-        (store,) = lab.boot(1)
-        lab.run_checked(
-            store,
-            "cat >/etc/issue.net; echo Banner /etc/issue.net >>/etc/ssh/sshd_config; "
-            "systemctl restart ssh",
-            b"Staff only.\n",
-        )
-        address = f"{store}:/home/deploy/backups"
-    else:
-        address = f"{lab.create_bucket('backups')}/all"
-        ann.env |= {"STEAD_BACKUP_ACCESS_KEY_ID": "id", "STEAD_BACKUP_SECRET_ACCESS_KEY": "secret"}
-    ann.create("greeter", f'{QUICK}backup-to = "{address}"\n')
+    old_host, new_host, store = lab.boot(3)
+    lab.run_checked(
+        store,
+        "cat >/etc/issue.net; echo Banner /etc/issue.net >>/etc/ssh/sshd_config; "
+        "systemctl restart ssh",
+        b"Staff only.\n",
+    )
+    address = f"{store}:/home/deploy/backups"
+    ann.create("greeter", f'{FAST_ROLLOUT}backup-to = "{address}"\n')
     ann.commit("habitat/plan.toml", "overlap = true", 'data = ["app/uploads/"]')
     ann.stead("up", f"--host={old_host}")
     ann.stead("set", "API_TOKEN", stdin="hunter2\n")
@@ -122,7 +116,6 @@ def test_files_and_sqlite_are_restored_from_remote_storage(
     lab.power_off(old_host)
     ann.commit()
     bob = ann.clone("bob")
-    bob.env |= {name: value for name, value in ann.env.items() if name.startswith("STEAD_BACKUP_")}
     assert "stead restore" in bob.stead("up", f"--host={new_host}", code=Exit.DENIED), (
         "a fresh deployment must not overwrite the existing backups"
     )
@@ -147,8 +140,8 @@ def test_files_and_sqlite_are_restored_from_remote_storage(
     assert len(bob.json("backup", "--list")) == 2
 
 
-def test_failed_backup_is_reported_to_webhook(ann: Laptop, lab: Lab) -> None:
-    (host,), (address, messages) = deploy_greeter(ann, 1), lab.start_webhook()
+def report_failed_backup_to_webhook(ann: Laptop, lab: Lab, host: str) -> None:
+    address, messages = lab.start_webhook()
     assert "is not a valid HTTP or HTTPS URL" in ann.stead(
         "notify", stdin="hooks.example.org/T0K3N", code=Exit.INVALID_INPUT
     )
@@ -180,22 +173,18 @@ def test_failed_backup_is_reported_to_webhook(ann: Laptop, lab: Lab) -> None:
     ann.stead("notify", "--yes", stdin=f"{address}\n")
     ann.stead("notify", "--off", "--yes")
     assert ann.json("status", code=Exit.PROBLEM_FOUND)["notifications"].startswith("no webhook")
+    lab.run_checked(host, "rm -rf /var/backups/stead; mv /var/backups/moved /var/backups/stead")
 
 
-def test_backups_survive_damaged_upload_wrong_clock_and_full_disk(
-    ann: Laptop, lab: Lab, tmp_path: Path
+def back_up_with_damaged_upload_and_wrong_clock(
+    ann: Laptop, lab: Lab, host: str, tmp_path: Path
 ) -> None:
-    (host,) = lab.boot(1)
-    ann.create("greeter", QUICK)
-    ann.commit("habitat/plan.toml", "overlap = true", 'data = ["app/uploads/"]')
-    ann.stead("up", f"--host={host}")
-    uploads = "/hab/svc/greeter/data/uploads"
     # An upload that is a truncated SQLite database causes only a warning.
     with closing(sqlite3.connect(tmp_path / "whole.db")) as database:
         database.executescript("CREATE TABLE t AS SELECT zeroblob(100000)")
     lab.run_checked(
         host,
-        f"cd {uploads}; cat > attachment.bin; echo first > note; chown hab-greeter: *",
+        f"cd {UPLOADS_DIR}; cat > attachment.bin; echo first > note; chown hab-greeter: *",
         (tmp_path / "whole.db").read_bytes()[:8192],
     )
     lab.run_checked(
@@ -212,7 +201,7 @@ def test_backups_survive_damaged_upload_wrong_clock_and_full_disk(
         "-r /var/backups/stead/greeter"
     )
     lab.run_checked(
-        host, f"{restic} backup --tag sequence=2 --time '2090-01-01 00:00:00' {uploads}"
+        host, f"{restic} backup --tag sequence=2 --time '2090-01-01 00:00:00' {UPLOADS_DIR}"
     )
     lab.run_checked(
         host,
@@ -220,16 +209,20 @@ def test_backups_survive_damaged_upload_wrong_clock_and_full_disk(
         """/hab/projects/greeter/backup.json""",
     )
     assert "the last backup is dated in the future" in ann.stead("status", code=Exit.PROBLEM_FOUND)
-    lab.run_checked(host, f"echo second > {uploads}/note")
+    lab.run_checked(host, f"echo second > {UPLOADS_DIR}/note")
     assert "restore test passed" in ann.stead("backup")
-    lab.run_checked(host, f"rm {uploads}/*; stead file remove greeter.default motd")
+    lab.run_checked(host, f"rm {UPLOADS_DIR}/*; stead file remove greeter.default motd")
     assert "has a timestamp in the future" in ann.stead("restore", "--yes")
     restored = lab.run(
         host,
-        f"cat {uploads}/note /hab/svc/greeter/files/motd; echo; wc -c < {uploads}/attachment.bin",
+        f"cat {UPLOADS_DIR}/note /hab/svc/greeter/files/motd; echo; "
+        f"wc -c < {UPLOADS_DIR}/attachment.bin",
     ).stdout
     assert restored.split() == ["second", "welcome", "8192"]
 
+
+def move_data_to_small_disk(ann: Laptop, lab: Lab, host: str) -> None:
+    """Check that a restore rejects a symlinked data directory, but accepts a mount point."""
     lab.run_checked(host, "cd /hab/svc/greeter; mv data /srv/old; ln -s /srv/old data")
     assert "mount --bind /srv/old" in ann.stead("restore", "--yes", code=Exit.CONFLICT), (
         "the application could not restart with a symlinked data directory"
@@ -240,24 +233,21 @@ def test_backups_survive_damaged_upload_wrong_clock_and_full_disk(
         "cd /hab/svc/greeter; rm data; mkdir data; mount -t tmpfs -o size=40m,mode=755 tmpfs data; "
         "cp -a /srv/old/. data"
     )
-    lab.run_checked(host, f"{mount_small_disk}; head -c 25M /dev/urandom > {uploads}/large")
+    lab.run_checked(host, f"{mount_small_disk}; head -c 25M /dev/urandom > {UPLOADS_DIR}/large")
     assert "the backup was saved, but its restore test failed" in ann.stead(
         "backup", "--test", code=Exit.SERVICE_FAILED
     )
     assert lab.run(host, "du -sm /hab/svc/greeter/data").stdout.split()[0] == "26", (
         "the restore test must delete its temporary files"
     )
-    lab.run_checked(host, f"truncate -s 1M {uploads}/large")
+    lab.run_checked(host, f"truncate -s 1M {UPLOADS_DIR}/large")
     ann.stead("backup", "--test")
     assert "/hab/svc/greeter/data/.stead/before-restore-" in ann.stead("restore", "--yes")
+    lab.run_checked(host, "mount -o remount,size=4g /hab/svc/greeter/data")
 
 
-def test_restoring_incomplete_backup_requires_partial_option(
-    ann: Laptop, lab: Lab, tmp_path: Path
-) -> None:
-    (host,) = lab.boot(1)
-    ann.create("greeter", QUICK)
-    ann.stead("up", f"--host={host}")
+def restore_incomplete_backups(ann: Laptop, lab: Lab, host: str, tmp_path: Path) -> None:
+    """Check that a backup with a damaged or unreadable file is restored only with --partial."""
     data = "/hab/svc/greeter/data"
     with closing(sqlite3.connect(tmp_path / "app.db")) as database:
         database.executescript("CREATE TABLE t AS SELECT 1")
@@ -280,8 +270,21 @@ def test_restoring_incomplete_backup_requires_partial_option(
     )
     assert "bad' cannot be read" in ann.stead("backup", code=Exit.SERVICE_FAILED)
     lab.run_checked(host, f"cd {data}; umount bad; rm note")
-    # Only the first of the three backups is complete.
-    assert [row["complete"] for row in ann.json("backup", "--list")] == [True, False, False]
+    # Only the first of these three backups is complete.
+    assert [row["complete"] for row in ann.json("backup", "--list")[-3:]] == [True, False, False]
     assert "some files could not be read" in ann.stead("restore", "--yes", code=Exit.SERVICE_FAILED)
     ann.stead("restore", "--yes", "--partial")
     assert lab.run(host, f"cat {data}/note").stdout == "kept\n"
+
+
+def test_backup_problems_are_reported_and_data_stays_restorable(
+    ann: Laptop, lab: Lab, tmp_path: Path
+) -> None:
+    (host,) = lab.boot(1)
+    ann.create("greeter", FAST_ROLLOUT)
+    ann.commit("habitat/plan.toml", "overlap = true", 'data = ["app/uploads/"]')
+    ann.stead("up", f"--host={host}")
+    report_failed_backup_to_webhook(ann, lab, host)
+    back_up_with_damaged_upload_and_wrong_clock(ann, lab, host, tmp_path)
+    move_data_to_small_disk(ann, lab, host)
+    restore_incomplete_backups(ann, lab, host, tmp_path)

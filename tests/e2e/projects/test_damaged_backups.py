@@ -19,12 +19,20 @@ import pytest
 from tests.support.lab.backup_damage import CORRUPT_PACK, LARGEST_PACK
 from tests.support.lab.databases import UPLOADS_DIR, create_stateful_project, query
 from tests.support.lab.lab import Lab
-from tests.support.lab.laptop import Exit, Laptop, format_host_options
+from tests.support.lab.laptop import Exit, Laptop
 from tests.support.lab.notes import read_note, write_note
 from tests.support.paths import PROJECT
 
 pytestmark = [pytest.mark.slow, pytest.mark.network, pytest.mark.timeout(1400)]
 PGDATA = "/hab/svc/greeter-postgresql/data/pgdata"
+# pg_restore cannot build this index, because it runs with an empty search path. So does
+# CREATE INDEX since PostgreSQL 17, so the function call loses its schema only afterwards.
+UNLOADABLE_INDEX = """
+CREATE FUNCTION shout(text) RETURNS text IMMUTABLE LANGUAGE sql AS 'SELECT upper($1)';
+CREATE FUNCTION sort_key(text) RETURNS text IMMUTABLE LANGUAGE sql AS 'SELECT public.shout($1)';
+CREATE INDEX unloadable ON logins (sort_key(name));
+CREATE OR REPLACE FUNCTION sort_key(text) RETURNS text IMMUTABLE LANGUAGE sql AS 'SELECT shout($1)';
+"""
 
 
 def extract_with_documented_commands(ann: Laptop) -> Path:
@@ -78,39 +86,40 @@ def test_damage_is_reported_until_restore_test_passes_and_local_copy_stays_intac
 def test_postgresql_restore_keeps_tls_and_partial_restore_skips_broken_parts(
     ann: Laptop, lab: Lab
 ) -> None:
-    first, second = lab.boot(2)
+    (host,) = lab.boot(1)
     create_stateful_project(ann, "postgresql", has_files=False)
-    ann.stead("up", *format_host_options([first, second]))
-    # A host with data files of its own cannot be purged.
-    lab.run_checked(second, "touch /hab/svc/greeter/data/jobs.sqlite3")
-    ann.stead("host", "remove", second, "--purge", "--yes", code=Exit.CONFLICT)
+    ann.stead("up", f"--host={host}")
 
     request = "openssl req -x509 -newkey rsa:2048 -nodes -subj /CN=db -keyout key -out crt"
     subprocess.run(request.split(), cwd=ann.home, check=True, capture_output=True)
     for name in ("key", "crt"):
         path = f"{PGDATA}/server.{name}"
         script = f"umask 077; cat > {path}; chown --reference={PGDATA} {path}"
-        lab.run_checked(first, script, (ann.home / name).read_bytes())
+        lab.run_checked(host, script, (ann.home / name).read_bytes())
     # The column that is added to the parent table changes its position in the restored child.
     schema = """CREATE TABLE events (id int); CREATE TABLE logins (name text) INHERITS (events);
         INSERT INTO logins VALUES (1, 'a'); ALTER TABLE events ADD COLUMN tenant int DEFAULT 7;
         ALTER SYSTEM SET ssl = on;"""
-    assert query(lab, first, schema) == ""
+    assert query(lab, host, schema) == ""
     ann.stead("backup", "--test", f"--copy-to={ann.home / 'backups'}")
     dumps = extract_with_documented_commands(ann) / "projects/greeter/copies/servers/postgresql"
     index = json.loads((dumps / "databases.json").read_text()).index("app")
     assert (dumps / f"{index}.dump").read_bytes().startswith(b"PGDMP")
     ann.stead("restore", "--yes")
-    assert query(lab, first, "SELECT name, tenant FROM logins; SHOW ssl").split() == ["a|7", "on"]
+    assert query(lab, host, "SELECT name, tenant FROM logins; SHOW ssl").split() == ["a|7", "on"]
 
-    # A missing locale and a missing certificate allow only a partial restore.
+    # An unloadable index, a missing locale and a missing certificate allow only a partial restore.
     locale = "/usr/lib/locale/xx_XX.utf8"
-    lab.run_checked(first, f"cp -r /usr/lib/locale/C.utf8 {locale}")
+    lab.run_checked(host, f"cp -r /usr/lib/locale/C.utf8 {locale}")
     statements = """CREATE DATABASE other LOCALE 'xx_XX.utf8' TEMPLATE template0;
         ALTER SYSTEM SET ssl_cert_file = '/missing.crt';"""
-    assert query(lab, first, statements) == ""
-    ann.stead("backup", "--test", code=Exit.SERVICE_FAILED)
-    lab.run_checked(first, f"rm -r {locale}")
-    assert "xx_XX.utf8" in ann.stead("restore", "--yes", code=Exit.SERVICE_FAILED)
+    assert query(lab, host, statements) == ""
+    assert query(lab, host, UNLOADABLE_INDEX) == ""
+    assert "its restore test failed" in ann.stead("backup", "--test", code=Exit.SERVICE_FAILED)
+    lab.run_checked(host, f"rm -r {locale}")
+    refusal = ann.stead("restore", "--yes", code=Exit.SERVICE_FAILED)
+    assert "xx_XX.utf8" in refusal
+    assert "unloadable is missing" in refusal
     ann.stead("restore", "--yes", "--partial")
-    assert query(lab, first, "SELECT name FROM logins; SHOW ssl").split() == ["a", "off"]
+    assert query(lab, host, "SELECT name FROM logins; SHOW ssl").split() == ["a", "off"]
+    assert query(lab, host, "SELECT to_regclass('unloadable') IS NULL") == "t"

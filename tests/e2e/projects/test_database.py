@@ -1,6 +1,6 @@
 """End-to-end tests of `stead database` and of PostgreSQL extensions and version changes.
 
-The main test is a sequence of steps on one host. Each step is a function in this module.
+The test is a sequence of steps on one host. Each step is a function in this module.
 
 `lab` provides the test hosts, and `ann` is the laptop of the developer who deploys to them.
 """
@@ -18,7 +18,7 @@ from contextlib import contextmanager, suppress
 import psycopg
 import pytest
 
-from steadlib.errors import ConflictError, FormatError, NotFoundError, ServiceError, UsageError
+from steadlib.errors import ConflictError, FormatError, NotFoundError, ServiceError
 from tests.support.lab.lab import Lab
 from tests.support.lab.laptop import Laptop, format_host_options
 from tests.support.scramble import unscramble
@@ -194,21 +194,3 @@ def test_postgresql_extensions_imports_and_version_changes(ann: Laptop, lab: Lab
     upgrade_during_writes(ann)
     downgrade(ann)
     add_staging_with_postgis(ann, host)
-
-
-def use_mariadb_and_redis(ann: Laptop, host: str) -> None:
-    ann.create("greeter", 'healthy-for = "1s"\nbackup-at = "never"\n')
-    (ann.folder / "habitat/config.schema.json").unlink()
-    ann.commit("stead.toml", '"greeter"', '"other"')
-    ann.commit("habitat/plan.toml", new='[binds_optional]\nmariadb = ["port"]\nredis = ["port"]\n')
-    ann.commit("habitat/default.toml", new='[mariadb]\npassword = ""\n[redis]\npassword = ""\n')
-    ann.stead("up", "--yes", *format_host_options([host]))
-    for kind, script in (("mariadb", "CREATE TABLE t SELECT 'marker'"), ("redis", "SET a marker")):
-        ann.stead("database", "shell", f"--server={kind}", stdin=script)
-        ann.stead("database", "dump", f"--server={kind}", str(ann.home / kind))
-        assert b"marker" in (ann.home / kind).read_bytes()
-    ann.stead("database", "import", "--yes", "-", code=UsageError.exit_code)
-
-
-def test_shell_and_dump_work_for_mariadb_and_redis(ann: Laptop, lab: Lab) -> None:
-    use_mariadb_and_redis(ann, *lab.boot(1))

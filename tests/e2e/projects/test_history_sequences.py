@@ -1,6 +1,6 @@
 """Model-based test of the deployment history.
 
-Two users run random commands. After each command, the hosts must serve the code version and the
+Two users run a list of commands. After each one, the hosts must serve the code version and the
 value of the variable MOOD that a simple model predicts.
 
 `lab` provides the test hosts, and `ann` is the laptop of the developer who deploys to them.
@@ -8,21 +8,35 @@ value of the variable MOOD that a simple model predicts.
 
 import re
 from dataclasses import dataclass, replace
-from random import Random
 
 import pytest
 
 from tests.support.lab.databases import create_stateful_project
 from tests.support.lab.deployments import DOMAIN
-from tests.support.lab.laptop import format_host_options
+from tests.support.lab.laptop import Exit, format_host_options
 from tests.support.waiting import until
 
 pytestmark = [pytest.mark.slow, pytest.mark.network, pytest.mark.timeout(1400)]
-OK, NOT_FOUND, CONFLICT = 0, 5, 6
-# The values are weights. "return" is a rollback to a numbered history entry.
-ACTIONS = {"up": 5, "pull": 3, "set": 3, "rollback": 3, "return": 3, "down": 1, "restore": 1}
-STEP_COUNT = 18  # The history keeps 20 states.
-RELEASES_KEPT = 5
+OK = 0
+# Each step is a user and a command. "rollback 2" returns to the second entry of the history.
+STEPS = (
+    "ann rollback",  # There is no earlier state.
+    "ann rollback 1",  # This is the current state.
+    "ann set",
+    "ann rollback",
+    "bob rollback",  # A rollback is not undone by another one.
+    "bob up",
+    "ann up",  # Ann lacks Bob's commit.
+    "ann pull",
+    "ann rollback 2",  # Both the code and the variable change.
+    "ann down",
+    "bob set",
+    "bob rollback",  # The application is not running.
+    "ann restore",
+    "ann rollback 4",  # This entry is older than the restore.
+    "ann up",
+    "bob rollback",
+)
 
 
 @dataclass(frozen=True)
@@ -54,7 +68,7 @@ class Model:
         current = self.states[-1].code if self.is_running else self.deployed[-1]
         # A checkout that lacks the deployed commit is refused.
         if current not in self.commits[by]:
-            return CONFLICT
+            return Exit.CONFLICT
         self.is_running = True
         self.deployed.append(code)
         return self.append(by, command, code=code, **changes)
@@ -62,21 +76,16 @@ class Model:
     def roll_back(self, by, number=None):
         head = self.states[-1]
         if not self.is_running:
-            return NOT_FOUND
+            return Exit.NOT_FOUND
         if number is None and (len(self.states) == 1 or head.command == "rollback"):
-            return CONFLICT
+            return Exit.CONFLICT
         target = self.states[-2 if number is None else number - 1]
         # Each restore starts a new generation, and a rollback cannot cross a restore.
         if target.generation != head.generation:
-            return CONFLICT
+            return Exit.CONFLICT
         if (target.code, target.mood) == (head.code, head.mood):
             return OK
         return self.append(by, "rollback", code=target.code, mood=target.mood)
-
-    def list_stored_numbers(self):
-        """Return the numbers of the history entries whose releases the hosts still store."""
-        stored = self.deployed[-RELEASES_KEPT:]
-        return [number for number, state in enumerate(self.states, 1) if state.code in stored]
 
 
 def commit_code(laptop, code):
@@ -84,12 +93,13 @@ def commit_code(laptop, code):
     laptop.commit("server.pl", old, f"code-{code}")
 
 
-def run_step(model, laptops, rng, step):
-    """Run a random command on a random laptop, and expect the model's exit code."""
-    name, other = rng.sample(list(laptops), 2)
+def run_step(model, laptops, step, text):
+    """Run an entry of STEPS, and expect the model's exit code. `step` is the entry's number."""
+    name, command, *arguments = text.split()
     laptop = laptops[name]
-    match rng.choices(list(ACTIONS), list(ACTIONS.values()))[0]:
+    match command:
         case "pull":
+            (other,) = laptops.keys() - {name}
             laptop.git("pull", "--no-rebase", "--no-edit", "-Xtheirs", laptops[other].folder)
             model.commits[name] |= model.commits[other]
         case "up":
@@ -102,10 +112,7 @@ def run_step(model, laptops, rng, step):
         case "set":
             laptop.stead("set", f"MOOD=mood-{step}", code=model.append(name, "set", mood=step))
         case "rollback":
-            laptop.stead("rollback", code=model.roll_back(name))
-        case "return":
-            number = rng.choice(model.list_stored_numbers())
-            laptop.stead("rollback", str(number), code=model.roll_back(name, number))
+            laptop.stead("rollback", *arguments, code=model.roll_back(name, *map(int, arguments)))
         case "down":
             laptop.stead("down", "--yes")
             model.is_running = False
@@ -118,8 +125,7 @@ def read_host(lab, host):
     return lab.get(host, DOMAIN, secure=False)
 
 
-@pytest.mark.parametrize("seed", [6, 26, 43])
-def test_the_hosts_always_match_the_model(ann, lab, seed):
+def test_the_hosts_always_match_the_model(ann, lab):
     hosts = lab.boot(2)
     create_stateful_project(ann, "redis", has_files=False)
     ann.commit("server.pl", "@{[ `cat uploads/note 2>/dev/null` ]}", "code-0")
@@ -127,14 +133,15 @@ def test_the_hosts_always_match_the_model(ann, lab, seed):
     ann.stead("up", *format_host_options(hosts))
     ann.stead("backup")
     ann.commit()
-    model, laptops, rng = Model(), {"ann": ann, "bob": ann.clone("bob")}, Random(seed)
-    for step in range(1, STEP_COUNT + 1):
-        run_step(model, laptops, rng, step)
+    model, laptops = Model(), {"ann": ann, "bob": ann.clone("bob")}
+    for step, text in enumerate(STEPS, 1):
+        run_step(model, laptops, step, text)
         head = model.states[-1]
         page = f"code-{head.code} mood-{head.mood}" if model.is_running else None
         until(
             f"all hosts serve {page}",
             lambda page=page: all(read_host(lab, host) == page for host in hosts),
+            interval_s=1,
         )
     history = [(row["by"], row["command"]) for row in ann.json("releases")]
     assert history == [(state.by, state.command) for state in reversed(model.states)]

@@ -17,16 +17,27 @@ from tests.support.ring.operator_keys import write_key
 pytestmark = [pytest.mark.slow, pytest.mark.network, pytest.mark.timeout(1400)]
 
 
+def read_lock(lab, host):
+    return json.loads(lab.run(host, "stead ring operators --json").stdout)
+
+
+def assert_locked(lab, host):
+    """Assert that a host is locked, and runs no service without an operator's permission."""
+    lock = read_lock(lab, host)
+    assert (lock["locked"], lock["unpermitted"]) == (True, [])
+
+
 def test_locked_project_can_be_managed_only_with_operator_key(ann, lab, tmp_path):
     public_key = write_key(tmp_path / "keys", "ann")
     ann.env["STEAD_OPERATOR_KEY"] = str(tmp_path / "keys/ann")
-    first, second = deploy_greeter(
-        ann, 2, f'operators = ["{public_key}"]\ndatabase = "postgresql"\n'
-    )
+    (first,) = deploy_greeter(ann, 1, f'operators = ["{public_key}"]\ndatabase = "postgresql"\n')
+    ann.stead("set", "API_TOKEN", stdin=SECRET)
+    (second,) = lab.boot(1)
+    lab.point_dns(DOMAIN, first, second)
+    ann.stead("host", "add", second)
     assert fetch_pages(lab, [first, second]) == {"one fine"}
     assert lab.run(second, "stead config apply greeter.default port=9999").returncode == Exit.DENIED
 
-    ann.stead("set", "API_TOKEN", stdin=SECRET)
     ann.stead("set", "MOOD=glad")
     ann.stead("rollback")
 
@@ -38,30 +49,28 @@ def test_locked_project_can_be_managed_only_with_operator_key(ann, lab, tmp_path
     assert fetch_pages(lab, [first, second]) == {"one fine"}
     ann.env["STEAD_OPERATOR_KEY"] = str(tmp_path / "keys/ann")
 
-    # The ring stays locked through host changes and a restore.
-    (third,) = lab.boot(1)
-    lab.point_dns(DOMAIN, first, second, third)
-    ann.stead("host", "add", third)
-    assert fetch_pages(lab, [first, second, third]) == {"one fine"}
+    # The ring stays locked through a restore.
     ann.stead("backup")
     ann.stead("restore", "--yes")
-    ann.stead("host", "remove", second, "--yes")
-    assert fetch_pages(lab, [first, third]) == {"one fine"}
-    assert ann.json("status")["problems"] == []
-    status = lab.run(third, "stead ring operators --json").stdout
-    # `unpermitted` lists the services that run without an operator's permission.
-    assert all(part in status for part in ('"locked": true', '"unpermitted": []'))
+    assert fetch_pages(lab, [first, second]) == {"one fine"}
+    assert_locked(lab, second)
 
     # If the key is lost, root can pin a new one on each host.
     new_public_key = write_key(tmp_path / "keys", "new")
     ann.env["STEAD_OPERATOR_KEY"] = str(tmp_path / "keys/new")
-    for host in (first, third):
+    for host in (first, second):
         lab.run_checked(host, "tee /tmp/operators", new_public_key.encode())
         assert lab.run(host, "stead ring lock --pin /tmp/operators").returncode == 0
     ann.commit("stead.toml", public_key, new_public_key)
     ann.stead("up", "--yes")
     # The deployment has published the new key, so the local pin is no longer needed.
-    assert '"pinned": false' in lab.run(third, "stead ring operators --json").stdout
+    assert read_lock(lab, second)["pinned"] is False
+
+    ann.stead("host", "remove", second, "--yes")
+    ann.commit()
+    lab.point_dns(DOMAIN, first)
+    assert ann.json("status")["problems"] == []
+    assert_locked(lab, first)
 
     # An empty list unlocks the ring, and an older checkout cannot lock it again.
     ann.commit("stead.toml", f'["{new_public_key}"]', "[]")
@@ -69,10 +78,8 @@ def test_locked_project_can_be_managed_only_with_operator_key(ann, lab, tmp_path
     ann.stead("up", "--yes")
     ann.git("checkout", "--quiet", "HEAD~1")
     ann.stead("up", "--yes", code=Exit.CONFLICT)
-    ann.stead(
-        "host", "remove", third, "--yes", code=Exit.CONFLICT
-    )  # This command deploys no commit.
-    assert '"locked": false' in lab.run(third, "stead ring operators --json").stdout
+    ann.stead("host", "add", first, "--yes", code=Exit.CONFLICT)  # This deploys no commit.
+    assert read_lock(lab, first)["locked"] is False
 
 
 def test_a_project_stays_locked_when_its_hosts_are_lost(ann, lab, tmp_path):
@@ -89,5 +96,4 @@ def test_a_project_stays_locked_when_its_hosts_are_lost(ann, lab, tmp_path):
         ann.stead("restore", *options, f"--from={tmp_path / 'copy'}", "--yes")
         assert fetch_pages(lab, remaining) == {"one fine"}
         for host in remaining:
-            status = json.loads(lab.run(host, "stead ring operators --json").stdout)
-            assert (status["locked"], status["unpermitted"]) == (True, [])
+            assert_locked(lab, host)

@@ -41,7 +41,7 @@ def test_down_waits_for_running_job_or_reports_its_interruption(ann: Laptop, lab
 
     def start_job() -> None:
         lab.run_checked(host, "systemd-run stead svc run-once greeter --process invoices")
-        until("the job runs", lambda: ("begun", False) in list_runs())
+        until("the job runs", lambda: ("begun", False) in list_runs(), interval_s=1)
 
     start_job()
     with ann.start("down", "--yes") as command:

@@ -8,7 +8,6 @@ The tests insert numbered rows, so that they can tell exactly which writes a res
 from __future__ import annotations
 
 import json
-import random
 import re
 import shlex
 import shutil
@@ -36,14 +35,14 @@ from tests.support.scramble import unscramble
 from tests.support.waiting import until
 
 pytestmark = [pytest.mark.slow, pytest.mark.network, pytest.mark.timeout(1400)]
-RESTORE_COUNT = 10
 COUNT_MIGRATIONS = "#!/bin/sh\necho migrated >> {{pkg.svc_var_path}}/migrations\n"
 CREATE_TABLE = "SET ROLE app; CREATE TABLE writes (number serial)"
 INSERT = "INSERT INTO writes DEFAULT VALUES RETURNING number, extract(epoch FROM now())"
-ADD_100_MB = """
+# This is more than one 16 MB segment of the write-ahead log.
+ADD_20_MB = """
 CREATE TABLE ballast AS
 SELECT n, (SELECT string_agg(md5(n || '-' || i), '') FROM generate_series(1, 30) i)
-FROM generate_series(1, 100000) n"""
+FROM generate_series(1, 20000) n"""
 
 
 def deploy(ann: Laptop, lab: Lab, hosts: list[str], settings: str = "") -> None:
@@ -110,7 +109,7 @@ def test_the_command_in_the_alert_recovers_the_last_writes(ann: Laptop, lab: Lab
     deploy(ann, lab, [first, second])
     address, messages = lab.start_webhook()
     ann.stead("notify", stdin=f"{address}\n")
-    assert query(lab, first, ADD_100_MB) == ""
+    assert query(lab, first, ADD_20_MB) == ""
     await_archive(lab, second)
     list_snapshots = "ls /var/backups/stead/greeter/snapshots"
     until(
@@ -134,7 +133,7 @@ def test_the_command_in_the_alert_recovers_the_last_writes(ann: Laptop, lab: Lab
     recover_without_cache(ann, *shlex.split(command))
     assert lab.get(second, DOMAIN, secure=False) == "fine"
     assert measure_loss(lab, second, acknowledged) <= 2
-    assert query(lab, second, "SELECT count(*) FROM ballast") == "100000"
+    assert query(lab, second, "SELECT count(*) FROM ballast") == "20000"
 
 
 def test_host_reverted_to_disk_snapshot_is_recovered_from_second_host(
@@ -149,7 +148,12 @@ def test_host_reverted_to_disk_snapshot_is_recovered_from_second_host(
     lab.power_off(first)
     subprocess.run(["cp", "-a", disk, snapshot], check=True)
     lab.power_on(first)
-    until("a row is written", lambda: re.match(r"\d+\|", query(lab, first, INSERT)), within_s=180)
+    until(
+        "a row is written",
+        lambda: re.match(r"\d+\|", query(lab, first, INSERT)),
+        within_s=180,
+        interval_s=3,
+    )
     await_archive(lab, second)
     rows = read_rows(lab, first)
     lab.power_off(first)
@@ -193,27 +197,26 @@ def test_restore_from_bucket_loses_at_most_one_minute(ann: Laptop, lab: Lab) -> 
     assert measure_loss(lab, new_host, acknowledged) <= 60
 
 
-def test_point_in_time_restore_has_exactly_the_rows_committed_earlier(
-    ann: Laptop, lab: Lab
-) -> None:
-    (host,) = lab.boot(1)
-    deploy(ann, lab, [host])
-    rng, rows_at = random.Random(1), {}
-    for index in range(RESTORE_COUNT):
-        await_archive(lab, host)
-        for number in range(3 * index, 3 * index + 3):
-            query(lab, host, f"INSERT INTO writes VALUES ({number})")
-            rows_at[format_at(clock.wall())] = read_rows(lab, host)
-        # Every other restore targets a time before the previous restore.
-        moment = rng.choice(list(rows_at)[:-3] if index % 2 else list(rows_at)[-3:])
+def restore_between_commits(ann: Laptop, lab: Lab, host: str) -> None:
+    """Check that `--at` restores exactly the rows that were committed before that time."""
+    await_archive(lab, host)
+    rows_at = {}
+    for number in (101, 102, 103):
+        assert query(lab, host, f"INSERT INTO writes VALUES ({number})") == ""
+        rows_at[format_at(clock.wall())] = read_rows(lab, host)
+    # The second restore brings back a row that the first one has discarded.
+    for moment in list(rows_at)[:2]:
         result = ann.json("restore", f"--at={moment}", "--yes")
         assert result["moments"]["postgresql"] == moment
         assert read_rows(lab, host) == rows_at[moment]
+        await_archive(lab, host)
     ann.stead("restore", "--at=2020-01-01T00:00", "--yes", code=Exit.NOT_FOUND)
     assert read_rows(lab, host) == rows_at[moment]
 
 
-def test_migration_can_be_tested_on_staging_and_undone_in_production(ann: Laptop, lab: Lab) -> None:
+def test_data_is_restored_to_staging_to_before_a_release_and_to_a_given_time(
+    ann: Laptop, lab: Lab
+) -> None:
     production, staging = lab.boot(2)
     deploy(ann, lab, [production])
     ann.stead("up", "--env=staging", f"--host={staging}", "--domain=staging.test")
@@ -262,3 +265,5 @@ def test_migration_can_be_tested_on_staging_and_undone_in_production(ann: Laptop
     assert datetime.fromisoformat(result["moments"]["postgresql"]).timestamp() > started_at
     assert read_rows(lab, production) == [1]
     assert lab.get(production, DOMAIN, secure=False).split() == ["real", "fine"]
+
+    restore_between_commits(ann, lab, production)

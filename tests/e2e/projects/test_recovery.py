@@ -15,13 +15,16 @@ from pathlib import Path
 import pytest
 
 from tests.support.lab.databases import (
+    AFTER_COMMIT,
+    BEFORE_COMMIT,
     UPLOADS_DIR,
-    await_idle,
+    await_test_data,
     create_stateful_project,
+    interrupt_restore,
     read_test_data,
     write_test_data,
 )
-from tests.support.lab.deployments import DOMAIN, kill_command, read_until
+from tests.support.lab.deployments import DOMAIN
 from tests.support.lab.lab import Lab
 from tests.support.lab.laptop import Exit, Laptop, format_host_options
 from tests.support.lab.notes import read_note, write_note
@@ -41,10 +44,13 @@ def test_moving_back_to_a_repaired_host_brings_the_current_data(
     for mood in ("sad", "outdated"):  # The old ring's configuration gets the higher version.
         ann.stead("set", f"MOOD={mood}")
     lab.power_off(first)
-    ann.stead("restore", f"--host={second}", f"--from={tmp_path / 'copy'}", "--yes")
+    options = (f"--host={second}", f"--from={tmp_path / 'copy'}")
+    # An attempt that is killed before its commit is rolled back, and can be repeated.
+    interrupt_restore(ann, second, BEFORE_COMMIT, *options)
+    assert ann.json("restore", "--yes", *options)["resumed"] is False
     write_test_data(lab, second, "after")
     lab.power_on(first)
-    until("the old host serves", lambda: read_test_data(lab, first) == "before outdated ['before']")
+    await_test_data(lab, first, "before outdated ['before']")
     # The abandoned host is reported. Moving back to it must replace its outdated data.
     assert len(ann.json("status", code=Exit.PROBLEM_FOUND)["problems"]) == 1
 
@@ -90,7 +96,7 @@ def test_a_stopped_old_host_does_not_restore_its_own_backups_by_default(
     # Now the second host is the abandoned one, and a deployment stops it.
     lab.power_on(second)
     lab.run(second, "stead sup status --wait 90")
-    ann.stead("up", "--yes")
+    assert "web2.test is back online with outdated data" in ann.stead("up", "--yes")
     assert "greeter" not in lab.run(second, "stead svc status").stdout
 
 
@@ -119,11 +125,41 @@ def test_an_outdated_clone_does_not_revive_an_abandoned_host(ann: Laptop, lab: L
     assert ann.json("status")["problems"] == []
 
 
-def test_the_newer_release_never_migrates_the_restored_data(ann: Laptop, lab: Lab) -> None:
-    (host,) = lab.boot(1)
-    create_stateful_project(ann)
-    ann.stead("up", f"--host={host}")
-    ann.commit()
+def leave_two_restores_unfinished(ann: Laptop, lab: Lab, host: str, tmp_path: Path) -> None:
+    """Check that a restore from another copy does not merely resume the unfinished restore."""
+    for name in ("outdated", "right"):
+        write_note(lab, host, name)
+        ann.stead("backup", f"--copy-to={tmp_path / name}")
+    # The unwritable backup location makes each restore fail after it has committed.
+    ann.commit("stead.toml", "domains =", 'backup-to = "/proc/backups"\ndomains =')
+    backup_ids = [row["id"] for row in ann.json("backup", "--list")]
+    for name, backup_id in zip(("outdated", "right"), backup_ids, strict=True):
+        options = [f"--from={tmp_path / name}", "--yes"]
+        if name == "right":  # This backup predates the first restore, so it needs an explicit ID.
+            assert backup_id in ann.stead("restore", *options, code=Exit.CONFLICT)
+            options.append(backup_id)
+        with ann.start("restore", *options) as process:
+            assert AFTER_COMMIT in process.communicate()[0]
+        assert process.returncode != 0
+        assert lab.get(host, DOMAIN, secure=False) == f"{name} fine"
+    ann.commit("stead.toml", 'backup-to = "/proc/backups"\n', "")
+
+
+def restore_after_newer_backup(ann: Laptop, lab: Lab, host: str) -> None:
+    """Check that a restore is refused until `up` has completed the unfinished one."""
+    write_note(lab, host, "paid")
+    ann.stead("backup")
+    write_note(lab, host, "deleted")
+
+    ann.stead("restore", "--yes", code=Exit.CONFLICT)
+    ann.stead("up")
+    assert read_note(lab, host) == "deleted"
+    assert ann.json("restore", "--yes")["resumed"] is False
+    assert read_note(lab, host) == "paid"
+
+
+def resume_restore_of_older_release(ann: Laptop, lab: Lab, host: str) -> None:
+    """Check that the newer release never migrates the restored data."""
     write_note(lab, host, "intact")
     ann.stead("backup")
     (ann.folder / "habitat/hooks").mkdir()
@@ -135,11 +171,7 @@ def test_the_newer_release_never_migrates_the_restored_data(ann: Laptop, lab: La
     assert read_note(lab, host) == "migrated"
     # Restore with the older code, and kill the command before it finishes.
     ann.git("checkout", "HEAD~")
-
-    process = ann.start("restore", "--force", "--yes")
-    read_until(process, "the desired release")
-    kill_command(process)
-    await_idle(lab, [host])
+    interrupt_restore(ann, host, "the desired release", "--force")
     time.sleep(10)  # An unwanted update to the newer release would have happened by now.
     assert read_note(lab, host) == "intact"
     assert ann.json("restore", "--force", "--yes")["resumed"] is True
@@ -150,30 +182,15 @@ def test_the_newer_release_never_migrates_the_restored_data(ann: Laptop, lab: La
     assert lab.get(host, DOMAIN, secure=False) == "intact glad"
 
 
-def test_unfinished_restore_is_not_resumed_when_newer_backup_exists(
+def test_unfinished_restore_is_resumed_only_if_that_loses_no_data(
     ann: Laptop, lab: Lab, tmp_path: Path
 ) -> None:
     (host,) = lab.boot(1)
     create_stateful_project(ann)
     ann.stead("up", f"--host={host}")
-    write_note(lab, host, "first")
-    ann.stead("backup", f"--copy-to={tmp_path / 'copy'}")
-    # The restore fails after the commit, and leaves the backup location unchanged.
-    ann.commit("stead.toml", "domains =", 'backup-to = "/proc/backups"\ndomains =')
-    with ann.start("restore", f"--from={tmp_path / 'copy'}", "--yes") as process:
-        assert "the data is restored" in process.communicate()[0]
-    assert process.returncode != 0
-    ann.commit("stead.toml", 'backup-to = "/proc/backups"\n', "")
-    # After a newer backup, another restore is refused until `up` has completed the first one.
-    write_note(lab, host, "paid")
-    ann.stead("backup")
-    write_note(lab, host, "deleted")
-
-    ann.stead("restore", "--yes", code=Exit.CONFLICT)
-    ann.stead("up")
-    assert read_note(lab, host) == "deleted"
-    assert ann.json("restore", "--yes")["resumed"] is False
-    assert read_note(lab, host) == "paid"
+    leave_two_restores_unfinished(ann, lab, host, tmp_path)
+    restore_after_newer_backup(ann, lab, host)
+    resume_restore_of_older_release(ann, lab, host)
 
 
 def test_a_rolled_back_restore_leaves_the_surviving_host_serving(

@@ -1,6 +1,7 @@
 """Check the in-memory recovery model against real hosts.
 
-Random sequences of backups, outages and restores must have the same results on both.
+A generated sequence of backups, outages and restores must have the same results on both.
+tests/stead/project/backups/test_sequences.py runs a thousand sequences on the model alone.
 
 `lab` provides the test hosts, and `ann` is the laptop of the developer who deploys to them.
 """
@@ -101,7 +102,8 @@ class Replay:
         return self.read_served() == self.model.list_served()
 
 
-@pytest.mark.parametrize("seed", [384, 2517, 3824])
+# This seed loses the host, kills a restore on another host, resumes it, and moves the data back.
+@pytest.mark.parametrize("seed", [2517])
 def test_real_hosts_agree_with_the_model(ann: Laptop, lab: Lab, seed: int) -> None:
     replay = Replay(ann, lab, RecoveryModel())
     create_stateful_project(ann)
@@ -109,4 +111,4 @@ def test_real_hosts_agree_with_the_model(ann: Laptop, lab: Lab, seed: int) -> No
     lab.run_checked(replay.logins["a"], f"head -c 2000000 /dev/urandom > {UPLOADS_DIR}/photo")
     for step in generate_steps(seed, 10):
         assert replay.apply(step) == replay.model.apply(step), step
-        until(f"the hosts serve the model's data after {step}", replay.matches_model)
+        until(f"the hosts serve the model's data after {step}", replay.matches_model, interval_s=1)

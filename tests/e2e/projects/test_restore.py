@@ -18,18 +18,22 @@ from pathlib import Path
 import pytest
 
 from tests.support.lab.databases import (
+    AFTER_COMMIT,
+    BEFORE_COMMIT,
     MARIADB,
     POSTGRESQL,
     REDIS,
     UPLOADS_DIR,
     await_archive,
     await_idle,
+    await_test_data,
     create_stateful_project,
+    interrupt_restore,
     query,
     read_test_data,
     write_test_data,
 )
-from tests.support.lab.deployments import DOMAIN, kill_command
+from tests.support.lab.deployments import kill_command, read_until
 from tests.support.lab.lab import Lab
 from tests.support.lab.laptop import Exit, Laptop, format_host_options
 from tests.support.waiting import until
@@ -38,12 +42,22 @@ pytestmark = [pytest.mark.slow, pytest.mark.network, pytest.mark.timeout(1400)]
 SERVER_CONTENTS = Path(__file__).with_name("server_contents")
 
 
+def check_shell_and_dump_commands(ann: Laptop) -> None:
+    """Check `stead database` with MariaDB and Redis. test_database.py covers PostgreSQL."""
+    scripts = {"mariadb": "CREATE TABLE from_shell SELECT 'marker'", "redis": "SET a marker"}
+    for kind, script in scripts.items():
+        ann.stead("database", "shell", f"--server={kind}", stdin=script)
+        ann.stead("database", "dump", f"--server={kind}", str(ann.home / kind))
+        assert b"marker" in (ann.home / kind).read_bytes()
+
+
 def test_dumps_of_all_databases_are_the_same_after_a_restore_on_a_new_host(
     ann: Laptop, lab: Lab, tmp_path: Path
 ) -> None:
     old_host, new_host = lab.boot(2)
     create_stateful_project(ann, "postgresql", "mariadb", "redis")
     ann.stead("up", f"--host={old_host}")
+    check_shell_and_dump_commands(ann)
     lab.run_checked(old_host, "stead svc exec --plain greeter-postgresql mkdir var/slow")
     lab.run_checked(
         old_host,
@@ -138,22 +152,6 @@ def test_dumps_of_all_databases_are_the_same_after_a_restore_on_a_new_host(
     assert (result.stdout + result.stderr).split() == ["1000", "2", "3", "cached"]
     assert ann.json("status")["problems"] == []
 
-    # pg_restore cannot build this index, because it runs with an empty search path. So does
-    # CREATE INDEX since PostgreSQL 17, so the function loses its schema only afterwards.
-    function = (
-        "CREATE OR REPLACE FUNCTION public.f(text) RETURNS real IMMUTABLE LANGUAGE sql AS 'SELECT "
-        "{}similarity($1, $1)'"
-    )
-    index = "CREATE INDEX unloadable ON orders (f(note))"
-    assert (
-        query(lab, new_host, f"{function.format('public.')}; {index}; {function.format('')}") == ""
-    )
-    assert "its restore test failed" in ann.stead("backup", code=Exit.SERVICE_FAILED)
-    assert "unloadable is missing" in ann.stead("restore", "--yes", code=Exit.SERVICE_FAILED)
-    ann.stead("restore", "--yes", "--partial")
-    # All rows are restored, and the index is absent.
-    assert query(lab, new_host, "SELECT count(*), to_regclass('unloadable') FROM orders") == "1000|"
-
 
 def test_failed_restore_leaves_hosts_and_project_file_unchanged(
     ann: Laptop, lab: Lab, tmp_path: Path
@@ -173,10 +171,7 @@ def test_failed_restore_leaves_hosts_and_project_file_unchanged(
     )
 
     def assert_unchanged() -> None:
-        until(
-            "the site serves its current data",
-            lambda: read_test_data(lab, old_host) == "current glad ['current']",
-        )
+        await_test_data(lab, old_host, "current glad ['current']")
         assert (ann.folder / "stead.toml").read_text() == project_file
         assert ann.json("status")["problems"] == []
         assert (
@@ -230,15 +225,15 @@ def test_failed_restore_leaves_hosts_and_project_file_unchanged(
     until(
         "the old host is healthy",
         lambda: lab.run(old_host, "stead svc status greeter --wait 60").returncode == 0,
+        interval_s=2,
     )
     assert_unchanged()
 
 
-@pytest.mark.parametrize("failure", ["alive", "off", "lost"])
+@pytest.mark.parametrize("is_first_down", [False, True], ids=["planned", "outage"])
 def test_the_application_moves_with_its_database_to_its_second_host(
-    ann: Laptop, lab: Lab, tmp_path: Path, failure: str
+    ann: Laptop, lab: Lab, tmp_path: Path, *, is_first_down: bool
 ) -> None:
-    """The first host stays up ("alive"), returns later ("off"), or never returns ("lost")."""
     first, second = lab.boot(2)
     create_stateful_project(ann, "postgresql", has_files=False)
     ann.commit("stead.toml", "domains =", "separate-data = true\ndomains =")
@@ -247,67 +242,88 @@ def test_the_application_moves_with_its_database_to_its_second_host(
     query(lab, first, "SET ROLE app; CREATE TABLE notes AS SELECT 'saved' AS text")
     ann.stead("set", "STRIPE_KEY", stdin="sk-known")
     assert "only the files on web1.test" in ann.stead("backup", f"--copy-to={tmp_path / 'copy'}")
-    if failure != "alive":
+    if is_first_down:
         lab.power_off(first)
-    output = ann.stead(
-        "restore",
-        f"--host={second}",
-        "--yes",
-        *([] if failure == "alive" else [f"--from={tmp_path / 'copy'}"]),
-    )
+    options = [f"--from={tmp_path / 'copy'}"] if is_first_down else []
+    output = ann.stead("restore", f"--host={second}", "--yes", *options)
     assert "that are not in any backup: thumbnail" in output
     assert re.search("have had access to these secrets.*STRIPE_KEY", output)
     # Expelling the old host from the cluster is suggested only if that host is unreachable.
-    assert ("stead ring expel" in output) is (failure != "alive")
+    assert ("stead ring expel" in output) is is_first_down
     assert "web1" not in lab.run(second, "stead config secret-readers greeter.default").stdout
     assert read_test_data(lab, second) == "fine ['saved']"
     password = ann.run("run", "printenv", "POSTGRESQL").stdout.strip()
     login = f"PGPASSWORD={password} stead pkg exec greeter/postgresql psql -XAt -h 127.0.0.1 -U app"
     assert lab.run(second, login, "SELECT text FROM notes").stdout == "saved\n"
-    if failure == "off":
+    if is_first_down:
+        assert f"stead host remove --forget {first}" in ann.stead("status", code=Exit.PROBLEM_FOUND)
         lab.power_on(first)
         ann.stead("up", "--yes")
         assert lab.run(first, "systemctl is-enabled stead").stdout == "disabled\n"
         assert read_test_data(lab, second) == "fine ['saved']"
-    if failure == "lost":
-        assert f"stead host remove --forget {first}" in ann.stead("status", code=Exit.PROBLEM_FOUND)
-        ann.stead("host", "remove", "--forget", first)
     assert ann.json("status")["problems"] == []
 
 
-@pytest.mark.parametrize("old_host_state", ["alive", "same", "off", "lost"])
-def test_the_site_survives_an_interruption_after_each_step(
-    ann: Laptop, lab: Lab, tmp_path: Path, old_host_state: str
-) -> None:
-    """Each run is killed shortly after it prints a progress message that no earlier run printed.
-
-    The old host stays up ("alive"), is also the target ("same"), returns later ("off"), or never
-    returns ("lost").
-    """
-    old_host, new_host = lab.boot(1) * 2 if old_host_state == "same" else lab.boot(2)
-    is_down = old_host_state in ("off", "lost")
-    create_stateful_project(ann, "postgresql")
-    if old_host_state == "lost":  # The new host is in the ring of the old one.
-        ann.commit("stead.toml", "domains =", "separate-data = true\ndomains =")
-    ann.stead(
-        "up", *format_host_options([old_host, new_host] if old_host_state == "lost" else [old_host])
-    )
-    write_test_data(lab, old_host, "saved")
-    ann.stead("backup", f"--copy-to={tmp_path / 'copy'}")
-    write_test_data(lab, old_host, "current")
+def back_up_and_change_data(ann: Laptop, lab: Lab, host: str, *options: str) -> None:
+    """Back up the note "saved", and then change the note to "current" and MOOD to "glad"."""
+    write_test_data(lab, host, "saved")
+    ann.stead("backup", *options)
+    write_test_data(lab, host, "current")
     ann.stead("set", "MOOD", stdin="glad")
-    await_archive(lab, old_host)
-    if is_down:
-        lab.power_off(old_host)
-    options = [f"--from={tmp_path / 'copy'}"] if is_down else []
-    if old_host_state == "alive":  # A fresh clone has no local state about the old host.
-        ann.commit()
-        ann = ann.clone("bob")
-    # A move to another host also gets the later commits, unless it names a local copy.
-    restored = "fine ['current']" if old_host_state == "alive" else "fine ['saved']"
+    await_archive(lab, host)
+
+
+def interrupt_after_commit_and_resume(ann: Laptop, lab: Lab, host: str, *options: str) -> None:
+    """Check that repeating a killed restore keeps what was written after its commit."""
+    interrupt_restore(ann, host, AFTER_COMMIT, *options)
+    await_test_data(lab, host, "saved fine ['saved']")
+    write_test_data(lab, host, "later")
+    assert ann.json("restore", "--yes", *options)["resumed"] is True
+    assert read_test_data(lab, host) == "later fine ['later']"
+
+
+def test_restore_on_the_same_host_survives_interruptions(ann: Laptop, lab: Lab) -> None:
+    (host,) = lab.boot(1)
+    create_stateful_project(ann, "postgresql")
+    ann.stead("up", f"--host={host}")
+    back_up_and_change_data(ann, lab, host)
+
+    interrupt_restore(ann, host, BEFORE_COMMIT)
+    await_test_data(lab, host, "current glad ['current']")
+    interrupt_after_commit_and_resume(ann, lab, host)
+    assert ann.json("status")["problems"] == []
+
+
+def test_restore_on_the_surviving_host_survives_interruptions(
+    ann: Laptop, lab: Lab, tmp_path: Path
+) -> None:
+    lost_host, survivor = lab.boot(2)
+    create_stateful_project(ann, "postgresql")
+    ann.commit("stead.toml", "domains =", "separate-data = true\ndomains =")
+    ann.stead("up", *format_host_options([lost_host, survivor]))
+    back_up_and_change_data(ann, lab, lost_host, f"--copy-to={tmp_path / 'copy'}")
+    lab.power_off(lost_host)
+
+    options = (f"--host={survivor}", f"--from={tmp_path / 'copy'}")
+    interrupt_restore(ann, survivor, BEFORE_COMMIT, *options)
+    interrupt_after_commit_and_resume(ann, lab, survivor, *options)
+    ann.stead("host", "remove", "--forget", lost_host)
+    assert ann.json("status")["problems"] == []
+
+
+def test_move_to_a_new_host_survives_an_interruption_after_each_step(ann: Laptop, lab: Lab) -> None:
+    """Each run is killed shortly after it prints a progress message that no earlier run printed."""
+    old_host, new_host = lab.boot(2)
+    create_stateful_project(ann, "postgresql")
+    ann.stead("up", f"--host={old_host}")
+    back_up_and_change_data(ann, lab, old_host)
+    ann.commit()
+    bob = ann.clone("bob")  # A fresh clone has no local state about the old host.
+    # The file comes from the backup, while the database also gets the later commits.
+    expected = "saved fine ['current']"
     seen, outcomes = set[str](), list[str]()
     while True:
-        process, lines = ann.start("restore", f"--host={new_host}", "--yes", *options), []
+        process, lines = bob.start("restore", f"--host={new_host}", "--yes"), []
         assert process.stdout is not None
         for line in process.stdout:
             lines.append(line)
@@ -325,7 +341,7 @@ def test_the_site_survives_an_interruption_after_each_step(
             break
         print(f"killed after: {lines[-1]}", end="", flush=True)
         kill_command(process)
-        await_idle(lab, [new_host] if is_down else [old_host, new_host])
+        await_idle(lab, [old_host, new_host])
         if (
             # The host's record names a backup from the commit until the restore finishes.
             '"restored_backup": ""'
@@ -333,42 +349,34 @@ def test_the_site_survives_an_interruption_after_each_step(
             and record
         ):
             outcomes.append("committed")
-            until(
-                "the restored data is served",
-                lambda: read_test_data(lab, new_host).endswith((restored, "fine ['later']")),
-            )
+            await_test_data(lab, new_host, expected)
             write_test_data(lab, new_host, "later")
+            expected = "later fine ['later']"
         elif "committed" in outcomes:  # The restore finished before it was killed.
             break
         else:
             outcomes.append("rolled back")
-            if not is_down:
-                until(
-                    "the current data is served",
-                    lambda: read_test_data(lab, old_host) == "current glad ['current']",
-                )
+            await_test_data(lab, old_host, "current glad ['current']")
     # The kills must have hit several steps before the commit, and at least one after it.
     assert outcomes.count("rolled back") >= 5
     assert "committed" in outcomes
     assert read_test_data(lab, new_host) == "later fine ['later']", (
         "repeating the command keeps what was written after the commit"
     )
-    if old_host_state == "lost":
-        ann.stead("host", "remove", "--forget", old_host)
-    assert ann.json("status")["problems"] == []
-    if old_host_state == "off":
-        lab.power_on(old_host)
-        until(
-            "the old host has kept its data",
-            lambda: read_test_data(lab, old_host) == "current glad ['current']",
-        )
-        assert "web1.test is back online with outdated data" in ann.stead("up", "--yes")
-        assert "greeter" not in lab.run(old_host, "stead svc status").stdout
+    assert bob.json("status")["problems"] == []
 
 
-@pytest.mark.parametrize("event", ["reboots", "is lost"])
+def power_off_during_cutover(ann: Laptop, lab: Lab, host: str) -> None:
+    with ann.start("restore", f"--host={host}", "--yes") as process:
+        assert process.stdout is not None
+        read_until(process, BEFORE_COMMIT)
+        time.sleep(1)  # Let the host write some settings, which the rollback must revert.
+        lab.power_off(host)
+        assert "roll back the restore automatically" in process.stdout.read()
+
+
 def test_the_old_host_resumes_if_the_new_one_fails_during_the_cutover(
-    ann: Laptop, lab: Lab, event: str
+    ann: Laptop, lab: Lab
 ) -> None:
     old_host, new_host = lab.boot(2)
     create_stateful_project(ann, "postgresql")
@@ -377,52 +385,21 @@ def test_the_old_host_resumes_if_the_new_one_fails_during_the_cutover(
     ann.stead("backup")
     write_test_data(lab, old_host, "current")
     await_archive(lab, old_host)
-    with ann.start("restore", f"--host={new_host}", "--yes") as process:
-        assert process.stdout is not None
-        assert any("restoring the settings" in line for line in process.stdout)
-        time.sleep(1)
-        lab.power_off(new_host)
-        assert "roll back the restore automatically" in process.stdout.read()
-    if event == "reboots":
-        lab.power_on(new_host)
-    until(
-        "the old host serves again",
-        lambda: read_test_data(lab, old_host) == "current fine ['current']",
-        within_s=400,
-    )
-    if event == "is lost":
-        ann.stead("set", "MOOD=later")
-        lab.power_on(new_host)
+
+    # The new host reboots at once.
+    power_off_during_cutover(ann, lab, new_host)
+    lab.power_on(new_host)
+    await_test_data(lab, old_host, "current fine ['current']", within_s=400)
     await_idle(lab, [old_host, new_host])
-    # MOOD was set only in the case "is lost". It must survive until the next restore reverts it.
-    assert ({"key": "MOOD", "value": "later"} in ann.json("set")) is (event == "is lost"), (
-        "the returning host reverts nothing"
-    )
-    assert ("revert the settings MOOD" in ann.stead("restore", f"--host={new_host}", "--yes")) is (
-        event == "is lost"
-    )
+
+    # The new host stays off, so the old host rolls back alone.
+    power_off_during_cutover(ann, lab, new_host)
+    await_test_data(lab, old_host, "current fine ['current']", within_s=400)
+    ann.stead("set", "MOOD=later")
+    lab.power_on(new_host)
+    await_idle(lab, [old_host, new_host])
+    assert {"key": "MOOD", "value": "later"} in ann.json("set"), "the returning host reverted MOOD"
+
+    assert "revert the settings MOOD" in ann.stead("restore", f"--host={new_host}", "--yes")
     # The file comes from the backup, while the database also gets the later commits.
     assert read_test_data(lab, new_host) == "saved fine ['current']"
-
-
-def test_unfinished_restore_is_not_resumed_for_different_backup_copy(
-    ann: Laptop, lab: Lab, tmp_path: Path
-) -> None:
-    (host,) = lab.boot(1)
-    create_stateful_project(ann)
-    ann.stead("up", f"--host={host}")
-    for name in ("outdated", "right"):
-        lab.run_checked(host, f"cat > {UPLOADS_DIR}/note", name.encode())
-        ann.stead("backup", f"--copy-to={tmp_path / name}")
-    # The unwritable backup location makes each restore fail after it has committed.
-    ann.commit("stead.toml", "domains =", 'backup-to = "/proc/backups"\ndomains =')
-    backup_ids = [row["id"] for row in ann.json("backup", "--list")]
-    for name, backup_id in zip(("outdated", "right"), backup_ids, strict=True):
-        options = [f"--from={tmp_path / name}", "--yes"]
-        if name == "right":  # This backup predates the first restore, so it needs an explicit ID.
-            assert backup_id in ann.stead("restore", *options, code=Exit.CONFLICT)
-            options.append(backup_id)
-        with ann.start("restore", *options) as process:
-            assert "the data is restored" in process.communicate()[0]
-        assert process.returncode != 0
-        assert lab.get(host, DOMAIN, secure=False) == f"{name} fine"

@@ -11,12 +11,15 @@ import json
 import re
 
 from supervisor.base import clock
-from tests.support.lab.deployments import DOMAIN, FAST_ROLLOUT
+from tests.support.lab.deployments import DOMAIN, FAST_ROLLOUT, kill_command, read_until
 from tests.support.lab.lab import Lab
 from tests.support.lab.laptop import Laptop
-from tests.support.waiting import until
+from tests.support.waiting import DEADLINE_S, until
 
 UPLOADS_DIR = "/hab/svc/greeter/data/uploads"
+# `stead restore` prints these messages. At the first, it has swapped the data but can roll back.
+BEFORE_COMMIT = "restoring the settings"
+AFTER_COMMIT = "the data is restored"
 POSTGRESQL = (
     "stead svc exec --plain greeter-postgresql env -C data/pgdata PGHOST=/proc/self/cwd "
     "PGUSER=postgres"
@@ -92,6 +95,21 @@ def read_test_data(lab: Lab, host: str) -> str:
     )
 
 
+def await_test_data(lab: Lab, host: str, expected: str, within_s: float = DEADLINE_S) -> None:
+    """Wait until `read_test_data` returns the expected text."""
+    until(
+        f"{host} serves {expected}",
+        # The page is checked first, because a query costs much more CPU time.
+        lambda: (
+            expected.startswith(f"{lab.get(host, DOMAIN, secure=False)} ")
+            and read_test_data(lab, host) == expected
+        ),
+        within_s=within_s,
+        interval_s=1,
+        details=lambda: read_test_data(lab, host),
+    )
+
+
 def await_archive(lab: Lab, host: str) -> None:
     """Wait until a host has archived PostgreSQL's write-ahead log up to the current time."""
     now_s = clock.wall()
@@ -118,4 +136,15 @@ def await_idle(lab: Lab, hosts: list[str]) -> None:
                 lab.run(host, f"test -d /hab/projects && ({busy_check})").returncode == 1
             ),
             within_s=400,
+            interval_s=1,
         )
+
+
+def interrupt_restore(laptop: Laptop, host: str, message: str, *options: str) -> None:
+    """Kill `stead restore` at a message, and wait until the host has committed or rolled back."""
+    process = laptop.start("restore", "--yes", *options)
+    try:
+        read_until(process, message)
+    finally:
+        kill_command(process)
+    await_idle(laptop.lab, [host])
