@@ -30,11 +30,15 @@ async def signed_in(
 ) -> AsyncIterator[Page]:
     """Yield the home page, signed in with a token for `role`."""
     async with browser_page(fleet.url(fleet.local), width=width, scripts=scripts) as page:
-        await page.goto("/")
-        await page.get_by_label("Token").fill(fleet.tokens[role])
-        await page.get_by_role("button", name="Sign in").click()
-        await expect(page.get_by_role("button", name="Sign out")).to_be_visible()
+        await sign_in(page, fleet.tokens[role])
         yield page
+
+
+async def sign_in(page: Page, token: str) -> None:
+    await page.goto("/")
+    await page.get_by_label("Token").fill(token)
+    await page.get_by_role("button", name="Sign in").click()
+    await expect(page.get_by_role("button", name="Sign out")).to_be_visible()
 
 
 async def test_hosts_and_services_are_reachable_from_home_page(fleet: Fleet) -> None:
@@ -113,17 +117,16 @@ async def test_session_ends_on_sign_out_or_token_revocation(fleet: Fleet) -> Non
     async with signed_in(fleet, "view") as page:
         await page.get_by_role("button", name="Sign out").click()
         await expect(page.get_by_role("heading", name="Sign in")).to_be_visible()
-    fleet.tokens["leaver"] = fleet.local.send_command("sup token create", name="bob", role="view")[
-        "token"
-    ]
-    async with signed_in(fleet, "leaver") as page:
+
+        token = fleet.local.send_command("sup token create", name="bob", role="view")["token"]
+        await sign_in(page, token)
         # Disable the event stream, so that the page refreshes only when the test asks for it.
         await page.route(
             "**/live",
             lambda route: route.fulfill(content_type="text/event-stream", body="retry: 600000\n\n"),
         )
         await page.reload()
-        fleet.local.send_command("sup token revoke", id=fleet.tokens["leaver"])
+        fleet.local.send_command("sup token revoke", id=token)
         await page.evaluate("refresh()")  # Simulate a live update.
         # The open page shows the sign-in form instead of going blank.
         await expect(page.get_by_role("heading", name="Sign in")).to_be_visible()

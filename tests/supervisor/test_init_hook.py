@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import os
+import signal
 from pathlib import Path
 
 import pytest
@@ -17,8 +19,8 @@ MIGRATION = """#!/bin/sh
 cd {{pkg.svc_data_path}}
 trap 'echo cleanup >>rows; exit 3' TERM
 [ -e migrated ] && exit 0
-echo begin >>rows
 echo moving rows
+echo begin >>rows
 while [ ! -e finish ]; do sleep 0.05; done
 echo end >>rows
 touch migrated
@@ -34,7 +36,7 @@ def start_migration(host: RealSupervisor, root: Root) -> Path:
     """Load the service, wait until the migration runs, and return the data directory."""
     data = root.service("web") / "data"
     host.load("t/web", wait_s=0)
-    host.until("the migration runs", (data / "rows").exists)
+    host.until("the migration runs", (data / "rows").read_text)
     return data
 
 
@@ -61,8 +63,14 @@ def test_migration_that_finishes_during_supervisor_crash_is_not_repeated(root: R
     )
     with run_supervisor(root) as host:
         data = start_migration(host, root)
-        (data / "finish").touch()
-        host.kill_supervisor()
+        # Pause the supervisor, so that it cannot collect the result before it is killed.
+        pid = host.send_command("sup status")["pid"]
+        os.kill(pid, signal.SIGSTOP)
+        try:
+            (data / "finish").touch()
+            host.until("the migration finishes", (data / "migrated").exists)
+        finally:
+            host.kill_supervisor(pid)
         host.until_listed("web", "ready")
         assert (data / "rows").read_text() == "begin\nend\n"
 

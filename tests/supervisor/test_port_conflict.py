@@ -68,6 +68,13 @@ def test_a_service_whose_port_is_taken_is_not_ready(tmp_path: Path, mode: str) -
     with run_supervisor(root) as host:
         first = host.load("t/first")
         assert first["because"].startswith("readiness probe passed")
+        host.load("t/second", wait_s=0)
+        if mode == "stubborn":
+            # This service never exits, so `start` fails only when its wait expires.
+            host.until(
+                "the conflict is detected",
+                lambda: f"port {port} is in use" in host.service_status("second")["because"],
+            )
         with pytest.raises(
             ServiceError,
             match=(
@@ -75,7 +82,7 @@ def test_a_service_whose_port_is_taken_is_not_ready(tmp_path: Path, mode: str) -
                 rf"{first['pid']}\)"
             ),
         ) as caught:
-            host.load("t/second", wait_s=15 if mode == "stubborn" else 60)
+            host.send_command("start", name="second", wait_s=2 if mode == "stubborn" else 60)
         # The error's `next` suggests a command that selects another port.
         assert re.fullmatch(
             r"""echo 'port = "\d+"' \| stead config apply second.default""", caught.value.next

@@ -162,7 +162,7 @@ OPENSSL_COMMAND: Final = (
     "openssl req -x509 -newkey ec -pkeyopt ec_paramgen_curve:prime256v1 -nodes -days 2 -keyout key "
     "-out site.pem"
 )
-PASSWORD: Final = "gehört uns"
+PASSWORD: Final = " gehört uns "
 BY_NAME: Final = {file.name: file for file in FILES}
 
 
@@ -244,10 +244,11 @@ def test_password_is_decoded_exactly_or_rejected(
     result = SavedFile(name="password", text=PASSWORD, read=read).save_and_parse(
         tmp_path, dict(generate_forms(f"{PASSWORD}\n"))[form]
     )
-    if isinstance(result, SteadError):
-        assert "is not UTF-8" in str(result)
+    if form in ("byte order mark", "Windows line ends"):
+        assert result == (PASSWORD, [])
     else:
-        assert result[0] == PASSWORD
+        assert isinstance(result, SteadError)
+        assert "is not UTF-8" in str(result)
 
 
 @pytest.mark.parametrize(

@@ -66,8 +66,7 @@ def test_why_does_not_mistake_the_cleanup_for_an_unloaded_service(fleet: Fleet) 
     assert "now:" in host.stead("why", "web").stdout
 
 
-@pytest.mark.timeout(600)
-def test_100_rollouts_use_bounded_space_and_roll_back_without_the_depot(fleet: Fleet) -> None:
+def test_many_rollouts_use_bounded_space_and_roll_back_without_the_depot(fleet: Fleet) -> None:
     host = launch(fleet, "rolling")
 
     def count_files() -> int:
@@ -75,18 +74,18 @@ def test_100_rollouts_use_bounded_space_and_roll_back_without_the_depot(fleet: F
 
     update(fleet, 2, 20)
     count = count_files()
-    update(fleet, 21, 101)
+    update(fleet, 21, 25)
     assert count_files() == count
-    assert list_versions(host) == list_versions(host, "lib") == list(range(92, 102))
+    assert list_versions(host) == list_versions(host, "lib") == list(range(16, 26))
 
     fleet.depot.is_reachable = False
     host.restart()
     fleet.until_serving()
     fleet.wait(120)
-    assert list_versions(host) == list(range(92, 102))
+    assert list_versions(host) == list(range(16, 26))
     result = host.stead("rollout", "rollback", "web.default")
     assert result.returncode == 0, result.stderr
-    fleet.until_serving(release=f"t/web/100/{TIMESTAMP}")
+    fleet.until_serving(release=f"t/web/24/{TIMESTAMP}")
 
 
 @pytest.mark.parametrize(

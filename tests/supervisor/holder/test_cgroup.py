@@ -161,16 +161,17 @@ def test_kill_works_with_v1_freezer_and_v2_cgroups(tmp_path: Path) -> None:
         for hierarchy in (v1.get("freezer"), v2)
         if hierarchy is not None and os.access(hierarchy, os.W_OK)
     ]
+    tested_count = 0
     for hierarchy in hierarchies:
         path = hierarchy / cgroup_site.get_parent_name(str(tmp_path)) / "web.1"
         try:
             path.mkdir(parents=True)
         except OSError:
             continue
+        group = ControlGroup([str(path)])
         child = subprocess.Popen(["/bin/sleep", "1000"])
         try:
             (path / "cgroup.procs").write_text(f"{child.pid}\n")
-            group = ControlGroup([str(path)])
             assert group.pids() == [child.pid]
             assert group.contains(child.pid)
             assert not group.contains(os.getpid())
@@ -184,3 +185,6 @@ def test_kill_works_with_v1_freezer_and_v2_cgroups(tmp_path: Path) -> None:
             was_removed = not path.exists()
             path.parent.rmdir()
         assert was_removed
+        tested_count += 1
+    if not tested_count:
+        pytest.skip("no cgroup hierarchy is writable")

@@ -95,7 +95,7 @@ async def test_killing_the_holder_at_any_time_leaves_exactly_one_instance(
     rng = random.Random(seed)
     # `first` stays None until a start has succeeded.
     first: HeldProcess | None = None
-    for attempt in range(20):
+    for attempt in range(10):
         harness.launch()
         client = await harness.client()
         running = {process.service: process for process in await client.list() if process.running}

@@ -18,6 +18,7 @@ from pathlib import Path
 
 import pytest
 
+from steadlib.errors import ServiceError
 from steadlib.linux import procfs
 from steadlib.linux.system_calls import pidfd_getfd, pidfd_open
 from supervisor.holder.client.connection import (
@@ -424,7 +425,7 @@ async def test_child_process_may_send_the_notification(harness: HolderHarness) -
 async def test_overlong_socket_path_is_rejected_before_the_start(harness: HolderHarness) -> None:
     harness.launch()
     client = await harness.client()
-    with pytest.raises(Exception, match="exceeds the limit of 107 bytes"):
+    with pytest.raises(ServiceError, match="exceeds the limit of 107 bytes"):
         await client.start(
             "web",
             harness.request(

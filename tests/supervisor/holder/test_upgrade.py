@@ -127,6 +127,7 @@ async def test_services_and_logs_survive_upgrades_and_downgrades(
         "web", harness.shell_request("i=0; while :; do i=$((i+1)); echo line $i; sleep 0.001; done")
     )
     lock = (harness.state_dir / "LOCK").stat().st_ino
+    versions = ["9.1", (await client.hello()).stead_version]
     programs = [install_other_version(tmp_path, "9.1"), sys.executable]
     for number in range(6):
         log = str(harness.log(f"short{number}"))
@@ -141,8 +142,7 @@ async def test_services_and_logs_survive_upgrades_and_downgrades(
         client = await upgrade_and_reconnect(harness, client, programs[number % 2])
         info = await client.hello()
         assert (info.pid, info.upgrade_count) == (holder.pid, number + 1)
-        # Even rounds switch to version 9.1. Odd rounds switch back, and any version is accepted.
-        assert info.stead_version == "9.1" if number % 2 == 0 else info.stead_version
+        assert info.stead_version == versions[number % 2]
 
         async def has_exited() -> bool:
             return any(

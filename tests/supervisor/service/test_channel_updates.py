@@ -94,6 +94,7 @@ def test_broken_release_is_rolled_back_and_quarantined(
         assert row["release"] == V1
         journal = (root.sup / "journal.jsonl").read_text()
         assert reason in journal
+        assert "internal error" not in journal
         assert f"back to {V1}" in journal or f"rejected {V2}" in journal
         host.until(
             "the next poll skips the release",

@@ -45,6 +45,7 @@ while not stopped:
 RUN = '#!/bin/sh\nexec python3 {{pkg.path}}/server.py "{{cfg.word}}" {{cfg.slow}} {{cfg.port}}\n'
 READY = "[ready]\nhttp = 'http://127.0.0.1:{{cfg.port}}/'\ninterval_s = 0.1\ndeadline_s = 8\n"
 LISTEN = 'listen = ["127.0.0.1:{{cfg.port}}"]\n'
+REQUEST_PAUSE_S = 0.005  # Without a pause, the clients and the service occupy two CPUs.
 
 
 def install_web_release(
@@ -68,7 +69,7 @@ class LoadGenerator:
         self._port, self.responses, self.stopped = port, Counter[str](), threading.Event()
 
     def send_requests(self) -> None:
-        while not self.stopped.is_set():
+        while not self.stopped.wait(REQUEST_PAUSE_S):
             try:
                 with socket.create_connection(("127.0.0.1", self._port), timeout=30) as connection:
                     connection.sendall(b"GET / HTTP/1.1\r\n\r\n")

@@ -95,8 +95,8 @@ class Shell:
 
     def _run_command(self, command: str) -> int:
         match self._split_words(command):
-            case ["true"]:
-                return 0
+            case ["true" | "false" as name]:
+                return 0 if name == "true" else 1
             case ["test", "-e", path]:
                 return 0 if Path(path).exists() else 1
             case ["test", left, "=", right]:

@@ -19,6 +19,7 @@ from hart.root import Root
 from steadlib.errors import SteadError
 from supervisor.api.commands.services.svc_wait import SLOW_START_S
 from supervisor.base.control.progress import WarningEvent, get_event
+from supervisor.model.spec.restart_backoff import RestartBackoff
 from tests.support.supervisor.real_command import STEAD, stead
 from tests.support.supervisor.real_supervisor import (
     SERVICE_TOML,
@@ -125,7 +126,7 @@ def test_check_prints_the_status_even_after_a_failed_wait(
 
 
 def test_unreadable_spec_is_listed_and_fails_the_check(host: SimulatedSupervisor) -> None:
-    """Requesting its status by name is an error, because no service was created from it."""
+    """`svc status NAME` reports it as not found, because no service was created from it."""
     spec = host.root.sup / "specs" / "lost.spec"
     spec.write_text('ident = "t/lo')
     host.until(
@@ -155,6 +156,7 @@ def test_misspelled_service_name_gets_a_suggestion(host: SimulatedSupervisor) ->
 
 def test_check_succeeds_without_a_specs_directory(tmp_path: Path) -> None:
     with simulated(Root(tmp_path / "root")) as host:
+        assert not host.settings.specs_dir.exists()
         assert host.stead("svc", "status", "--check").returncode == 0
 
 
@@ -175,11 +177,17 @@ def test_restart_starts_a_new_process_of_the_same_release(host: SimulatedSupervi
 def test_restart_of_a_crashing_service_fails_with_the_reason(
     crashing_host: SimulatedSupervisor,
 ) -> None:
-    """A restart resets the backoff, so the service starts immediately."""
-    failures = crashing_host.service_status("crash")["failures"]
     result = crashing_host.stead("svc", "restart", "crash")
     assert (result.returncode, "exited with code 3" in result.stderr) == (11, True), result.stderr
-    assert failures >= 3  # A backoff had built up before the restart.
+
+
+def test_restart_does_not_wait_for_the_backoff(root: Root) -> None:
+    with simulated(root, backoff=RestartBackoff(min_s=600, max_s=600)) as host:
+        host.load("t/crash", wait_s=0)
+        host.wait(5)
+        start_count = len(host.start_times("crash"))
+        host.stead("svc", "restart", "crash", "--wait", "5")
+        assert len(host.start_times("crash")) > start_count
 
 
 def test_restart_of_a_job_or_stopped_service_suggests_the_right_command(

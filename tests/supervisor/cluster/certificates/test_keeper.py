@@ -222,13 +222,17 @@ def test_repeated_crashes_during_an_order_back_off(
     assert 2 <= len(authority.orders) <= 4
 
 
-def test_unwritable_certificate_directory_causes_no_internal_error(
+def test_certificate_is_written_once_its_directory_can_be_created(
     host_with_ca: SimulatedSupervisor, authority: FakeAuthority
 ) -> None:
-    (authority.data / "certificates").write_text("a file is in the way")
+    directory = authority.data / "certificates"
+    directory.write_text("a file is in the way")
     run_certificate_cli(host_with_ca, "add", "web", NAME, "--wait", "60")
     host_with_ca.wait(10)
+    assert str(directory) in host_with_ca.log()
     assert "internal error" not in host_with_ca.log()
+    directory.unlink()
+    host_with_ca.until("the certificate is written", (directory / NAME / "fullchain.pem").exists)
 
 
 def test_removed_certificates_are_deleted_with_their_keys(

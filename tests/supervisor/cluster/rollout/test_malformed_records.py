@@ -241,24 +241,12 @@ def replace_at(value: Any, path: tuple[Any, ...], new: Any) -> Any:
 
 @pytest.mark.slow
 @pytest.mark.parametrize("kind", KINDS)
-def test_sampled_edge_case_values_raise_only_input_errors(kind: str) -> None:
-    mutate_each_field(kind, 6)
-
-
-@pytest.mark.slow
-@pytest.mark.timeout(600)
-def test_all_edge_case_values_raise_only_input_errors() -> None:
-    for kind in KINDS:
-        mutate_each_field(kind, len(EDGE_CASES))
-
-
-def mutate_each_field(kind: str, count: int) -> None:
-    """Replace each field of a record with `count` edge-case values, and read each result."""
+def test_all_edge_case_values_raise_only_input_errors(kind: str) -> None:
+    """Replace each field of a record with each edge-case value, and read the result."""
     body, read = KINDS[kind]
     read(body)
     value = decode(body, thing=kind)
-    rng = random.Random(1)
     for path in iter_paths(value):
-        for edge_case in rng.sample(EDGE_CASES, count):
+        for edge_case in EDGE_CASES:
             with suppress(InputError):
                 read(encode(replace_at(value, path, edge_case)))

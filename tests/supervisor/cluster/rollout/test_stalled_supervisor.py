@@ -113,9 +113,9 @@ def test_a_paused_supervisor_and_holder_keep_a_good_release(tmp_path: Path, hook
     with run_supervisor(root, "--no-mdns", "--listen-gossip=127.0.0.1:0") as host:
         options = [
             "--strategy=rolling",
-            "--deadline=12s",
+            "--deadline=7s",
             "--min-healthy-time=1s",
-            f"--hook-timeout={hook}=10",
+            f"--hook-timeout={hook}=5",
         ]
         loaded = forked.stead("svc", "load", "t/web", f"--root={root.path}", *options)
         assert loaded.returncode == 0, loaded.stderr
@@ -129,7 +129,7 @@ def test_a_paused_supervisor_and_holder_keep_a_good_release(tmp_path: Path, hook
             for pid in pids:
                 os.kill(pid, signal.SIGSTOP)
             proceed.touch()
-            time.sleep(13)
+            time.sleep(8)
         finally:
             for pid in pids:
                 os.kill(pid, signal.SIGCONT)

@@ -12,7 +12,6 @@ from supervisor.cluster.rollout.member import LocalMember
 from supervisor.model.verdict import Level
 from supervisor.monitoring.incidents.ring_symptoms import collect_all_symptoms, get_rollout_statuses
 from tests.support.sim.fleet.traffic import visited_site
-from tests.support.sim.traffic import COMBINATIONS
 
 pytestmark = pytest.mark.simulation
 
@@ -25,7 +24,11 @@ def read_symptoms(site):
     return {symptom.topic: symptom.level for symptom in symptoms if symptom.topic}
 
 
-@pytest.mark.parametrize(("rate", "hosts", "overlap"), COMBINATIONS)
+# These cases contain every pair of values. tests/sim/test_traffic.py checks all combinations.
+@pytest.mark.parametrize(
+    ("rate", "hosts", "overlap"),
+    [(0.5, 1, False), (0.5, 3, True), (4, 1, True), (4, 3, False), (50, 1, True), (50, 3, False)],
+)
 def test_a_release_that_fails_a_fifth_of_its_requests_is_caught(tmp_path, rate, hosts, overlap):
     with visited_site(tmp_path, rate=rate, hosts=hosts, overlap=overlap) as site:
         site.error_rates = {site.new: 0.2}

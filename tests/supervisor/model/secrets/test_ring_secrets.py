@@ -1,4 +1,4 @@
-"""Tests for `config apply --secret` and `config secret-readers` on a ring (cluster) of two hosts.
+"""Tests for `config apply --secret` and `config secret-readers` with real supervisors.
 
 A secret's readers are the hosts for which it is encrypted. In `stead()`, `given` is the standard
 input and `code` is the expected exit code: 2 for a usage error, 3 for invalid input, 8 for denied
@@ -14,9 +14,16 @@ from pathlib import Path
 
 import pytest
 
+from hart.root import Root
 from tests.support.ring.pair import two_hosts
 from tests.support.ring.secret_hosts import get_member_id, stead
-from tests.support.supervisor.real_supervisor import RUN, RealSupervisor, install_package
+from tests.support.supervisor.health_check_period import short_health_check_period
+from tests.support.supervisor.real_supervisor import (
+    RUN,
+    RealSupervisor,
+    install_package,
+    run_supervisor,
+)
 from tests.support.supervisor.secret_service import (
     FILES,
     WEB,
@@ -24,7 +31,12 @@ from tests.support.supervisor.secret_service import (
     read_rendered_password,
 )
 
+__all__ = ["short_health_check_period"]  # A fixture.
+
 pytestmark = pytest.mark.slow
+
+# Hosts restart one at a time, and by default each must then stay healthy for 10 s.
+QUICK_RESTARTS = {"min_healthy_time": "1s"}
 
 
 @pytest.fixture
@@ -33,12 +45,20 @@ def hosts(tmp_path: Path) -> Iterator[tuple[RealSupervisor, RealSupervisor]]:
         yield hosts
 
 
+@pytest.fixture
+def host(tmp_path: Path) -> Iterator[RealSupervisor]:
+    root = Root(tmp_path / "root")
+    install_package(root, WEB, files=FILES)
+    with run_supervisor(root, "--listen-gossip=127.0.0.1:0", "--http-disable") as host:
+        yield host
+
+
 def test_host_can_read_a_secret_only_while_it_is_a_reader(
     hosts: tuple[RealSupervisor, RealSupervisor],
 ) -> None:
     host1, host2 = hosts
     # A new secret needs explicit readers. At first, only host1 is one.
-    host1.load("t/web")
+    host1.load("t/web", policy=QUICK_RESTARTS)
     output = stead(
         host1,
         "config",
@@ -68,7 +88,7 @@ def test_host_can_read_a_secret_only_while_it_is_a_reader(
     )
 
     # host2 cannot start the service until a reader adds it. `because` is the status reason.
-    host2.load("t/web", wait_s=0)
+    host2.load("t/web", wait_s=0, policy=QUICK_RESTARTS)
     host2.until(
         "the second host reports that it cannot decrypt the secret",
         lambda: "is not encrypted for this host" in host2.service_status("web")["because"],
@@ -135,23 +155,22 @@ def test_host_can_read_a_secret_only_while_it_is_a_reader(
 
 @pytest.mark.parametrize(("arrives", "code"), [(True, 0), (False, 11)])
 def test_a_configuration_waits_briefly_for_its_secret(
-    hosts: tuple[RealSupervisor, RealSupervisor], arrives: bool, code: int
+    host: RealSupervisor, arrives: bool, code: int
 ) -> None:
     """Gossip may deliver a configuration before the secret to which it refers."""
-    host1, _ = hosts
-    host1.load("t/web")
+    host.load("t/web")
     document = 'password = { secret = "ring:web.default/password" }'
     with ThreadPoolExecutor() as pool:
         applied = pool.submit(
-            stead, host1, "config", "apply", "web.default", "-", given=document, code=code
+            stead, host, "config", "apply", "web.default", "-", given=document, code=code
         )
-        host1.until(
+        host.until(
             "the secret is reported missing",
-            lambda: host1.service_status("web")["degraded"],
+            lambda: host.service_status("web")["degraded"],
         )
         if arrives:
             stead(
-                host1,
+                host,
                 *(
                     "config",
                     "apply",
@@ -159,37 +178,34 @@ def test_a_configuration_waits_briefly_for_its_secret(
                     "web.default",
                     "password",
                     "--for",
-                    get_member_id(host1),
+                    get_member_id(host),
                 ),
                 given="late-value",
             )
         applied.result()
-    assert (read_rendered_password(host1.root) == "late-value") == arrives
+    assert (read_rendered_password(host.root) == "late-value") == arrives
 
 
-def test_secret_that_breaks_the_service_is_reported_with_the_reason(
-    hosts: tuple[RealSupervisor, RealSupervisor],
-) -> None:
+def test_secret_that_breaks_the_service_is_reported_with_the_reason(host: RealSupervisor) -> None:
     """The command exits with 11, as for any failed configuration.
 
     A correct value repairs the service.
     """
-    host1, _ = hosts
     install_package(
-        host1.root,
+        host.root,
         WEB,
         files=FILES
         | {"hooks/run": RUN.replace("exec", 'test "{{cfg.password}}" != wrong || exit 7\nexec')},
     )
-    host1.load("t/web")
+    host.load("t/web")
     for value, code, expected in (
         ("right", 0, "is applied"),
         ("wrong", 11, "exited with code 7"),
         ("right", 0, "in use by web"),
     ):
-        reader_options = ["--for", get_member_id(host1)] if expected == "is applied" else []
+        reader_options = ["--for", get_member_id(host)] if expected == "is applied" else []
         output = stead(
-            host1,
+            host,
             "config",
             "apply",
             "--secret",
@@ -202,13 +218,10 @@ def test_secret_that_breaks_the_service_is_reported_with_the_reason(
         assert expected in output, output
 
 
-def test_a_group_cannot_refer_to_the_secret_of_another_one(
-    hosts: tuple[RealSupervisor, RealSupervisor],
-) -> None:
-    host1, _ = hosts
-    host1.load("t/web")
+def test_a_group_cannot_refer_to_the_secret_of_another_one(host: RealSupervisor) -> None:
+    host.load("t/web")
     output = stead(
-        host1,
+        host,
         "config",
         "apply",
         "web.default",
@@ -218,22 +231,19 @@ def test_a_group_cannot_refer_to_the_secret_of_another_one(
     assert "ring:api.default/password belongs to another service group" in output
 
 
-def test_a_multi_line_secret_keeps_its_final_newline(
-    hosts: tuple[RealSupervisor, RealSupervisor],
-) -> None:
+def test_a_multi_line_secret_keeps_its_final_newline(host: RealSupervisor) -> None:
     """OpenSSH refuses a private key without it."""
-    host1, _ = hosts
     key = "BEGIN KEY\nQUJD\nEND KEY\n"
-    host1.load("t/web")
+    host.load("t/web")
     stead(
-        host1,
+        host,
         "config",
         "apply",
         "--secret",
         "web.default",
         "password",
         "--for",
-        get_member_id(host1),
+        get_member_id(host),
         given=key,
     )
-    assert read_rendered_password(host1.root) == key
+    assert read_rendered_password(host.root) == key

@@ -159,6 +159,13 @@ async def test_chat_markup_is_escaped_in_the_text_but_not_in_the_data() -> None:
     assert json.loads(build_body(event, ""))["text"].endswith("is halted: <!channel> a && b")
 
 
+def test_message_id_identifies_one_occurrence_of_an_event() -> None:
+    """Receivers use the ID to discard duplicates."""
+    assert message_id(replace(HOST_LOST, detail={})) == message_id(HOST_LOST)
+    assert message_id(replace(HOST_LOST, at=HOST_LOST.at + 1)) != message_id(HOST_LOST)
+    assert len({message_id(event) for event in EVENTS}) == len(EVENTS)
+
+
 @pytest.mark.asyncio
 async def test_command_hook_receives_the_event_on_stdin(tmp_path: Path) -> None:
     hook = tmp_path / "hook"
@@ -172,7 +179,6 @@ async def test_command_hook_receives_the_event_on_stdin(tmp_path: Path) -> None:
     )
     assert (accepted, str(error)) == (EVENTS[:1], f"{hook}: exited with code 3: no pager")
     assert (tmp_path / "got").read_bytes() == build_body(EVENTS[0], "prod")
-    assert message_id(EVENTS[0]) == message_id(EVENTS[0])
     _, error = await send_each(CommandHook(str(tmp_path / "none"), ring=""), EVENTS)
     assert "cannot be started: No such file" in str(error)
 

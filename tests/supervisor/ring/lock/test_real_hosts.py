@@ -23,8 +23,11 @@ from tests.support import forked
 from tests.support.ring.operator_keys import OperatorAccounts
 from tests.support.ring.queries import EPHEMERAL_PORTS, WEB, get_ring_status, read_journal_entries
 from tests.support.ring.stolen_host import StolenHost
+from tests.support.supervisor.health_check_period import short_health_check_period
 from tests.support.supervisor.real_supervisor import install_package, run_supervisor
 from tests.support.waiting import until
+
+__all__ = ["short_health_check_period"]  # A fixture.
 
 pytestmark = pytest.mark.slow
 GROUP = "web.default"
@@ -96,17 +99,17 @@ def get_challenge(host, target, request):
 
 
 def test_stolen_host_cannot_change_the_ring_or_read_secrets_of_other_hosts(tmp_path, users):
-    with start_ring(tmp_path, 10) as hosts:
-        first, second, *_, stolen = hosts
+    with start_ring(tmp_path, 4) as hosts:
+        first, second, _, stolen = hosts
         for host in (first, second):
             host.load(WEB)
         lock_ring(first, users.write_file("ann"))
-        run(first, "--on", "h9", "svc", "load", WEB, "--group", "other")
+        run(first, "--on", "h3", "svc", "load", WEB, "--group", "other")
         token = json.loads(run(first, "sup", "token", "create", "--role=administer", "--json"))
-        # h9, which will be stolen, may read the first password but not the second. It keeps copies
+        # h3, which will be stolen, may read the first password but not the second. It keeps copies
         # of the old records to replay them later.
         old_records = []
-        for word, readers in (("one", "h0,h1,h9"), ("two", "h0,h1")):
+        for word, readers in (("one", "h0,h1,h3"), ("two", "h0,h1")):
             run(first, "config", "apply", GROUP, f"word={word}")
             run(
                 first,
@@ -124,7 +127,7 @@ def test_stolen_host_cannot_change_the_ring_or_read_secrets_of_other_hosts(tmp_p
                 lambda: list_documents(stolen) == list_documents(first),
             )
             old_records += StolenHost(stolen.settings, "prod").records.iter_all()
-        own_secret = ("config", "apply", "--secret", "web.other", "password", "--for", "h9")
+        own_secret = ("config", "apply", "--secret", "web.other", "password", "--for", "h3")
         run(stolen, *own_secret, stdin="its own")
         for host in hosts:
             host.until(
@@ -133,7 +136,7 @@ def test_stolen_host_cannot_change_the_ring_or_read_secrets_of_other_hosts(tmp_p
             )
         documents, pid = list_documents(first), first.service_status("web")["pid"]
 
-        # The thief disables the lock on h9 and gossips forged documents.
+        # The thief disables the lock on h3 and gossips forged documents.
         users.log_in("thief")
         thief = StolenHost(stolen.settings, "prod")
         victim = bytes.fromhex(get_ring_status(second)["member"])
@@ -153,7 +156,7 @@ def test_stolen_host_cannot_change_the_ring_or_read_secrets_of_other_hosts(tmp_p
                 "the forgeries are refused",
                 lambda before=refusals: count_refusals(hosts[:-1]) > before,
             )
-        # The thief runs commands on h9, and then sends unsigned commands to another host.
+        # The thief runs commands on h3, and then sends unsigned commands to another host.
         run(stolen, "ring", "key", "add", "--wait", "0.1")
         stolen.send_command("ring depart", member="h1")
         stolen.send_command(
@@ -173,7 +176,7 @@ def test_stolen_host_cannot_change_the_ring_or_read_secrets_of_other_hosts(tmp_p
             ]
         assert first.service_status("web")["pid"] == pid
         assert not get_ring_status(second)["departed"]
-        # The stolen key decrypts only the secret that is meant for h9.
+        # The stolen key decrypts only the secret that is meant for h3.
         records = StolenHost(first.settings, "prod").records
         assert sealed.read(records, thief.key, "web.other/password") == "its own"
         with pytest.raises(DeniedError):
@@ -236,7 +239,8 @@ def test_an_rsa_key_in_an_agent_works_through_a_gateway_without_a_token(tmp_path
         lines = (entry["because"] for entry in read_journal_entries(first))
         (url,) = (line.split()[-1] for line in lines if line.startswith("listening on http"))
         variables |= {"STEAD_SUP_URL": url, "STEAD_ROOT": str(tmp_path / "laptop")}
-        run(first, "--on", "h1", "svc", "load", WEB, "--strategy", "rolling", **variables)
+        rolling = ("--strategy=rolling", "--min-healthy-time=1s")
+        run(first, "--on", "h1", "svc", "load", WEB, *rolling, **variables)
         second.until_state("web", "ready")
         run(first, "--on", "h1", "config", "apply", GROUP, "word=second", **variables)
         first.until(

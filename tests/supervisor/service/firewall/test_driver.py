@@ -299,7 +299,8 @@ def test_the_proxy_is_public_and_reaches_only_web_ports(
     edge.start()
     server.start()
     proxy = edge.load(PROXY, 8080, 'routes = true\nlisten = ["{{cfg.port}}"]')
-    server.load(APP, 7100, f"overlap = true\n{sockets}")
+    # By default, an update warms up for 10 s and waits up to 60 s for open connections.
+    server.load(APP, 7100, f"overlap = true\n{sockets}\n[drain]\ntimeout_s = 3", warm_up_s=1)
     assert outsider.reaches(ROOT, edge.address, 8080)
     assert not outsider.reaches(ROOT, edge.address, 8081)
     assert not edge.reaches(proxy, server.address, 7100)

@@ -209,10 +209,10 @@ def test_pause_and_closed_window_block_turns_but_not_rollbacks(
     assert expected_reason in decision.reason
     rollback_decision = decide_for(
         local_member(RolloutStep.DONE, number=H3, turn_blocked_reason="outside of its windows"),
-        view(PREPARED, PREPARED, DONE),
+        view(report(RolloutStep.NOT_STARTED), report(RolloutStep.NOT_STARTED), DONE),
         mode=Mode.BACK,
     )
-    assert rollback_decision.action in (RolloutAction.WAIT, RolloutAction.REVERT)
+    assert rollback_decision.action is RolloutAction.REVERT
 
 
 def test_opted_out_service_is_left_unchanged() -> None:
