@@ -9,11 +9,10 @@ from pathlib import Path
 
 import pytest
 
-from stead.bundle.release_number import find_own_release
 from tests.support import release_builds
 from tests.support.lab.build_host import seed_build_cache
 from tests.support.lab.lab import Lab
-from tests.support.lab.laptop import Exit, Laptop, format_host_options
+from tests.support.lab.laptop import Exit, Laptop
 from tests.support.paths import PROJECT
 from tests.support.released.releases import STEAD, extract_release, write_python_wrapper
 
@@ -71,17 +70,3 @@ def test_bundle_parts_are_built_on_demand_from_macos_and_linux(lab: Lab, tmp_pat
     assert list_built_parts(ann) == {"base", "web-server", "private-network"}
     assert lab.get(second, "greeter.test").split()[0] == page.split()[0]
     ann.stead("status", program=STEAD_ON_MACOS)
-
-
-def test_an_upgrade_replaces_the_programs_that_the_hosts_run(lab: Lab, tmp_path: Path) -> None:
-    release = release_builds.build_released("89ebd8b4")
-    ann = Laptop(lab, release, tmp_path / "ann").create("greeter")
-    logins = lab.boot(2)
-    lab.point_dns("greeter.test", *logins)
-    ann.stead("up", *format_host_options(logins), "--domain=greeter.test")
-    remove_prebuilt_release(ann).stead("up", "--yes")
-    for host in logins:
-        running = lab.run(host, "readlink /proc/[0-9]*/exe").stdout
-        for name in ("web-server", "private-network"):
-            assert f"/{find_own_release()}/bin/{name}" in running
-    ann.stead("backup")

@@ -20,8 +20,27 @@ PRINT_CERTIFICATES = (
 )
 
 
-def test_ca_is_switched_only_after_new_ca_has_issued_certificates(ann: Laptop, lab: Lab) -> None:
-    hosts, acme = lab.boot(2), lab.authority.directory
+def test_certificates_follow_changes_of_the_ca_and_the_hosts(ann: Laptop, lab: Lab) -> None:
+    """Production starts on the first two hosts, and staging runs on the last two."""
+    first, second, third = hosts = lab.boot(3)
+    check_ca_is_switched_only_after_it_has_issued(ann, lab, [first, second])
+
+    address, messages = lab.start_webhook()
+    # The Discord format adds a query string to the URL, which the test receiver rejects.
+    ann.stead("notify", "--format=discord", stdin=address, code=Exit.UNAVAILABLE)
+    assert "reported here" in messages[0]["content"]
+    ann.stead("notify", stdin=address)
+
+    lab.point_dns("staging.test", second, third)
+    staging_hosts = format_host_options([second, third])
+    ann.stead("up", "--env=staging", *staging_hosts, "--domain=staging.test", "--yes")
+    check_staging_cannot_change_the_shared_ca(ann, lab, [first, second])
+    check_private_keys_are_only_on_their_own_hosts(ann, lab, hosts)
+    check_failures_are_reported(lab, [first, third], messages)
+
+
+def check_ca_is_switched_only_after_it_has_issued(ann: Laptop, lab: Lab, hosts: list[str]) -> None:
+    acme = lab.authority.directory
     ann.create("greeter", FAST_ROLLOUT).commit("stead.toml", acme, "internal")
     ann.stead("up", *format_host_options(hosts), f"--domain={DOMAIN}")
     before = lab.run(hosts[0], PRINT_CERTIFICATES).stdout
@@ -32,12 +51,11 @@ def test_ca_is_switched_only_after_new_ca_has_issued_certificates(ann: Laptop, l
     assert lab.run(hosts[0], PRINT_CERTIFICATES).stdout == before
 
     lab.point_dns(DOMAIN, *hosts)
-    lab.point_dns("staging.test", hosts[0])
     ann.stead("up")
     assert fetch_pages(lab, hosts) == {"one fine"}
 
-    # The CA is shared, so staging cannot change it silently for production.
-    ann.stead("up", "--env=staging", f"--host={hosts[0]}", "--domain=staging.test")
+
+def check_staging_cannot_change_the_shared_ca(ann: Laptop, lab: Lab, hosts: list[str]) -> None:
     assert f"would also apply to {DOMAIN}" in ann.stead(
         "up", "--env=staging", "--certificates=internal", "--yes", code=Exit.CONFLICT
     )
@@ -46,12 +64,32 @@ def test_ca_is_switched_only_after_new_ca_has_issued_certificates(ann: Laptop, l
     )
     assert fetch_pages(lab, hosts) == {"one fine"}
 
-    # A failed renewal is reported to the webhook.
-    address, messages = lab.start_webhook()
-    # The Discord format adds a query string to the URL, which the test receiver rejects.
-    ann.stead("notify", "--format=discord", stdin=address, code=Exit.UNAVAILABLE)
-    assert "reported here" in messages[0]["content"]
-    ann.stead("notify", stdin=address)
+
+def check_private_keys_are_only_on_their_own_hosts(ann: Laptop, lab: Lab, hosts: list[str]) -> None:
+    first, second, third = hosts
+
+    def list_hosts_with_key(domain: str) -> list[str]:
+        path = f"/hab/svc/web-server/data/certificates/{domain}/privkey.pem"
+        return [host for host in hosts if not lab.run(host, f"test -f {path}").returncode]
+
+    assert list_hosts_with_key(DOMAIN) == [first, second]
+    assert list_hosts_with_key("staging.test") == [second, third]
+
+    before = lab.run(first, f"cat /hab/svc/web-server/data/certificates/{DOMAIN}/*").stdout
+    ann.stead("host", "add", third)
+    ann.stead("host", "remove", second, "--yes")
+    until(
+        "the removed host has deleted the key",
+        lambda: list_hosts_with_key(DOMAIN) == [first, third],
+        interval_s=1,
+    )
+    assert lab.run(third, f"cat /hab/svc/web-server/data/certificates/{DOMAIN}/*").stdout == before
+    assert fetch_pages(lab, [first, third]) == {"one fine"}
+    assert list_hosts_with_key("staging.test") == [second, third]
+
+
+def check_failures_are_reported(lab: Lab, hosts: list[str], messages: list[dict]) -> None:
+    """A failed renewal is reported to the webhook, which collects `messages`."""
     with entered(lab.network):
         lab.authority.fail_lookups(DOMAIN)
     assert (
@@ -67,6 +105,7 @@ def test_ca_is_switched_only_after_new_ca_has_issued_certificates(ann: Laptop, l
     until(
         "an incident is opened for the stopped job",
         lambda: "greeter-backup is down" in lab.run(hosts[1], "stead incident list").stdout,
+        interval_s=3,
     )
 
 
@@ -83,42 +122,11 @@ def test_certificates_are_reissued_when_no_remaining_host_can_read_them(
 
     lab.power_off(second)
     until(
-        "the host is marked as dead", lambda: "dead" in lab.run(third, "stead ring members").stdout
+        "the host is marked as dead",
+        lambda: "dead" in lab.run(third, "stead ring members").stdout,
+        interval_s=2,
     )
     ann.stead("host", "remove", second, "--yes", "--forget")
     lab.point_dns(DOMAIN, third)
     assert "new certificates will be issued" in ann.stead("up", f"--domain={DOMAIN}")
     assert lab.get(third, DOMAIN) == "one fine"
-
-
-def test_private_key_of_isolated_project_is_stored_only_on_its_hosts(ann: Laptop, lab: Lab) -> None:
-    first, second, third = all_hosts = lab.boot(3)
-    lab.point_dns(DOMAIN, first, second)
-    lab.point_dns("staging.test", second, third)
-
-    def list_hosts_with_key(domain: str) -> list[str]:
-        path = f"/hab/svc/web-server/data/certificates/{domain}/privkey.pem"
-        return [host for host in all_hosts if not lab.run(host, f"test -f {path}").returncode]
-
-    ann.create("greeter", f"isolate = true\n{FAST_ROLLOUT}")
-    ann.stead("up", *format_host_options([first, second]), f"--domain={DOMAIN}")
-    ann.stead(
-        "up",
-        "--env=staging",
-        *format_host_options([second, third]),
-        "--domain=staging.test",
-        "--yes",
-    )
-    assert list_hosts_with_key(DOMAIN) == [first, second]
-    assert list_hosts_with_key("staging.test") == [second, third]
-
-    before = lab.run(first, f"cat /hab/svc/web-server/data/certificates/{DOMAIN}/*").stdout
-    ann.stead("host", "add", third)
-    ann.stead("host", "remove", second, "--yes")
-    until(
-        "the removed host has deleted the key",
-        lambda: list_hosts_with_key(DOMAIN) == [first, third],
-    )
-    assert lab.run(third, f"cat /hab/svc/web-server/data/certificates/{DOMAIN}/*").stdout == before
-    assert fetch_pages(lab, [first, third]) == {"one fine"}
-    assert list_hosts_with_key("staging.test") == [second, third]

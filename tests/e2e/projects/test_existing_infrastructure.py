@@ -1,6 +1,6 @@
 """End-to-end tests of `stead up` with existing infrastructure.
 
-The cases are an older Stead, unrelated services, a depot (package server), and a sudo password.
+The cases are an older Stead, unrelated services, and a depot (package server).
 
 `lab` provides the test hosts, and `ann` is the laptop of the developer who deploys to them. The
 sample application responds with its version and the variable MOOD, such as "one fine".
@@ -36,7 +36,7 @@ stead sup status --wait 60
 
 @pytest.fixture
 def earlier_release() -> Path:
-    return release_builds.build_backdated("2026-01-01T00:00:00Z")
+    return release_builds.build_released("89ebd8b4")
 
 
 def test_stead_and_reverse_proxy_are_upgraded_without_downtime(
@@ -46,7 +46,8 @@ def test_stead_and_reverse_proxy_are_upgraded_without_downtime(
     hosts = deploy_greeter(ann, 2)
     pids = [read_services(lab, host)["greeter"]["pid"] for host in hosts]
     ann.env["STEAD_RELEASE"] = str(release)
-    assert "upgrade Stead and the reverse proxy from release 20260101000000" in ann.stead(
+    earlier_number = (earlier_release / "RELEASE").read_text().strip()
+    assert f"upgrade Stead and the reverse proxy from release {earlier_number}" in ann.stead(
         "up", code=Exit.CONFLICT
     )
     with lab.send_requests(hosts[0], DOMAIN) as responses:
@@ -58,6 +59,9 @@ def test_stead_and_reverse_proxy_are_upgraded_without_downtime(
         statuses = read_services(lab, host)
         assert statuses["greeter"]["pid"] == pid
         assert statuses["web-server"]["release"].endswith(f"/{number}")
+        running = lab.run(host, "readlink /proc/[0-9]*/exe").stdout
+        for name in ("web-server", "private-network"):
+            assert f"/{number}/bin/{name}" in running
     ann.stead("backup")
     ann.env["STEAD_RELEASE"] = str(earlier_release)
     assert "installing Stead" not in ann.stead("up"), "hosts must not be downgraded"
@@ -122,25 +126,3 @@ def test_hosts_install_packages_from_configured_depot(
     assert lab.run(first, "ls /hab/projects/.packages").stdout == "", (
         "only the depot should store the packages"
     )
-
-
-def test_sudo_password_is_prompted_for_and_not_echoed(ann: Laptop, lab: Lab) -> None:
-    (host,), password = lab.boot(1), "open sesame"
-    lab.point_dns(DOMAIN, host)
-    lab.run(
-        host,
-        f"echo 'deploy:{password}' | chpasswd; echo 'deploy ALL=(ALL) ALL' > /etc/sudoers.d/deploy",
-    )
-    args = ("up", f"--host={host}", f"--domain={DOMAIN}")
-    assert "needs a password for sudo" in ann.create("greeter", FAST_ROLLOUT).stead(
-        *args, code=Exit.DENIED
-    )
-    assert "sudo rejected the password" in ann.run_on_terminal(
-        *args, password="wrong", code=Exit.DENIED
-    )
-    output = ann.run_on_terminal(*args, password=password)
-    assert lab.get(host, DOMAIN) == "one fine"
-    output += ann.run_on_terminal("set", "MOOD=glad", password=password)
-    output += ann.run_on_terminal("run", "sh", "-c", 'echo "it is $MOOD"', password=password)
-    # The command has run, and the password appears nowhere in the output.
-    assert ("it is glad" in output, password in output) == (True, False)

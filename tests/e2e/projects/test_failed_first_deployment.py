@@ -56,7 +56,7 @@ def test_failed_first_deployment_is_repairable_and_rollout_continues_after_ctrl_
 
     # An interrupted variable change or deployment continues on the host, and can be rolled back.
     assert "\n  to roll it back: stead rollback\n" in interrupt(ann, "set", "MOOD=calm")
-    until("the change is live", lambda: lab.get(host, DOMAIN) == "one calm")
+    until("the change is live", lambda: lab.get(host, DOMAIN) == "one calm", interval_s=0.5)
     ann.commit("server.pl", '"one"', '"two"')
     assert "continues on the hosts" in interrupt(ann, "up")
     ann.stead("rollback")

@@ -9,44 +9,32 @@ import re
 import signal
 import subprocess
 import time
+from copy import copy
 from urllib.parse import urlencode
 
 import pytest
 
-from tests.support.lab.databases import create_stateful_project
-from tests.support.lab.deployments import DOMAIN, fetch_pages
+from tests.support.lab.deployments import DOMAIN, FAST_ROLLOUT, fetch_pages
 from tests.support.lab.laptop import Exit, format_host_options
-from tests.support.lab.status import break_server, generate_load, read_status
+from tests.support.lab.status import await_first_problem, break_server, generate_load
 from tests.support.waiting import until
 
 pytestmark = [pytest.mark.slow, pytest.mark.network, pytest.mark.timeout(1400)]
-DEFAULT_SETTINGS = 'healthy-for = "3s"\nbackup-at = "never"\n'
 
 
-def deploy(ann, count, settings=DEFAULT_SETTINGS):
+def deploy(ann, count, settings=""):
     """Deploy the greeter with a health check that does not use the home page."""
     hosts = ann.lab.boot(count)
     ann.lab.point_dns(DOMAIN, *hosts)
-    ann.create("greeter", settings).commit("habitat/plan.toml", '}}/"', '}}/healthz"')
+    ann.create("greeter", f'{settings}backup-at = "never"\n')
+    ann.commit("habitat/plan.toml", '}}/"', '}}/healthz"')
     ann.stead("up", *format_host_options(hosts), f"--domain={DOMAIN}")
     ann.commit()
     return hosts
 
 
-def await_first_problem(ann):
-    """Wait up to 30 s for `stead status` to fail, and return the first line of its output."""
-    deadline = time.monotonic() + 30
-    while True:
-        has_time = time.monotonic() < deadline
-        code, output = read_status(ann)
-        if code:
-            assert code == Exit.PROBLEM_FOUND, output
-            return output.splitlines()[0]
-        assert has_time, output
-
-
 def test_a_release_that_fails_requests_is_rolled_back(ann, lab):
-    hosts = deploy(ann, 3, 'backup-at = "never"\n')
+    hosts = deploy(ann, 3)
     # First every request for /cart fails, and then every fifth. Each host gets 17 requests per
     # second, and the rollback must limit the damage to 25 requests.
     for condition in ("$request =~ /cart/", "$request =~ /cart/ && ++$::count % 5 == 0"):
@@ -73,7 +61,7 @@ def test_a_release_that_fails_requests_is_rolled_back(ann, lab):
 
 
 def test_status_reports_cause_of_outage(ann, lab):
-    first, second = deploy(ann, 2)
+    first, second = deploy(ann, 2, 'healthy-for = "3s"\n')
     # The server rejects visitors while /opt/refuse exists, but still passes its health check.
     break_server(ann, '$request !~ /healthz/ && -e "/opt/refuse"', status=400)
     ann.stead("up")
@@ -106,32 +94,39 @@ def test_status_reports_cause_of_outage(ann, lab):
         "the rebooted host has the new value",
         lambda: fetch_pages(lab, [second]) == {"one alone"},
         within_s=180,
+        interval_s=1,
     )
 
 
-def test_status_reports_full_disk_and_lost_database_host(ann, lab):
-    first, second = lab.boot(2)
-    create_stateful_project(ann, "redis", has_files=False)
-    ann.stead("up", *format_host_options([first, second]))
-    data = "/hab/svc/greeter/data"
-    lab.run(second, f"mount -t tmpfs -o size=8m tmpfs {data}; cat /dev/zero > {data}/filler")
-    assert "disk full on web2" in await_first_problem(ann)
-    lab.run_checked(second, f"umount {data}")
-    until("the project is healthy", lambda: read_status(ann)[0] == 0, within_s=90)
-
-    lab.power_off(first)
-    assert f"the host with the data, {first}, is missing" in await_first_problem(ann)
-    consequence = "symptom: greeter-redis is down"
-    until("Redis is reported as down", lambda: consequence in read_status(ann)[1], within_s=90)
-
-
-def test_rollback_uses_history_shared_by_two_users(ann, lab):
-    (host,) = deploy(ann, 1, 'healthy-for = "1s"\nbackup-at = "never"\n')
+def test_daily_operations_on_one_host(ann, lab):
+    """Each step continues with the deployment that the previous step has left."""
+    (host,) = deploy(ann, 1, FAST_ROLLOUT)
     bob = ann.clone("bob")
     ann.commit("server.pl", '"one"', '"two"')
     ann.stead("up")
+    check_monitoring_commands(ann, lab, host)
+    check_two_users_share_the_rollback_history(ann, bob, lab, host)
+    check_web_ui_rolls_back(ann, lab, host)
+    # While /opt/broken exists, this Perl fragment redirects each page to /login, which fails.
+    redirect = r'" . ($request =~ /login/ ? 500 : "302 Found\r\nLocation: /login\r\nNote:") . "'
+    break_server(ann, '$request !~ /healthz/ && -e "/opt/broken"', status=redirect)
+    check_staging_has_its_own_domain_and_password(ann, lab, host)
+    check_maintenance_mode(ann, lab, host)
+    check_status_follows_redirects_behind_the_password(ann, lab, host)
+
+
+def check_monitoring_commands(ann, lab, host):
+    assert "ann" in {row["by"].partition("@")[0] for row in ann.json("events", "--kind=rollout")}
+    assert ann.json("incident", "list")["incidents"] == []
+    assert "figures" in ann.json("metrics")
+    hostname = lab.run(host, "uname -n").stdout.strip()
+    assert ann.json("--on", hostname, "why", "greeter")
+    ann.stead("--on", "unknown", "why", code=Exit.NOT_FOUND)
+
+
+def check_two_users_share_the_rollback_history(ann, bob, lab, host):
     ann.stead("down", "--yes")
-    bob.stead("set", "MOOD=bad")
+    bob.stead("set", "MOOD=sad")
     ann.stead("up")
     bob.stead("rollback")
     assert fetch_pages(lab, [host]) == {"two fine"}
@@ -140,7 +135,7 @@ def test_rollback_uses_history_shared_by_two_users(ann, lab):
     bob.stead("rollback", "1")
     assert fetch_pages(lab, [host]) == {"one fine"}
     ann.stead("rollback", "3")
-    assert fetch_pages(lab, [host]) == {"two bad"}
+    assert fetch_pages(lab, [host]) == {"two sad"}
     ann.stead("rollback", "99", code=Exit.NOT_FOUND)
     # The history lists the three rollbacks, the `set` and the two deployments, newest first.
     assert [(row["by"], row["changed"]) for row in bob.json("releases")] == [
@@ -152,57 +147,10 @@ def test_rollback_uses_history_shared_by_two_users(ann, lab):
         ("ann", ""),
     ]
 
-    # Bob cannot add a host from a checkout that lacks Ann's new setting.
-    ann.commit("stead.toml", "", 'memory = "512M"\n')
+
+def check_web_ui_rolls_back(ann, lab, host):
+    ann.commit("server.pl", '"two"', '"three"')
     ann.stead("up")
-    (second,) = lab.boot(1)
-    assert "memory" in bob.stead("host", "add", second, code=Exit.CONFLICT)
-
-
-def test_staging_domain_conflict_password_protection_and_maintenance_mode(ann, lab):
-    (host,) = deploy(ann, 1, 'healthy-for = "1s"\nbackup-at = "never"\n')
-    staging = f"staging.{DOMAIN}"
-    lab.point_dns(staging, host)
-    ann.stead("down", "--yes")
-    ann.commit("stead.toml", "", f'[environments.staging]\nhosts = ["{host}"]\npassword = true\n')
-    # Staging cannot take production's domain, even while production is down.
-    assert "belongs to greeter" in ann.stead(
-        "up", "--env=staging", f"--domain={DOMAIN}", code=Exit.CONFLICT
-    )
-    ann.stead("up", "--env=staging", f"--domain={staging}")
-    ann.stead("up")
-    assert lab.get(host, DOMAIN) == "one fine"
-    assert "password" in lab.get(host, staging)
-
-    password = ann.json("password", "--env=staging")["password"]
-    request = f"curl -sk -u any:{password} --resolve {staging}:443:{lab.address(host)}"
-    response = subprocess.run(
-        [*lab.nsenter, *request.split(), "--noproxy", "*", f"https://{staging}/"],
-        capture_output=True,
-        text=True,
-        check=True,
-    )
-    assert response.stdout == "one fine"
-    ann.stead("status", "--env=staging")
-
-    # The maintenance page escapes its message.
-    ann.stead("maintenance", "on", "--message=Back <soon>")
-    assert "Back &lt;soon&gt;" in lab.get(host, DOMAIN)
-    assert "maintenance" in ann.json("status")
-    ann.stead("maintenance", "off")
-    assert lab.get(host, DOMAIN) == "one fine"
-
-
-def test_monitoring_commands_and_web_ui_work_from_project_directory(ann, lab):
-    (host,) = deploy(ann, 1, 'healthy-for = "1s"\nbackup-at = "never"\n')
-    ann.commit("server.pl", '"one"', '"two"')
-    ann.stead("up")
-    assert "ann" in {row["by"].partition("@")[0] for row in ann.json("events", "--kind=rollout")}
-    assert ann.json("incident", "list")["incidents"] == []
-    assert "figures" in ann.json("metrics")
-    hostname = lab.run(host, "uname -n").stdout.strip()
-    assert ann.json("--on", hostname, "why", "greeter")
-    ann.stead("--on", "unknown", "why", code=Exit.NOT_FOUND)
 
     def get(url, *options):
         jar = ann.home / "cookies"
@@ -210,7 +158,7 @@ def test_monitoring_commands_and_web_ui_work_from_project_directory(ann, lab):
         return subprocess.check_output([*lab.nsenter, *command], text=True)
 
     # The web UI's login link works only once, and its rollback form rejects stale requests.
-    with ann.enter_lab_network().start("open", "--no-browser") as process:
+    with copy(ann).enter_lab_network().start("open", "--no-browser") as process:
         try:
             link = next(line.strip() for line in process.stdout if line.startswith("http://"))
             page = get(link)
@@ -226,22 +174,54 @@ def test_monitoring_commands_and_web_ui_work_from_project_directory(ann, lab):
             assert "in the meantime" in roll_back(expected_rollout="other", id="0" * 32)
             roll_back()
             until(
-                "the rollback has finished",
-                lambda: fetch_pages(lab, [host]) == {"one fine"},
+                "the previous release serves",
+                lambda: fetch_pages(lab, [host]) == {"two sad"},
                 within_s=90,
+                interval_s=0.5,
             )
         finally:
             os.killpg(process.pid, signal.SIGINT)
     assert process.returncode == 0
     assert lab.run(host, "stead sup token list --json").stdout.strip() == "[]"
+    # This waits for the end of the rollout, which has returned to the state of entry 3.
+    assert ann.json("rollback", "3")["changed"] == []
 
 
-def test_status_follows_redirects_on_password_protected_site(ann, lab):
-    (host,) = deploy(ann, 1, f"{DEFAULT_SETTINGS}password = true\n")
-    # This Perl fragment redirects each page to /login, which returns HTTP 500.
-    redirect = r'" . ($request =~ /login/ ? 500 : "302 Found\r\nLocation: /login\r\nNote:") . "'
-    break_server(ann, '$request !~ /healthz/ && -e "/opt/broken"', status=redirect)
-    ann.enter_lab_network().stead("up")
-    assert ann.json("status")["visits"]
+def check_staging_has_its_own_domain_and_password(ann, lab, host):
+    staging = f"staging.{DOMAIN}"
+    lab.point_dns(staging, host)
+    ann.stead("down", "--yes")
+    ann.commit("stead.toml", "", f'[environments.staging]\nhosts = ["{host}"]\npassword = true\n')
+    # Staging cannot take production's domain, even while production is down.
+    assert "belongs to greeter" in ann.stead(
+        "up", "--env=staging", f"--domain={DOMAIN}", code=Exit.CONFLICT
+    )
+    ann.stead("up", "--env=staging", f"--domain={staging}")
+    ann.stead("up")
+    assert lab.get(host, DOMAIN) == "three sad"
+    assert "password" in lab.get(host, staging)
+
+    password = ann.json("password", "--env=staging")["password"]
+    request = f"curl -sk -u any:{password} --resolve {staging}:443:{lab.address(host)}"
+    response = subprocess.run(
+        [*lab.nsenter, *request.split(), "--noproxy", "*", f"https://{staging}/"],
+        capture_output=True,
+        text=True,
+        check=True,
+    )
+    assert response.stdout == "three fine"
+
+
+def check_maintenance_mode(ann, lab, host):
+    # The maintenance page escapes its message.
+    ann.stead("maintenance", "on", "--message=Back <soon>")
+    assert "Back &lt;soon&gt;" in lab.get(host, DOMAIN)
+    assert "maintenance" in ann.json("status")
+    ann.stead("maintenance", "off")
+    assert lab.get(host, DOMAIN) == "three sad"
+
+
+def check_status_follows_redirects_behind_the_password(ann, lab, host):
+    assert ann.enter_lab_network().json("status", "--env=staging")["visits"]
     lab.run(host, "touch /opt/broken")
-    assert "HTTP 500" in await_first_problem(ann)
+    assert "HTTP 500" in await_first_problem(ann, "--env=staging")

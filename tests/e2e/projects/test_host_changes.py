@@ -10,7 +10,7 @@ from __future__ import annotations
 
 import pytest
 
-from tests.support.lab.deployments import DOMAIN, FAST_ROLLOUT, SECRET, deploy_greeter
+from tests.support.lab.deployments import DOMAIN, SECRET, deploy_greeter
 from tests.support.lab.lab import Lab
 from tests.support.lab.laptop import Exit, Laptop
 
@@ -29,6 +29,10 @@ def test_undeclared_data_blocks_host_changes_and_removed_hosts_are_cleaned(
     assert "stores data in guests" in ann.stead("host", "add", second, code=Exit.CONFLICT)
     assert lab.run(second, "ls -d /hab").stdout == "", "nothing is installed before the refusal"
     assert (ann.folder / "stead.toml").read_text() == project_file
+    # A colleague's clone cannot replace the host that has the data either.
+    assert "stores data for greeter" in ann.clone("bob").stead(
+        "up", f"--host={second}", "--yes", code=Exit.CONFLICT
+    )
 
     lab.run_checked(first, f"rm {DATA}/guests")
     ann.stead("host", "add", second, third)
@@ -57,40 +61,12 @@ def test_undeclared_data_blocks_host_changes_and_removed_hosts_are_cleaned(
     assert lab.run(second, *search).stdout == ""
     assert lab.run(second, f"cat {DATA}/guests").stdout == "bob"
 
-    # With --purge, nothing of Stead remains on the host.
-    assert "deleted Stead and all files of greeter" in ann.stead(
-        "host", "remove", third, "--yes", "--purge"
-    )
-    assert (
-        lab.run(
-            third,
-            "ls -d /hab /usr/bin/stead /etc/systemd/system/stead* /etc/systemd/system/*/stead*; "
-            "ls -d /etc/needrestart; id hab",
-        ).stdout
-        == ""
-    )
-    assert lab.get(first, DOMAIN) == "one fine"
-    assert ann.json("status")["problems"] == []
-
-
-def test_second_clone_cannot_drop_data_host_and_purge_reports_leftovers(
-    ann: Laptop, lab: Lab
-) -> None:
-    first, second = lab.boot(2)
-    ann.create("greeter", FAST_ROLLOUT)
-    ann.stead("up", f"--host={first}")
-    ann.commit()
-    lab.run_checked(first, f"cat > {DATA}/guests", b"ann")
-    assert "stores data for greeter" in ann.clone("bob").stead(
-        "up", f"--host={second}", "--yes", code=Exit.CONFLICT
-    )
-
-    lab.run_checked(first, f"rm {DATA}/guests")
-    ann.stead("host", "add", second)
     # A mount point cannot be deleted, so the purge must not claim success.
-    lab.run_checked(second, f"mount -t tmpfs tmpfs {DATA}")
-    output = ann.stead("host", "remove", second, "--yes", "--purge")
+    lab.run_checked(third, f"mount -t tmpfs tmpfs {DATA}")
+    output = ann.stead("host", "remove", third, "--yes", "--purge")
     assert "could not delete /hab/svc/greeter" in output
     assert not any(
         claim in output for claim in ("deleted Stead", "deleted all files", "deleted its secrets")
     )
+    assert lab.get(first, DOMAIN) == "one fine"
+    assert ann.json("status")["problems"] == []

@@ -48,8 +48,13 @@ def read_invocations(lab: Lab, host: str, *units: str) -> list[str]:
     return lab.run(host, f"systemctl show --value -p InvocationID {' '.join(units)}").stdout.split()
 
 
-def test_needrestart_does_not_restart_services_after_libc_upgrade(ann: Laptop, lab: Lab) -> None:
+def test_library_upgrade_uninstall_and_purge(ann: Laptop, lab: Lab) -> None:
     (host,) = deploy_greeter(ann, 1)
+    check_libc_upgrade_restarts_no_service(ann, lab, host)
+    check_uninstall_keeps_data_and_purge_deletes_it(ann, lab, host)
+
+
+def check_libc_upgrade_restarts_no_service(ann: Laptop, lab: Lab, host: str) -> None:
     lab.run_checked(host, f"rm {NEEDRESTART_PATH}")  # An earlier release did not write the file.
     ann.stead("up")
     lab.run_checked(host, "systemd-run --unit=stead-services-test sleep infinity")
@@ -63,10 +68,33 @@ def test_needrestart_does_not_restart_services_after_libc_upgrade(ann: Laptop, l
     assert "NEEDRESTART-SVC: stead.service" in lab.run(host, "needrestart -b -l").stdout
 
     # As a control, needrestart does restart the units without Stead's configuration file.
-    lab.run_checked(host, f"rm {NEEDRESTART_PATH}; needrestart -r a -l")
+    lab.run_checked(host, f"mv {NEEDRESTART_PATH} /root/saved; needrestart -r a -l")
+    lab.run_checked(host, f"mv /root/saved {NEEDRESTART_PATH}")
     after = read_invocations(lab, host, *units)
     assert len(after) == 2
     assert set(after).isdisjoint(before)
+    lab.run_checked(host, "systemctl stop stead-services-test; stead sup status --wait 120")
+    lab.run_checked(host, "stead svc status greeter --wait 120")
+
+
+def check_uninstall_keeps_data_and_purge_deletes_it(ann: Laptop, lab: Lab, host: str) -> None:
+    ann.stead("set", "MOOD", stdin=SECRET)
+    lab.run_checked(host, "cat > /hab/svc/greeter/data/guests", b"ann")
+    ann.stead("backup")
+
+    result = lab.run(host, "stead sup uninstall --yes --json")
+    assert "/var/backups/stead/greeter" in json.loads(result.stdout)["kept"], result.stderr
+    assert lab.run(host, LIST_LEFTOVERS).stdout == ""
+
+    ann.stead("up")
+    assert lab.get(host, DOMAIN) == f"one {SECRET}"
+    assert lab.run(host, "cat /hab/svc/greeter/data/guests").stdout == "ann"
+    ann.stead("restore", "--yes")
+
+    assert lab.run(host, "stead sup uninstall --purge").returncode == Exit.CONFLICT
+    assert lab.get(host, DOMAIN) == f"one {SECRET}"
+    lab.run_checked(host, "stead sup uninstall --purge --yes")
+    assert lab.run(host, f"{LIST_LEFTOVERS}; ls -d /hab /var/backups/stead; id hab").stdout == ""
 
 
 @contextmanager
@@ -81,7 +109,7 @@ def send_requests(lab: Lab, hosts: list[str]) -> Iterator[list[str]]:
             *("--connect-timeout", "12", "--max-time", "60"),
             *("--resolve", f"{DOMAIN}:443:{addresses}", f"https://{DOMAIN}/"),
         ]
-        while not stop.wait(0.05):
+        while not stop.wait(0.15):
             result = subprocess.run(argv, capture_output=True, text=True, check=False)
             responses.append((result.stdout + result.stderr).strip())
 
@@ -127,27 +155,6 @@ def test_three_hosts_reboot_without_a_failed_request(ann: Laptop, lab: Lab) -> N
     ann.stead("host", "reboot", first, "--yes", code=Exit.UNAVAILABLE)
     assert lab.complete_reboots() == [third]
     assert read_invocations(lab, first, "stead") == before
-
-
-def test_an_uninstall_keeps_the_data_and_a_purge_deletes_it(ann: Laptop, lab: Lab) -> None:
-    (host,) = deploy_greeter(ann, 1)
-    ann.stead("set", "MOOD", stdin=SECRET)
-    lab.run_checked(host, "cat > /hab/svc/greeter/data/guests", b"ann")
-    ann.stead("backup")
-
-    result = lab.run(host, "stead sup uninstall --yes --json")
-    assert "/var/backups/stead/greeter" in json.loads(result.stdout)["kept"], result.stderr
-    assert lab.run(host, LIST_LEFTOVERS).stdout == ""
-
-    ann.stead("up")
-    assert lab.get(host, DOMAIN) == f"one {SECRET}"
-    assert lab.run(host, "cat /hab/svc/greeter/data/guests").stdout == "ann"
-    ann.stead("restore", "--yes")
-
-    assert lab.run(host, "stead sup uninstall --purge").returncode == Exit.CONFLICT
-    assert lab.get(host, DOMAIN) == f"one {SECRET}"
-    lab.run_checked(host, "stead sup uninstall --purge --yes")
-    assert lab.run(host, f"{LIST_LEFTOVERS}; ls -d /hab /var/backups/stead; id hab").stdout == ""
 
 
 def test_sup_install_sets_up_host_and_selinux_variant_of_unit_starts(

@@ -26,18 +26,25 @@ from tests.support.packages.oci_archive import file
 pytestmark = [pytest.mark.slow, pytest.mark.network, pytest.mark.timeout(1400)]
 
 
-def test_undeclared_data_survives_an_update_and_a_restore(ann: Laptop, lab: Lab) -> None:
+def test_undeclared_data_and_database_url_survive_an_update_and_a_restore(
+    ann: Laptop, lab: Lab
+) -> None:
     """Data outside the declared volumes blocks an update until its directory is declared."""
     (host,), (new_host,) = lab.boot(1, with_disk=True), lab.boot(1)
     with closing(sqlite3.connect(":memory:")) as database:
         database.execute("CREATE TABLE orders (item)")
         template = file("app/empty", database.serialize())
     # At its first start, the container creates a database that belongs to UID 33 and GID 44.
-    setup = ["SETUP=[ -e /data/orders ] || { cat empty >/data/orders; chown 33:44 /data/orders; }"]
-    create_project(ann, "", template, Env=setup)
+    setup = "[ -e /data/orders ] || { cat empty >/data/orders; chown 33:44 /data/orders; }"
+    # It also needs a secret to start, which is therefore set before the first deployment.
+    env = ["SETUP=: ${ADMIN_TOKEN?}; " + setup]
+    create_project(ann, f'{DATABASE_SETTING}hosts = ["{host}"]\n', template, Env=env)
+    ann.stead("set", "ADMIN_TOKEN", stdin="needed at the first start\n")
     lab.point_dns(DOMAIN, host)
     ann.stead("up", "--image=image.tar", f"--host={host}", f"--domain={DOMAIN}")
     assert lab.run(host, "test -s /hab/svc/greeter/data/data/orders").returncode == 0
+    old_url = ann.run("run", "printenv", "DATABASE_URL").stdout.strip()
+    ann.stead("set", "DSN", stdin=f"{old_url}?sslmode=disable\n")
 
     # Files outside a volume cause a warning, and block backups and updates.
     ann.stead("run", "sh", "-c", "mkdir -m 700 uploads; echo a >uploads/a; chown -R 1000 uploads")
@@ -63,6 +70,13 @@ def test_undeclared_data_survives_an_update_and_a_restore(ann: Laptop, lab: Lab)
     assert ann.run("run", "sh", "-c", script).stdout.split() == ["a", "1000:0", "33:44"]
     assert fetch_pages(lab, [new_host]) == {"two"}
     assert ann.json("status")["problems"] == []
+
+    # The restore also updates a variable that contains the URL of PostgreSQL.
+    url, dsn = ann.run("run", "printenv", "DATABASE_URL", "DSN").stdout.split()
+    assert url != old_url
+    assert dsn == f"{url}?sslmode=disable"
+    address = "127.0.0.1:5432"
+    assert run_as(lab, new_host, "greeter", PORT_SCAN_SCRIPT, address) == [address]
 
 
 def test_container_can_access_only_its_own_database_and_secrets(ann: Laptop, lab: Lab) -> None:
@@ -110,21 +124,3 @@ def test_container_can_access_only_its_own_database_and_secrets(ann: Laptop, lab
         ann.stead("rollback")
     assert set(responses) == {"one", "two"}
     assert fetch_pages(lab, hosts) == {"one"}
-
-
-def test_restore_updates_variable_that_contains_database_url(ann: Laptop, lab: Lab) -> None:
-    host, new_host = lab.boot(2, with_disk=True)
-    create_project(ann, f'{DATABASE_SETTING}hosts = ["{host}"]\n', Env=["SETUP=: ${ADMIN_TOKEN?}"])
-    ann.stead("set", "ADMIN_TOKEN", stdin="needed at the first start\n")
-    ann.stead("up", "--image=image.tar")
-    old_url = ann.run("run", "printenv", "DATABASE_URL").stdout.strip()
-    ann.stead("set", "DSN", stdin=f"{old_url}?sslmode=disable\n")
-    ann.stead("backup", f"--copy-to={ann.home / 'copy'}")
-    lab.power_off(host)
-    ann.stead("restore", f"--host={new_host}", f"--from={ann.home / 'copy'}", "--yes")
-    url, copy = ann.run("run", "printenv", "DATABASE_URL", "DSN").stdout.split()
-    assert url != old_url
-    assert copy == f"{url}?sslmode=disable"
-    assert run_as(lab, new_host, "greeter", PORT_SCAN_SCRIPT, "127.0.0.1:5432") == [
-        "127.0.0.1:5432"
-    ]

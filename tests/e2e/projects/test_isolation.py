@@ -29,7 +29,7 @@ pytestmark = [pytest.mark.slow, pytest.mark.network, pytest.mark.timeout(1400)]
 
 
 def test_only_declared_connections_succeed(ann: Laptop, lab: Lab, release: Path) -> None:
-    """Two new projects with two environments each share three hosts, with default settings."""
+    """Two new projects and a staging environment share three hosts, with default settings."""
     hosts = lab.boot(3)
     bob = Laptop(lab, release, ann.home.with_name("bob"), "bob").create(
         "greeter", FAST_ROLLOUT + DATABASE_SETTING
@@ -39,8 +39,7 @@ def test_only_declared_connections_succeed(ann: Laptop, lab: Lab, release: Path)
     applications = {
         "greeter": (ann.create("greeter", FAST_ROLLOUT + DATABASE_SETTING), "production", hosts),
         "greeter-staging": (ann, "staging", hosts[1:]),
-        "other": (bob, "production", hosts[::-1]),
-        "other-staging": (bob, "staging", hosts[:2]),
+        "other": (bob, "production", [hosts[2], hosts[0]]),
     }
     for name, (laptop, environment, own_hosts) in applications.items():
         lab.point_dns(f"{name}.test", *own_hosts)
@@ -85,7 +84,7 @@ def test_only_declared_connections_succeed(ann: Laptop, lab: Lab, release: Path)
 
     assert scan() == {22, 80, 443, 9638}
     lab.run_checked(first, "systemctl restart nftables")  # This flushes the whole ruleset.
-    until("the ports are closed again", lambda: scan() == {22, 80, 443, 9638})
+    until("the ports are closed again", lambda: scan() == {22, 80, 443, 9638}, interval_s=1)
     lab.power_off(first)
     lab.power_on(first)
     assert lab.run(first, "stead svc status greeter --wait 120").returncode == 0
@@ -116,25 +115,20 @@ def test_project_from_old_release_can_be_isolated_and_moved_to_new_host(
     # The old release must refuse to deploy an isolated project.
     old.stead("up", "--yes", code=Exit.CONFLICT)
 
-    # The backup from before the conversion restores, and so does a later one on another host.
+    # The backup from before the conversion restores, and its files are writable.
     ann.stead("restore", "--yes")
     ann.stead("run", "sh", "-c", "echo later > uploads/a.png")
-    ann.stead("backup")
-    lab.run(new_host, "useradd --system shifts-the-user-ids")
-    lab.point_dns(DOMAIN, new_host)
-    ann.stead("restore", f"--host={new_host}", "--yes")
-    assert read_data(ann, new_host) == ["hunter2", "later", "tea"]
-    ann.stead("run", "touch", "uploads/a.png")
-    assert ann.json("status")["problems"] == []
 
     # Without the setting, the project stays isolated, even if it is restored on a new host.
     ann.stead("up", "--yes")
     ann.stead("backup", f"--copy-to={ann.home / 'copy'}")
-    lab.power_off(host, new_host)
-    (new_host,) = lab.boot(1)
+    lab.power_off(host)
+    lab.run(new_host, "useradd --system shifts-the-user-ids")
     lab.point_dns(DOMAIN, new_host)
     ann.stead("restore", f"--host={new_host}", f"--from={ann.home / 'copy'}", "--yes")
-    assert ann.run("run", "id", "-un").stdout == "hab-greeter\n"
+    assert ann.run("run", "sh", "-c", "touch uploads/a.png && id -un").stdout == "hab-greeter\n"
+    assert read_data(ann, new_host) == ["hunter2", "later", "tea"]
+    assert ann.json("status")["problems"] == []
     ann.commit("stead.toml", "healthy-for", "isolate = false\nhealthy-for")
     ann.stead("up", "--yes")
     assert ann.run("run", "sh", "-c", "touch uploads/a.png && id -un").stdout == "hab\n"

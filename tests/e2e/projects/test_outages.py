@@ -16,7 +16,7 @@ from tests.support import debian
 from tests.support.lab.deployments import DOMAIN
 from tests.support.lab.lab import PACKAGES, create_lab
 from tests.support.lab.laptop import Exit, format_host_options
-from tests.support.lab.status import break_server, generate_load
+from tests.support.lab.status import await_first_problem, break_server, generate_load
 from tests.support.waiting import until
 
 pytestmark = [pytest.mark.slow, pytest.mark.network, pytest.mark.timeout(2400)]
@@ -67,22 +67,25 @@ class MonitoredProject:
 
     @property
     def alerts(self):
-        """Return the messages that open an incident, with a start time and a suggested next
-        step.
-        """
+        """Return the messages that open an incident."""
         return [
             item for item in self.messages if "since" in item["data"] and "next" in item["data"]
         ]
 
-    def await_alert(self, kind):
+    def await_alert(self, kind, *, follow_up_wait_s=0):
         """Wait for exactly one alert, assert that `stead status` agrees, and return its data."""
         until(f"an alert about the {kind}", lambda: self.alerts, within_s=180)
         print(self.alerts[0]["text"])
-        time.sleep(FOLLOW_UP_WAIT_S)
-        self.status = self.visitor.json("status", code=Exit.PROBLEM_FOUND)
-        (cause,) = (check for check in self.status["checks"] if check["result"] == "failed")
+        time.sleep(follow_up_wait_s)
+        expected = [(kind, self.alerts[0]["data"].get("command", ""))]
+
+        def status_agrees():
+            self.status = self.visitor.json("status", code=Exit.PROBLEM_FOUND)
+            failed = (check for check in self.status["checks"] if check["result"] == "failed")
+            return [(check["kind"], check["command"]) for check in failed] == expected
+
+        until("the status names the same cause and remedy", status_agrees, interval_s=10)
         (alert,) = self.alerts
-        assert (cause["kind"], cause["command"]) == (kind, alert["data"].get("command", ""))
         return alert["data"]
 
     def run_remedy(self, command):
@@ -98,6 +101,7 @@ class MonitoredProject:
                 "/cart responds",
                 lambda h=host: "one" in self.lab.get(h, DOMAIN, "/cart"),
                 within_s=120,
+                interval_s=1,
             )
         if self.alerts:
             until(
@@ -129,7 +133,9 @@ def test_alerts_for_bad_release_and_for_lost_and_returning_database_host(ann, la
     with generate_load(lab, [second], 1):
         # The database host is lost. The remedy restores its data on the second host.
         lab.power_off(first)
-        command = project.await_alert("data host")["command"]
+        assert f"the host with the data, {first}, is missing" in await_first_problem(ann)
+        command = project.await_alert("data host", follow_up_wait_s=FOLLOW_UP_WAIT_S)["command"]
+        assert "symptom: greeter-redis is down" in ann.stead("status", code=Exit.PROBLEM_FOUND)
         assert storage in project.status["backup"]
         project.run_remedy(f"{command} --yes")
         project.await_recovery([second], ("former host",))
@@ -141,36 +147,42 @@ def test_alerts_for_bad_release_and_for_lost_and_returning_database_host(ann, la
     assert lab.run(first, "systemctl is-active stead").stdout == "inactive\n"
 
 
-def test_alerts_for_closed_port_and_broken_tunnel(ann, lab):
+def test_alerts_for_closed_port_broken_tunnel_and_full_disk(ann, lab):
     project = MonitoredProject(ann, 'backup-at = "never"\n')
     _, second = project.hosts
+    check_closed_port(project, lab, second)
+    check_broken_tunnel(project, lab, second)
+    check_full_disk(project, lab, second)
 
+
+def check_closed_port(project, lab, host):
     # The firewall allows everything that Stead needs except HTTPS.
     rules = ("22/tcp", "80/tcp", "9638", "9639/udp", "in on stead0")
-    lab.run_checked(second, "".join(f"ufw allow {rule}; " for rule in rules) + "ufw --force enable")
+    lab.run_checked(host, "".join(f"ufw allow {rule}; " for rule in rules) + "ufw --force enable")
     project.run_remedy(project.await_alert("port")["command"])
     project.await_recovery(project.hosts)
 
-    with generate_load(lab, [second], 1):
+
+def check_broken_tunnel(project, lab, host):
+    with generate_load(lab, [host], 1):
         # Block the WireGuard tunnel, and then open the port that the alert names.
         block = "iptables -I INPUT -p udp --dport 9639 -j DROP"
-        lab.run_checked(second, block)
+        lab.run_checked(host, block)
         port = re.search(r"UDP port (\d+)", project.await_alert("tunnel")["next"])[1]
-        lab.run_checked(second, f"iptables -I INPUT -p udp --dport {port} -j ACCEPT")
+        lab.run_checked(host, f"iptables -I INPUT -p udp --dport {port} -j ACCEPT")
         project.await_recovery(project.hosts)
 
 
-def test_alert_for_full_disk(ann, lab):
-    project = MonitoredProject(ann, 'backup-at = "never"\n')
-    _, second = project.hosts
+def check_full_disk(project, lab, host):
     mount = f"mount -t tmpfs -o size=128m,$(stat -c uid=%u,gid=%g {DATA}) tmpfs {DATA}"
-    lab.run_checked(second, mount)
-    ann.stead("set", "MOOD=busy")
+    lab.run_checked(host, mount)
+    project.ann.stead("set", "MOOD=busy")
     project.await_recovery(project.hosts)
-    lab.run(second, f"cat /dev/zero > {DATA}/filler")
-    with generate_load(lab, [second], 1):
+    lab.run(host, f"cat /dev/zero > {DATA}/filler")
+    assert "disk full on web2" in await_first_problem(project.ann)
+    with generate_load(lab, [host], 1):
         # The suggested command must reveal the file that fills the disk.
         paths = project.run_remedy(project.await_alert("disk")["command"]).split()
         (filler,) = (path for path in paths if path.startswith(f"{DATA}/"))
-        lab.run_checked(second, f"rm {filler}")
+        lab.run_checked(host, f"rm {filler}")
         project.await_recovery(project.hosts)

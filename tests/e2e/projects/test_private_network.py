@@ -6,6 +6,7 @@ The tunnel uses UDP port 9639, which the tests block to simulate a broken link.
 """
 
 import json
+from functools import partial
 
 import pytest
 
@@ -14,14 +15,16 @@ from supervisor.monitoring.incidents.core.network_problems import (
     ADDRESS_FALLBACK_TOPIC,
     REJECTED_CLIENT_TOPIC,
 )
+from tests.support import waiting
 from tests.support.lab.deployments import DOMAIN, deploy_greeter, fetch_pages
 from tests.support.lab.lab import Lab
 from tests.support.lab.laptop import Exit, Laptop
 from tests.support.lab.tunnels import list_database_clients, list_tunnel_addresses, run_ip
 from tests.support.ring.operator_keys import write_key
-from tests.support.waiting import until
 
 pytestmark = [pytest.mark.slow, pytest.mark.network, pytest.mark.timeout(2800)]
+
+until = partial(waiting.until, interval_s=2)  # Most checks log in to a host.
 
 # Each request opens a connection to PostgreSQL, which responds with R if it accepts the client.
 CONNECT_TO_DATABASE = r"""
@@ -32,6 +35,10 @@ CONNECT_TO_DATABASE = r"""
         read $database, $word, 1;
     } else { $word = "unreachable" }
     print $client"""
+LIST_INSTALLATION = (
+    "ls -d /hab /usr/bin/stead /etc/systemd/system/stead* /etc/systemd/system/*/stead* "
+    "/etc/needrestart; id hab"
+)
 HEALTHY_PAGES = {"R fine"}
 
 
@@ -104,9 +111,10 @@ def test_private_network_is_enabled_survives_host_changes_and_is_disabled(
     )
 
     # Hosts that are removed or replaced by a restore leave the tunnel.
-    ann.stead("host", "remove", second, "--yes", "--purge")
+    output = ann.stead("host", "remove", second, "--yes", "--purge")
+    assert "deleted Stead and all files of greeter" in output
     assert not has_tunnel_leftovers(lab, second)
-    assert lab.run(second, "ls -d /hab").stdout == ""
+    assert lab.run(second, LIST_INSTALLATION).stdout == ""
     assert list_database_clients(lab, first) == list_tunnel_addresses(lab, first, third)
 
     ann.stead("backup")

@@ -53,6 +53,7 @@ def test_failing_release_on_low_traffic_host_is_reported_after_rollout(ann, lab)
             "an incident is opened",
             lambda: '"release"' in lab.run(hosts[0], command).stdout,
             within_s=250,
+            interval_s=4,
         )
     code, output = read_status(ann)
     print(output, f"{codes.count('500')} of {len(codes)} requests failed")

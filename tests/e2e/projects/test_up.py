@@ -7,6 +7,7 @@ sample application responds with its version and the variable MOOD, such as "one
 from __future__ import annotations
 
 import os
+import re
 import signal
 import subprocess
 import time
@@ -64,11 +65,25 @@ def test_up_resumes_after_being_killed_at_any_step(ann: Laptop, lab: Lab) -> Non
         assert host_state.stdout.split() == ["1", "enabled"]
 
 
-def test_updates_roll_out_failures_roll_back_and_secrets_do_not_leak(ann: Laptop, lab: Lab) -> None:
+@pytest.mark.timeout(2400)
+def test_updates_failures_secrets_and_dependencies_of_one_project(ann: Laptop, lab: Lab) -> None:
+    """Each step continues with the deployment that the previous step has left."""
     hosts = deploy_greeter(ann, 2)
+    check_update_without_draining(ann, lab, hosts)
+    check_failures_roll_back(ann, lab, hosts)
+    check_variables_roll_out(ann, lab, hosts)
+    check_secrets_do_not_leak(ann, lab, hosts)
+    check_variables_change_while_down(ann, lab, hosts)
+    check_redis_is_added_and_removed(ann, lab, hosts)
+    check_invalid_scaling_is_reverted(ann, lab, hosts)
+    check_old_releases_are_removed(ann, lab, hosts)
+
+
+def check_update_without_draining(ann: Laptop, lab: Lab, hosts: list[str]) -> None:
     assert fetch_pages(lab, hosts) == {"one fine"}
     assert "rolling out" not in ann.stead("up"), "an unchanged project needs no rollout"
     assert ann.stead("logs").count("greeter one listens") == 2, "expected one start per host"
+    assert ann.stead("logs", f"--host={hosts[0]}").count("greeter one listens") == 1
 
     ann.commit("server.pl", '"one"', '"two"')
     ann.stead("up")
@@ -79,7 +94,9 @@ def test_updates_roll_out_failures_roll_back_and_secrets_do_not_leak(ann: Laptop
     assert fetch_pages(lab, hosts) == {"two fine"}
     assert "greeter two listens" in ann.stead("logs")
 
-    # A release that crashes is rolled back, and the error includes its output.
+
+def check_failures_roll_back(ann: Laptop, lab: Lab, hosts: list[str]) -> None:
+    """A release that crashes is rolled back, and the error includes its output."""
     ann.commit(
         "server.pl",
         "$| = 1;",
@@ -91,8 +108,8 @@ def test_updates_roll_out_failures_roll_back_and_secrets_do_not_leak(ann: Laptop
     assert "| reading the settings" in error
     assert "is still serving on 2 of 2 hosts" in error
     assert "has already been rolled back" in ann.stead("rollback", code=Exit.CONFLICT)
-    host_log = ann.stead("logs", f"--host={hosts[0]}")
-    assert host_log.find("reading the settings") <= host_log.find("no such table")
+    # Standard output and standard error keep their order.
+    assert re.search(r"reading the settings\n.*no such table", ann.stead("logs", "--failed"))
     assert fetch_pages(lab, hosts) == {"two fine"}
     ann.git("revert", "--no-edit", "HEAD")
     ann.commit("server.pl", '"two"', '"three"')
@@ -100,7 +117,9 @@ def test_updates_roll_out_failures_roll_back_and_secrets_do_not_leak(ann: Laptop
     ann.stead("rollback")
     assert fetch_pages(lab, hosts) == {"two fine"}
 
-    # Changes of variables and secrets are rolled out like releases.
+
+def check_variables_roll_out(ann: Laptop, lab: Lab, hosts: list[str]) -> None:
+    """Changes of variables and secrets are rolled out like releases."""
     ann.stead("set", "MOOD=glad")
     assert "2 at a time" in lab.run(hosts[0], "stead deploy status greeter.default --json").stdout
     assert fetch_pages(lab, hosts) == {"two glad"}
@@ -114,9 +133,11 @@ def test_updates_roll_out_failures_roll_back_and_secrets_do_not_leak(ann: Laptop
         == f"hab-greeter server.pl {SECRET}"[::-1] + "\n"
     )
     assert {"key": "API_TOKEN", "value": "***"} in ann.json("set")
-    ann.stead("backup")
 
-    # No secret or key may appear in the output, the checkout, the logs or a readable file.
+
+def check_secrets_do_not_leak(ann: Laptop, lab: Lab, hosts: list[str]) -> None:
+    """No secret or key may appear in the output, the checkout, the logs or a readable file."""
+    ann.stead("backup")
     keys = lab.run(
         hosts[0], "tail -qn 1 /hab/cache/keys/*.sym.key; echo; cat /hab/projects/greeter/backup.key"
     ).stdout.split()
@@ -153,13 +174,75 @@ def test_updates_roll_out_failures_roll_back_and_secrets_do_not_leak(ann: Laptop
             == ""
         )
 
-    # `stead down` needs confirmation, and variables can be set while the project is down.
+
+def check_variables_change_while_down(ann: Laptop, lab: Lab, hosts: list[str]) -> None:
     assert "--yes" in ann.stead("down", code=Exit.CONFLICT)
     ann.stead("down", "--yes")
     assert "greeter: is down" in ann.stead("status", code=Exit.NOT_FOUND)
     ann.stead("set", "MOOD=rested")
     ann.stead("up")
     assert fetch_pages(lab, hosts) == {"three rested"}
+
+
+def check_redis_is_added_and_removed(ann: Laptop, lab: Lab, hosts: list[str]) -> None:
+    ann.git("tag", before := "without-redis")
+    # The first release that depends on Redis crashes, and is rolled back.
+    binds = '[binds]\nredis = ["port"]\n\n[exports]'
+    ann.commit("habitat/plan.toml", "[exports]", binds)
+    ann.commit("habitat/default.toml", "[env]", '[redis]\npassword = ""\n\n[env]')
+    ann.commit("habitat/config.schema.json", '"host":', '"redis": {"type": "object"}, "host":')
+    address = (
+        "{{#with bind.redis.first}}export REDIS={{sh sys.ip}}:{{sh cfg.port}}{{/with}} "
+        "REDISPASS={{sh cfg.redis.password}}\n"
+    )
+    ann.commit("habitat/plan.toml", "exec perl", f"{address}exec perl")
+    ann.commit("server.pl", '"three"', '"four"; die "no cache"')
+    assert "is still serving on 2 of 2 hosts" in ann.stead("up", code=Exit.SERVICE_FAILED)
+    assert (fetch_pages(lab, hosts), ann.json("status")["problems"]) == ({"three rested"}, [])
+    # The fixed release can log in to Redis from the second host.
+    ann.commit("server.pl", '; die "no cache"', "")
+    ann.stead("up")
+    ping = (
+        '$s = IO::Socket::INET->new($ENV{REDIS}) or die; print $s "AUTH $ENV{REDISPASS}\\r\\n"; '
+        "print scalar <$s>"
+    )
+    assert (
+        ann.run(
+            "run", f"--host={hosts[1]}", "perl", "-MIO::Socket::INET", "-e", ping
+        ).stdout.strip()
+        == "+OK"
+    )
+    assert "rolling out" not in ann.stead("up")
+    assert fetch_pages(lab, hosts) == {"four rested"}
+
+    # After the dependency is removed, a rollback to the release that needs it is refused.
+    ann.git("checkout", before, "--", "habitat")
+    ann.commit("server.pl", '"four"', '"five"')
+    ann.stead("up")
+    assert "depends on different services" in ann.stead("rollback", code=Exit.CONFLICT)
+    assert fetch_pages(lab, hosts) == {"five rested"}
+
+
+def check_invalid_scaling_is_reverted(ann: Laptop, lab: Lab, hosts: list[str]) -> None:
+    """An instance count for an unknown process fails, but does not block later deployments."""
+    ann.commit("stead.toml", new="instances = { nonesuch = 2 }\n")
+    ann.stead("up", code=Exit.INVALID_INPUT)
+    ann.git("revert", "--no-edit", "HEAD")
+    ann.commit("server.pl", '"five"', '"six"')
+    ann.stead("up")
+    assert fetch_pages(lab, hosts) == {"six rested"}
+
+
+def check_old_releases_are_removed(ann: Laptop, lab: Lab, hosts: list[str]) -> None:
+    """Of the versions "one" to "six" and the failed ones, only five releases are kept."""
+
+    def count_files(pattern: str) -> int:
+        return len(lab.run(hosts[0], f"ls -d {pattern}").stdout.split())
+
+    assert count_files("/hab/pkgs/greeter/greeter/1.0.0/*") == 5
+    assert count_files("/hab/projects/.packages/greeter-greeter-*") == 5
+    assert count_files("/hab/cache/artifacts/*") == 0
+    assert 0 < len(list((ann.home / "data/stead").rglob("greeter-greeter-*.hart"))) <= 6
 
 
 def test_concurrent_deployments_queue_and_outdated_commit_is_refused(ann: Laptop, lab: Lab) -> None:
@@ -184,6 +267,8 @@ def test_concurrent_deployments_queue_and_outdated_commit_is_refused(ann: Laptop
     bob.commit("stead.toml", new=f'builder = "{host}"\nmemory = "200MiB"\n')
     assert "building on web1.test" in bob.stead("up")
     assert lab.get(host, DOMAIN) == "three fine"
+    # Ann's checkout lacks the new setting, which `host add` would revert.
+    assert "memory" in ann.stead("host", "add", host, code=Exit.CONFLICT)
     assert [row["person"] for row in ann.json("deployer", "list")] == ["ann", "bob"]
     (key,) = ann.json("deployer", "remove", "bob")["removed"]
     assert key not in lab.run(host, "ls /hab/cache/keys").stdout
@@ -206,58 +291,6 @@ def test_concurrent_deployments_queue_and_outdated_commit_is_refused(ann: Laptop
     bob.commit("server.pl", '"three"', '"four"')
     bob.stead("up")
     assert lab.get(host, DOMAIN) == "four glad"
-
-
-def test_redis_dependency_is_added_and_removed_and_invalid_scaling_is_reverted(
-    ann: Laptop, lab: Lab
-) -> None:
-    hosts = deploy_greeter(ann, 2)
-    ann.commit("server.pl", '"one"', '"two"')
-    ann.stead("up")
-    ann.git("tag", before := "without-redis")
-    # The first release that depends on Redis crashes, and is rolled back.
-    binds = '[binds]\nredis = ["port"]\n\n[exports]'
-    ann.commit("habitat/plan.toml", "[exports]", binds)
-    ann.commit("habitat/default.toml", "[env]", '[redis]\npassword = ""\n\n[env]')
-    ann.commit("habitat/config.schema.json", '"host":', '"redis": {"type": "object"}, "host":')
-    address = (
-        "{{#with bind.redis.first}}export REDIS={{sh sys.ip}}:{{sh cfg.port}}{{/with}} "
-        "REDISPASS={{sh cfg.redis.password}}\n"
-    )
-    ann.commit("habitat/plan.toml", "exec perl", f"{address}exec perl")
-    ann.commit("server.pl", '"two"', '"three"; die "no cache"')
-    assert "is still serving on 2 of 2 hosts" in ann.stead("up", code=Exit.SERVICE_FAILED)
-    assert (fetch_pages(lab, hosts), ann.json("status")["problems"]) == ({"two fine"}, [])
-    # The fixed release can log in to Redis from the second host.
-    ann.commit("server.pl", '; die "no cache"', "")
-    ann.stead("up")
-    ping = (
-        '$s = IO::Socket::INET->new($ENV{REDIS}) or die; print $s "AUTH $ENV{REDISPASS}\\r\\n"; '
-        "print scalar <$s>"
-    )
-    assert (
-        ann.run(
-            "run", f"--host={hosts[1]}", "perl", "-MIO::Socket::INET", "-e", ping
-        ).stdout.strip()
-        == "+OK"
-    )
-    assert "rolling out" not in ann.stead("up")
-    assert fetch_pages(lab, hosts) == {"three fine"}
-
-    # After the dependency is removed, a rollback to the release that needs it is refused.
-    ann.git("checkout", before, "--", "habitat")
-    ann.commit("server.pl", '"three"', '"four"')
-    ann.stead("up")
-    assert "depends on different services" in ann.stead("rollback", code=Exit.CONFLICT)
-    assert fetch_pages(lab, hosts) == {"four fine"}
-
-    # An instance count for an unknown process fails, but does not block later deployments.
-    ann.commit("stead.toml", new="instances = { nonesuch = 2 }\n")
-    ann.stead("up", code=Exit.INVALID_INPUT)
-    ann.git("revert", "--no-edit", "HEAD")
-    ann.commit("server.pl", '"four"', '"five"')
-    ann.stead("up")
-    assert fetch_pages(lab, hosts) == {"five fine"}
 
 
 def test_hosts_are_added_and_removed_from_laptop_that_did_not_build_release(
@@ -292,25 +325,12 @@ def test_hosts_are_added_and_removed_from_laptop_that_did_not_build_release(
     assert f"stead host remove {third}" in bob.stead("up", code=Exit.UNAVAILABLE)
     assert "unreachable" in bob.stead("status", code=Exit.PROBLEM_FOUND)
     until(
-        "the host is marked as dead", lambda: "dead" in lab.run(second, "stead ring members").stdout
+        "the host is marked as dead",
+        lambda: "dead" in lab.run(second, "stead ring members").stdout,
+        interval_s=2,
     )
     bob.stead("host", "remove", third, "--yes", "--forget")
     bob.commit("server.pl", '"two"', '"three"')
     assert "web3" not in bob.stead("up")
     bob.stead("host", "add", first)
     assert fetch_pages(lab, [first, second]) == {"three secretly glad"}
-
-
-def test_old_releases_are_removed(ann: Laptop, lab: Lab) -> None:
-    (host,) = lab.boot(1)
-    ann.create("greeter", FAST_ROLLOUT + 'backup-at = "never"\n')
-    for _ in range(8):
-        ann.commit("server.pl", new="# another one\n")
-        assert "greeter 1.0.0 is running on 1 host (commit " in ann.stead("up", f"--host={host}")
-    counts = (
-        "ls /hab/pkgs/greeter/greeter/1.0.0 | wc -l; ls /hab/projects/.packages | wc -l; "
-        "ls /hab/cache/artifacts | wc -l"
-    )
-    # The host keeps five of the eight releases with their archives, and no cached downloads.
-    assert lab.run(host, counts).stdout.split() == ["5", "5", "0"]
-    assert len(list((ann.home / "data/stead").rglob("*.hart"))) <= 6

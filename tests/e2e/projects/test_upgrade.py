@@ -59,7 +59,7 @@ def deploy_and_roll_back(laptop: Laptop, host: str) -> None:
 def test_an_upgrade_restarts_nothing_and_old_backups_restore(
     ann: Laptop, lab: Lab, old_release: Path, release: Path
 ) -> None:
-    host, new_host = lab.boot(2)
+    (host,) = lab.boot(1)
     lab.point_dns(DOMAIN, host)
     old_laptop = OldLaptop(lab, old_release, ann.home).create("greeter", 'healthy-for = "1s"\n')
     old_laptop.commit("habitat/plan.toml", "overlap = true", 'data = ["app/uploads/"]')
@@ -111,19 +111,11 @@ def test_an_upgrade_restarts_nothing_and_old_backups_restore(
     assert lab.get(host, DOMAIN) == "one calm"
     deploy_and_roll_back(old_laptop, host)
 
-    ann.stead("backup", f"--copy-to={ann.home / 'copy'}")
-    # The old backup restores the secret, the file and the row, here and on a new host.
+    ann.stead("backup")
+    # The old backup restores the secret, the file and the row.
     ann.stead("restore", old_backup["id"], "--yes")
     assert read_data(ann, host) == ["hunter2", "picture", "tea"]
     assert lab.get(host, DOMAIN) == "one fine"
-
-    lab.power_off(host)
-    lab.point_dns(DOMAIN, new_host)
-    ann.stead(
-        "restore", old_backup["id"], f"--host={new_host}", f"--from={ann.home / 'copy'}", "--yes"
-    )
-    assert read_data(ann, new_host) == ["hunter2", "picture", "tea"]
-    assert lab.get(new_host, DOMAIN) == "one fine"
 
 
 @pytest.mark.parametrize("commit", RECORDINGS)

@@ -4,10 +4,12 @@ from __future__ import annotations
 
 import json
 import subprocess
+import time
 from contextlib import contextmanager
 
 from tests.support.lab.deployments import DOMAIN
 from tests.support.lab.lab import Lab
+from tests.support.lab.laptop import Exit
 
 
 def read_services(lab: Lab, host: str) -> dict[str, dict]:
@@ -58,8 +60,21 @@ def generate_load(lab, hosts, rate):
                 codes += log.read().split()
 
 
-def read_status(laptop):
+def read_status(laptop, *options):
     """Return the exit code and the output of `stead status`."""
-    process = laptop.start("status")
+    process = laptop.start("status", *options)
     output, _ = process.communicate()
     return process.returncode, output
+
+
+def await_first_problem(laptop, *options):
+    """Wait up to 30 s for `stead status` to fail, and return the first line of its output."""
+    deadline = time.monotonic() + 30
+    while True:
+        has_time = time.monotonic() < deadline
+        code, output = read_status(laptop, *options)
+        if code:
+            assert code == Exit.PROBLEM_FOUND, output
+            return output.splitlines()[0]
+        assert has_time, output
+        time.sleep(3)

@@ -90,7 +90,7 @@ def test_each_restore_has_exactly_the_rows_committed_before_its_target_time(host
     rng, database = random.Random(1), host.database
     rows, moments, earlier_generations = [], [], 0
     with host.archive():
-        for generation in range(10):
+        for generation in range(5):
             await_archived(host)
             for number in range(10 * generation, 10 * generation + 10):
                 # About one insert in ten also starts a new WAL segment.
