@@ -141,7 +141,7 @@ async def test_slow_senders_and_readers_are_disconnected_while_others_are_served
 ) -> None:
     data = tmp_path / "depot"
     timeouts = {
-        "HEADER_S": 2.0,
+        "HEADER_TIMEOUT_S": 2.0,
         "UPLOAD_GRACE_S": 1.0,
         "UPLOAD_READ_TIMEOUT_S": 1.0,
         "REFUSED_BODY_S": 1.0,

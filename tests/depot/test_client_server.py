@@ -286,8 +286,8 @@ async def test_partial_download_is_resumed(workspace: Workspace) -> None:
             progress=lambda result, _total, /: offsets.append(result),
         )
     assert path.read_bytes() == content
-    # Progress starts at the 200 bytes that were already on disk.
-    assert offsets[0] == 200
+    # A download that started over would report an offset of 0.
+    assert min(offsets) == 200
 
 
 @pytest.mark.asyncio
@@ -309,7 +309,7 @@ async def test_large_upload_with_a_missing_or_invalid_token_is_denied(workspace:
     big = make_package(
         workspace.home / "big", f"{workspace.origin}/big", files={"data": os.urandom(8_000_000)}
     )
-    for token in ("", "stead_made_up"):
+    for token in ("", "stead_invalid"):
         async with workspace.client(token=token) as depot:
             with pytest.raises(DeniedError):
                 await depot.upload(big)

@@ -157,12 +157,8 @@ def list_stages(root: Path) -> list[Callable[[], bool]]:
 
 @pytest.mark.slow
 @pytest.mark.timeout(600)
-# There are 11 stages, so 11 kills hit each one once.
-@pytest.mark.parametrize("kills", [11, 50])
-def test_killed_install_leaves_only_complete_packages(
-    tmp_path: Path, simulator: Simulator, kills: int
-) -> None:
-    """The installer is killed at each stage in turn, and the next run must recover."""
+def test_killed_install_leaves_only_complete_packages(tmp_path: Path, simulator: Simulator) -> None:
+    """The installer is killed twice at each stage, and the next run must recover."""
     expected = {
         str(LIB): generate_files("lib", 3_000_000),
         str(APP): generate_files("app", 3_000_000),
@@ -198,6 +194,7 @@ def test_killed_install_leaves_only_complete_packages(
     outcomes: set[frozenset[str]] = set()
     root = tmp_path / "root-0"
     create_trusted_keys(root / "cache/keys", "acme")
+    kills = 2 * len(list_stages(root))
     for number in range(1, kills + 1):
         stages = list_stages(root)
         kill_when(root, stages[number % len(stages)])

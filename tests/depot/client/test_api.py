@@ -208,14 +208,17 @@ async def test_record_for_a_different_package_is_rejected(
 
 @pytest.mark.asyncio
 async def test_upload_rejected_midway_leaks_no_socket(tmp_path: Path) -> None:
-    """The server responds before the body is sent and never reads the rest."""
+    """The server responds after the first byte of the body and never reads the rest."""
 
     async def refuse(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
         await reader.readuntil(b"\r\n\r\n")
+        await reader.readexactly(1)
+        client_sockets.extend(transport.connections.sockets)
         writer.write(b"HTTP/1.1 413 Too Large\r\nContent-Length: 0\r\nConnection: close\r\n\r\n")
         await finished.wait()
         writer.transport.abort()
 
+    client_sockets = []
     finished = asyncio.Event()
     server = await asyncio.start_server(refuse, "127.0.0.1", 0)
     large = tmp_path / "large"
@@ -240,13 +243,12 @@ async def test_upload_rejected_midway_leaks_no_socket(tmp_path: Path) -> None:
     try:
         with pytest.raises(LimitError):
             await transport.send_file(request, large, lambda _sent, _size: None)
-        # There is one socket, or none if the response arrived before the body started.
-        sockets = list(transport.connections.sockets)
     finally:
         await transport.connections.close()
         finished.set()
         server.close()
-    assert all(sock.fileno() < 0 for sock in sockets)
+    (client_socket,) = client_sockets
+    assert client_socket.fileno() == -1, "the socket is still open"
 
 
 STATUSES = [
@@ -549,10 +551,7 @@ async def test_interrupted_download_resumes_with_range_requests(
     async with ClientFactory(simulator).client() as depot:
         path = await fetch(depot, tmp_path / "cache")
     assert path.read_bytes() == stored.data
-    ranges = [
-        headers.get("Range") for _, path_, headers in simulator.requests if "/download" in path_
-    ]
-    assert ranges == [None, "bytes=100-", "bytes=200-"]
+    assert simulator.list_download_ranges() == [None, "bytes=100-", "bytes=200-"]
 
 
 @pytest.mark.asyncio
@@ -614,6 +613,8 @@ async def test_download_restarts_if_the_depot_does_not_support_ranges(
     simulator.faults.cut_at, simulator.faults.cut_times = 60, 1
     async with ClientFactory(simulator).client() as depot:
         assert (await fetch(depot, tmp_path / "cache")).read_bytes() == stored.data
+    # The second response has the whole file, so no third request is needed.
+    assert simulator.list_download_ranges() == [None, "bytes=60-"]
 
 
 @pytest.mark.asyncio
@@ -749,6 +750,7 @@ async def test_download_restarts_if_the_range_has_a_wrong_offset(
     simulator.faults.cut_at, simulator.faults.cut_times = 40, 1
     async with ClientFactory(simulator).client() as depot:
         assert (await fetch(depot, tmp_path / "cache")).read_bytes() == stored.data
+    assert simulator.list_download_ranges() == [None, "bytes=40-", None]
 
 
 @pytest.mark.slow

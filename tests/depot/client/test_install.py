@@ -514,6 +514,7 @@ async def test_install_resumes_an_interrupted_download(host: Host) -> None:
     # Abort one download after 80 bytes.
     host.simulator.faults.cut_at, host.simulator.faults.cut_times = 80, 1
     assert (await host.install("acme/app")).new == [BASE, LIB, APP]
+    assert [header for header in host.simulator.list_download_ranges() if header] == ["bytes=80-"]
 
 
 @pytest.mark.asyncio

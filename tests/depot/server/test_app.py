@@ -4,17 +4,19 @@ from __future__ import annotations
 
 import asyncio
 import hashlib
+from base64 import b32decode
 from contextlib import suppress
 from pathlib import Path
 
 import pytest
 
 from depot import routes
-from depot.server import tokens
+from depot.server import access, tokens
 from depot.server.accounts_and_login import admin
 from depot.server.admin_messages import ListTokens
 from depot.server.app import HANDLERS, HEAD_ROUTES
 from depot.server.request import check_transfer_rate
+from depot.server.store import now_us
 from steadlib import limits
 from steadlib.errors import UnavailableError
 from tests.support.depot.artifacts import artifact, ident
@@ -77,18 +79,23 @@ async def test_head_is_supported_for_status_and_downloads(tmp_path: Path) -> Non
 
 
 async def test_invalid_token_returns_401_even_on_public_routes(tmp_path: Path) -> None:
-    """Malformed, mistyped and revoked tokens all get the same response."""
+    """The response does not reveal what is wrong with the token."""
     async with running_depot(tmp_path) as depot:
         good, revoked = await depot.token(), await depot.token()
         await tokens.revoke(depot.store, revoked)
-        unknown = await depot.token()
-        invalid = unknown[:-1] + ("a" if unknown[-1] != "a" else "b")
+        mistyped = good[:-1] + ("a" if good[-1] != "a" else "b")
+        # These two have valid checksums, so the depot must look them up to reject them.
+        unknown = access.build_token(bytes(10), secret=bytes(32))
+        good_id = b32decode(access.parse_token(good).public_id, casefold=True)
+        wrong_secret = access.build_token(good_id, secret=bytes(32))
         for header in (
             "",
             "Bearer",
             "Bearer x",
             f"Basic {good}",
-            f"Bearer {invalid}",
+            f"Bearer {mistyped}",
+            f"Bearer {unknown}",
+            f"Bearer {wrong_secret}",
             f"Bearer {revoked}",
             f"Bearer {good} {good}",
         ):
@@ -120,6 +127,21 @@ async def test_a_revoked_token_stops_working_at_once(tmp_path: Path) -> None:
         assert (await depot.request(routes.PROFILE, token=token)).status == 401
 
 
+def advance_clock(monkeypatch: pytest.MonkeyPatch, seconds: int) -> None:
+    """Move the clock with which the server checks tokens into the future."""
+    monkeypatch.setattr("depot.server.app.now_us", lambda: now_us() + seconds * 1_000_000)
+
+
+async def test_an_expired_token_returns_401(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    async with running_depot(tmp_path) as depot:
+        token = (await tokens.create(depot.store, "alice", [], expires_s=600)).token
+        assert (await depot.request(routes.PROFILE, token=token)).status == 200
+        advance_clock(monkeypatch, 600)
+        assert (await depot.request(routes.PROFILE, token=token)).status == 401
+
+
 async def test_a_token_in_the_url_is_ignored_and_no_token_is_logged(
     tmp_path: Path, capfd: pytest.CaptureFixture[str]
 ) -> None:
@@ -139,14 +161,24 @@ async def test_a_token_in_the_url_is_ignored_and_no_token_is_logged(
     assert token not in logged
 
 
-async def test_last_use_of_a_token_is_recorded(tmp_path: Path) -> None:
-    """Each update costs a commit, so the depot records at most one per minute."""
+async def test_last_use_of_a_token_is_recorded_once_per_minute(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """Each update costs a database commit."""
     async with running_depot(tmp_path) as depot:
         token = await depot.token()
-        for _ in range(3):
-            assert (await depot.request(routes.STATUS, token=token)).status == 200
-        (row,) = (await admin.execute_request(depot.store, ListTokens())).tokens
-        assert row.last_used_at is not None
+
+        async def use_token() -> str | None:
+            """Send a request, and return the token's recorded time of last use."""
+            assert (await depot.request(routes.PROFILE, token=token)).status == 200
+            (row,) = (await admin.execute_request(depot.store, ListTokens())).tokens
+            return row.last_used_at
+
+        first_use = await use_token()
+        assert first_use is not None
+        assert await use_token() == first_use
+        advance_clock(monkeypatch, 61)
+        assert await use_token() > first_use
 
 
 async def test_error_is_plain_text_or_problem_json_depending_on_accept(tmp_path: Path) -> None:

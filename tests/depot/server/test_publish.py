@@ -346,23 +346,28 @@ async def test_failed_unlink_makes_the_depot_read_only(
 
 
 @pytest.mark.asyncio
-async def test_cancelled_upload_leaves_no_temporary_file(tmp_path: Path) -> None:
+async def test_cancelled_upload_frees_its_temporary_file_and_its_slot(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(limits, "CONCURRENT_UPLOADS_MAX", 1)
     async with open_uploader(tmp_path) as uploader:
         started = asyncio.Event()
 
-        async def endless() -> AsyncIterator[bytes]:
-            while True:
-                yield b"x" * 1000
-                started.set()
-                await asyncio.sleep(0)
+        async def send_and_stall() -> AsyncIterator[bytes]:
+            yield b"x" * 1000
+            started.set()
+            await asyncio.Event().wait()
 
         parameters = UploadParameters(ident=ident(), target=LINUX, checksum="0" * 64)
         upload = asyncio.ensure_future(
-            uploader.publisher.publish(parameters, endless(), by=uploader.token, announced=None)
+            uploader.publisher.publish(
+                parameters, send_and_stall(), by=uploader.token, announced=None
+            )
         )
         await started.wait()
+        assert list((uploader.store.directory / "tmp").iterdir())
         upload.cancel()
-        with pytest.raises((asyncio.CancelledError, LimitError)):
+        with pytest.raises(asyncio.CancelledError):
             await upload
         assert not list((uploader.store.directory / "tmp").iterdir())
         assert await uploader.publish(artifact(tmp_path))

@@ -1,6 +1,6 @@
 """Tests that token scopes limit reads and writes across all API routes and web pages.
 
-See tests/depot/conformance/builder_api for the scope that each route requires.
+See tests/support/depot/api_table for the scope that each route requires.
 """
 
 from __future__ import annotations

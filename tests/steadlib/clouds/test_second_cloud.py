@@ -16,7 +16,7 @@ from steadlib.clouds.cloud import open_cloud
 from steadlib.clouds.registry import CLOUDS, Feature
 from steadlib.errors import DeniedError
 
-FAKE_PROVIDERS_DIR = Path(__file__).with_name("made_up")
+FAKE_PROVIDERS_DIR = Path(__file__).with_name("fake_providers")
 
 
 @pytest.fixture(autouse=True)

@@ -12,7 +12,7 @@ import supervisor.clouds
 from hart.config.secret_reference import FORMS
 from steadlib.clouds.registry import CLOUDS, Feature
 
-FAKE_PROVIDERS_DIR = Path(__file__).with_name("made_up")
+FAKE_PROVIDERS_DIR = Path(__file__).with_name("fake_providers")
 SHELF_FEATURES = {
     Feature.ALARMS: ("shelf-alarm",),
     Feature.BALANCERS: ("shelf-balancer",),

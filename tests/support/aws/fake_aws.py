@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import http.client
 import json
+import os
 import re
 import subprocess
 import sys
@@ -18,6 +19,7 @@ from collections.abc import Callable, Iterator
 from contextlib import contextmanager, suppress
 from dataclasses import dataclass
 from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
+from pathlib import Path
 from urllib.parse import parse_qs, urlencode
 
 from stead.aws.template.fleet import LAUNCH_HOOK
@@ -26,6 +28,8 @@ from tests.support.waiting import until
 
 HttpResponse = tuple[int, dict[str, str], bytes]
 ACCOUNT = "123456789012"  # moto's
+# This replaces moto's catalog of over 1,000 machine images, which it rebuilds at every reset.
+MOTO_IMAGES = Path(__file__).with_name("moto_images.json")
 
 
 @dataclass(frozen=True)
@@ -93,6 +97,7 @@ class AwsProxy:
 
         class Handler(BaseHTTPRequestHandler):
             protocol_version = "HTTP/1.1"
+            disable_nagle_algorithm = True  # Otherwise each body waits for a delayed ACK.
 
             def handle_one(self) -> None:
                 body = self.rfile.read(int(self.headers.get("Content-Length") or 0))
@@ -299,6 +304,7 @@ def moto() -> Iterator[int]:
     port = free_port()
     process = subprocess.Popen(
         [sys.executable, "-m", "moto.server", "-H", "127.0.0.1", "-p", str(port)],
+        env={**os.environ, "MOTO_AMIS_PATH": str(MOTO_IMAGES)},
         stdout=subprocess.DEVNULL,
         stderr=subprocess.DEVNULL,
     )
@@ -333,6 +339,7 @@ class MetadataService:
 
         class Handler(BaseHTTPRequestHandler):
             protocol_version = "HTTP/1.1"
+            disable_nagle_algorithm = True  # Otherwise each body waits for a delayed ACK.
 
             def answer(self, status: int, text: str = "") -> None:
                 self.send_response(status)

@@ -16,7 +16,7 @@ from hart.keys.cache import KeyCache, generate_ring_key
 from hart.root import Root
 from tests.support.aws.fake_aws import AwsProxy, MetadataService, forward, serving
 from tests.support.ports import free_port
-from tests.support.supervisor.real_supervisor import STEAD, RealSupervisor, run_supervisor
+from tests.support.supervisor.real_supervisor import RealSupervisor, run_supervisor
 
 KEY = generate_ring_key("prod", "20260101000000")
 
@@ -25,11 +25,11 @@ class Instances:
     """A set of EC2 instances in moto.
 
     `metadata` maps each instance ID to its metadata service. `stead` is the command that starts
-    supervisors, as in `supervised`.
+    supervisors. By default, they are forked from the test process.
     """
 
     def __init__(
-        self, aws: AwsProxy, path: Path, stack: ExitStack, *, stead: Sequence[str] = STEAD
+        self, aws: AwsProxy, path: Path, stack: ExitStack, *, stead: Sequence[str] = ()
     ) -> None:
         self.aws, self.path, self.stack, self.stead = aws, path, stack, stead
         self.port, self.count = free_port(), 0

@@ -44,7 +44,7 @@ class WebGroup:
         self.calls: list[Call] = []
         aws.rules.append(self.calls.append)
         create_group(aws)
-        self.instances = Instances(aws, path, stack, stead=())
+        self.instances = Instances(aws, path, stack)
         self.scaling = FakeScalingGroup(aws, heartbeat_s=NOTICE_S)
         self.balancer = TargetGroups(aws, healthy=passes_health_check, drain_s=1.0, slow=True)
         self.lock = path / "lock"

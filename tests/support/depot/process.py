@@ -13,6 +13,7 @@ from contextlib import contextmanager
 from dataclasses import dataclass
 from pathlib import Path
 
+from steadlib import limits
 from tests.support import forked
 
 START_S = 60.0  # Startup normally takes 0.5 s; this allows for a heavily loaded machine.
@@ -82,6 +83,8 @@ def run_depot_process(
     `largest_file` sets RLIMIT_FSIZE in bytes. `limit_overrides` replaces constants in
     steadlib.limits, which users cannot configure.
     """
+    for name in limit_overrides or ():
+        assert hasattr(limits, name), f"steadlib.limits has no {name}"
     log = data.with_name(f"{data.name}.log")
 
     def limit_file_size() -> None:

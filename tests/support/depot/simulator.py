@@ -196,6 +196,10 @@ class Simulator:
         """Return "METHOD path" for each received request whose path contains `part`."""
         return [f"{method} {path}" for method, path, _ in self.requests if part in path]
 
+    def list_download_ranges(self) -> list[str | None]:
+        """Return the Range header of each download request, or None where it had none."""
+        return [headers.get("Range") for _, path, headers in self.requests if "/download" in path]
+
     # --- Lifecycle
 
     async def __aenter__(self) -> Self:

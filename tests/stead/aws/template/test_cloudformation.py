@@ -1,5 +1,5 @@
 """Tests that the generated CloudFormation templates are valid. cfn-lint checks them against
-AWS's schemas, and moto creates, updates and deletes each stack.
+AWS's schemas, and moto creates, updates and deletes the stacks.
 """
 
 import asyncio
@@ -16,6 +16,9 @@ from tests.support.aws.cloudformation import adapt_for_moto, delete_routes
 from tests.support.aws.fleets import FLEETS
 
 pytestmark = pytest.mark.slow
+# These differ from other samples only in the hosts' image, CPU architecture and installation
+# script, none of which moto uses.
+LINT_ONLY = {"archive", "archive-of-a-server", "image", "image-and-archive"}
 
 
 @pytest.mark.parametrize("name", FLEETS)
@@ -70,11 +73,13 @@ def create_existing_resources(aws):
     }
 
 
-@pytest.mark.parametrize("name", FLEETS)
+@pytest.mark.parametrize("name", [name for name in FLEETS if name not in LINT_ONLY])
 def test_a_stack_is_created_updated_and_deleted(aws, name):
-    template, text = adapt_for_moto(build_fleet_template(FLEETS[name], load_permissions()))
-    for placeholder, resource_id in create_existing_resources(aws).items():
-        text = text.replace(placeholder, resource_id)
+    fleet = FLEETS[name]
+    template, text = adapt_for_moto(build_fleet_template(fleet, load_permissions()))
+    if fleet.vpc or fleet.certificate:
+        for placeholder, resource_id in create_existing_resources(aws).items():
+            text = text.replace(placeholder, resource_id)
 
     async def main():
         connection = Aws()

@@ -34,7 +34,7 @@ from tests.support.aws.target_groups import (
 )
 from tests.support.fleet.balancer import Traffic
 from tests.support.lab.lab import find_skip_reason
-from tests.support.network_isolation import loopback_only
+from tests.support.network_isolation import entered, loopback_only
 from tests.support.supervisor.real_depot import KEY, depot
 from tests.support.waiting import until
 
@@ -87,6 +87,27 @@ def artifacts() -> Artifacts:
     return Artifacts(debian.minimal_system(*PACKAGES), archive)
 
 
+@pytest.fixture(scope="module")
+def isolated_moto() -> Iterator[tuple[Path, int]]:
+    """Yield a network namespace that has only loopback, and the port of a moto server in it."""
+    with ExitStack() as stack:
+        with loopback_only():
+            namespace = stack.enter_context(Path("/proc/thread-self/ns/net").open("rb"))
+            port = stack.enter_context(moto())
+        yield Path(f"/proc/self/fd/{namespace.fileno()}"), port
+
+
+@pytest.fixture
+def aws(isolated_moto: tuple[Path, int]) -> Iterator[AwsProxy]:
+    """Run the test in moto's network namespace, with an empty AWS account."""
+    namespace, port = isolated_moto
+    with entered(namespace):
+        proxy = AwsProxy(port)
+        proxy.reset()
+        with serving(proxy.server):
+            yield proxy
+
+
 class OtherHost(BaseHTTPRequestHandler):
     """A stub of the web service on the host that is not replaced."""
 
@@ -110,6 +131,7 @@ class OtherServer(ThreadingHTTPServer):
 def start_refresh(
     directory: Path,
     artifacts: Artifacts,
+    aws: AwsProxy,
     *options: str,
     files: dict[str, str] = FILES,
     image: str = "",
@@ -117,18 +139,15 @@ def start_refresh(
 ) -> Iterator[SimpleNamespace]:
     """Start an instance refresh of a group with one healthy host, and boot the replacement."""
     with ExitStack() as stack:
-        stack.enter_context(loopback_only())
-        front = AwsProxy(stack.enter_context(moto()))
-        stack.enter_context(serving(front.server))
-        instances = Instances(front, directory, stack)
+        instances = Instances(aws, directory, stack)
         balancer = TargetGroups(
-            front,
+            aws,
             healthy=lambda endpoint: endpoint[0] == "i-other" or passes_health_check(endpoint),
             drain_s=1.0,
         )
-        create_group(front, "prod-8080", port=PORT)
+        create_group(aws, "prod-8080", port=PORT)
         # Upload directly to moto, because the proxy would parse the archive as form data.
-        moto_url = f"http://127.0.0.1:{front.moto_port}"
+        moto_url = f"http://127.0.0.1:{aws.moto_port}"
         bucket = boto3.client(
             "s3",
             endpoint_url=moto_url,
@@ -168,7 +187,7 @@ def start_refresh(
         )
         assert result.returncode == 0, result.stderr
 
-        group = StackGroup(front, json.loads(result.stdout))
+        group = StackGroup(aws, json.loads(result.stdout))
         instance, address = instances.launch()
         metadata = instances.metadata[instance]
         group.start_refresh()
@@ -177,7 +196,7 @@ def start_refresh(
         host = DebianHost(directory / "host", artifacts.system)
         stack.callback(host.kill)
         endpoints = {
-            "AWS_ENDPOINT_URL": front.url,
+            "AWS_ENDPOINT_URL": aws.url,
             "AWS_EC2_METADATA_SERVICE_ENDPOINT": metadata.url,
         }
         host.launch(group.user_data(LaunchTimeout=timeout_s), endpoints, image)
@@ -198,24 +217,35 @@ def test_the_name_of_the_archive_contains_its_digest(artifacts: Artifacts) -> No
     assert hashlib.sha256(artifacts.archive.read_bytes()).hexdigest() == artifacts.sha256
 
 
-@pytest.mark.parametrize("image", ["", AMAZON_LINUX], ids=["debian", "amazon-linux"])
-def test_a_host_serves_before_and_after_a_reboot_and_drains_without_a_failed_request(
-    tmp_path: Path, artifacts: Artifacts, image: str
+def assert_launch_succeeds(scenario: SimpleNamespace) -> None:
+    group, instance = scenario.group, scenario.instance
+    until("the host is in service", lambda: group.in_service() == {instance}, within_s=READY_S)
+    until("the launch has finished", (scenario.host.disk / "var/lib/stead-launch/done").exists)
+    assert (instance, PORT) in scenario.balancer.serving()
+    assert scenario.s3.head_object(Bucket="ring", Key="prod.snapshot")["ContentLength"] > 0
+    assert (group.signals, group.notifications) == ([(instance, "SUCCESS")], [])
+
+
+def test_an_amazon_linux_host_is_installed_with_the_aws_cli_and_dnf(
+    tmp_path: Path, artifacts: Artifacts, aws: AwsProxy
 ) -> None:
-    with start_refresh(tmp_path, artifacts, image=image) as scenario:
+    with start_refresh(tmp_path, artifacts, aws, image=AMAZON_LINUX) as scenario:
+        assert_launch_succeeds(scenario)
+        # The image has stubs for both programs, which log their calls.
+        assert (scenario.host.disk / "var/log/stand-ins").read_text() == "aws\ndnf\n"
+
+
+def test_a_host_serves_before_and_after_a_reboot_and_drains_without_a_failed_request(
+    tmp_path: Path, artifacts: Artifacts, aws: AwsProxy
+) -> None:
+    with start_refresh(tmp_path, artifacts, aws) as scenario:
         group, host, instance, balancer = (
             scenario.group,
             scenario.host,
             scenario.instance,
             scenario.balancer,
         )
-        until("the host is in service", lambda: group.in_service() == {instance}, within_s=READY_S)
-        until("the launch has finished", (host.disk / "var/lib/stead-launch/done").exists)
-        assert (instance, PORT) in balancer.serving()
-        assert scenario.s3.head_object(Bucket="ring", Key="prod.snapshot")["ContentLength"] > 0
-        if image:
-            # The Amazon Linux image has stubs for the AWS CLI and dnf, which log their calls.
-            assert (host.disk / "var/log/stand-ins").read_text() == "aws\ndnf\n"
+        assert_launch_succeeds(scenario)
 
         # Reboot the host.
         host.shut_down()
@@ -247,24 +277,30 @@ def test_a_host_serves_before_and_after_a_reboot_and_drains_without_a_failed_req
 
 
 @pytest.mark.parametrize(
-    ("options", "files", "reason"),
+    ("options", "files", "timeout_s", "reason"),
     [
-        pytest.param(("--sha256", "0" * 64), {}, "does not match the SHA-256", id="wrong-checksum"),
-        pytest.param(("--url", "http://127.0.0.1:9"), {}, "127.0.0.1:9", id="unreachable-depot"),
         pytest.param(
-            (), {"hooks/health-check": "#!/bin/sh\nexit 2\n"}, "health", id="never-healthy"
+            ("--sha256", "0" * 64), {}, 10, "does not match the SHA-256", id="wrong-checksum"
+        ),
+        pytest.param(
+            ("--url", "http://127.0.0.1:9"), {}, 10, "127.0.0.1:9", id="unreachable-depot"
+        ),
+        pytest.param(
+            (), {"hooks/health-check": "#!/bin/sh\nexit 2\n"}, 30, "health", id="never-healthy"
         ),
     ],
 )
 def test_a_failed_launch_stops_the_refresh_and_reports_why(
     tmp_path: Path,
     artifacts: Artifacts,
+    aws: AwsProxy,
     options: tuple[str, ...],
     files: dict[str, str],
+    timeout_s: int,
     reason: str,
 ) -> None:
     with start_refresh(
-        tmp_path, artifacts, *options, files=FILES | files, timeout_s=30
+        tmp_path, artifacts, aws, *options, files=FILES | files, timeout_s=timeout_s
     ) as scenario:
         group = scenario.group
         until(
@@ -274,5 +310,4 @@ def test_a_failed_launch_stops_the_refresh_and_reports_why(
         )
         assert (group.in_service(), group.refreshes[0]["Status"]) == ({"i-old"}, "Cancelled")
         (notification,) = group.notifications
-        print(notification)
         assert reason in notification["because"]

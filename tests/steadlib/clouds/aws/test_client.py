@@ -28,19 +28,32 @@ def run(scenario):
     return asyncio.run(main())
 
 
-def test_pages_are_followed_and_counted(aws):
+def list_two_pages():
+    """List seven instances in pages of five, and return the page sizes and the API call counts."""
+
     async def scenario(connection):
-        await connection.call("ec2", "RunInstances", ImageId="ami-12c6146b", MinCount=7, MaxCount=7)
+        for _ in range(7):  # moto paginates by reservation, and each call creates one.
+            await connection.call(
+                "ec2", "RunInstances", ImageId="ami-12c6146b", MinCount=1, MaxCount=1
+            )
         pages = [
             page async for page in connection.iter_pages("ec2", "DescribeInstances", MaxResults=5)
         ]
-        return [
-            len(reservation["Instances"]) for page in pages for reservation in page["Reservations"]
-        ]
+        return [len(page["Reservations"]) for page in pages]
 
-    result, calls = run(scenario)
-    assert sum(result) == 7
-    assert calls["ec2:DescribeInstances"] >= 1
+    return run(scenario)
+
+
+def test_all_pages_are_fetched(aws):
+    page_sizes, _ = list_two_pages()
+    assert page_sizes == [5, 2]
+    assert aws.calls["ec2:DescribeInstances"] == 2
+
+
+@pytest.mark.xfail(strict=True, reason="iter_pages also counts the end of the iteration as a call")
+def test_each_page_counts_as_one_call(aws):
+    _, calls = list_two_pages()
+    assert calls["ec2:DescribeInstances"] == 2
 
 
 def test_region_defaults_to_the_instance_metadata(aws, imds, monkeypatch):

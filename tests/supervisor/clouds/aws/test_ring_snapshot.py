@@ -42,7 +42,7 @@ def test_write_with_an_outdated_version_is_rejected():
 
 def test_state_survives_replacing_the_only_host_and_scaling_to_zero(aws, tmp_path):
     with ExitStack() as stack:
-        instances = Instances(aws, tmp_path, stack, stead=())
+        instances = Instances(aws, tmp_path, stack)
 
         def launch(count):
             launched = [instances.launch() for _ in range(count)]

@@ -12,7 +12,6 @@ import json
 import os
 import re
 import secrets
-import subprocess
 from collections.abc import Iterator
 from contextlib import ExitStack, suppress
 from pathlib import Path
@@ -22,6 +21,7 @@ import pytest
 from hart.root import Root
 from steadlib.clouds.aws.client import Aws
 from steadlib.linux import procfs
+from tests.support import forked
 from tests.support.aws.fake_aws import AwsProxy
 from tests.support.ports import free_port
 from tests.support.supervisor.real_supervisor import (
@@ -102,14 +102,7 @@ def hosts(aws: AwsProxy, tmp_path: Path) -> Iterator[list[RealSupervisor]]:
 
 
 def run(host: RealSupervisor, *args: str, stdin: str = "") -> str:
-    result = subprocess.run(
-        [*STEAD, *args, f"--root={host.root.path}"],
-        input=stdin,
-        capture_output=True,
-        text=True,
-        check=False,
-        timeout=60,
-    )
+    result = forked.stead(*args, f"--root={host.root.path}", stdin=stdin)
     assert result.returncode == 0, result.stderr
     return result.stdout + result.stderr
 

@@ -1,7 +1,4 @@
-"""Tests in which real supervisors form a ring from an EC2 tag, without --peer or multicast.
-
-Ten supervisors that share two cores need about 20 CPU seconds to form the ring.
-"""
+"""Tests in which real supervisors form a ring from an EC2 tag, without --peer or multicast."""
 
 from __future__ import annotations
 
@@ -17,14 +14,13 @@ from hart.root import Root
 from tests.support.aws.fake_aws import AwsProxy, Call, HttpResponse, query_error
 from tests.support.aws.instances import Instances, crash
 from tests.support.ring.election import GROUP, are_electors, elect_leader, is_leader
-from tests.support.supervisor.real_supervisor import RealSupervisor, install_package
+from tests.support.supervisor.real_supervisor import STEAD, RealSupervisor, install_package
 
 pytestmark = pytest.mark.slow
 
 
 @pytest.fixture
 def fleet(aws: AwsProxy, tmp_path: Path) -> Iterator[Instances]:
-    """Start supervisors without forking, because concurrent threads may hold locks."""
     with ExitStack() as stack:
         yield Instances(aws, tmp_path, stack)
 
@@ -94,7 +90,7 @@ def test_a_new_host_waits_for_the_last_good_state_while_aws_does_not_answer(
     """The new host must not start the newer release on its disk, which may be broken."""
     monkeypatch.setattr("supervisor.cluster.census_sync.INITIAL_SYNC_WAIT_S", 0.5)
     with ExitStack() as stack:
-        fleet = Instances(aws, tmp_path, stack, stead=())
+        fleet = Instances(aws, tmp_path, stack)
         old = fleet.launch()
         install_package(Root(tmp_path / old[0]), "t/web/1.0/20260101000001")
         first = fleet.start(*old)
@@ -122,6 +118,7 @@ def test_a_new_host_waits_for_the_last_good_state_while_aws_does_not_answer(
 @pytest.mark.timeout(600)
 def test_nine_hosts_that_start_together_find_each_other(fleet):
     """Half of the API calls are throttled. A tenth host with another ring's tag must not join."""
+    fleet.stead = STEAD  # Forking is unsafe here, because other threads may hold locks.
     rng = random.Random(1)
 
     def throttle(_: Call) -> HttpResponse | None:

@@ -3,9 +3,9 @@
 import pytest
 
 from hart.root import Root
-from tests.support.aws.fixtures import aws, aws_proxy, imds  # noqa: F401  fixtures
 from tests.support.aws.scaling_events import list_departure_reasons, make_spot_notice, neighbour
 from tests.support.aws.scaling_group import FakeScalingGroup
+from tests.support.aws.web_group import speed_up_polling
 from tests.support.supervisor.real_supervisor import install_package, run_supervisor
 
 __all__ = ["neighbour"]  # Fixtures.
@@ -14,8 +14,11 @@ pytestmark = pytest.mark.slow
 WEB = "t/web/1.0/20260101000000"
 
 
-def test_services_stop_before_the_root_volume_is_replaced(tmp_path, neighbour, aws, imds):  # noqa: F811
+def test_services_stop_before_the_root_volume_is_replaced(
+    tmp_path, neighbour, aws, imds, monkeypatch
+):
     """A new root volume gives the instance a new identity, so the old member leaves the ring."""
+    speed_up_polling(monkeypatch)
     peer, options = neighbour
     group, root = FakeScalingGroup(aws), Root(tmp_path / "host")
     group.launch("i-1", imds)
@@ -37,7 +40,7 @@ def test_services_stop_before_the_root_volume_is_replaced(tmp_path, neighbour, a
         )
 
 
-def test_instance_lifecycle_from_launch_to_spot_interruption(tmp_path, neighbour, aws, imds):  # noqa: F811
+def test_instance_lifecycle_from_launch_to_spot_interruption(tmp_path, neighbour, aws, imds):
     """The group waits until the service is ready.
 
     After a Spot notice, the host stops the service gracefully and leaves the ring permanently.

@@ -12,7 +12,6 @@ import pytest
 from hart.root import Root
 from supervisor.clouds.aws.scaling.core.notices import REBALANCE_PATH
 from tests.support.aws.fake_aws import MetadataService, serving
-from tests.support.aws.fixtures import aws, aws_proxy  # noqa: F401  fixtures
 from tests.support.aws.scaling_events import make_spot_notice
 from tests.support.aws.scaling_group import FakeScalingGroup
 from tests.support.ports import free_port
@@ -59,7 +58,7 @@ def start_hosts(path, group, count):
         yield hosts, metadata_services
 
 
-def test_the_leader_changes_before_its_instance_is_interrupted(tmp_path, aws):  # noqa: F811
+def test_the_leader_changes_before_its_instance_is_interrupted(tmp_path, aws):
     """The host gives up its leadership and its vote without stopping any service.
 
     The later interruption therefore causes no new election.

@@ -3,11 +3,12 @@
 import pytest
 
 from hart.root import Root
-from tests.support.aws.fixtures import aws, aws_proxy, imds  # noqa: F401  fixtures
-from tests.support.aws.scaling_events import list_departure_reasons, neighbour  # noqa: F401
+from tests.support.aws.scaling_events import list_departure_reasons, neighbour
 from tests.support.aws.scaling_group import FakeScalingGroup
 from tests.support.aws.target_groups import TargetGroups, create_group
 from tests.support.supervisor.real_supervisor import install_package, run_supervisor
+
+__all__ = ["neighbour"]  # Fixtures.
 
 pytestmark = [pytest.mark.slow, pytest.mark.timeout(600)]
 OLD, NEW = "t/web/1.0/20260101000000", "t/web/2.0/20260102000000"
@@ -16,11 +17,7 @@ POLICY = {"min_healthy_time": "1s", "deadline": "20s"}
 
 @pytest.mark.parametrize("restarted", [True, False])
 def test_a_warm_instance_gets_requests_only_with_the_last_good_release(
-    tmp_path,
-    neighbour,  # noqa: F811
-    aws,  # noqa: F811
-    imds,  # noqa: F811
-    restarted,
+    tmp_path, neighbour, aws, imds, restarted
 ):
     """A warm instance misses a rollout and catches up before it enters service.
 
