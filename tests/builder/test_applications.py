@@ -16,6 +16,7 @@ from hart.installed.tree import InstalledTree
 from hart.keys.cache import KeyCache, generate_signing_pair
 from hart.root import Root
 from tests.support.builder.application_commands import APPLICATIONS, run
+from tests.support.builder.shared_caches import share_compiler_caches
 from tests.support.network_isolation import Isolation
 from tests.support.supervisor.real_supervisor import run_supervisor
 
@@ -65,6 +66,8 @@ def assert_becomes_healthy(
     keys = KeyCache(root.path / "cache/keys")
     keys.path.mkdir(parents=True, mode=0o700)
     keys.store_pair(generate_signing_pair("acme", "20260101000000"))
+    if name == "go":
+        share_compiler_caches(root)
     shutil.copytree(APPLICATIONS / name, base / name)
     monkeypatch.chdir(base / name)
     document_root = {"static": ".", "php": "public"}.get(name)
@@ -114,7 +117,6 @@ def test_an_application_becomes_a_healthy_service(
 def test_a_compiled_application_becomes_a_healthy_service(
     name: str, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """The first build compiles the standard library too."""
     assert_becomes_healthy(name, COMPILED[name], tmp_path, monkeypatch)
 
 

@@ -14,7 +14,9 @@ from click.testing import CliRunner, Result
 
 from builder.cli import package, plan, plan_check
 from hart.keys.cache import KeyCache, generate_signing_pair
+from hart.root import Root
 from steadlib.errors import ConflictError, SteadError, TemplateError, UsageError
+from tests.support.builder.shared_caches import share_downloads
 
 
 @pytest.fixture(autouse=True)
@@ -107,6 +109,8 @@ def test_static_site_builds_with_or_without_a_plan(
     """Without a plan, `pkg build` detects the application as `plan init` does, but writes no
     plan.
     """
+    root = Root(home / "root")
+    share_downloads(root.sources)
     (home / "shop").mkdir()
     (home / "shop/index.html").write_text("<h1>Shop</h1>\n")
     monkeypatch.chdir(home / "shop")
@@ -263,30 +267,9 @@ def test_higher_compression_level_rebuilds_a_smaller_artifact(
         # The numbers repeat after 10,007 lines, which leaves room for better compression.
         "".join(f"{number * 7919 % 10007}\n" for number in range(20_000))
     )
-    default_build = json.loads(
-        run(
-            "build",
-            "hello",
-            "--origin",
-            "acme",
-            "--if-changed",
-            "--json",
-            "--release",
-            "20260101000000",
-        ).stdout
-    )
+    command = ("build", "hello", "--origin", "acme", "--if-changed", "--json")
+    default_build = json.loads(run(*command).stdout)
     monkeypatch.setenv("HAB_HART_COMPRESSION_LEVEL", "6")
-    smaller = json.loads(
-        run(
-            "build",
-            "hello",
-            "--origin",
-            "acme",
-            "--if-changed",
-            "--json",
-            "--release",
-            "20260101000001",
-        ).stdout
-    )
+    smaller = json.loads(run(*command).stdout)
     assert smaller["built"]
     assert smaller["artifact_size"] < 0.95 * default_build["artifact_size"]

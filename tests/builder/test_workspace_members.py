@@ -14,6 +14,7 @@ from hart.installed.tree import InstalledTree
 from hart.keys.cache import KeyCache, generate_signing_pair
 from hart.root import Root
 from tests.support.builder.application_commands import run
+from tests.support.builder.shared_caches import share_compiler_caches
 
 NODE = (
     "if (process.argv[2]) console.log(require('isarray')); else "
@@ -153,6 +154,8 @@ def test_member_is_built_with_its_sibling_dependencies(
     for path, text in REPOSITORIES[tool].items():
         (repository / path).parent.mkdir(parents=True, exist_ok=True)
         (repository / path).write_text(text)
+    if tool == "go":
+        share_compiler_caches(root)
     if tool in LOCKS:
         subprocess.run(LOCKS[tool], cwd=repository, check=True, capture_output=True)
     monkeypatch.chdir(repository / "packages/api")

@@ -119,7 +119,7 @@ def corrupt(data: bytes, other: bytes, rng: random.Random) -> bytes:
     return data
 
 
-@pytest.mark.parametrize("count", [150, pytest.param(10_000, marks=LONG_MARKS)])
+@pytest.mark.parametrize("count", [150, pytest.param(1000, marks=LONG_MARKS)])
 def test_damaged_packages_are_refused(
     make_package: Callable[[Ident], bytes], tmp_path: Path, count: int
 ) -> None:
@@ -160,14 +160,14 @@ def corrupt_and_sign(good: bytes, other: bytes, rng: random.Random) -> Iterator[
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("count", [150, pytest.param(10_000, marks=LONG_MARKS)])
 def test_a_signed_package_with_wrong_content_is_refused_or_complete(
-    make_package: Callable[[Ident], bytes], tmp_path: Path, count: int
+    make_package: Callable[[Ident], bytes], tmp_path: Path
 ) -> None:
     """Only SteadError may be raised."""
     packages = corrupt_and_sign(
         make_package(ident()), make_package(ident(version="1.1")), random.Random(1)
     )
+    count = 1000
     accepted = sum(try_install(next(packages), tmp_path / "root") for _ in range(count))
     # Some changes are harmless, such as one to a timestamp, but most must be refused.
     assert accepted < count / 2

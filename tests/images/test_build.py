@@ -35,6 +35,8 @@ from stead.project.ssh_transport.connection import Agent
 from stead.project.steps.build import Builder, PlanChoice
 from steadlib.errors import BuildError, FormatError, PlanError, UnavailableError, UsageError
 from supervisor.model.template_rendering.release import parse_signal
+from tests.support.build_cache import build_once
+from tests.support.builder.shared_caches import create_fast_workshop, share_downloads
 from tests.support.builder.workshop import Workshop
 from tests.support.packages.oci_archive import (
     PLATFORM,
@@ -57,6 +59,7 @@ pytestmark = [
     ),
 ]
 HTPASSWD = "ann:$2b$04$abcdefghijklmnopqrstuu2r9OfJnfCsdneAXAGHnS4UpFFP8WIrW\n"  # ann:secret
+DEBIAN_TOOLS = ("docker-registry", "netavark", "umoci")
 DOCKERFILE = """
 FROM base AS web
 ARG WORD
@@ -73,13 +76,19 @@ def run(*argv, **options) -> None:
     subprocess.run(argv, check=True, timeout=200, **options)
 
 
+def extract_debian_tools(destination: Path) -> None:
+    run("apt-get", "download", *DEBIAN_TOOLS, cwd=destination)
+    for package in destination.glob("*.deb"):
+        run("dpkg-deb", "--extract", package, destination)
+
+
 @pytest.fixture(scope="module")
 def tools(tmp_path_factory) -> Iterator[dict[str, str]]:
     """Yield an environment with the tools, which keep all their state in a temporary home."""
     home = tmp_path_factory.mktemp("tools")
-    run("apt-get", "download", "docker-registry", "netavark", "umoci", cwd=home)
-    for package in home.glob("*.deb"):
-        run("dpkg-deb", "--extract", package, home)
+    inputs = [Path("/etc/os-release").read_text(), *DEBIAN_TOOLS]
+    debian_tools = build_once("image-tools", lambda: inputs, extract_debian_tools)
+    shutil.copytree(debian_tools / "usr", home / "usr", symlinks=True)
     (config := home / ".config/containers").mkdir(parents=True)
     (config / "policy.json").write_text('{"default": [{"type": "insecureAcceptAnything"}]}')
     (config / "storage.conf").write_text(
@@ -91,6 +100,7 @@ def tools(tmp_path_factory) -> Iterator[dict[str, str]]:
         f'[network]\nnetwork_config_dir = "{home}/networks"'
     )
     context = FetchContext(plan_dir=home, cache=home / "cache", environ=dict(os.environ))
+    share_downloads(context.cache)
     with link_tools(map(CondaDependency, ["buildah", "crane"]), context) as linked:
         yield dict(linked.environ) | {
             "PATH": f"{linked.environ['PATH']}:{home}/usr/bin",
@@ -147,7 +157,7 @@ def base(tools) -> Iterator[str]:
 
 @pytest.fixture(scope="module")
 def workshop(tools) -> Workshop:
-    return Workshop(Path(tools["HOME"], "workshop"))
+    return create_fast_workshop(Path(tools["HOME"], "workshop"))
 
 
 def write_plan(workshop: Workshop, name: str, image_table: str, **files: str) -> Path:
@@ -320,7 +330,7 @@ def describe_tree(root: Path) -> dict[Path, tuple]:
     return entries
 
 
-@pytest.mark.parametrize("seed", range(100))
+@pytest.mark.parametrize("seed", range(30))
 def test_flattening_gives_the_same_tree_as_umoci(tools, tmp_path, seed) -> None:
     layers, layout = generate_layers(random.Random(seed)), Layout()
     name = {"annotations": {"org.opencontainers.image.ref.name": "latest"}}

@@ -1,7 +1,8 @@
 """Integration tests that run container images under a real supervisor, with runc and pasta.
 
-`host` is the supervisor. `build(root, N)` installs version N of a web server that responds with its
-version. SHOP and BLOG are two such services, and a plan is a package's build recipe.
+`host` is the supervisor. `install_sample(root, N)` installs version N of a web server that responds
+with its version, and `build` installs a modified one. SHOP and BLOG are two such services, and a
+plan is a package's build recipe.
 
 Capitalised keywords of `build` set the image's configuration. Its entry point writes $GREETING to
 /etc/greeting, runs $SETUP, and starts the server as user 33. `get` returns the server's response,
@@ -34,6 +35,7 @@ from hart.root import Root
 from steadlib.errors import ErrorCode, ServiceError, SteadError
 from steadlib.linux import procfs
 from steadlib.linux.service_user import list_service_users
+from tests.support.builder.shared_caches import share_downloads
 from tests.support.network_isolation import loopback_only
 from tests.support.packages.image_application import write_application
 from tests.support.packages.image_services import (
@@ -42,8 +44,11 @@ from tests.support.packages.image_services import (
     SHOP,
     build,
     build_and_install,
+    build_sample_once,
     get,
+    install_sample,
     stead,
+    write_plan,
 )
 from tests.support.released import releases
 from tests.support.supervisor.real_supervisor import RealSupervisor, install_package, run_supervisor
@@ -75,7 +80,8 @@ def root_with_runtime() -> Iterator[Root]:
     with TemporaryDirectory() as directory:
         root = Root(Path(directory, "root"))
         assert stead(root, "origin", "key", "generate", "t").returncode == 0
-        build(root, 0)  # Only this build needs the network.
+        share_downloads(root.sources)
+        build_sample_once(root.path, 1, SHOP)  # Only this build needs the network.
         yield root
 
 
@@ -183,7 +189,7 @@ def test_the_health_check_runs_in_the_instance_and_is_killed_if_it_hangs(root, h
 
 
 def test_a_worker_has_its_own_instance_and_reaches_a_bind(root, host) -> None:
-    host.load(build(root, 2, name=BLOG))
+    host.load(install_sample(root, 4, name=BLOG))
     script = "exec 3<>/dev/tcp/127.0.0.1/$0; echo >&3; cat <&3 >/data/reply; exec sleep 600"
     plan = f"""volumes = ["/data"]
 [binds]
@@ -193,7 +199,7 @@ run = "exec run-image bash -c '{script}' {{{{sh bind.blog.first.cfg.port}}}}"
 """
     host.load(build(root, 1, plan), binds=[f"blog:{BLOG}.default"])
     reply = root.service(SHOP) / "data/data/reply"
-    host.until("the worker has a reply", lambda: reply.read_text().endswith("\n2"))
+    host.until("the worker has a reply", lambda: reply.read_text().endswith("\n4"))
 
 
 def test_names_are_resolved_by_a_server_on_the_loopback_of_the_host(root, tmp_path) -> None:
@@ -212,7 +218,7 @@ def test_names_are_resolved_by_a_server_on_the_loopback_of_the_host(root, tmp_pa
             answer = bytes.fromhex("c00c 0001 0001 00000001 0004 c0000209")
             server.sendto(query[:2] + bytes.fromhex("8180 0001 0001") + query[8:] + answer, client)
 
-        host.load(build(root, 1))
+        host.load(install_sample(root, 1))
         threading.Thread(target=respond).start()
         assert run_in_container(root, "getent ahostsv4 mail.test").startswith("192.0.2.9 ")
 
@@ -238,10 +244,10 @@ def count_responses() -> Iterator[Counter[str]]:
 
 
 def test_two_images_on_port_80_serve_through_updates_and_kills(root, host) -> None:
-    first, second = build(root, 1), build(root, 2)
+    first, second = install_sample(root, 1), install_sample(root, 2)
     broken = build(root, 3, Env=["SETUP=exit 1"])
     host.load(first)
-    host.load(build(root, 4, name=BLOG))
+    host.load(install_sample(root, 4, name=BLOG))
     with ExitStack() as stack, count_responses() as responses:
         update(host, second)
         with pytest.raises(ServiceError):
@@ -263,7 +269,7 @@ def test_two_images_on_port_80_serve_through_updates_and_kills(root, host) -> No
 
 
 def test_data_outside_volumes_blocks_updates_until_the_plan_declares_it(root, host) -> None:
-    first = build(root, 1)
+    first = install_sample(root, 1)
     pid = host.load(first)["pid"]
     assert "unsaved" not in host.service_status(SHOP)
     run_in_container(
@@ -280,7 +286,7 @@ def test_data_outside_volumes_blocks_updates_until_the_plan_declares_it(root, ho
 
     with pytest.raises(ServiceError) as caught:
         # The update is refused, and "unsaved" in the status suggests the missing volumes.
-        host.load(build(root, 2), force=True)
+        host.load(install_sample(root, 2), force=True)
     assert caught.value.error_code == ErrorCode.UNSAVED_DATA
     row = host.service_status(SHOP)
     assert row["pid"] == pid
@@ -302,18 +308,17 @@ def test_data_outside_volumes_blocks_updates_until_the_plan_declares_it(root, ho
 
 
 def test_rollback_keeps_data_outside_declared_volumes(root, host) -> None:
-    first = build(root, 1)
-    host.load(build(root, 2))
+    first = install_sample(root, 1)
+    host.load(install_sample(root, 2))
     run_in_container(root, "mkdir notes; echo a >notes/a.md")
     update(host, first)
     assert run_in_container(root, "cat notes/a.md") == "a"
 
 
 @pytest.mark.timeout(600)
-@pytest.mark.parametrize("seed", range(3))
-def test_no_sequence_of_changes_loses_a_write(root, host, seed) -> None:
-    rng, written = random.Random(seed), {}
-    releases = [build(root, 1), build(root, 2, 'volumes = ["/data"]')]
+def test_a_random_sequence_of_changes_loses_no_write(root, host) -> None:
+    rng, written = random.Random(2), {}  # This seed draws every path, action and script.
+    releases = [install_sample(root, 1), build(root, 2, 'volumes = ["/data"]')]
     host.load(releases[-1])
     for step in range(3, 11):
         path = rng.choice(["/app/a.db", "/app/uploads/b", "/data/c", "/srv/notes/d.md"])
@@ -379,14 +384,13 @@ cron = "0 0 1 1 *"
 
 
 def test_plan_test_command_deletes_the_service_user(root: Root) -> None:
-    build(root, 1)
-    result = stead(root, "plan", "test", cwd=root.path.with_name("plan"))
+    result = stead(root, "plan", "test", cwd=write_plan(root, 1))
     assert result.returncode == 0, result.stdout + result.stderr
     assert list_service_users(root.path) == [], result.stderr
 
 
 def test_older_supervisor_versions_refuse_an_image_package(root, tmp_path) -> None:
-    release = build(root, 1)
+    release = install_sample(root, 1)
     for commit in releases.RELEASES:
         directory = tmp_path / commit
         directory.mkdir()

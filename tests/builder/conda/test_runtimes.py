@@ -22,6 +22,7 @@ from stead.project.agent.workers.build import check_conda_lock
 from stead.project.agent_protocol.operations import CheckPackages
 from tests.support.builder.conda_mirror import render_plan
 from tests.support.builder.conda_plans import OTHER_TARGET, build_environment, pin_plan
+from tests.support.builder.shared_caches import share_downloads
 
 pytestmark = pytest.mark.slow
 SOURCE = '[[source]]\nlock = "package-lock.json"\n'
@@ -103,6 +104,7 @@ def test_a_makefile_that_ignores_the_flags_builds_for_any_root(workshop, tmp_pat
     source = "#include <stdio.h>\n#include <zlib.h>\nint main() { fputs(zError(1), stdout); }\n"
     makefile = "tool: a.c\n\tcc -g -o tool a.c -lz\n"
     application = workshop.plan(makefile, name="tool", file="Makefile", a_dot_c=source)
+    share_downloads(workshop.root.sources)
     built = workshop.build(application, environ=dict(os.environ))
     tree = InstalledTree(Root(tmp_path / "other"))
     tree.install(next(workshop.root.artifacts.glob("acme-conda-zlib-*.hart")), workshop.keys.public)

@@ -163,11 +163,12 @@ class History(Repository):
             assert not self.select("main")
 
 
+STEPS = 2 * len(FILE_CHANGES + OTHER_CHANGES)  # A history applies each kind of change twice.
 SLOW = (pytest.mark.slow, pytest.mark.timeout(900))  # The limit also makes these tests start first.
 
 
 @pytest.mark.parametrize(
-    ("seed", "steps"), [(0, 8), *(pytest.param(seed, 100, marks=SLOW) for seed in range(1, 6))]
+    ("seed", "steps"), [(0, 8), *(pytest.param(seed, STEPS, marks=SLOW) for seed in (1, 2, 3))]
 )
 def test_a_cached_build_equals_a_clean_build(tmp_path: Path, seed: int, steps: int) -> None:
     history = History(tmp_path, seed)

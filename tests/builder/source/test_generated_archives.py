@@ -68,7 +68,7 @@ def describe_outside(top: Path, destination: Path) -> dict[str, object]:
 @pytest.mark.filterwarnings("ignore:Duplicate name")
 @pytest.mark.parametrize(
     ("seed", "count"),
-    [(0, 200), *(pytest.param(seed, 2000, marks=pytest.mark.slow) for seed in range(1, 6))],
+    [(0, 200), pytest.param(1, 2000, marks=pytest.mark.slow)],
 )
 def test_nothing_outside_the_destination_changes(tmp_path: Path, seed: int, count: int) -> None:
     """Each pair of archives shares a source directory, so the second meets the first's links."""

@@ -16,6 +16,7 @@ from builder.source.fetch import fetch_source
 from builder.source.scheme import FetchContext
 from builder.source.tool import run_tool
 from steadlib.errors import NotFoundError, PlanError, SteadError, TrustError, UnavailableError
+from tests.support.builder.shared_caches import share_indexes
 
 SIX_WHEEL = "8abb2f1d86890a2dfb989f9a77cfcfd3e47c2a354b01111771326f8aa26e0254"
 SIX_SDIST = "1e61c37477a1626458e36f7b1d82aa5c9b094fa4802892072e49de9c60c4c926"
@@ -115,6 +116,7 @@ def test_debian_upstream_tarball_is_fetched_without_root(tmp_path: Path) -> None
 def test_debian_binary_package_is_fetched_with_its_libraries(tmp_path: Path) -> None:
     """The files are combined into one reproducible archive."""
     context = make_context(tmp_path)
+    share_indexes(context.cache)
     sha256 = discover_sha256(make_source(Scheme.DEB, "memcached", None), context)
     SourceCache(context.cache).path_for(sha256).unlink()
     fetched = fetch_source(make_source(Scheme.DEB, "memcached", sha256), context, [].append)
@@ -137,8 +139,10 @@ def test_debian_binary_package_is_fetched_with_its_libraries(tmp_path: Path) -> 
 )
 def test_unknown_version_raises_not_found(tmp_path: Path, scheme: Scheme, locator: str) -> None:
     """The error must not suggest that a retry could help."""
+    context = make_context(tmp_path)
+    share_indexes(context.cache)
     with pytest.raises(NotFoundError):
-        fetch_source(make_source(scheme, locator, "0" * 64), make_context(tmp_path), [].append)
+        fetch_source(make_source(scheme, locator, "0" * 64), context, [].append)
 
 
 @pytest.mark.parametrize("scheme", [Scheme.NPM, Scheme.DEBIAN, Scheme.DEB])

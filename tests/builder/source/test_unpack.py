@@ -91,7 +91,6 @@ def test_sources_share_a_directory_but_not_a_file(tmp_path: Path) -> None:
 
 
 HOSTILE: dict[str, list[tuple[tarfile.TarInfo, bytes]]] = {
-    "absolute name": [(member("/tmp/canary"), b"x")],
     "parent": [(member("a/../../canary"), b"x")],
     "link out after the automatic strip": [
         (member("top/a", kind=tarfile.SYMTYPE, link="../canary"), b"")
@@ -128,14 +127,22 @@ HOSTILE: dict[str, list[tuple[tarfile.TarInfo, bytes]]] = {
 @pytest.mark.parametrize("attack", HOSTILE)
 def test_malicious_archive_is_rejected_without_leaving_files(tmp_path: Path, attack: str) -> None:
     """The canary file outside the destination is unchanged, and no temporary directory remains."""
-    canary = tmp_path / "canary"
+    canary = tmp_path / "deep/canary"  # This is `../canary` from the destination.
+    canary.parent.mkdir()
     canary.write_text("alive")
     path = write_tar(tmp_path / "a.tgz", HOSTILE[attack])
     with pytest.raises(FormatError):
         unpack(path, tmp_path / "deep" / "src", name="a.tgz")
     assert canary.read_text() == "alive"
-    assert [entry.name for entry in (tmp_path / "deep").iterdir()] == ["src"]
+    assert {entry.name for entry in (tmp_path / "deep").iterdir()} == {"canary", "src"}
     assert list((tmp_path / "deep/src").iterdir()) == []
+
+
+def test_a_member_with_an_absolute_name_is_rejected(tmp_path: Path) -> None:
+    path = write_tar(tmp_path / "a.tgz", [(member(str(tmp_path / "outside")), b"x")])
+    with pytest.raises(FormatError):
+        unpack(path, tmp_path / "src", name="a.tgz")
+    assert {entry.name for entry in tmp_path.rglob("*")} == {"a.tgz", "src"}
 
 
 def test_nothing_is_written_through_a_link(tmp_path: Path) -> None:

@@ -55,12 +55,11 @@ def test_failure_blocks_dependents_and_suggests_a_command(workspace: Workspace) 
     assert workspace.states("--fail-fast", code=10)["c"] in ("blocked", "stopped")
 
 
-def test_after_a_kill_finished_plans_are_not_built_again(workspace: Workspace) -> None:
+def test_after_a_kill_finished_plans_are_not_built_again(tmp_path: Path) -> None:
+    workspace = Workspace(tmp_path, layers={"a": "", "e": "a", "f": "e"})
     # Kill the command while it builds f, which depends on e.
     workspace.kill_during("f", "e")
-    results = workspace.states()
-    assert {results[name] for name in "abcde"} == {"unchanged"}
-    assert results["f"] == "built"
+    assert workspace.states() == {"a": "unchanged", "e": "unchanged", "f": "built"}
 
 
 def test_changes_since_a_revision_are_built_with_their_dependents(tmp_path: Path) -> None:

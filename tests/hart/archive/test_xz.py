@@ -182,14 +182,15 @@ def test_changed_level_or_library_prevents_reuse(tmp_path, compressed, monkeypat
         monkeypatch.setattr(compressed_parts, "identify_library", lambda: "another")
 
 
-def test_incompressible_data_is_stored_uncompressed(tmp_path):
+def test_incompressible_data_is_stored_uncompressed():
     """Such data is the slowest to compress and does not shrink."""
-    data = random.Random(2).randbytes(20_000)
+    noise = random.Random(2).randbytes(xz_writer.STORED_MAX + 1)  # Smaller parts are not sampled.
     out = io.BytesIO()
     with XzWriter(out, 0) as writer:
-        writer.write(data * 5, apart=True)
-        writer.write(data, apart=True)
+        writer.write(noise, apart=True)
+        writer.write(DATA, apart=True)
         writer.finish()
-    assert lzma.decompress(out.getvalue()) == data * 6
-    assert xz_writer.is_compressed(data)
-    assert not xz_writer.is_compressed(DATA)
+    assert lzma.decompress(out.getvalue()) == noise + DATA
+    # The compressor would have split the noise into chunks of other sizes.
+    assert xz_writer.stored(noise) in out.getvalue()
+    assert len(out.getvalue()) < len(noise) + len(DATA) / 10

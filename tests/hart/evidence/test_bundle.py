@@ -78,12 +78,13 @@ def test_tampered_or_unrelated_attestation_is_rejected() -> None:
 
 
 @given(st.binary(max_size=300), st.integers(0, len(SIGNED_SBOM) - 1))
-def test_corrupted_bundle_raises_only_stead_errors(noise: bytes, offset: int) -> None:
+def test_corrupted_bundle_is_refused_or_has_the_signed_content(noise: bytes, offset: int) -> None:
     for data in (noise, SIGNED_SBOM[:offset] + noise[:1] + SIGNED_SBOM[offset + 1 :]):
         try:
-            verify_bundle(data)
+            evidence = verify_bundle(data)
         except SteadError:
             continue
+        assert evidence == verify_bundle(SIGNED_SBOM)
 
 
 def test_merge_removes_duplicates_and_limits_the_count() -> None:

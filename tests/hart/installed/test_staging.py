@@ -7,6 +7,7 @@ directory, `become` renames it to the release, and `take` moves a release away f
 
 from __future__ import annotations
 
+import errno
 import os
 import stat
 from pathlib import Path
@@ -153,24 +154,29 @@ def test_renaming_never_replaces(
         rename_directory(tmp_path / "a", tmp_path / "c")
 
 
-@pytest.mark.parametrize("syscall", ["syncfs", None])
-def test_sync_tree_works_with_and_without_syncfs(
-    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, syscall: str | None
+@pytest.mark.parametrize("has_syncfs", [True, False])
+def test_sync_tree_flushes_each_file_only_without_syncfs(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, has_syncfs: bool
 ) -> None:
-    if syscall is None:
+    if not has_syncfs:
         monkeypatch.setattr("hart.installed.rename.LIBC", object())
     (tmp_path / "d").mkdir()
-    (tmp_path / "d" / "f").write_text("1")
-    (tmp_path / "d" / "broken").symlink_to("nowhere")
+    (tmp_path / "d/f").write_text("1")
+    (tmp_path / "d/broken").symlink_to("nowhere")
+    flushed_inodes = []
+    monkeypatch.setattr(os, "fsync", lambda fd: flushed_inodes.append(os.fstat(fd).st_ino))
     fd = os.open(tmp_path, os.O_RDONLY)
     try:
         sync_tree(fd, tmp_path)
     finally:
         os.close(fd)
-    # The closed descriptor causes an error, which proves that syncfs is really called.
-    if syscall is not None:
-        with pytest.raises(OSError, match="Bad file descriptor"):
-            sync_tree(fd, tmp_path)
+    expected = [] if has_syncfs else ["d/f", "d", "."]
+    assert flushed_inodes == [(tmp_path / name).stat().st_ino for name in expected]
+
+
+def test_sync_tree_reports_a_failure_of_syncfs(tmp_path: Path) -> None:
+    with pytest.raises(OSError, check=lambda error: error.errno == errno.EBADF):
+        sync_tree(-1, tmp_path)
 
 
 def test_parents_removed_by_another_install_are_created_again(

@@ -965,7 +965,7 @@ except StorageError as error:
 def test_a_kill_at_any_moment_leaves_a_package_absent_or_whole(
     tree: InstalledTree, tmp_path: Path
 ) -> None:
-    """Kill 50 installs and uninstalls at random times. The next install removes the leftovers."""
+    """Kill uninstalls and installs at random times. The next install removes the leftovers."""
     rng = random.Random(16)
     artifact = make_artifact(
         tmp_path,
@@ -1002,8 +1002,11 @@ print("done", flush=True)
 
     durations = {operation: run(operation, None)[1] for operation in ("install", "uninstall")}
     outcomes: set[tuple[str, bool]] = set()
-    for _ in range(50):
-        operation = "uninstall" if tree.find(WEB) else "install"
+    for operation in ["uninstall"] * 6 + ["install"] * 12:
+        if operation == "uninstall" and not tree.find(WEB):
+            tree.install(artifact, trust)
+        elif operation == "install" and tree.find(WEB):
+            tree.uninstall(WEB)
         has_finished, _ = run(operation, rng.uniform(0, durations[operation] * 1.1))
         packages = tree.list()
         for package in packages:

@@ -3,6 +3,8 @@
 from __future__ import annotations
 
 import os
+import signal
+import subprocess
 
 import pytest
 from hypothesis import given
@@ -59,7 +61,7 @@ def test_live_processes_exclude_the_current_process() -> None:
 
 def test_process_that_fails_the_recheck_is_not_signalled() -> None:
     """The PID may have been reused since the process was listed."""
-    # No process has this start time, so SIGKILL is never sent.
-    assert not procfs.send_signal(
-        os.getppid(), signum=9, predicate=lambda stat: stat.start_time == -1
-    )
+    with subprocess.Popen(["cat"], stdin=subprocess.PIPE) as child:
+        assert not procfs.send_signal(child.pid, signal.SIGKILL, lambda _: False)
+        assert procfs.send_signal(child.pid, signal.SIGTERM, lambda stat: stat.pid == child.pid)
+    assert child.returncode == -signal.SIGTERM

@@ -6,11 +6,12 @@ import http.client
 import os
 import shutil
 import subprocess
+from functools import cache
 from pathlib import Path
 
-from hart.ident import Ident
-from hart.installed.tree import InstalledTree
+from hart.package import read_artifact
 from hart.root import Root
+from tests.support import forked
 from tests.support.packages.image_application import write_application
 from tests.support.supervisor.real_supervisor import STEAD
 
@@ -40,8 +41,10 @@ def stead(root: Root, *args: str, **options) -> subprocess.CompletedProcess[str]
     )
 
 
-def build(root: Root, version: int, plan: str = "", name: str = SHOP, members=(), **config) -> str:
-    """Build and install the sample application, and return its ident.
+def write_plan(
+    root: Root, version: int, plan: str = "", name: str = SHOP, members=(), **config
+) -> Path:
+    """Write the sample application next to `root`, and return its directory.
 
     `plan` is appended to plan.toml. `members` and `config` extend the image.
     """
@@ -50,16 +53,44 @@ def build(root: Root, version: int, plan: str = "", name: str = SHOP, members=()
     write_application(directory / "image.tar", str(version), *members, **config)
     (directory / "plan.toml").write_text(PLAN.format(name=name, version=version) + plan)
     (directory / "default.toml").write_text(f"port = {PORTS[name]}\n[env]\n")
-    build_and_install(root, directory)
-    return str(InstalledTree(root).get(Ident.parse(f"t/{name}/{version}")).ident)
+    return directory
 
 
-def build_and_install(root: Root, directory: Path) -> None:
+def build(root: Root, version: int, plan: str = "", name: str = SHOP, members=(), **config) -> str:
+    """Build and install a variant of the sample application, and return its ident."""
+    return build_and_install(root, write_plan(root, version, plan, name, members, **config))
+
+
+def build_and_install(root: Root, directory: Path) -> str:
+    return install(root, build_artifact(root, directory, "--format=stead", "--compression=1"))
+
+
+def install_sample(root: Root, version: int, name: str = SHOP) -> str:
+    """Install the unmodified sample application, and return its ident."""
+    return install(root, build_sample_once(root.path, version, name))
+
+
+@cache
+def build_sample_once(root_path: Path, version: int, name: str) -> Path:
+    """Return an artifact in the default format that later builds do not delete."""
+    root = Root(root_path)
+    artifact = build_artifact(root, write_plan(root, version, name=name))
+    return Path(shutil.copy(artifact, root_path.parent))
+
+
+def build_artifact(root: Root, directory: Path, *options: str) -> Path:
     shutil.rmtree(directory / "results", ignore_errors=True)
-    result = stead(root, "pkg", "build", cwd=directory)
+    result = stead(root, "pkg", "build", *options, cwd=directory)
     assert result.returncode == 0, result.stderr
-    result = stead(root, "pkg", "install", *map(str, directory.glob("results/*.hart")))
+    (artifact,) = directory.glob("results/*.hart")
+    return artifact
+
+
+def install(root: Root, artifact: Path) -> str:
+    env = os.environ | {"STEAD_ROOT": str(root.path)}
+    result = forked.stead("pkg", "install", str(artifact), env=env)
     assert result.returncode == 0, result.stderr
+    return str(read_artifact(artifact).metadata.ident)
 
 
 def get(port: int = PORTS[SHOP], path: str = "/", address: str = "127.0.0.1") -> str:

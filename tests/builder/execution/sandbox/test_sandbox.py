@@ -19,6 +19,7 @@ from pathlib import Path
 import pytest
 
 from builder.execution.reporter import Reporter
+from builder.execution.sandbox import devices
 from builder.studio import clear, run
 from steadlib.errors import BuildError, SteadError
 from tests.support.builder.workshop import Workshop
@@ -71,14 +72,20 @@ def test_writing_to_host_or_plan_directory_is_blocked_and_reported(workshop: Wor
 
 
 @pytest.mark.skipif(os.geteuid() != 0, reason="only root owns the devices")
-def test_device_permissions_are_restored_after_a_build(workshop: Workshop) -> None:
+def test_device_permissions_are_restored_after_a_build(
+    workshop: Workshop, monkeypatch: pytest.MonkeyPatch
+) -> None:
     """Programs may chmod a device that they use as an output file.
 
     A concurrent build may have done so just before this one starts.
     """
-    Path("/dev/full").chmod(0o600)
-    workshop.build(write_build_plan(workshop, "chmod 600 /dev/full || true", ""))
-    assert Path("/dev/full").stat().st_mode & 0o777 == 0o666
+    plan_dir = write_build_plan(workshop, 'chmod 400 "$plan_dir/device"', "")
+    # A regular file stands in for the device, so that a failure cannot damage this machine.
+    device = plan_dir / "device"
+    device.touch(mode=0o600)
+    monkeypatch.setattr(devices, "EXPOSED_DEVICES", [os.path.relpath(device, "/dev")])
+    workshop.build(plan_dir)
+    assert device.stat().st_mode & 0o777 == 0o666
 
 
 def test_network_access_is_blocked_and_reported(

@@ -9,7 +9,7 @@ import pytest
 
 from builder.plan.model import StepTexts
 from builder.runtimes.included.pip import is_called_by
-from tests.support.builder.workshop import Workshop
+from tests.support.builder.shared_caches import create_fast_workshop
 
 APPLICATION = """
     [package]
@@ -55,7 +55,7 @@ def test_steps_that_call_pip_are_recognised(step: str, calls_pip: bool) -> None:
 @pytest.mark.timeout(600)
 def test_a_package_without_pip_is_replaced(tmp_path: Path) -> None:
     """An application that needs no pip keeps its runtime."""
-    workshop, environ = Workshop(tmp_path), {**os.environ, "PATH": "/usr/bin:/bin"}
+    workshop, environ = create_fast_workshop(tmp_path), {**os.environ, "PATH": "/usr/bin:/bin"}
     old_python = workshop.build(
         workshop.plan(PYTHON_WITHOUT_PIP.format(version="3.11.2"), name="python")
     )

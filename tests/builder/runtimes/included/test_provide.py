@@ -7,6 +7,7 @@ import shutil
 import socket
 import ssl
 import subprocess
+from dataclasses import replace
 from functools import partial
 from http.server import SimpleHTTPRequestHandler, ThreadingHTTPServer
 from pathlib import Path
@@ -19,6 +20,8 @@ from hart.installed.tree import InstalledPackage, InstalledTree
 from steadlib.errors import ConflictError, NotFoundError, PlanError, UnavailableError
 from tests.support import debian
 from tests.support.aws.fake_aws import serving
+from tests.support.builder.conda_mirror import Mirror
+from tests.support.builder.shared_caches import create_fast_workshop
 from tests.support.builder.workshop import Workshop
 
 PLAN = """
@@ -66,15 +69,31 @@ def build_application(
     workshop: Workshop, name: str, runtime: str, program: str
 ) -> InstalledPackage:
     plan = workshop.plan(PLAN.format(name=name, runtime=runtime, program=program), name=name)
-    return workshop.install(workshop.build(plan, environ=dict(os.environ)))
+    return workshop.install(workshop.build(plan))
 
 
-@pytest.mark.network
+def install_runtime(base: Path, runtime: str, program: str) -> tuple[Path, dict[str, str]]:
+    """Install an application with a real runtime, and return its root and its environment."""
+    workshop = create_fast_workshop(base)
+    workshop.options = replace(workshop.options, environ=dict(os.environ))
+    package = build_application(workshop, "shop", runtime, program)
+    environ = InstalledTree(workshop.root).environment(package, {"PATH": "/usr/bin:/bin"})
+    return workshop.root.path, environ
+
+
+@pytest.fixture(scope="module")
+def installed_php(tmp_path_factory: pytest.TempPathFactory) -> tuple[Path, dict[str, str]]:
+    return install_runtime(tmp_path_factory.mktemp("php"), "php", "php")
+
+
 @pytest.mark.slow
 def test_applications_share_a_runtime_that_is_built_once(tmp_path: Path) -> None:
     """The runtime is published under the application's origin and used by its build steps."""
-    workshop = Workshop(tmp_path)
-    first, second = (build_application(workshop, name, "node", "node") for name in ("shop", "blog"))
+    with Mirror() as mirror:
+        mirror.add("nodejs", "24.1.0", files={"bin/node": "#!/bin/sh", "include/node/node.h": "//"})
+        workshop = mirror.create_workshop(tmp_path)
+        first = build_application(workshop, "shop", "node/24", "node")
+        second = build_application(workshop, "blog", "node/24", "node")
     (runtime,) = first.metadata.deps
     assert (runtime.origin, runtime.name) == ("acme", "node")
     assert second.metadata.deps == (runtime,)
@@ -175,17 +194,22 @@ def minimal_root() -> Path:
 @pytest.mark.timeout(900)
 @pytest.mark.skipif(shutil.which("bwrap") is None, reason="needs bubblewrap")
 @pytest.mark.parametrize(
-    "runtime", [*SMOKE_TESTS, "node/18", "node/26", "python/3.9", "python/3.13", "java/25"]
+    "runtime",
+    [
+        *("node/18", "node/26", "python/3.9", "python/3.13", "java", "java/25", "php"),
+        *("mariadb", "memcached", "postgresql", "redis"),
+    ],
 )
 def test_a_runtime_works_on_a_minimal_host(
-    runtime: str, minimal_root: Path, tmp_path: Path
+    runtime: str, minimal_root: Path, tmp_path: Path, request: pytest.FixtureRequest
 ) -> None:
     """The package must include every shared library that the runtime's modules load."""
     name = runtime.partition("/")[0]
     program, option, code, expected_output = SMOKE_TESTS[name]
-    workshop = Workshop(tmp_path)
-    package = build_application(workshop, "shop", runtime, program)
-    environ = InstalledTree(workshop.root).environment(package, {"PATH": "/usr/bin:/bin"})
+    if runtime == "php":  # Another test needs the same build.
+        root, environ = request.getfixturevalue("installed_php")
+    else:
+        root, environ = install_runtime(tmp_path, runtime, program)
     assert not list(minimal_root.glob(f"usr/bin/{program}*"))
     sandbox_command = [
         "bwrap",
@@ -204,8 +228,8 @@ def test_a_runtime_works_on_a_minimal_host(
         "--tmpfs",
         "/mnt",
         "--ro-bind",
-        str(workshop.root.path),
-        str(workshop.root.path),
+        str(root),
+        str(root),
     ]
     result = subprocess.run(
         [*sandbox_command, program, option, *filter(None, [code])],
@@ -224,7 +248,7 @@ def test_a_runtime_works_on_a_minimal_host(
 @pytest.mark.skipif(
     shutil.which("bwrap") is None or shutil.which("php") is None, reason="needs bubblewrap and PHP"
 )
-def test_php_finds_the_ca_bundle_of_each_distribution(tmp_path: Path) -> None:
+def test_php_finds_the_ca_bundle_of_each_distribution(tmp_path: Path, installed_php) -> None:
     """PHP streams and curl use the host's CA bundle, and reject the server if there is none."""
     certificate, key = tmp_path / "certificate.pem", tmp_path / "key.pem"
     request = (
@@ -237,10 +261,7 @@ def test_php_finds_the_ca_bundle_of_each_distribution(tmp_path: Path) -> None:
     context = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
     context.load_cert_chain(certificate, key)
     (tmp_path / "page").write_text("ok")
-    workshop = Workshop(tmp_path)
-    environ = InstalledTree(workshop.root).environment(
-        build_application(workshop, "shop", "php", "php"), {"PATH": "/usr/bin:/bin"}
-    )
+    _, environ = installed_php
     server = ThreadingHTTPServer(
         ("127.0.0.1", 0), partial(SimpleHTTPRequestHandler, directory=tmp_path)
     )

@@ -10,7 +10,7 @@ import pytest
 
 from builder.plan.plan_toml import read_plan
 from steadlib.errors import PlanError
-from tests.support.builder.workshop import Workshop
+from tests.support.builder.shared_caches import create_fast_workshop
 
 PLAN = """
     [package]
@@ -38,7 +38,7 @@ def test_package_uses_its_bundled_interpreter(tmp_path: Path) -> None:
 
     The interpreter is not added to the PATH of other packages.
     """
-    workshop = Workshop(tmp_path)
+    workshop = create_fast_workshop(tmp_path)
     built = workshop.build(
         workshop.plan(PLAN, requirements_dot_txt=WAITRESS), environ=dict(os.environ)
     )
