@@ -1,4 +1,4 @@
-"""Run every command in benchmarks/README.md, so that the results stay reproducible."""
+"""Check every command in benchmarks/README.md, so that the results stay reproducible."""
 
 from __future__ import annotations
 
@@ -15,12 +15,36 @@ from tests.support.paths import PROJECT
 
 SECTIONS = (PROJECT / "benchmarks" / "README.md").read_text().split("\n## ")
 EXCLUDED_TARGETS = ("demo", *(f"test-{name}" for name in SUITES))  # The suites run these targets.
+# These download sources to build packages.
 FETCHING_COMMANDS = (
-    "benchmarks/bundle.py --baseline 89ebd8b4",
-    "benchmarks/large/image_update.py",
     "benchmarks/isolation/cost.py",
     "benchmarks/isolation/image.py",
-)  # These download sources to build packages.
+    "benchmarks/large/image_update.py",
+    "benchmarks/up.py",
+)
+# These commands only import their modules and parse their options.
+PARSE_ONLY_COMMANDS = (
+    # Even with --quick, these build a release or deploy one. `make benchmarks NAMES=...` runs them.
+    "benchmarks/bundle.py --baseline 89ebd8b4",
+    "benchmarks/idle_host.py",
+    "benchmarks/set_variables.py",
+    # With --quick, these do the same as another documented command.
+    "benchmarks/ring_sim.py lifeguard --hours 0.7",
+    "make kill-loops LOOPS='--supervisor 0 --holder 0 --services 0'",
+)
+PARSE_ONLY_SCRIPT = """
+import runpy, sys
+from benchmarks import quick
+
+parse_arguments = quick.parse_arguments
+def parse_and_exit(parser, **quick_values):
+    parse_arguments(parser, **quick_values)
+    sys.exit(0)
+
+quick.parse_arguments = parse_and_exit
+del sys.argv[0]
+runpy.run_path(sys.argv[0], run_name="__main__")
+"""
 
 
 def find_commands(page: str) -> Iterator[str]:
@@ -54,6 +78,8 @@ def build_quick_arguments(command: str) -> list[str]:
         words = ["-m", "pytest", *words] if program.endswith("/pytest") else words
     if words[:2] == ["-m", "pytest"]:
         return [*words, "--collect-only", "--quiet", "-n0"]
+    if command in PARSE_ONLY_COMMANDS:
+        return ["-c", PARSE_ONLY_SCRIPT, *words]
     return [*words, "--quick"]
 
 

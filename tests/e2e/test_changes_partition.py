@@ -18,7 +18,9 @@ from tests.support.waiting import until
 
 GROUP = "web.default"
 KEY = generate_ring_key("prod", "20260101000000")
-PARTITION_S = float(os.environ.get("STEAD_CUT_S", "20"))  # Use 120 seconds before a release.
+HOST_COUNT = 5
+# The default is long enough for each side to declare the other dead. Use 120 before a release.
+PARTITION_S = float(os.environ.get("STEAD_CUT_S", "15"))
 pytestmark = [
     pytest.mark.slow,
     pytest.mark.timeout(300 + PARTITION_S),
@@ -31,13 +33,13 @@ def list_steps(host: RealSupervisor) -> list[str]:
 
 
 def test_rollout_waits_during_a_partition_and_completes_after_it_heals(tmp_path: Path) -> None:
-    """Nine hosts are split into groups of five and four.
+    """Two of five hosts are cut off before they have been updated.
 
     At most one host is unavailable across both sides, and the status reports unreachable hosts.
     """
-    with network(9) as net, ExitStack() as stack:
+    with network(HOST_COUNT) as net, ExitStack() as stack:
         hosts = []
-        for number in range(9):
+        for number in range(HOST_COUNT):
             root = Root(tmp_path / f"h{number}")
             install_web_release(root, 1)
             assign_port(root, 8000)
@@ -59,7 +61,9 @@ def test_rollout_waits_during_a_partition_and_completes_after_it_heals(tmp_path:
             )
         hosts[0].until(
             "all hosts have joined the ring",
-            lambda: all(host.send_command("ring status")["counts"]["alive"] == 9 for host in hosts),
+            lambda: all(
+                host.send_command("ring status")["counts"]["alive"] == HOST_COUNT for host in hosts
+            ),
         )
         for host in hosts:
             host.load(
@@ -77,14 +81,19 @@ def test_rollout_waits_during_a_partition_and_completes_after_it_heals(tmp_path:
             lambda: len(hosts[0].send_command("deploy status")["groups"]) == 1,
         )
         hosts[0].until(
-            "nine members are serving",
-            lambda: hosts[0].send_command("deploy status")["groups"][0]["serving"] == 9,
+            "all members are serving",
+            lambda: hosts[0].send_command("deploy status")["groups"][0]["serving"] == HOST_COUNT,
         )
         ident = {install_web_release(host.root, 2) for host in hosts}.pop()
         hosts[0].send_command("deploy start", group=GROUP, release=ident, by="ann")
-        hosts[0].until("two hosts are updated", lambda: list_steps(hosts[0]).count("done") >= 2)
+        hosts[0].until("one host is updated", lambda: "done" in list_steps(hosts[0]))
         assert "prepared" in list_steps(hosts[0]), "the rollout finished before the partition"
-        net.part([5, 6, 7, 8])
+        outdated = [
+            number
+            for number in range(1, HOST_COUNT)
+            if hosts[number].service_status("web")["release"] != ident
+        ]
+        net.part(outdated[:2])
         partitioned_at, max_unavailable, is_reported = time.monotonic(), 0, False
         # Keep the partition for PARTITION_S, and for up to 90 s more until the status explains it
         # in its `because` field.

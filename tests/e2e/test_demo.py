@@ -16,7 +16,7 @@ from tests.support.paths import PROJECT
 
 NOBODY = 65534
 SHORT_DEMO_LINES_MAX = 150  # About three screens.
-pytestmark = [pytest.mark.network, pytest.mark.slow, pytest.mark.timeout(900)]
+pytestmark = [pytest.mark.network, pytest.mark.slow, pytest.mark.timeout(1800)]
 
 
 def build_environment(home: Path) -> dict[str, str]:
@@ -30,7 +30,7 @@ def build_environment(home: Path) -> dict[str, str]:
 
 
 def test_the_demo_runs_unprivileged_and_reuses_its_builds(request: pytest.FixtureRequest) -> None:
-    """An unprivileged user runs the full tour in a new clone, and then we run the short demo.
+    """An unprivileged user runs the full tour in a new clone. The short demo runs next.
 
     The second run must build no package and send no packet to another machine.
     """

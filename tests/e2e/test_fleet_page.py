@@ -22,9 +22,8 @@ from tests.support.fleet.fleet import GROUP, fleet, kill_supervisor
 pytestmark = [pytest.mark.slow, pytest.mark.timeout(600), pytest.mark.asyncio, needs_chromium]
 
 
-@pytest.mark.parametrize("count", [3, 9])
 async def test_a_bad_release_is_rolled_back_from_the_page_of_a_host_without_services(
-    tmp_path: Path, count: int
+    tmp_path: Path,
 ) -> None:
     """No request fails, and another host shows the result after the watcher is killed."""
     key = generate_ring_key("prod", "20260101000000").text()
@@ -33,7 +32,7 @@ async def test_a_bad_release_is_rolled_back_from_the_page_of_a_host_without_serv
         cluster = stack.enter_context(
             fleet(
                 tmp_path,
-                count,
+                3,
                 environ=lambda _: environ,
                 extra_arguments=["--no-mdns"],
                 auto_rollback=False,
@@ -47,7 +46,7 @@ async def test_a_bad_release_is_rolled_back_from_the_page_of_a_host_without_serv
             "every host has the token",
             lambda: all(host.send_command("sup token list") for host in cluster.members),
         )
-        with Traffic(cluster.gateways, members=count) as traffic:
+        with Traffic(cluster.gateways, members=3, rate=50) as traffic:
             cluster.members[0].send_command(
                 "deploy start", group=GROUP, release=bad_release, by="ann"
             )

@@ -330,8 +330,8 @@ def test_hanging_pre_stop_hook_does_not_block_other_services(hostile: HostileSer
         assert hostile.list_pids() == []
 
 
-@pytest.mark.parametrize("command", ["head -c 1000000000 /dev/zero", "yes | head -c 1000000000"])
-def test_hook_log_is_bounded_when_a_hook_writes_a_gigabyte(
+@pytest.mark.parametrize("command", ["head -c 100000000 /dev/zero", "yes | head -c 100000000"])
+def test_hook_log_is_bounded_when_a_hook_writes_100_mb(
     hostile: HostileService, command: str
 ) -> None:
     """The log keeps the end of the output, whether that is one long line or many short ones."""

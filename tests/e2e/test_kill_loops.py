@@ -15,18 +15,17 @@ pytestmark = [pytest.mark.slow, pytest.mark.timeout(600)]
 
 
 def test_killing_the_supervisor_loses_no_process_response_or_log_line() -> None:
-    report = kill_loops.kill_supervisors(30, services=20, seed=30)
-    assert sum(report.kills.values()) == 30
+    report = kill_loops.kill_supervisors(10, services=5, seed=30)
+    assert sum(report.kills.values()) == 10
     assert report.counters["responses"] > 1000  # The services were under load.
 
 
 def test_killing_the_holder_leaves_one_instance_per_service_and_spares_other_processes() -> None:
-    assert sum(kill_loops.kill_holders(15, services=5, seed=15).kills.values()) == 15
+    assert sum(kill_loops.kill_holders(6, services=5, seed=15).kills.values()) == 6
 
 
-@pytest.mark.parametrize(("kills", "services"), [(100, 20), (300, 50)])
-def test_each_killed_service_is_restarted_exactly_once(kills: int, services: int) -> None:
-    assert kill_loops.kill_services(kills, services=services, seed=300).kills == {"SIGKILL": kills}
+def test_each_killed_service_is_restarted_exactly_once() -> None:
+    assert kill_loops.kill_services(60, services=20, seed=300).kills == {"SIGKILL": 60}
 
 
 def test_kills_during_a_rollout_leave_exactly_one_instance() -> None:

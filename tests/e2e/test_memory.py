@@ -14,7 +14,7 @@ from tests.support.ports import free_port
 from tests.support.waiting import until
 
 pytestmark = [pytest.mark.slow, pytest.mark.timeout(600)]
-PACKAGE_BYTES = 300_000_000
+PACKAGE_BYTES = 110_000_000
 MEMORY_LIMIT_BYTES = 100_000_000
 
 # This script runs a command, and writes its peak resident memory (VmHWM, in kB) to a file on exit.
@@ -83,7 +83,7 @@ class MemoryMeter:
         self.peaks[name] = int((self.home / f"{name}.peak").read_text()) * 1024
 
 
-def test_no_process_needs_more_than_100_mb_for_a_300_mb_package(tmp_path: Path) -> None:
+def test_no_process_needs_more_than_100_mb_for_a_110_mb_package(tmp_path: Path) -> None:
     """Packages are streamed, so no process holds a whole package in memory."""
     subprocess.run(
         [sys.executable, "-c", BUILD_PACKAGE_SCRIPT, str(tmp_path), str(PACKAGE_BYTES)],

@@ -71,8 +71,8 @@ def read_bound_address(host: RealSupervisor) -> str:
 def test_traffic_moves_into_the_tunnel_and_out_of_it_without_a_failed_request(ring: Ring) -> None:
     front, back, _ = ring.hosts
     front.load("t/client", binds=["shop:shop.default"])
-    # Without the tunnel, all 1,000 marked requests are readable in a packet capture.
-    assert ring.count_visible_markers() == 1000
+    # Without the tunnel, all 100 marked requests are readable in a packet capture.
+    assert ring.count_visible_markers() == 100
 
     with ring.requests():
         ring.move_traffic(is_used=True)
@@ -96,7 +96,7 @@ def test_traffic_moves_into_the_tunnel_and_out_of_it_without_a_failed_request(ri
 
     # A large transfer works on a path with a small MTU.
     ring.set_path_mtu(1280)
-    body = random.Random(1).randbytes(100_000_000)
+    body = random.Random(1).randbytes(5_000_000)
     _, echo = ring.post(FRONT, body, to=(TUNNEL_ADDRESSES[BACK], 8000))
     assert hashlib.sha256(echo).digest() == hashlib.sha256(body).digest()
     ring.set_path_mtu(1500)

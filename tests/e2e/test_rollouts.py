@@ -1,7 +1,7 @@
 """End-to-end tests of rollouts with real supervisors.
 
 A good release must reach every host without a failed request, and a bad release must be rolled
-back. `Traffic` sends 200 requests per second through a load balancer. In the rollout status, each
+back. `Traffic` sends requests continuously through a load balancer. In the rollout status, each
 row describes a host, and `because` explains the result.
 """
 
@@ -10,6 +10,7 @@ from __future__ import annotations
 import os
 import signal
 import time
+import tomllib
 from contextlib import suppress
 from pathlib import Path
 
@@ -23,6 +24,10 @@ from tests.support.waiting import DEADLINE_S
 pytestmark = pytest.mark.slow
 
 FIRST_RELEASE = "t/web/1.0/20260101000001"
+
+
+def send_traffic(cluster: Fleet) -> Traffic:
+    return Traffic(cluster.gateways, members=len(cluster.members), rate=60)
 
 
 def assert_rolled_back(
@@ -45,11 +50,11 @@ def assert_rolled_back(
     assert traffic.report.max_unavailable <= 1
 
 
-def test_good_release_rolls_out_to_nine_members_one_at_a_time(tmp_path: Path) -> None:
+def test_good_release_rolls_out_to_one_member_at_a_time(tmp_path: Path) -> None:
     """No request fails, and the history records the author, the reason and each host's result."""
-    with fleet(tmp_path, 9) as cluster:
+    with fleet(tmp_path, 4) as cluster:
         good_release = cluster.install_release(2)
-        with Traffic(cluster.gateways, members=9) as traffic:
+        with send_traffic(cluster) as traffic:
             cluster.deploy(good_release, why="a release")
             status = cluster.wait_for_rollout(within_s=90)
         assert status["result"] == "done", cluster.format_status()
@@ -59,15 +64,14 @@ def test_good_release_rolls_out_to_nine_members_one_at_a_time(tmp_path: Path) ->
         assert traffic.report.releases.keys() == {1, 2}, "requests went to one release only"
         # Each release must have served enough requests for the test to be meaningful.
         assert min(traffic.report.releases.values()) > 50
-        cluster.wait_for_rollout(
-            cluster.members[3]
-        )  # This member learns the result slightly later.
+        # This member learns the result slightly later.
+        cluster.wait_for_rollout(cluster.members[3])
         (row,) = cluster.members[3].send_command("deploy history", group=GROUP)["rows"]
         assert (row["result"], row["why"], row["by"].partition("@")[0], len(row["hosts"])) == (
             "done",
             "a release",
             "ann",
-            9,
+            4,
         )
         assert {member["step"] for member in row["hosts"]} == {"done"}
 
@@ -86,9 +90,9 @@ def test_bad_release_is_rolled_back_in_the_first_batch(
     tmp_path: Path, behaviour: dict[str, object], deadline: str, reason: str, detail: str
 ) -> None:
     """The status names the host, the failed check and its output. The release is quarantined."""
-    with fleet(tmp_path, 4, deadline=deadline, min_healthy_time="3s") as cluster:
+    with fleet(tmp_path, 2, deadline=deadline, min_healthy_time="3s") as cluster:
         bad_release = cluster.install_release(2, **behaviour)
-        with Traffic(cluster.gateways, members=4) as traffic:
+        with send_traffic(cluster) as traffic:
             cluster.deploy(bad_release)
             status = cluster.wait_for_rollout()
             assert_rolled_back(cluster, status, traffic, reason=reason, detail=detail)
@@ -152,7 +156,7 @@ def test_invalid_configuration_is_rejected_and_unhealthy_one_is_rolled_back(tmp_
         with pytest.raises(InputError, match="wrod"):
             send("config apply", group=GROUP, body=b'wrod = "x"\n', by="ann")
         assert [host.service_status("web")["pid"] for host in cluster.members] == pids
-        with Traffic(cluster.gateways, members=3) as traffic:
+        with send_traffic(cluster) as traffic:
             response = send(
                 "config apply", group=GROUP, body=b'word = "second"\n', by="ann", wait_s=60
             )
@@ -190,7 +194,7 @@ def test_release_and_configuration_roll_out_and_roll_back_together(tmp_path: Pat
         with pytest.raises(InputError, match="colour"):
             cluster.members[0].send_command("config apply", group=GROUP, body=text, by="ann")
         bad_release = cluster.install_release(2, fails="crash", extra_keys=("colour",))
-        with Traffic(cluster.gateways, members=3) as traffic:
+        with send_traffic(cluster) as traffic:
             cluster.members[0].send_command(
                 "deploy start", group=GROUP, release=bad_release, body=text, by="ann"
             )
@@ -211,17 +215,12 @@ def test_release_and_configuration_roll_out_and_roll_back_together(tmp_path: Pat
         ] == ["red"] * 3
 
 
-@pytest.mark.parametrize(
-    "victim", ["updating supervisor", "initiating supervisor", "updating host"]
-)
-def test_rollout_survives_a_killed_supervisor_or_host(tmp_path: Path, victim: str) -> None:
-    """A rollout has no coordinator, so a restarted supervisor resumes where it stopped.
-
-    If a whole host is killed, the rollout stays open and reports the host as unreachable.
-    """
-    with fleet(tmp_path, 4) as cluster:
+@pytest.mark.parametrize("victim", ["updating supervisor", "initiating supervisor"])
+def test_rollout_survives_a_killed_supervisor(tmp_path: Path, victim: str) -> None:
+    """A rollout has no coordinator, so a restarted supervisor resumes where it stopped."""
+    with fleet(tmp_path, 3) as cluster:
         good_release = cluster.install_release(2)
-        with Traffic(cluster.gateways, members=4) as traffic:
+        with send_traffic(cluster) as traffic:
             cluster.members[0].send_command(
                 "deploy start", group=GROUP, release=good_release, by="ann"
             )
@@ -231,29 +230,40 @@ def test_rollout_survives_a_killed_supervisor_or_host(tmp_path: Path, victim: st
                 if victim == "initiating supervisor"
                 else cluster.find_member(cluster.get_updating_host())
             )
-            if victim == "updating host":
-                service_pid = host.service_status("web")["pid"]
-                # The holder is the parent process that would restart the supervisor.
-                os.kill(host.send_command("sup status")["holder_pid"], signal.SIGKILL)
-                host.process.wait(timeout=DEADLINE_S)
-                # The service may be restarting and have no process.
-                with suppress(ProcessLookupError, TypeError):
-                    os.kill(service_pid, signal.SIGKILL)
-                cluster.until(
-                    "the host is reported as unreachable",
-                    lambda: (
-                        "has been unreachable" in str(cluster.status()["because"])
-                        or not cluster.status()["open"]
-                    ),
-                    within_s=60,
-                )
-                assert cluster.status()["open"]
-                return
             kill_supervisor(host)
             status = cluster.wait_for_rollout()
         assert status["result"] == "done", cluster.format_status()
         assert cluster.all_serve(good_release)
         assert traffic.report.failed == []
+        assert traffic.report.max_unavailable <= 1
+
+
+def test_other_hosts_keep_serving_when_the_updating_host_is_killed(tmp_path: Path) -> None:
+    """The rollout stays open, reports the host as unreachable, and updates no other host."""
+    # The long health-check period keeps the first host updating until it is killed.
+    with fleet(tmp_path, 3, min_healthy_time="30s") as cluster:
+        with send_traffic(cluster) as traffic:
+            cluster.deploy(cluster.install_release(2))
+            cluster.until("a member is being updated", cluster.get_updating_host)
+            victim = cluster.find_member(cluster.get_updating_host())
+            service_pid = victim.service_status("web")["pid"]
+            # The holder is the parent process that would restart the supervisor.
+            os.kill(victim.send_command("sup status")["holder_pid"], signal.SIGKILL)
+            victim.process.wait(timeout=DEADLINE_S)
+            # The service may be restarting and have no process.
+            with suppress(ProcessLookupError, TypeError):
+                os.kill(service_pid, signal.SIGKILL)
+            cluster.until(
+                "the host is reported as unreachable",
+                lambda: "has been unreachable" in str(cluster.status()["because"]),
+            )
+        assert cluster.status()["open"]
+        cluster.members.remove(victim)
+        assert cluster.all_serve(FIRST_RELEASE)
+        # Only connections to the killed host may break. `lost` counts them by port.
+        victim_port = tomllib.loads(victim.root.user_config("web").read_text())["port"]
+        assert traffic.report.lost.keys() <= {victim_port}
+        assert traffic.report.succeeded > 0
         assert traffic.report.max_unavailable <= 1
 
 

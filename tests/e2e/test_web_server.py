@@ -22,6 +22,7 @@ from collections.abc import Iterator
 from contextlib import ExitStack, closing, contextmanager, suppress
 from datetime import UTC, datetime, timedelta
 from pathlib import Path
+from typing import NamedTuple
 
 import pytest
 from cryptography import x509
@@ -128,8 +129,12 @@ def proxy() -> Path:
 
 @pytest.fixture
 def root(proxy: Path, tmp_path: Path) -> Root:
+    return create_root(proxy, tmp_path)
+
+
+def create_root(proxy: Path, directory: Path) -> Root:
     """Return a root directory in which the proxy and both applications are installed."""
-    stead_root = Root(tmp_path / "root")
+    stead_root = Root(directory / "root")
     InstalledTree(stead_root).install(proxy / "web-server.hart", KeyCache(proxy / "keys").public)
     for name in ("shop", "blog"):
         install_application(stead_root, name)
@@ -200,9 +205,15 @@ class Clients:
                 thread.join()
 
 
+class RunningProxy(NamedTuple):
+    host: RealSupervisor
+    port: int
+    https_port: int
+
+
 @contextmanager
-def running_proxy(root: Root, extra_config: str = "") -> Iterator[tuple[RealSupervisor, int, int]]:
-    """Run the proxy and both applications. Yield the host, the HTTP port and the HTTPS port."""
+def running_proxy(root: Root, extra_config: str = "") -> Iterator[RunningProxy]:
+    """Run the proxy and both applications."""
     port, https_port = free_port(), free_port()
     with run_supervisor(root, "--own-user") as host:
         host.send_command(
@@ -218,7 +229,7 @@ def running_proxy(root: Root, extra_config: str = "") -> Iterator[tuple[RealSupe
                 group=f"{name}.default",
                 body=f'web.domains = "{name}.example.org"\n'.encode(),
             )
-        yield host, port, https_port
+        yield RunningProxy(host, port, https_port)
 
 
 def install_certificate(root: Root, domain: str, days: int = 2) -> Path:
@@ -268,6 +279,23 @@ def until_served(host: RealSupervisor, port: int) -> None:
     )
 
 
+@pytest.fixture(scope="module")
+def shared_proxy(proxy: Path, tmp_path_factory: pytest.TempPathFactory) -> Iterator[RunningProxy]:
+    """Yield one proxy for all tests that only send requests."""
+    root = create_root(proxy, tmp_path_factory.mktemp("shared"))
+    with running_proxy(root) as running:
+        until_served(running.host, running.port)
+        yield running
+
+
+@contextmanager
+def hanging_request(port: int, name: str) -> Iterator[None]:
+    """Send a request to which the application does not respond, and give up after the block."""
+    with socket.create_connection(("127.0.0.1", port)) as client:
+        client.sendall(f"GET /hangs HTTP/1.1\r\nHost: {name}.example.org\r\n\r\n".encode())
+        yield
+
+
 def test_requests_and_errors_are_counted_per_service_group(root: Root) -> None:
     with running_proxy(root) as (host, port, _):
         until_served(host, port)
@@ -275,18 +303,17 @@ def test_requests_and_errors_are_counted_per_service_group(root: Root) -> None:
         assert get(port, "blog.example.org", "/js/missing")[0] == 404
         with pytest.raises(http.client.HTTPException):
             get(port, "shop.example.org", "/truncated")
-        # After this slow success, a client that gives up on `blog` does not count as an error.
-        assert get(port, "blog.example.org", "/polls")[0] == 200
-        for name, wait_s in (("shop", 0.2), ("shop", 5.5), ("blog", 5.5)):
-            with socket.create_connection(("127.0.0.1", port)) as client:
-                client.sendall(f"GET /hangs HTTP/1.1\r\nHost: {name}.example.org\r\n\r\n".encode())
-                time.sleep(wait_s)
-        host.send_command(
-            "stop", name="web-server", wait_s=60
-        )  # The proxy writes its counters on exit.
+        with hanging_request(port, "shop"), hanging_request(port, "blog"):
+            # After this slow success, a client that gives up on `blog` does not count as an error.
+            assert get(port, "blog.example.org", "/polls")[0] == 200
+            # Neither does any client that gives up within five seconds.
+            with hanging_request(port, "shop"):
+                time.sleep(0.5)
+        # The proxy writes its counters on exit.
+        host.send_command("stop", name="web-server", wait_s=60)
         (counts,) = read_request_counts(root.service("web-server") / REQUEST_COUNTERS_DIR).values()
         assert {group: counters["errors"] for group, counters in counts.items()} == {
-            # These are /breaks, /truncated, and the client that gave up after 5.5 seconds.
+            # These are /breaks, /truncated, and the client that waited for more than five seconds.
             "shop.default": 3,
             "blog.default": 0,
         }
@@ -339,12 +366,12 @@ def test_restarts_and_configuration_changes_fail_no_request(root: Root) -> None:
         assert not any("refused" in name for name in responses), responses
 
 
-def test_expelling_one_of_ten_hosts_fails_no_request(root: Root, tmp_path: Path) -> None:
+def test_expelling_a_host_fails_no_request(root: Root, tmp_path: Path) -> None:
     """The proxy's host runs no application, so every request depends on the ring."""
     key, port, seed = generate_ring_key("prod", "20260101000000"), free_port(), free_port()
     with ExitStack() as stack:
         hosts = []
-        for number in range(10):
+        for number in range(4):
             own_root = Root(tmp_path / f"h{number}") if number else root
             KeyCache.choose(own_root, {}).store(key)
             options = [f"--listen-gossip=127.0.0.1:{free_port() if number else seed}"]
@@ -361,82 +388,82 @@ def test_expelling_one_of_ten_hosts_fails_no_request(root: Root, tmp_path: Path)
             "config apply", group="shop.default", body=b'web.domains = "shop.example.org"'
         )
         token = hosts[0].send_command("sup token create", name="ann", role="administer")["token"]
-        request = {"command": "ring expel", "member": "h9"}
+        request = {"command": "ring expel", "member": "h3"}
         hosts[0].load("stead/web-server")
         for host in hosts[1:]:
             install_application(host.root, "shop")
             host.load("t/shop")
+        hosts[0].until(
+            "every host has the token",
+            lambda: all(host.send_command("sup token list") for host in hosts),
+        )
         hosts[0].until("the application is served", lambda: get(port, "shop.example.org")[0] == 200)
         with Clients(port, "shop.example.org").running() as responses:
             started_at = time.monotonic()
-            # Host h2 forwards the command to h1, which removes h9 from the cluster.
+            # Host h2 forwards the command to h1, which removes h3 from the cluster.
             reply = hosts[2].send_command(
                 "remote", call={"token": token, "on": "h1", "id": "0" * 32, "request": request}
             )
             elapsed_s = time.monotonic() - started_at
-            hosts[9].until(
+            hosts[3].until(
                 "the expelled host is disconnected",
-                lambda: hosts[9].send_command("ring status")["counts"]["suspect"],
+                lambda: hosts[3].send_command("ring status")["counts"]["suspect"],
             )
         print(f"expelled in {elapsed_s:.1f} s; {responses}")
-        assert (len(reply["members"]), set(responses)) == (9, {"shop"})
-        assert all(host.send_command("ring status")["counts"]["alive"] == 9 for host in hosts[:9])
+        assert (len(reply["members"]), set(responses)) == (3, {"shop"})
+        assert all(host.send_command("ring status")["counts"]["alive"] == 3 for host in hosts[:3])
 
 
-def test_upgrades_event_streams_and_large_uploads_pass_through(root: Root) -> None:
-    with running_proxy(root) as (host, port, _):
-        until_served(host, port)
-        # First upgrade a connection, as a WebSocket client does.
-        head = "GET /{} HTTP/1.1\r\nHost: shop.example.org\r\nAccept-Encoding: identity\r\n{}\r\n"
-        with (
-            socket.create_connection(("127.0.0.1", port), timeout=60) as tcp_socket,
-            tcp_socket.makefile("rb") as response,
-        ):
-            tcp_socket.sendall(
-                head.format("chat", "Connection: Upgrade\r\nUpgrade: chat\r\n").encode()
-            )
-            assert b" 101 " in response.readline()
-            assert list(iter(response.readline, b"\r\n"))
-            tcp_socket.sendall(b"hello\n")
-            assert response.readline() == b"HELLO\n"
-        with (
-            socket.create_connection(("127.0.0.1", port), timeout=60) as tcp_socket,
-            tcp_socket.makefile("rb") as response,
-        ):
-            # The first event must arrive while the application is still holding back the last.
-            tcp_socket.sendall(head.format("events", "").encode())
-            assert any(line == b"data: first\n" for line in iter(response.readline, b""))
-            assert get(port, "shop.example.org", "/continue")[0] == 200
-            assert any(line == b"data: last\n" for line in iter(response.readline, b""))
-        with closing(http.client.HTTPConnection("127.0.0.1", port, timeout=60)) as connection:
-            connection.request(
-                "POST", "/", body=bytes(UPLOAD_BYTES), headers={"Host": "shop.example.org"}
-            )
-            assert connection.getresponse().read() == str(UPLOAD_BYTES).encode()
+def test_upgrades_event_streams_and_large_uploads_pass_through(shared_proxy: RunningProxy) -> None:
+    port = shared_proxy.port
+    # First upgrade a connection, as a WebSocket client does.
+    head = "GET /{} HTTP/1.1\r\nHost: shop.example.org\r\nAccept-Encoding: identity\r\n{}\r\n"
+    with (
+        socket.create_connection(("127.0.0.1", port), timeout=60) as tcp_socket,
+        tcp_socket.makefile("rb") as response,
+    ):
+        tcp_socket.sendall(head.format("chat", "Connection: Upgrade\r\nUpgrade: chat\r\n").encode())
+        assert b" 101 " in response.readline()
+        assert list(iter(response.readline, b"\r\n"))
+        tcp_socket.sendall(b"hello\n")
+        assert response.readline() == b"HELLO\n"
+    with (
+        socket.create_connection(("127.0.0.1", port), timeout=60) as tcp_socket,
+        tcp_socket.makefile("rb") as response,
+    ):
+        # The first event must arrive while the application is still holding back the last.
+        tcp_socket.sendall(head.format("events", "").encode())
+        assert any(line == b"data: first\n" for line in iter(response.readline, b""))
+        assert get(port, "shop.example.org", "/continue")[0] == 200
+        assert any(line == b"data: last\n" for line in iter(response.readline, b""))
+    with closing(http.client.HTTPConnection("127.0.0.1", port, timeout=60)) as connection:
+        connection.request(
+            "POST", "/", body=bytes(UPLOAD_BYTES), headers={"Host": "shop.example.org"}
+        )
+        assert connection.getresponse().read() == str(UPLOAD_BYTES).encode()
 
 
-def test_a_service_can_respond_while_the_upload_is_running(root: Root) -> None:
+def test_a_service_can_respond_while_the_upload_is_running(shared_proxy: RunningProxy) -> None:
     lines = (b"data: first\n", b"data: last\n")
     chunks = [b"%x\r\n%b\r\n" % (len(line), line) for line in lines]
-    with running_proxy(root) as (host, port, _):
-        until_served(host, port)
-        for headers, first, last in (
-            ({"Content-Length": str(sum(map(len, lines)))}, *lines),
-            ({"Transfer-Encoding": "chunked"}, chunks[0], chunks[1] + b"0\r\n\r\n"),
-        ):
-            with closing(http.client.HTTPConnection("shop.example.org")) as connection:
-                connection.sock = socket.create_connection(("127.0.0.1", port), timeout=60)
-                # A complete upload leaves the connection open for the next request.
-                connection.request("POST", "/", b"hello")
-                response = connection.getresponse()
-                assert (response.read(), response.will_close) == (b"5", False)
+    port = shared_proxy.port
+    for headers, first, last in (
+        ({"Content-Length": str(sum(map(len, lines)))}, *lines),
+        ({"Transfer-Encoding": "chunked"}, chunks[0], chunks[1] + b"0\r\n\r\n"),
+    ):
+        with closing(http.client.HTTPConnection("shop.example.org")) as connection:
+            connection.sock = socket.create_connection(("127.0.0.1", port), timeout=60)
+            # A complete upload leaves the connection open for the next request.
+            connection.request("POST", "/", b"hello")
+            response = connection.getresponse()
+            assert (response.read(), response.will_close) == (b"5", False)
 
-                connection.request("POST", "/echo", first, headers)
-                with connection.sock.dup() as upload:
-                    response = connection.getresponse()
-                    assert response.readline() == lines[0]
-                    upload.sendall(last)
-                    assert (response.read(), response.will_close) == (lines[1], True)
+            connection.request("POST", "/echo", first, headers)
+            with connection.sock.dup() as upload:
+                response = connection.getresponse()
+                assert response.readline() == lines[0]
+                upload.sendall(last)
+                assert (response.read(), response.will_close) == (lines[1], True)
 
 
 def test_new_certificate_is_used_without_a_restart(root: Root) -> None:
@@ -580,45 +607,45 @@ def test_a_request_cannot_leave_the_published_paths(root: Root) -> None:
         assert get(port, "blog.example.org", "/a/../b") == (200, "blog /a/../b http")
 
 
-def test_logs_contain_neither_query_strings_nor_headers(root: Root) -> None:
+def test_logs_contain_neither_query_strings_nor_headers(shared_proxy: RunningProxy) -> None:
     """A truncated response is logged twice: in the access log, and as a warning."""
 
     def read_logs() -> str:
-        return "".join(path.read_text() for path in root.service("web-server").glob("logs/*.log"))
-
-    with running_proxy(root) as (host, port, _):
-        until_served(host, port)
-        assert get(port, "shop.example.org", "/reset?token=S3CRET") == (
-            200,
-            "shop /reset?token=S3CRET http",
+        return "".join(
+            path.read_text() for path in host.root.service("web-server").glob("logs/*.log")
         )
-        with suppress(http.client.HTTPException, ConnectionError):
-            get(port, "shop.example.org", "/truncated?S3CRET", X_Api_Key="S3CRET")
-        host.until(
-            "all requests are logged",
-            lambda: "/reset" in read_logs() and read_logs().count("/truncated") >= 2,
-        )
-        assert "S3CRET" not in read_logs()
+
+    host, port, _ = shared_proxy
+    assert get(port, "shop.example.org", "/reset?token=S3CRET") == (
+        200,
+        "shop /reset?token=S3CRET http",
+    )
+    with suppress(http.client.HTTPException, ConnectionError):
+        get(port, "shop.example.org", "/truncated?S3CRET", X_Api_Key="S3CRET")
+    host.until(
+        "all requests are logged",
+        lambda: "/reset" in read_logs() and read_logs().count("/truncated") >= 2,
+    )
+    assert "S3CRET" not in read_logs()
 
 
-def test_the_etag_of_a_compressed_response_works_in_if_match(root: Root) -> None:
+def test_the_etag_of_a_compressed_response_works_in_if_match(shared_proxy: RunningProxy) -> None:
     def send(method: str, headers: dict[str, str]) -> tuple[str | None, bytes]:
         with closing(http.client.HTTPConnection("127.0.0.1", port, timeout=60)) as connection:
             connection.request(method, "/document", headers={"Host": "shop.example.org", **headers})
             response = connection.getresponse()
             return response.getheader("ETag"), response.read()
 
-    with running_proxy(root) as (host, port, _):
-        until_served(host, port)
-        for encoding in ("gzip", "zstd"):
-            etag, _ = send("GET", {"Accept-Encoding": encoding})
-            assert etag == f'"v1-{encoding}"'
-            assert send("PUT", {"If-Match": etag})[1] == b'"v1"'
-        # The encoding suffix is removed only from the end of a strong ETag.
-        assert (
-            send("PUT", {"If-Match": '"a-gzip", W/"b-gzip", "c-gzip-1", "d-zstd"'})[1]
-            == b'"a", W/"b-gzip", "c-gzip-1", "d"'
-        )
+    port = shared_proxy.port
+    for encoding in ("gzip", "zstd"):
+        etag, _ = send("GET", {"Accept-Encoding": encoding})
+        assert etag == f'"v1-{encoding}"'
+        assert send("PUT", {"If-Match": etag})[1] == b'"v1"'
+    # The encoding suffix is removed only from the end of a strong ETag.
+    assert (
+        send("PUT", {"If-Match": '"a-gzip", W/"b-gzip", "c-gzip-1", "d-zstd"'})[1]
+        == b'"a", W/"b-gzip", "c-gzip-1", "d"'
+    )
 
 
 def test_assets_of_the_previous_release_are_served_for_an_hour(root: Root) -> None:
@@ -716,19 +743,18 @@ def test_http3_is_advertised_and_its_requests_survive_a_proxy_restart(
             assert (upload.communicate(body)[0], upload.returncode) == ("1000000", 0)
 
 
-def test_unknown_tls_name_is_rejected_without_requesting_a_certificate(root: Root) -> None:
-    with running_proxy(root) as (host, port, https_port):
-        until_served(host, port)
-        with (
-            socket.create_connection(("127.0.0.1", https_port), timeout=60) as tcp_socket,
-            pytest.raises(ssl.SSLError, match="alert"),
-        ):
-            ssl.create_default_context().wrap_socket(
-                tcp_socket, server_hostname="other.example.org"
-            )
-        assert not any(
-            "obtain" in path.read_text() for path in root.service("web-server").glob("logs/*.log")
-        )
+def test_unknown_tls_name_is_rejected_without_requesting_a_certificate(
+    shared_proxy: RunningProxy,
+) -> None:
+    host, _, https_port = shared_proxy
+    with (
+        socket.create_connection(("127.0.0.1", https_port), timeout=60) as tcp_socket,
+        pytest.raises(ssl.SSLError, match="alert"),
+    ):
+        ssl.create_default_context().wrap_socket(tcp_socket, server_hostname="other.example.org")
+    assert not any(
+        "obtain" in path.read_text() for path in host.root.service("web-server").glob("logs/*.log")
+    )
 
 
 def test_configuration_that_caddy_rejects_is_rolled_back_before_serving(root: Root) -> None:

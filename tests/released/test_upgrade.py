@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import inspect
 import itertools
 import json
 import os
@@ -9,19 +10,22 @@ import shutil
 import subprocess
 from collections.abc import Iterator, Mapping
 from contextlib import ExitStack, contextmanager
+from functools import partial
 from pathlib import Path
 
 import pytest
 
+from hart.keys.cache import KeyCache
 from hart.root import Root
-from tests.support.paths import PROJECT
+from tests.support.build_cache import build_once
 from tests.support.ports import free_port
-from tests.support.released.releases import RELEASES, STEAD, extract_release, write_python_wrapper
+from tests.support.released.locked_hosts import CURRENT, Installations
+from tests.support.released.releases import RELEASES, STEAD
+from tests.support.supervisor.real_depot import KEY
 from tests.support.supervisor.real_supervisor import install_package, run_supervisor
 
 pytestmark = [pytest.mark.slow, pytest.mark.timeout(600)]
 
-CURRENT = "present"
 TOML_PLAN = (
     '[package]\nname = "NAME"\nversion = "1"\norigin = "t"\n[service]\nuser = "root"\n'
     'group = "root"\n'
@@ -81,57 +85,66 @@ def running(python: str, *arguments: str) -> Iterator[None]:
 
 
 @pytest.fixture(scope="module")
-def pythons(
-    request: pytest.FixtureRequest, tmp_path_factory: pytest.TempPathFactory
-) -> dict[str, str]:
-    """Map each release, and the current version, to its Python interpreter."""
-    directory = tmp_path_factory.mktemp("code")
-    released = {
-        release: write_python_wrapper(
-            extract_release(release, directory), directory / f"python-{release}"
-        )
-        for release in getattr(request, "param", RELEASES)
-    }
-    return released | {CURRENT: write_python_wrapper(PROJECT, directory / "python")}
+def pythons(tmp_path_factory: pytest.TempPathFactory) -> Installations:
+    return Installations(tmp_path_factory.mktemp("code"))
+
+
+def build_packages(version: str, pythons: Mapping[str, str], work: Path, destination: Path) -> None:
+    """Build every plan with one version of Stead, and copy the packages to `destination`."""
+    root = Root(work / "root")
+    KeyCache(root.keys).store_pair(KEY)
+    env = {"STEAD_ROOT": str(root.path), "HOME": str(work)}
+    for kind, plan in PLANS.items():
+        name = f"{kind}-{version}"
+        for path, text in {**FILES, **plan}.items():
+            file = work / name / path
+            file.parent.mkdir(parents=True, exist_ok=True)
+            file.write_text(text.replace("NAME", name))
+        stead(pythons[version], "pkg", "build", name, cwd=work, **env)
+    for artifact in root.artifacts.glob("*.hart"):
+        shutil.copy(artifact, destination)
+
+
+def get_released_packages(release: str, pythons: Mapping[str, str], work: Path) -> list[Path]:
+    """Return the packages that a release builds. They are cached, since a release never changes."""
+    inputs = [release, repr((PLANS, FILES)), KEY.public.text(), inspect.getsource(build_packages)]
+    build = partial(build_packages, release, pythons, work)
+    return sorted(build_once("released-packages", lambda: inputs, build).iterdir())
 
 
 @pytest.fixture(scope="module")
-def build_root(pythons: Mapping[str, str], tmp_path_factory: pytest.TempPathFactory) -> Path:
-    """Build every plan with every version, and return the root that contains the packages."""
-    work = tmp_path_factory.mktemp("built")
-    env = {"STEAD_ROOT": str(work / "root"), "HOME": str(work)}
-    stead(pythons[CURRENT], "origin", "key", "generate", "t", cwd=work, **env)
-    for version, python in pythons.items():
-        for kind, plan in PLANS.items():
-            name = f"{kind}-{version}"
-            for path, text in {**FILES, **plan}.items():
-                file = work / name / path
-                file.parent.mkdir(parents=True, exist_ok=True)
-                file.write_text(text.replace("NAME", name))
-            stead(python, "pkg", "build", name, cwd=work, **env)
-    return work / "root"
+def current_packages(
+    pythons: Mapping[str, str], tmp_path_factory: pytest.TempPathFactory
+) -> list[Path]:
+    destination = tmp_path_factory.mktemp("packages")
+    build_packages(CURRENT, pythons, tmp_path_factory.mktemp("build"), destination)
+    return sorted(destination.iterdir())
 
 
 @pytest.mark.parametrize(
-    ("release", "pythons"),
+    ("release", "built_by"),
     [
         *(pytest.param(release, RELEASES, id=release) for release in RELEASES),
         # `make test` runs this case, which omits the packages of the other releases.
         pytest.param("89ebd8b4", ["89ebd8b4"], id="newest-only"),
     ],
-    indirect=["pythons"],
-    scope="module",
 )
 def test_upgrade_and_downgrade_restart_no_service(
-    release: str, pythons: Mapping[str, str], build_root: Path, tmp_path: Path
+    release: str,
+    built_by: list[str],
+    pythons: Mapping[str, str],
+    current_packages: list[Path],
+    tmp_path: Path,
 ) -> None:
     """This holds regardless of which version built or started the service.
 
     It includes services with binds or a changed configuration, and running one-off jobs.
     """
     root = Root(tmp_path / "root")
-    shutil.copytree(build_root / "cache/keys", root.path / "cache/keys")
-    artifacts = sorted((build_root / "cache/artifacts").glob("*.hart"))
+    KeyCache(root.keys).store(KEY.public)
+    artifacts = list(current_packages)
+    for version in built_by:
+        artifacts += get_released_packages(version, pythons, tmp_path / version)
     stead(
         pythons[release],
         "pkg",
@@ -140,7 +153,7 @@ def test_upgrade_and_downgrade_restart_no_service(
         f"--root={root.path}",
         cwd=tmp_path,
     )
-    names = [f"{kind}-{version}" for version in pythons for kind in PLANS]
+    names = [f"{kind}-{version}" for version in (*built_by, CURRENT) for kind in PLANS]
 
     def switch_to(version: str) -> None:
         python = pythons[version]

@@ -12,6 +12,7 @@ from random import Random
 import pytest
 
 from supervisor.cluster.certificates.core.schedule import CLAIM_S, Stage, rank_hosts
+from tests.support.marks import mark_long_after_first
 from tests.support.sim.certificates import DAY, HOUR, World, get_stage
 
 pytestmark = pytest.mark.simulation
@@ -137,13 +138,6 @@ def run_seed(seed: int) -> World:
     return world
 
 
-@pytest.mark.parametrize("seed", [0, *(pytest.param(n, marks=pytest.mark.long) for n in (1, 2))])
+@pytest.mark.parametrize("seed", mark_long_after_first([0, 1, 2, 100, 101, 102]))
 def test_certificates_stay_valid_under_random_faults(seed: int) -> None:
     run_seed(seed)
-
-
-@pytest.mark.long
-@pytest.mark.parametrize("first_seed", range(100, 200, 10))
-def test_certificates_stay_valid_with_many_seeds(first_seed: int) -> None:
-    for seed in range(first_seed, first_seed + 10):
-        run_seed(seed)

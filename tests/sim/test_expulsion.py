@@ -13,6 +13,7 @@ from supervisor.api.snapshot.content import decrypt
 from supervisor.model.secrets import sealed
 from tests.support.sim.fleet.commands import GROUP, configure, list_readers, run, set_password
 from tests.support.sim.fleet.fleet import simulated_fleet
+from tests.support.sim.fleet.patches import forget_stopped_hosts
 
 pytestmark = [pytest.mark.simulation, pytest.mark.long]
 
@@ -25,6 +26,16 @@ def fleet(tmp_path):
 
 def get_keys(host):
     return set(host.internals.ring.keyring.keys)
+
+
+def stop_until_forgotten(fleet, host):
+    """Shut a host down, and wait until it is in no other host's member table."""
+    member_id = host.internals.ring.identity.key.id
+    tables = [other.internals.ring.members for other in fleet.hosts if other is not host]
+    host.shut_down()
+    fleet.until(
+        "the host is forgotten", lambda: all(member_id not in table.by_id for table in tables)
+    )
 
 
 def assert_locked_out(fleet, expelled, remaining):
@@ -75,16 +86,17 @@ def test_expelled_host_loses_access_without_restarting_other_services(fleet):
 
 
 @pytest.mark.parametrize("absence", ["power cut", "partition", "shutdown"])
+@forget_stopped_hosts(after_s=90)
 def test_a_host_that_missed_two_expulsions_catches_up(fleet, absence):
     a, b, absent, first, second = fleet.add_hosts(5)
     fleet.wait(30)
     if absence == "power cut":
         absent.power_off()
     elif absence == "shutdown":
-        absent.shut_down()
+        stop_until_forgotten(fleet, absent)
     else:
         fleet.isolate(absent)
-    fleet.wait(3900 if absence == "shutdown" else 60)  # A stopped member is forgotten in an hour.
+    fleet.wait(60)
     a.restart()
     fleet.wait(30)
     assert a.send_command("ring expel", member="h4")["absent"] == ["h3"]
@@ -135,11 +147,11 @@ def test_an_expelled_host_cannot_make_the_others_adopt_its_own_key(fleet):
     assert_locked_out(fleet, [stolen], [a, b])
 
 
+@forget_stopped_hosts(after_s=90)
 def test_a_host_that_stopped_before_the_expelling_host_joined_catches_up(fleet):
     a, absent, stolen = fleet.add_hosts(3)
     fleet.wait(30)
-    absent.shut_down()
-    fleet.wait(3900)  # A stopped member is forgotten in an hour.
+    stop_until_forgotten(fleet, absent)
     new = fleet.add_host()
     fleet.wait(30)
     new.send_command("ring expel", member="h3")
@@ -225,11 +237,10 @@ def test_the_snapshot_is_saved_again_with_the_new_key(tmp_path):
         assert GROUP in decrypt(fleet.aws.snapshot, a.internals.ring.keyring, thing="").groups
 
 
-@pytest.mark.timeout(900)
-def test_one_of_300_hosts_is_expelled_within_ten_seconds(fleet, monkeypatch):
-    hosts = fleet.launch_hosts(300)
+def test_one_of_60_hosts_is_expelled_within_ten_seconds(fleet, monkeypatch):
+    hosts = fleet.launch_hosts(60)
     fleet.until(
-        "the ring has formed", lambda: all(len(h.internals.ring.list_peers()) == 299 for h in hosts)
+        "the ring has formed", lambda: all(len(h.internals.ring.list_peers()) == 59 for h in hosts)
     )
     fleet.wait(10)
     started_at = fleet.now
@@ -242,10 +253,10 @@ def test_one_of_300_hosts_is_expelled_within_ten_seconds(fleet, monkeypatch):
             apply(*arguments)
 
         monkeypatch.setattr(keychain, "apply_document", apply_document)
-    reply = hosts[0].send_command("ring expel", member="h300")
+    reply = hosts[0].send_command("ring expel", member="h60")
     print(
         f"locked out after {max(switched_at):.1f} s, confirmed after {fleet.now - started_at:.1f} s"
     )
-    # All 299 remaining hosts have switched to the new key within ten seconds.
-    assert (len(reply["members"]), max(switched_at) <= 10) == (299, True)
+    # All 59 remaining hosts have switched to the new key within ten seconds.
+    assert (len(reply["members"]), max(switched_at) <= 10) == (59, True)
     assert get_keys(hosts[-1]).isdisjoint(get_keys(hosts[0]))

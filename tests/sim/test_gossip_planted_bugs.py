@@ -40,6 +40,12 @@ def test_random_seeds_detect_the_planted_bug(bug: Bug) -> None:
     assert detect_with_seeds(bug)
 
 
+@pytest.mark.long
+@pytest.mark.parametrize("seed", sorted({bug.first_seed for bug in BUGS} - {None}))
+def test_seed_that_detects_a_bug_passes_without_the_bug(seed: int) -> None:
+    run_seed(seed)
+
+
 def test_original_code_is_restored_after_planting() -> None:
     first_run = run_seed(2)
     with plant_bug(BUGS[0]):

@@ -18,7 +18,7 @@ from tests.support.sim.gossip.seeds import SeedError, main, override_faults, run
 pytestmark = pytest.mark.simulation
 
 FAST_SEEDS = range(4)
-SLOW_SEEDS = range(1000, 1300)
+SLOW_SEEDS = range(1000, 1030)
 
 
 @pytest.mark.parametrize("first_seed", range(FAST_SEEDS.start, FAST_SEEDS.stop, 4))

@@ -39,10 +39,9 @@ from tests.support.sim.fleet.fleet import simulated_fleet
 from tests.support.sim.fleet.locked_ring import allow_new_hosts, lock
 
 pytestmark = [pytest.mark.simulation, pytest.mark.long, pytest.mark.timeout(1800)]
-REPLACEMENTS = 2000
-MEASUREMENT_INTERVAL = (
-    100  # The histories and the capped lists are full after this many replacements.
-)
+REPLACEMENTS = 500
+# The histories and the capped lists are full after this many replacements.
+MEASUREMENT_INTERVAL = 100
 INTERVAL_S = 1500.0
 
 

@@ -19,8 +19,9 @@ def test_lease_has_one_holder_and_tokens_increase() -> None:
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("first_seed", mark_long_after_first(range(1000, 1080, 4)))
+@pytest.mark.parametrize("first_seed", mark_long_after_first(range(1000, 1012, 4)))
 def test_lease_has_one_holder_with_many_seeds(first_seed: int) -> None:
+    """`make change-seeds` runs thousands of seeds."""
     for seed in range(first_seed, first_seed + 4):
         run_seed(seed)
 

@@ -25,6 +25,7 @@ from tests.support.sim.fleet.locked_ring import (
     lock,
     people,
 )
+from tests.support.sim.fleet.patches import forget_stopped_hosts
 
 __all__ = ["fleet", "people"]
 pytestmark = [pytest.mark.simulation, pytest.mark.long]
@@ -58,6 +59,7 @@ def assert_refused(host, *arguments, error=ConflictError):
     assert list_documents(host) == documents
 
 
+@forget_stopped_hosts(after_s=90)
 def test_hosts_that_the_ring_has_forgotten_keep_their_permits(fleet, people):
     a, early = start_web(fleet)
     lock(a, people, "ann", "bob")
@@ -68,8 +70,7 @@ def test_hosts_that_the_ring_has_forgotten_keep_their_permits(fleet, people):
     fleet.wait(5)
     for host in (early, late):
         host.shut_down()
-    fleet.wait(3700)  # A stopped member is forgotten in an hour.
-    assert len(list(a.internals.ring.members)) == 1
+    fleet.until("both hosts are forgotten", lambda: len(a.internals.ring.members) == 1)
     people.log_in("ann")
     lock(a, people, "ann")
     lock(a, people, "ann", "cy")

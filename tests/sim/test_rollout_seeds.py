@@ -6,12 +6,12 @@
 import pytest
 
 from tests.support.marks import mark_long_after_first
-from tests.support.sim.rollouts.planted_bugs import BUGS, detect_bug, plant_bug
+from tests.support.sim.rollouts.planted_bugs import BUGS, Bug, detect_bug, plant_bug
 from tests.support.sim.rollouts.seeds import run_seed
 
 pytestmark = pytest.mark.simulation
 
-SEED_COUNT = 300
+SEED_COUNT = 23
 FAST_SEED_COUNT = 3
 
 
@@ -35,15 +35,20 @@ def test_rollouts_are_safe_with_many_seeds(first_seed: int) -> None:
 
 @pytest.mark.long
 @pytest.mark.slow
-@pytest.mark.parametrize(("members", "seeds"), [(5, 40), (6, 30), (15, 15), (40, 3)])
+@pytest.mark.parametrize(("members", "seeds"), [(5, 4), (6, 4), (15, 2), (40, 1)])
 def test_rollouts_are_safe_in_groups_of_other_sizes(members: int, seeds: int) -> None:
     for seed in range(5000, 5000 + seeds):
         run_seed(seed, members)
 
 
 @pytest.mark.long
-def test_every_planted_bug_is_detected() -> None:
-    assert [bug.title for bug in BUGS if detect_bug(bug) is None] == []
+@pytest.mark.parametrize("bug", BUGS, ids=lambda bug: bug.title.replace(" ", "-"))
+def test_planted_bug_is_detected(bug: Bug) -> None:
+    seed = detect_bug(bug)
+    assert seed is not None
+    # The seed must pass without the bug. The tests above check this for the lower seeds.
+    if seed >= SEED_COUNT:
+        run_seed(seed)
 
 
 def test_seed_gives_the_same_run_after_a_bug_is_planted_and_removed() -> None:

@@ -10,9 +10,11 @@ from pathlib import Path
 from typing import Any
 
 from hart.root import Root
+from supervisor.base.control.client import UnavailableError
 from tests.support.ports import free_port
 from tests.support.supervisor.real_depot import TestDepot
 from tests.support.supervisor.real_supervisor import RealSupervisor, run_supervisor
+from tests.support.waiting import until
 
 GROUP = "web.default"
 FIRST, SECOND, THIRD = (f"t/web/1.0/2026010100000{number}" for number in (1, 2, 3))
@@ -80,4 +82,10 @@ class Ring:
                 host.send_command("deploy status", group=GROUP)["open"] for host in self.hosts
             )
 
-        self.hosts[0].until(f"all hosts run {ident}: {self.status().get('because')}", all_run)
+        until(
+            f"all hosts run {ident}",
+            all_run,
+            retry_on=(UnavailableError,),
+            interval_s=0.2,
+            details=self.status,
+        )

@@ -64,7 +64,12 @@ class Fleet:
         self, what: str, condition: Callable[[], object], *, within_s: float = DEADLINE_S
     ) -> None:
         until(
-            what, condition, within_s=within_s, retry_on=(SteadError,), details=self.format_status
+            what,
+            condition,
+            within_s=within_s,
+            retry_on=(SteadError,),
+            interval_s=0.1,
+            details=self.format_status,
         )
 
     def wait_for_rollout(

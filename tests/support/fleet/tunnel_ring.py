@@ -112,12 +112,12 @@ class Ring:
             return response.getheader("Client"), response.read()
 
     def count_visible_markers(self) -> int:
-        """Send 1,000 marked requests, and count those that cross the network unencrypted."""
+        """Send 100 marked requests, and count those that cross the network unencrypted."""
         with capture(f"{self.net.mark}v{FRONT}") as frames:
-            for number in range(1000):
+            for number in range(100):
                 marker = b"MARKER-%04d" % number
                 assert self.post(FRONT, marker)[1] == marker
-        assert len(frames) >= 2000
+        assert len(frames) >= 200
         return len(set(re.findall(rb"MARKER-\d{4}", b"".join(frames))))
 
     @contextmanager

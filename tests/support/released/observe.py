@@ -12,6 +12,7 @@ from __future__ import annotations
 import json
 import os
 import shutil
+import subprocess
 import sys
 import tempfile
 import urllib.error
@@ -20,7 +21,7 @@ from pathlib import Path
 from typing import Any
 
 from tests.support import forked
-from tests.support.fleet.demo_stages import CommandResult, DemoScenario
+from tests.support.fleet.demo_stages import CommandResult
 from tests.support.paths import PROJECT
 from tests.support.ports import free_port
 from tests.support.waiting import until
@@ -106,8 +107,22 @@ def describe_type(value: Any) -> str:
     )
 
 
-class ForkedScenario(DemoScenario):
-    """A scenario that runs its commands as forks of the test process, for speed."""
+class ForkedScenario:
+    """Commands and servers that run as forks of the test process, with their files in `home`."""
+
+    def __init__(self, home: Path) -> None:
+        self.home = home
+        self.children: list[forked.Forked] = []
+
+    def close(self) -> None:
+        while self.children:
+            child = self.children.pop()
+            child.terminate()
+            try:
+                child.wait(timeout=60)
+            except subprocess.TimeoutExpired:
+                child.kill()
+                child.wait()
 
     def command(self, *args: str, env: dict[str, str], stdin: str = "") -> CommandResult:
         inherited = {
@@ -126,7 +141,7 @@ class ForkedScenario(DemoScenario):
         }
         with (self.home / log).open("wb") as out:
             child = forked.start(args, inherited | env, out.fileno())
-        self.children.append(child)  # type: ignore[arg-type]  # It acts like a Popen.
+        self.children.append(child)
         return child
 
     def ok(self, *args: str, env: dict[str, str], stdin: str = "") -> CommandResult:
@@ -140,8 +155,8 @@ class ForkedScenario(DemoScenario):
 class Observer(ForkedScenario):
     """A command runner that records the shape of each result in `shapes`."""
 
-    def __post_init__(self) -> None:
-        super().__post_init__()
+    def __init__(self, home: Path) -> None:
+        super().__init__(home)
         self.shapes: dict[str, dict[str, Any]] = {
             "commands": {},
             "exit": {},

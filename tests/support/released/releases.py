@@ -6,6 +6,7 @@ A release is identified by its commit or tag. Every supported release has a file
 
 from __future__ import annotations
 
+import inspect
 import shlex
 import subprocess
 import sys
@@ -13,42 +14,54 @@ from pathlib import Path
 
 import pytest
 
+from tests.support.build_cache import build_once
 from tests.support.paths import PROJECT
 
 RECORDINGS_DIR = PROJECT / "tests/released"
 RELEASES = sorted(path.stem.partition("-")[2] for path in RECORDINGS_DIR.glob("surface-*.jsonl"))
 FIRST = "79fb560"  # This release supports neither Stead's package format nor rollout alarms.
 STEAD = ("-P", "-c", "import stead; stead.main()")  # -P ignores the current directory.
+GIT = ("git", "-C", str(PROJECT))
 # Releases up to ef783e63 have `stead.py` instead of the packages `stead` and `steadlib`.
 SOURCE_PATHS = ("stead.py", "stead", "steadlib", "hart", "depot", "builder", "supervisor")
 
 
 def extract_release(release: str, directory: Path) -> Path:
-    """Extract a release's source from git and return its directory.
+    """Copy a release's source and bytecode into `directory`, and return the path of the copy.
 
     Skip the test if the git history lacks the commit.
     """
-    git = ("git", "-C", str(PROJECT))
     listing = subprocess.run(
-        [*git, "ls-tree", "--name-only", release, *SOURCE_PATHS],
+        [*GIT, "ls-tree", "--name-only", release, *SOURCE_PATHS],
         capture_output=True,
         text=True,
         check=False,
     )
     if listing.returncode != 0:
         pytest.skip(f"this checkout does not have the history up to {release}")
-    archive = subprocess.run(
-        [*git, "archive", release, *listing.stdout.split()], capture_output=True, check=True
+    paths = listing.stdout.split()
+    cached = build_once(
+        "released-sources",
+        lambda: [release, *paths, sys.version, inspect.getsource(compile_release)],
+        lambda entry: compile_release(release, paths, entry / release),
     )
-    code = directory / release
+    # The bytecode stays valid because the copy keeps the modification times.
+    subprocess.run(["cp", "-a", cached / release, directory], check=True)
+    return directory / release
+
+
+def compile_release(release: str, paths: list[str], code: Path) -> None:
+    """Extract a release's source from git into `code`, and compile its modules."""
+    archive = subprocess.check_output([*GIT, "archive", release, *paths])
     code.mkdir()
-    subprocess.run(["tar", "-x", "-C", str(code)], input=archive.stdout, check=True)
+    subprocess.run(["tar", "-x", "-C", code], input=archive, check=True)
+    # Bytecode in the directory of a plan would become part of its package.
+    subprocess.run([sys.executable, "-m", "compileall", "-q", "-x", "/plans/", code], check=True)
     if release == FIRST:
         # This release reads its version from the installed metadata, which would otherwise be ours.
         metadata = code / "stead-0.1.0.dist-info"
         metadata.mkdir()
         (metadata / "METADATA").write_text("Metadata-Version: 2.1\nName: stead\nVersion: 0.1.0\n")
-    return code
 
 
 def write_python_wrapper(code: Path, program: Path) -> str:

@@ -4,7 +4,8 @@ Each bug replaces a snippet in the source of one production function. If that so
 planting fails, and the bug must be adapted rather than removed.
 
 A bug is detected by a random seed or a scenario file. A scenario must violate an invariant or miss
-a condition; a different trace is not enough.
+a condition; a different trace is not enough. Other exceptions do not count, because they may
+only mean that the mutation uses a name that no longer exists.
 """
 
 from __future__ import annotations
@@ -84,20 +85,19 @@ def detect_with_scenario(bug: Bug, scenario: str) -> str:
             trace = run_scenario(text)
         except InvariantError as violation:
             return str(violation)
-        except Exception as error:  # noqa: BLE001 - Any exception counts as detection.
-            return f"{type(error).__name__}: {error}"
     return next((line for line in trace.splitlines() if line.startswith("NOT ")), "")
 
 
 def detect_with_seeds(bug: Bug) -> str:
-    """Run seeds with the bug, and return the first failure, or "" if all pass."""
+    """Run seeds with the bug, and return the first violated invariant, or "" if there is none."""
     first = bug.first_seed or 0
     with plant_bug(bug):
         for seed in range(first, first + SEEDS_MAX):
             try:
                 run_seed(seed)
             except SeedError as failure:
-                return str(failure).splitlines()[0]
+                if isinstance(failure.__cause__, InvariantError):
+                    return str(failure).splitlines()[0]
     return ""
 
 
