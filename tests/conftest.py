@@ -56,7 +56,7 @@ def pytest_configure(config: pytest.Config) -> None:
     signal.signal(signal.SIGINT, signal.default_int_handler)
     config.stash[ISOLATION] = create_isolation()
     os.environ["STEAD_IMAGE_BUILDER"] = "none"  # Tests that need a builder select their own.
-    if config.getoption("suite") == "fast" and is_tmpfs_usable():
+    if (suite := config.getoption("suite")) and is_tmpfs_usable(SUITES[suite].temporary_gib):
         os.environ.setdefault("PYTEST_DEBUG_TEMPROOT", str(TMPFS))
 
 

@@ -20,11 +20,13 @@ class Suite:
     `paths` holds directories, files, test functions and single test cases below tests/. `dist` is
     xdist's scheduler: `loadfile` lets the tests of a file share its fixtures, and `load` runs them
     in parallel. With `shards`, each worker is a separate pytest that collects only its own files.
+    Temporary files are kept in memory if /dev/shm has `temporary_gib` of free space.
     """
 
     paths: tuple[str, ...]
     workers: int = 4
     dist: str = "loadfile"
+    temporary_gib: int = 8
 
 
 def name_files(directory: str, *names: str) -> tuple[str, ...]:
@@ -33,7 +35,7 @@ def name_files(directory: str, *names: str) -> tuple[str, ...]:
 
 SUITES = {
     # `make test` runs the first two.
-    "fast": Suite(("",), workers=3, dist="shards"),
+    "fast": Suite(("",), workers=3, dist="shards", temporary_gib=1),
     "core": Suite(
         (
             *("sim", "steadlib", "stead", "e2e/test_tutorials.py"),
@@ -55,10 +57,9 @@ SUITES = {
             *("supervisor", "e2e", "sim"),
             "e2e/test_tutorials.py::test_tutorial_prints_the_documented_output[first-rollout]",
         ),
-        workers=3,
     ),
-    "plans": Suite(("plans", "supervisor/api/backing_services"), workers=2),
-    "project": Suite(("e2e/projects", "stead/project"), workers=3, dist="load"),
+    "plans": Suite(("plans", "supervisor/api/backing_services"), workers=3, dist="load"),
+    "project": Suite(("e2e/projects", "stead/project"), workers=5, dist="load", temporary_gib=16),
     "aws": Suite(("stead/aws", "steadlib/clouds", "supervisor/clouds", "e2e/test_ec2_example.py")),
     "released": Suite(("released",), dist="load"),
     # Each guest needs 1 GiB and one core.

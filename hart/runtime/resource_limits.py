@@ -174,4 +174,4 @@ def format_amount(name: str, number: float) -> str:
     """Format the value of a limit so that `parse_amount` can parse it."""
     if name in SIZE_SETTINGS and number >= KIB:
         return format_size(number, precise=True)
-    return f"{number:g}"
+    return f"{number:.15g}"

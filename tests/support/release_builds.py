@@ -51,22 +51,6 @@ def build_current() -> Path:
     )
 
 
-def build_backdated(committed_at: str) -> Path:
-    """Return a release of the working tree with one changed comment and another commit time."""
-
-    def build(entry: Path) -> None:
-        with TemporaryDirectory() as directory:
-            subprocess.run(["cp", "-a", *SOURCES, directory], cwd=PROJECT, check=True)
-            script = f"""echo '# backdated' >> supervisor/daemon.py
-                git init --quiet
-                export GIT_COMMITTER_DATE={committed_at}
-                git -c user.name=t -c user.email=t@example.org commit -q --allow-empty -m old"""
-            subprocess.run(["sh", "-ec", script], cwd=directory, check=True)
-            run_release_script(Path(directory), entry)
-
-    return build_once(KIND, lambda: [committed_at, *describe_inputs(*SOURCES)], build)
-
-
 def build_released(commit: str) -> Path:
     """Return what the release script of an earlier commit builds."""
 

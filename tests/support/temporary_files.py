@@ -1,4 +1,4 @@
-"""Helpers for temporary directories. The fast suite uses a tmpfs, where `fsync` is free."""
+"""Helpers for temporary directories. The suites prefer a tmpfs, where `fsync` is free."""
 
 from __future__ import annotations
 
@@ -6,10 +6,9 @@ import os
 from pathlib import Path
 
 TMPFS = Path("/dev/shm")
-MIN_FREE_BYTES = 1 << 30  # The fast suite uses about a tenth of this.
 
 
-def is_tmpfs_usable(path: Path = TMPFS) -> bool:
+def is_tmpfs_usable(needed_gib: int, path: Path = TMPFS) -> bool:
     """Return whether the tmpfs is writable, large enough, and allows executables.
 
     Containers often limit it to 64 MiB, and some systems mount it with `noexec`.
@@ -21,7 +20,7 @@ def is_tmpfs_usable(path: Path = TMPFS) -> bool:
     return (
         os.access(path, os.W_OK)
         and not stats.f_flag & os.ST_NOEXEC
-        and stats.f_bavail * stats.f_frsize >= MIN_FREE_BYTES
+        and stats.f_bavail * stats.f_frsize >= needed_gib << 30
     )
 
 

@@ -223,6 +223,9 @@ class Aws:
         self.call_counts[permission] += 1
         try:
             response: dict[str, Any] = await call()
+        except StopAsyncIteration:
+            self.call_counts[permission] -= 1  # A paginator sends no request after its last page.
+            raise
         except exceptions.ClientError as error:
             self.call_counts[permission] += _count_retries(error.response)
             details = error.response.get("Error", {})

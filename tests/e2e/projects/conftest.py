@@ -11,6 +11,7 @@ from tests.support import debian, release_builds
 from tests.support.certificates import pebble
 from tests.support.lab.lab import PACKAGES, Lab, create_lab, find_skip_reason
 from tests.support.lab.laptop import Laptop
+from tests.support.lab.unpacked_bundle import unpack_bundle
 
 
 @pytest.fixture(scope="session")
@@ -45,6 +46,16 @@ def lab(system: Path, tmp_path: Path) -> Iterator[Lab]:
 
 
 @pytest.fixture
-def ann(lab: Lab, release: Path, tmp_path: Path) -> Laptop:
-    """Return the laptop of Ann, the developer who runs the `stead` commands."""
-    return Laptop(lab, release, tmp_path / "ann")
+def ann(lab: Lab, release: Path, tmp_path: Path, request: pytest.FixtureRequest) -> Laptop:
+    """Return the laptop of Ann, the developer who runs the `stead` commands.
+
+    To save time, her hosts get an unpacked bundle and her database servers are already built,
+    unless the test is marked `cold`.
+    """
+    if request.node.get_closest_marker("cold"):
+        return Laptop(lab, release, tmp_path / "ann")
+    bundle = unpack_bundle(release)
+    lab.layers.insert(0, bundle.layer)
+    laptop = Laptop(lab, bundle.release, tmp_path / "ann")
+    laptop.uses_cached_servers = True
+    return laptop

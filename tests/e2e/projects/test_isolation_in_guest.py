@@ -34,7 +34,7 @@ from tests.support.machines.image import Platform, build_image
 from tests.support.network_isolation import capture, entered
 from tests.support.waiting import until
 
-pytestmark = [pytest.mark.slow, pytest.mark.network, pytest.mark.timeout(2800)]
+pytestmark = [pytest.mark.slow, pytest.mark.network, pytest.mark.cold, pytest.mark.timeout(2800)]
 ECHO_PORT = 7000
 # This sends 1,000 marked lines to the application, and one to the public address as a control.
 SEND_MARKERS = r"""

@@ -12,7 +12,7 @@ import pytest
 from tests.support.lab.lab import Lab
 from tests.support.lab.laptop import Laptop, format_host_options
 
-pytestmark = [pytest.mark.slow, pytest.mark.network, pytest.mark.timeout(1400)]
+pytestmark = [pytest.mark.slow, pytest.mark.network, pytest.mark.cold, pytest.mark.timeout(1400)]
 # Runs `stead` as if the packages and the last check were more than a day old.
 NEXT_DAY = (
     "import stead; from stead.project.steps import refresh; refresh.CHECK_PERIOD_S = 0; "

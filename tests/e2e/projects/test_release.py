@@ -20,7 +20,7 @@ from tests.support.lab.laptop import APPLICATIONS
 from tests.support.paths import PROJECT
 from tests.support.tutorials import OWN_HOSTS_TUTORIAL, parse_shell_blocks, run_tutorial
 
-pytestmark = [pytest.mark.slow, pytest.mark.network, pytest.mark.timeout(1400)]
+pytestmark = [pytest.mark.slow, pytest.mark.network, pytest.mark.cold, pytest.mark.timeout(1400)]
 
 MINIMAL_LAPTOP = ("git", "make", "gcc", "python3-venv", "pipx", "openssh-client", "apt")
 

@@ -30,6 +30,7 @@ from tests.support.waiting import until
 pytestmark = [pytest.mark.slow, pytest.mark.network, pytest.mark.timeout(1400)]
 
 
+@pytest.mark.cold
 def test_up_resumes_after_being_killed_at_any_step(ann: Laptop, lab: Lab) -> None:
     """Each run is killed shortly after it prints a progress message that no earlier run printed."""
     hosts, seen = lab.boot(2), set[str]()

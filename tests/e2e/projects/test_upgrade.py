@@ -27,7 +27,7 @@ from tests.support.released.recordings import RECORDINGS
 from tests.support.released.releases import RECORDINGS_DIR
 from tests.support.released.stored import extract
 
-pytestmark = [pytest.mark.slow, pytest.mark.network, pytest.mark.timeout(1400)]
+pytestmark = [pytest.mark.slow, pytest.mark.network, pytest.mark.cold, pytest.mark.timeout(1400)]
 DOMAIN = "greeter.test"
 
 

@@ -162,6 +162,7 @@ def check_generated_values(ann: Laptop, lab: Lab, host: str) -> None:
     check()
 
 
+@pytest.mark.cold
 def test_logins_with_tcsh_and_restricted_sudo(ann: Laptop, lab: Lab) -> None:
     if (tcsh := shutil.which("tcsh")) is None:
         pytest.skip("needs tcsh")

@@ -82,14 +82,12 @@ def test_invalid_amount_is_rejected(name: str, value: object, message: str) -> N
 
 @given(st.sampled_from(LIMITS), st.floats(0, 1))
 def test_formatted_amount_round_trips(name: str, fraction: float) -> None:
-    ceiling = 1e12 if name in ("memory", "core") else 999_999  # The next test has a larger count.
-    number = MINIMUMS[name] + fraction * (min(MAXIMUMS[name], ceiling) - MINIMUMS[name])
+    number = MINIMUMS[name] + fraction * (min(MAXIMUMS[name], 1e12) - MINIMUMS[name])
     number = number if name == "cpu" else float(int(number))
     parsed = parse_amount(name, format_amount(name, number), subject="it")
     assert parsed == pytest.approx(number, rel=1e-3)
 
 
-@pytest.mark.xfail(raises=FormatError, reason="format_amount returns 1.04858e+06")
 def test_a_count_above_one_million_round_trips() -> None:
     assert parse_amount("nofile", format_amount("nofile", 2**20), subject="it") == 2**20
 

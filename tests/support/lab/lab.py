@@ -34,7 +34,7 @@ ROUTER = "192.0.2.1"
 BOOT = r"""
 root=$1/root
 mount --make-rprivate /
-mount -t overlay -o "lowerdir=$2,upperdir=$1/changes,workdir=$1/work,volatile" overlay "$root"
+mount -t overlay -o "lowerdir=$2,upperdir=$1/changes,workdir=$1/work,volatile,redirect_dir=on" overlay "$root"
 [ ! -d "$1/disk" ] || { mkdir -p "$root/hab"; mount --bind "$1/disk" "$root/hab"; }
 mount -t proc proc "$root/proc"
 mount --bind -o ro "$root/proc/sys" "$root/proc/sys"
@@ -107,6 +107,7 @@ class Lab:
 
     def __init__(self, folder: Path, system: Path, network: int, authority: Pebble) -> None:
         self.folder, self.system, self.authority = folder, system, authority
+        self.layers = [system]  # The read-only directories that form a host's disk, top first.
         self._id = f"{os.getpid()}-{network}"
         self.network = Path(f"/proc/{network}/ns/net")
         self.nsenter = ["nsenter", f"--net={self.network}"]
@@ -121,6 +122,8 @@ class Lab:
         (folder / "known_hosts").write_text(f"* {host_key}")
         (folder / "ssh_config").write_text(
             f"IdentityFile {folder}/key\nUserKnownHostsFile {folder}/known_hosts\nBatchMode yes\n"
+            # These take far less CPU time than the defaults.
+            "KexAlgorithms curve25519-sha256\nCiphers aes128-gcm@openssh.com\n"
         )
         # Outside the lab's network, this wrapper reports a jump host in `ssh -G`, so that Stead
         # does not try to connect to the hosts' addresses directly.
@@ -211,7 +214,8 @@ class Lab:
         namespaces = "unshare --net --pid --mount --ipc --uts --cgroup --fork --kill-child"
         start = f'echo $$ > {self._get_cgroup(name)}/cgroup.procs; exec {namespaces} sh -ec "$@"'
         with (host_dir / "log").open("wb") as log:
-            argv = ["sh", "-ec", start, "sh", BOOT, "sh", host_dir, self.system, first_boot]
+            layers = ":".join(map(str, self.layers))
+            argv = ["sh", "-ec", start, "sh", BOOT, "sh", host_dir, layers, first_boot]
             process = subprocess.Popen(
                 [*self.nsenter, *argv], stdin=subprocess.DEVNULL, stdout=log, stderr=log
             )

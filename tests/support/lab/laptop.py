@@ -17,6 +17,7 @@ from typing import Any
 from supervisor.base import clock
 from tests.support import forked
 from tests.support.lab.lab import Lab
+from tests.support.lab.server_builds import build_servers
 from tests.support.paths import PROJECT
 from tests.support.scramble import unscramble
 
@@ -63,7 +64,18 @@ class Laptop:
             "PATH": f"{lab.folder / 'bin'}:{os.environ['PATH']}",
         }
         self.all_output = ""  # The output of all commands so far.
+        self.uses_cached_servers = False
         self._program = [forked.STEAD]
+
+    def _add_cached_servers(self) -> None:
+        """Before the first build, provide the database servers that the project's files name."""
+        root = self.home / "data/stead/root"
+        if not self.uses_cached_servers or root.exists():
+            return
+        text = "".join(path.read_text() for path in self.folder.glob("**/*.toml"))
+        if servers := [name for name in ("mariadb", "postgresql", "redis") if name in text]:
+            root.parent.mkdir(mode=0o700, parents=True, exist_ok=True)
+            subprocess.run(["cp", "-a", build_servers(self.folder.name, servers), root], check=True)
 
     def enter_lab_network(self) -> Laptop:
         """Run later commands inside the lab's network, where no package index is reachable."""
@@ -134,6 +146,8 @@ class Laptop:
         self, *args: str, stdin: str = "", code: int = 0, program: Sequence[str] = ()
     ) -> subprocess.CompletedProcess[str]:
         """Run `stead`, assert that it exits with `code`, and return the result."""
+        self._add_cached_servers()
+        started_at = time.monotonic()
         result = subprocess.run(
             [*(program or self._program), *args],
             cwd=self.folder,
@@ -145,7 +159,8 @@ class Laptop:
         )
         result.stdout, result.stderr = unscramble(result.stdout), unscramble(result.stderr)
         self.all_output += result.stderr + result.stdout
-        print(f"$ stead {' '.join(args)}\n{result.stderr}{result.stdout}", flush=True)
+        print(f"$ stead {' '.join(args)}  # {time.monotonic() - started_at:.0f} s")
+        print(result.stderr + result.stdout, flush=True)
         assert result.returncode == code, result.stderr + result.stdout
         return result
 

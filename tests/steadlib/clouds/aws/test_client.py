@@ -50,7 +50,6 @@ def test_all_pages_are_fetched(aws):
     assert aws.calls["ec2:DescribeInstances"] == 2
 
 
-@pytest.mark.xfail(strict=True, reason="iter_pages also counts the end of the iteration as a call")
 def test_each_page_counts_as_one_call(aws):
     _, calls = list_two_pages()
     assert calls["ec2:DescribeInstances"] == 2
