@@ -1,6 +1,6 @@
 """Compares `stead set --from` for many variables with the same command for one variable.
 
-Requires root and `make release`. The deploying machine and the hosts share this machine's CPUs.
+Requires root. The deploying machine and the hosts share this machine's CPUs.
 """
 
 from __future__ import annotations
@@ -16,10 +16,9 @@ sys.path.insert(0, str(Path(__file__).resolve().parents[1]))
 
 from benchmarks.quick import parse_arguments
 from benchmarks.report.figure import record
-from tests.support import debian
+from tests.support import debian, release_builds
 from tests.support.lab.lab import PACKAGES, create_lab, find_skip_reason
 from tests.support.lab.laptop import Laptop, format_host_options
-from tests.support.paths import PROJECT
 
 
 def time_import(laptop: Laptop, environment: str, count: int) -> float:
@@ -45,7 +44,11 @@ def measure(laptop: Laptop, hosts: list[str], count: int, pairs: int) -> list[tu
 
 def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__)
-    parser.add_argument("--release", type=Path, default=PROJECT / "dist")
+    parser.add_argument(
+        "--release",
+        type=Path,
+        help="the output of `make release`; by default, the working tree is built",
+    )
     parser.add_argument(
         "--system", type=Path, help="the root directory of an existing minimal Debian system"
     )
@@ -56,19 +59,17 @@ def main() -> None:
         "--healthy-for", default="10s", help="the health-check period of the project"
     )
     options = parse_arguments(parser, pairs=1, variables=3, healthy_for="1s")
-    if skip_reason := find_skip_reason() or (
-        ""
-        if (options.release / "SHA256SUMS").exists()
-        else f"no release was found in {options.release}; run `make release` first"
-    ):
-        print(skip_reason, file=sys.stderr)
-        sys.exit(0 if options.quick else 1)
+    if options.release and not (options.release / "SHA256SUMS").exists():
+        sys.exit(f"no release was found in {options.release}; run `make release` first")
+    if skip_reason := find_skip_reason():
+        sys.exit(skip_reason)
+    release = options.release or release_builds.build_current()
     with tempfile.TemporaryDirectory(prefix="stead-set-") as name:
         directory = Path(name)
         system = options.system or debian.minimal_system(*PACKAGES)
         (directory / "lab").mkdir()
         with create_lab(directory / "lab", system) as network:
-            laptop = Laptop(network, options.release.absolute(), directory / "laptop")
+            laptop = Laptop(network, release.absolute(), directory / "laptop")
             laptop.create("greeter", f'healthy-for = "{options.healthy_for}"\n')
             pairs = measure(laptop, network.boot(options.hosts), options.variables, options.pairs)
     record("Run time of `stead set --from` with one variable", (one for one, _ in pairs), "s")

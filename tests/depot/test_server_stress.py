@@ -33,14 +33,14 @@ from tests.support.depot.postgres import Database
 from tests.support.depot.process import create_depot_token
 from tests.support.depot.running_depot import ident_params
 from tests.support.depot.tcp_relay import TcpRelay
+from tests.support.seeds import scale_seeds
 from tests.support.waiting import until_async
 
 pytestmark = [pytest.mark.slow, pytest.mark.timeout(900), pytest.mark.asyncio]
 _numbers = count()
 KILLS = RACES = 50  # Per test run.
-# STEAD_TEST_DEPOT_SEEDS=20 gives 1,000 kills or races for each scenario.
-SEED_COUNT = int(os.environ.get("STEAD_TEST_DEPOT_SEEDS", "1"))
-EACH_SEED = pytest.mark.parametrize("seed", range(SEED_COUNT))
+# STEAD_TEST_SEED_MULTIPLIER=20 gives 1,000 kills or races for each scenario.
+EACH_SEED = pytest.mark.parametrize("seed", scale_seeds(range(1)))
 # Backdate deletions so that servers remove the deleted packages' files at startup.
 BACKDATE_SQL = "UPDATE {}deleted_packages SET deleted_us = 0 WHERE collected = 0"
 

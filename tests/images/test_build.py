@@ -48,6 +48,7 @@ from tests.support.packages.oci_archive import (
     make_layer,
     symlink,
 )
+from tests.support.seeds import scale_seeds
 from tests.support.waiting import until
 
 pytestmark = [
@@ -330,7 +331,7 @@ def describe_tree(root: Path) -> dict[Path, tuple]:
     return entries
 
 
-@pytest.mark.parametrize("seed", range(30))
+@pytest.mark.parametrize("seed", scale_seeds(range(30)))
 def test_flattening_gives_the_same_tree_as_umoci(tools, tmp_path, seed) -> None:
     layers, layout = generate_layers(random.Random(seed)), Layout()
     name = {"annotations": {"org.opencontainers.image.ref.name": "latest"}}

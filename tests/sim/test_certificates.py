@@ -13,6 +13,7 @@ import pytest
 
 from supervisor.cluster.certificates.core.schedule import CLAIM_S, Stage, rank_hosts
 from tests.support.marks import mark_long_after_first
+from tests.support.seeds import scale_seeds
 from tests.support.sim.certificates import DAY, HOUR, World, get_stage
 
 pytestmark = pytest.mark.simulation
@@ -138,6 +139,6 @@ def run_seed(seed: int) -> World:
     return world
 
 
-@pytest.mark.parametrize("seed", mark_long_after_first([0, 1, 2, 100, 101, 102]))
+@pytest.mark.parametrize("seed", mark_long_after_first(scale_seeds(range(6))))
 def test_certificates_stay_valid_under_random_faults(seed: int) -> None:
     run_seed(seed)

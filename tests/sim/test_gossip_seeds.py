@@ -7,18 +7,20 @@ if the members do not converge within 100 protocol periods after the faults end.
 import os
 import subprocess
 import sys
+from dataclasses import fields
 
 import pytest
 
 from tests.support.marks import mark_long_after_first
 from tests.support.paths import PROJECT
+from tests.support.seeds import scale_seeds
 from tests.support.sim.gossip.faults import Faults, draw_faults
 from tests.support.sim.gossip.seeds import SeedError, main, override_faults, run_seed
 
 pytestmark = pytest.mark.simulation
 
 FAST_SEEDS = range(4)
-SLOW_SEEDS = range(1000, 1030)
+SLOW_SEEDS = scale_seeds(range(1000, 1030))
 
 
 @pytest.mark.parametrize("first_seed", range(FAST_SEEDS.start, FAST_SEEDS.stop, 4))
@@ -35,6 +37,14 @@ def test_rings_are_safe_with_many_seeds(first_seed: int) -> None:
     """Use tests/support/sim/gossip/seeds.py to run tens of thousands of seeds."""
     for seed in range(first_seed, first_seed + 10):
         run_seed(seed)
+
+
+def test_the_seeds_draw_every_kind_of_fault() -> None:
+    runs = [draw_faults(seed) for seed in SLOW_SEEDS]
+    for field in fields(Faults):
+        assert any(getattr(faults, field.name) for faults in runs), field.name
+    # Only an encrypted ring has a key to rotate.
+    assert any(faults.rotation and faults.encrypted for faults in runs)
 
 
 def test_ring_without_faults_converges_immediately() -> None:

@@ -26,6 +26,11 @@ def test_lease_has_one_holder_with_many_seeds(first_seed: int) -> None:
         run_seed(seed)
 
 
+def test_lease_is_safe_with_a_single_elector() -> None:
+    """None of the seeds above starts with only one elector."""
+    run_seed(1015, count=1)
+
+
 @pytest.mark.slow
 def test_every_planted_bug_is_detected() -> None:
     assert [bug.title for bug in BUGS if detect_bug(bug) is None] == []

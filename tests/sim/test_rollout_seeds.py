@@ -6,6 +6,7 @@
 import pytest
 
 from tests.support.marks import mark_long_after_first
+from tests.support.seeds import scale_seeds
 from tests.support.sim.rollouts.planted_bugs import BUGS, Bug, detect_bug, plant_bug
 from tests.support.sim.rollouts.seeds import run_seed
 
@@ -35,10 +36,17 @@ def test_rollouts_are_safe_with_many_seeds(first_seed: int) -> None:
 
 @pytest.mark.long
 @pytest.mark.slow
-@pytest.mark.parametrize(("members", "seeds"), [(5, 4), (6, 4), (15, 2), (40, 1)])
-def test_rollouts_are_safe_in_groups_of_other_sizes(members: int, seeds: int) -> None:
-    for seed in range(5000, 5000 + seeds):
-        run_seed(seed, members)
+@pytest.mark.parametrize(
+    ("members", "seed"),
+    [
+        (members, seed)
+        for members, seed_count in ((5, 4), (6, 4), (15, 2), (40, 1))
+        # Seed 5002 adds reboots, 5003 adds lost hosts, and 5005 adds alarms.
+        for seed in scale_seeds(range(5002, 5002 + seed_count))
+    ],
+)
+def test_rollouts_are_safe_in_groups_of_other_sizes(members: int, seed: int) -> None:
+    run_seed(seed, members)
 
 
 @pytest.mark.long

@@ -11,6 +11,8 @@ ALLOWED = {
     "tests/hart/template/test_habitat.py": "Habitat's own program is not on PATH",
     # One test needs the cross compiler to be absent.
     "tests/builder/execution/cross_compilation/test_cross_build.py": "this host has the compiler",
+    # An unprivileged container has read-only cgroups.
+    "tests/supervisor/holder/test_cgroup.py": "no cgroup hierarchy is writable",
 }
 
 

@@ -14,6 +14,7 @@ from hart.keys.cache import KeyCache, generate_signing_pair
 from hart.root import Root
 from tests.support.builder.repository import Repository
 from tests.support.builder.workshop import HOST_ENV
+from tests.support.seeds import scale_seeds
 
 PLANS = {
     "app/habitat/plan.toml": """
@@ -168,7 +169,8 @@ SLOW = (pytest.mark.slow, pytest.mark.timeout(900))  # The limit also makes thes
 
 
 @pytest.mark.parametrize(
-    ("seed", "steps"), [(0, 8), *(pytest.param(seed, STEPS, marks=SLOW) for seed in (1, 2, 3))]
+    ("seed", "steps"),
+    [(0, 8), *(pytest.param(seed, STEPS, marks=SLOW) for seed in scale_seeds(range(1, 4)))],
 )
 def test_a_cached_build_equals_a_clean_build(tmp_path: Path, seed: int, steps: int) -> None:
     history = History(tmp_path, seed)

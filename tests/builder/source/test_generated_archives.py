@@ -14,6 +14,7 @@ from builder.source.unpack import unpack
 from steadlib.errors import BuildError, FormatError
 from steadlib.files import walk
 from tests.support.builder.tar_files import member, write_tar
+from tests.support.seeds import scale_seeds
 
 NAMES = ("a", "b", "canary")
 ZIP_MODES = {tarfile.REGTYPE: 0o100644, tarfile.DIRTYPE: 0o40755, tarfile.SYMTYPE: 0o120777}
@@ -68,7 +69,10 @@ def describe_outside(top: Path, destination: Path) -> dict[str, object]:
 @pytest.mark.filterwarnings("ignore:Duplicate name")
 @pytest.mark.parametrize(
     ("seed", "count"),
-    [(0, 200), pytest.param(1, 2000, marks=pytest.mark.slow)],
+    [
+        (0, 200),
+        *(pytest.param(seed, 2000, marks=pytest.mark.slow) for seed in scale_seeds(range(1, 2))),
+    ],
 )
 def test_nothing_outside_the_destination_changes(tmp_path: Path, seed: int, count: int) -> None:
     """Each pair of archives shares a source directory, so the second meets the first's links."""

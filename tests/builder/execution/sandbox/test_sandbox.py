@@ -14,6 +14,7 @@ import os
 import shutil
 import socket
 import subprocess
+from dataclasses import replace
 from pathlib import Path
 
 import pytest
@@ -36,12 +37,34 @@ pytestmark = [
     pytest.mark.slow,
     pytest.mark.skipif(not HAS_SANDBOX, reason="bubblewrap cannot be used here"),
 ]
-CONNECT = "python3 -c 'import socket; socket.create_connection((\"192.0.2.1\", 80), 1)'"
 
 
 @pytest.fixture
 def workshop(tmp_path: Path) -> Workshop:
     return Workshop(tmp_path)
+
+
+@pytest.fixture
+def read_only_dir(workshop: Workshop, tmp_path: Path) -> Path:
+    """Return a host directory that the sandbox mounts read-only, because its `bin` is on PATH."""
+    directory = tmp_path / "tool"
+    (directory / "bin").mkdir(parents=True)
+    environ = {"PATH": f"{workshop.options.environ['PATH']}:{directory}/bin"}
+    workshop.options = replace(workshop.options, environ=environ)
+    return directory
+
+
+def format_network_attempt() -> str:
+    """Return a command that tries to connect, but only from the sandbox's own network namespace.
+
+    In the test's namespace, the command succeeds without sending anything.
+    """
+    test_namespace = Path("/proc/thread-self/ns/net").stat().st_ino
+    return (
+        "python3 -c 'import os, socket\n"
+        f'if os.stat("/proc/self/ns/net").st_ino != {test_namespace}:\n'
+        '    socket.create_connection(("192.0.2.1", 80), 1)\''
+    )
 
 
 def write_build_plan(workshop: Workshop, build: str, settings: str = "network = false") -> Path:
@@ -64,11 +87,18 @@ def test_reading_signing_keys_is_blocked_and_reported(workshop: Workshop) -> Non
         workshop.build(write_build_plan(workshop, f"cat {workshop.keys.path}/*.key"))
 
 
-def test_writing_to_host_or_plan_directory_is_blocked_and_reported(workshop: Workshop) -> None:
-    with pytest.raises(BuildError, match="tried to write to /usr/planted"):
-        workshop.build(write_build_plan(workshop, "touch /usr/planted"))
+def test_writing_to_host_or_plan_directory_is_blocked_and_reported(
+    workshop: Workshop, read_only_dir: Path
+) -> None:
+    with pytest.raises(BuildError, match=f"tried to write to {read_only_dir}/x"):
+        workshop.build(write_build_plan(workshop, f"touch {read_only_dir}/x"))
     with pytest.raises(BuildError, match=r"tried to write to .*/plan/x"):
         workshop.build(write_build_plan(workshop, 'touch "$plan_dir/x"'))
+
+
+def test_system_directories_are_mounted_read_only(workshop: Workshop) -> None:
+    step = "python3 -c 'import os; assert os.statvfs(\"/usr\").f_flag & os.ST_RDONLY'"
+    workshop.build(write_build_plan(workshop, step))
 
 
 @pytest.mark.skipif(os.geteuid() != 0, reason="only root owns the devices")
@@ -92,21 +122,17 @@ def test_network_access_is_blocked_and_reported(
     workshop: Workshop, capsys: pytest.CaptureFixture[str]
 ) -> None:
     with pytest.raises(BuildError, match="tried to use the network"):
-        workshop.build(write_build_plan(workshop, CONNECT))
+        workshop.build(write_build_plan(workshop, format_network_attempt()))
     assert "step build tried to use the network" in capsys.readouterr().err
 
 
 def test_legacy_plan_is_retried_with_network_access(
     workshop: Workshop, capsys: pytest.CaptureFixture[str]
 ) -> None:
-    """The retry starts in fresh directories. Later builds have network access from the start.
-
-    The step tries to connect only if its routing table is empty, that is, while it is offline.
-    """
+    """The retry starts in fresh directories. Later builds have network access from the start."""
     plan_dir = write_build_plan(
         workshop,
-        'echo x >>"$plan_dir/runs"; test ! -e y; touch y; test "$(wc -l </proc/net/route)" -gt 1 '
-        f"|| {CONNECT}",
+        f'echo x >>"$plan_dir/runs"; test ! -e y; touch y; {format_network_attempt()}',
         "",
     )
     workshop.build(plan_dir)
@@ -118,17 +144,14 @@ def test_legacy_plan_is_retried_with_network_access(
 
 
 def test_only_legacy_plan_may_write_to_the_host(
-    workshop: Workshop, tmp_path: Path, capsys: pytest.CaptureFixture[str]
+    workshop: Workshop, read_only_dir: Path, capsys: pytest.CaptureFixture[str]
 ) -> None:
-    tool = tmp_path / "tool"
-    (tool / "bin").mkdir(parents=True)
-    environ = {"PATH": f"{workshop.options.environ['PATH']}:{tool}/bin"}  # steps see it, read-only
-    step = f'touch "{tool}/new"'
+    step = f'touch "{read_only_dir}/new"'
     with pytest.raises(BuildError, match="tried to write to"):
-        workshop.build(write_build_plan(workshop, step), environ=environ)
-    workshop.build(write_build_plan(workshop, step, ""), environ=environ)
+        workshop.build(write_build_plan(workshop, step))
+    workshop.build(write_build_plan(workshop, step, ""))
     assert "Retrying the build without the sandbox" in capsys.readouterr().err
-    assert (tool / "new").exists()
+    assert (read_only_dir / "new").exists()
 
 
 @pytest.fixture
@@ -233,9 +256,9 @@ def test_build_paths_user_and_hostname_are_reproducible(tmp_path: Path) -> None:
 @pytest.mark.parametrize(
     ("build", "limit", "message"),
     [
-        ("fork() { sleep 30 & fork; }; fork", "pids = 40", "ran 40 processes at once"),
+        ("for _ in $(seq 100); do sleep 30 & done; wait", "pids = 40", "ran 40 processes at once"),
         ("head -c 40M /dev/zero >big; sleep 30", 'disk = "10 MiB"', "wrote more than 10 MiB"),
-        ("yes", 'output = "2 MiB"', "printed more than 2 MiB"),
+        ("yes | head -c 20M || true; sleep 30", 'output = "2 MiB"', "printed more than 2 MiB"),
         (
             "python3 -c 'x = b\"x\" * 90_000_000; import time; time.sleep(30)'",
             'memory = "50 MiB"',
@@ -294,7 +317,9 @@ do_install() { echo small >"$pkg_prefix/small"; }
 """
 
 
-def test_plan_sh_is_sandboxed_including_its_top_level_code(workshop: Workshop) -> None:
+def test_plan_sh_is_sandboxed_including_its_top_level_code(
+    workshop: Workshop, read_only_dir: Path
+) -> None:
     secret = workshop.base / "secret.tar"
     subprocess.run(["tar", "-cf", secret, "-C", workshop.base, "keys"], check=True)
     for name, text, message in (
@@ -308,7 +333,11 @@ def test_plan_sh_is_sandboxed_including_its_top_level_code(workshop: Workshop) -
             f'do_build() {{ ln -s {secret} "$HAB_CACHE_SRC_PATH/x.tar"; unpack_file x.tar; }}',
             "x.tar",
         ),
-        ("write", "do_build() { touch /usr/planted; }", "tried to write to /usr/planted"),
+        (
+            "write",
+            f"do_build() {{ touch {read_only_dir}/x; }}",
+            f"tried to write to {read_only_dir}/x",
+        ),
     ):
         with pytest.raises(SteadError, match=message):
             workshop.build(
@@ -321,7 +350,7 @@ def test_plan_sh_is_sandboxed_including_its_top_level_code(workshop: Workshop) -
 def test_plan_sh_gets_network_access_unless_build_toml_disables_it(
     workshop: Workshop, capsys: pytest.CaptureFixture[str]
 ) -> None:
-    text = SHELL_PLAN + f'do_build() {{ test "$(wc -l </proc/net/route)" -gt 1 || {CONNECT}; }}\n'
+    text = SHELL_PLAN + f"do_build() {{ {format_network_attempt()}; }}\n"
     workshop.build(workshop.plan(text, file="plan.sh"))
     assert "set network = true in build.toml next to plan.sh" in capsys.readouterr().err
     with pytest.raises(BuildError, match="tried to use the network"):

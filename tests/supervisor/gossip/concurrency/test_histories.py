@@ -13,6 +13,7 @@ from supervisor.gossip.concurrency import reconciler, sets
 from supervisor.gossip.concurrency.lineage import Lineage, parse_version
 from supervisor.gossip.concurrency.versions import read_current
 from tests.support.ring.replica import Replica, converge
+from tests.support.seeds import scale_seeds
 
 VALUE_KEYS = ("group/web.default/config", "group/web.default/file/a", "ring/join-rules")
 TOKENS_KEY = "ring/operators"
@@ -139,9 +140,10 @@ def test_no_write_is_lost_and_nothing_revoked_returns():
 
 
 @pytest.mark.slow
-def test_more_histories():
+@pytest.mark.parametrize("first_seed", scale_seeds(range(10, 310, 100)))
+def test_more_histories(first_seed):
     """Run three times as many seeds as the next test needs to detect every planted fault."""
-    run_histories(range(10, 310))
+    run_histories(range(first_seed, first_seed + 100))
 
 
 @pytest.mark.slow

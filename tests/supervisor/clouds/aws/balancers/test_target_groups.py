@@ -115,18 +115,17 @@ def test_registered_target_is_not_registered_again(aws, group):
 
 
 def test_targets_of_one_host_share_a_health_request(aws, group):
-
     async def scenario(host):
         registrars = []
         for port in (1, 2, 3):
             registrars.append(host.make_registrar(memory=TargetStore(), port=port))
-            host.port = port
             await register_until_healthy(registrars[-1])
+        host.groups.clear_cached_readings()
         aws.calls.clear()
-        await asyncio.gather(*(registrar.register() for registrar in registrars))
+        return await asyncio.gather(*(registrar.register() for registrar in registrars))
 
-    run(scenario)
-    assert aws.calls["elasticloadbalancing:DescribeTargetHealth"] <= 1
+    assert [result.ok for result in run(scenario)] == [True, True, True]
+    assert aws.calls["elasticloadbalancing:DescribeTargetHealth"] == 1
 
 
 def test_the_port_that_was_registered_is_deregistered(aws, group):
