@@ -79,3 +79,12 @@ def test_a_changed_source_changes_the_hash(tmp_path, change):
     before = hash_files(tmp_path, "source")
     change(file)
     assert hash_files(tmp_path, "source") != before
+
+
+def test_the_hash_includes_linked_directories(tmp_path):
+    for name in ("source", "hooks"):
+        (tmp_path / name).mkdir()
+    (tmp_path / "source/hooks").symlink_to("../hooks")
+    before = hash_files(tmp_path, "source")
+    (tmp_path / "hooks/run").write_text("a")
+    assert hash_files(tmp_path, "source") != before

@@ -33,13 +33,14 @@ jobs:
     container:
       image: golang:bookworm
       options: --privileged --init --cgroupns=host --shm-size=2g --volume /tmp --volume /cache
-    timeout-minutes: ${{ matrix.suite == 'project' && 300 || 120 }}
+    timeout-minutes: 300
     strategy:
       fail-fast: false
       matrix:
         suite: ${{ fromJSON(needs.list.outputs.suites) }}
     env:
       XDG_CACHE_HOME: /cache
+      STEAD_TEST_SEED_MULTIPLIER: 10
       PYTEST_ADDOPTS: --hypothesis-profile=long --hypothesis-seed=${{ github.run_number }}
     steps:
       - uses: actions/checkout@v4
@@ -54,6 +55,8 @@ jobs:
       # Ubuntu's kernel otherwise denies the build sandbox to unprivileged users.
       - run: sysctl kernel.apparmor_restrict_unprivileged_userns=0
       - run: make test-${{ matrix.suite }} SEED=${{ github.run_number }}
+      - if: matrix.suite == 'plans'
+        run: make plans
 
   go-vulnerabilities:
     runs-on: ubuntu-24.04

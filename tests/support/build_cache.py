@@ -59,7 +59,9 @@ def hash_files(root: Path, *names: str) -> str:
     digest = hashlib.sha256()
     for name in names:
         assert (root / name).exists(), name
-        for path in (root / name, *sorted((root / name).rglob("*"))):
+        tree = os.walk(root / name, followlinks=True)
+        paths = sorted(Path(directory, file) for directory, _, files in tree for file in files)
+        for path in (root / name, *paths):
             if path.is_file() and "__pycache__" not in path.parts:
                 content = path.read_bytes()
                 header = (str(path.relative_to(root)), path.stat().st_mode & 0o100, len(content))

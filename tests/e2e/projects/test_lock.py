@@ -78,7 +78,8 @@ def test_locked_project_can_be_managed_only_with_operator_key(ann, lab, tmp_path
     ann.stead("up", "--yes")
     ann.git("checkout", "--quiet", "HEAD~1")
     ann.stead("up", "--yes", code=Exit.CONFLICT)
-    ann.stead("host", "add", first, "--yes", code=Exit.CONFLICT)  # This deploys no commit.
+    # This command deploys no commit, so a different check must refuse it.
+    assert "would revert" in ann.stead("host", "add", first, "--yes", code=Exit.CONFLICT)
     assert read_lock(lab, first)["locked"] is False
 
 
