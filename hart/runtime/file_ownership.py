@@ -166,7 +166,7 @@ class OwnerChange(Struct):
     def _change_entry(self, parent: int, name: str, depth: int) -> None:
         with suppress(FileNotFoundError):
             file_stat = os.stat(name, dir_fd=parent, follow_symlinks=False)
-            if file_stat.st_dev != self.device or depth > DEPTH_MAX:
+            if self._is_on_other_file_system(parent, name, file_stat) or depth > DEPTH_MAX:
                 self.skipped_count += 1
             elif stat.S_ISDIR(file_stat.st_mode):
                 with _open_directory(name, parent) as directory:
@@ -181,6 +181,13 @@ class OwnerChange(Struct):
                     self._chown(fd)
                 finally:
                     os.close(fd)
+
+    def _is_on_other_file_system(self, parent: int, name: str, file_stat: os.stat_result) -> bool:
+        if file_stat.st_dev == self.device:
+            return False
+        # On an overlay, a file can report the device of its layer instead of the overlay's.
+        is_directory = stat.S_ISDIR(file_stat.st_mode)
+        return is_directory or _read_mount_id(parent, name) != _read_mount_id(parent, ".")
 
     def _is_outdated(self, file_stat: os.stat_result) -> bool:
         """Return whether a file belongs to a previous user, or to a user of that user's image."""
@@ -229,6 +236,14 @@ class OwnerChange(Struct):
         if seen < file_stat.st_nlink:
             self.links_seen[key] = seen
         return seen == file_stat.st_nlink
+
+
+def _read_mount_id(parent: int, name: str) -> str:
+    fd = os.open(name, os.O_PATH | os.O_NOFOLLOW | os.O_CLOEXEC, dir_fd=parent)
+    try:
+        return Path(f"/proc/self/fdinfo/{fd}").read_text().partition("mnt_id:")[2].split()[0]
+    finally:
+        os.close(fd)
 
 
 @contextmanager

@@ -3,6 +3,8 @@
 from __future__ import annotations
 
 import os
+import subprocess
+from contextlib import ExitStack
 from pathlib import Path
 
 import pytest
@@ -145,3 +147,38 @@ def test_interrupted_transfer_is_completed_on_the_next_start(
     assert {
         get_owner(path) for path in [*(service / name for name in USER_DIRECTORIES), *files]
     } == {(ANN.uid, ANN.gid)}
+
+
+@pytest.fixture
+def mount():
+    """Yield a function that mounts something until the test ends."""
+    with ExitStack() as stack:
+
+        def mount_at(target, *arguments):
+            subprocess.run(["mount", *arguments, target], check=True)
+            stack.callback(subprocess.run, ["umount", target], check=True)
+
+        yield mount_at
+
+
+@pytest.mark.slow
+def test_files_on_an_overlay_are_transferred_but_mounted_files_are_not(tmp_path, mount):
+    """On such an overlay, files report a different device than their directories."""
+    lower, memory, root = (tmp_path / name for name in ("lower", "memory", "root"))
+    for directory in (lower, memory, root):
+        directory.mkdir()
+    mount(memory, "-t", "tmpfs", "tmpfs")
+    for name in ("upper", "work"):
+        (memory / name).mkdir()
+    options = f"lowerdir={lower},upperdir={memory}/upper,workdir={memory}/work,xino=off"
+    mount(root, "-t", "overlay", "-o", options, "overlay")
+    service = root / "svc/web"
+    start(service, ANN)
+    own_file = write_as(service / "data/rows", ANN)
+    other_file = write_as(tmp_path / "other/file", ANN)
+    mount(write_as(service / "data/mounted", ANN), "--bind", other_file)
+
+    start(service, BEN)
+
+    assert get_owner(own_file) == (BEN.uid, BEN.gid)
+    assert get_owner(other_file) == (ANN.uid, ANN.gid)
