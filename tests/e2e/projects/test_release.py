@@ -139,8 +139,12 @@ def test_tutorial_works_on_debian_with_system_python(
     )
     run_tutorial(page, home, timeout_s=1200, before=f"{stead}\n{curl}\n{identity}", PATH=path)
     warnings = [line for line in (home / "shown").read_text().splitlines() if "warning" in line]
-    # The laptop has no sandbox, and the hosts have no cgroup controllers on some kernels.
-    expected = ("install bubblewrap", "no cgroup controller is delegated to Stead")
+    expected = (
+        "the backup has no application data",  # The tutorial explains this warning.
+        "install bubblewrap",  # The laptop has no sandbox.
+        "no direct route",  # The laptop is outside the lab's network.
+        "no cgroup controller is delegated to Stead",  # This depends on the kernel.
+    )
     assert [line for line in warnings if not any(text in line for text in expected)] == []
 
     # This application has a requirements.txt without hashes.
