@@ -18,6 +18,7 @@ from stead.project.agent_protocol.operations import (
     BackupKey,
     ConfigureBackups,
     GetBackupStatus,
+    RunJob,
     SetBackupCredentials,
     SetBackupLogin,
 )
@@ -192,6 +193,18 @@ def schedule_backups(hosts: Hosts) -> None:
     state, now_s = read_backup_state(hosts)
     if warning := get_backup_warning(hosts, state, now_s):
         warn(f"{warning}; next: {project.format_command('backup')}")
+
+
+def repeat_if_failed(hosts: Hosts) -> None:
+    """Wait for a running backup, and make another if the last one has failed."""
+    host, job = hosts.data_host, get_job_name(hosts.project.service)
+    if job not in host.services:
+        return
+    running_jobs.wait({host: [job]}, running_jobs.WAIT_S)
+    if read_backup_state(hosts)[0].problem:
+        host.say("repeating the failed backup")
+        with suppress(SteadError):  # `schedule_backups` warns about another failure.
+            host.call(RunJob(job, []))
 
 
 def ensure_job_scheduled(hosts: Hosts, job: str, cron: str) -> None:
