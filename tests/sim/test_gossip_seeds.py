@@ -109,3 +109,7 @@ def test_command_line_repeats_one_seed_or_runs_a_range(capsys: pytest.CaptureFix
     assert capsys.readouterr().out.count("trace ") == 2
     assert main(["--count", "2", "--from", "50"]) == 0
     assert "2 of 2 seeds passed" in capsys.readouterr().out
+
+
+def test_the_simulator_reconnects_a_host_that_lost_its_peers_and_has_a_clone() -> None:
+    assert run_seed(487).recovery_periods > 0

@@ -156,21 +156,29 @@ class FaultInjector:
 
     def reconnect_islands(self) -> None:
         """Join groups of hosts that know nothing of each other, as an operator would have to."""
-        islands: list[set[bytes]] = []
+        islands: list[set[str]] = []
         for host in self.ring.up:
-            known_ids = {host.id} | {
-                peer.id for peer in host.node.members if peer.health is not MemberHealth.DEPARTED
-            }
-            ids = {other_host.id for other_host in self.ring.up} & known_ids
-            overlapping = [island for island in islands if island & ids]
-            islands = [island for island in islands if not island & ids] + [ids.union(*overlapping)]
-        first = next(host for host in self.ring.up if host.id in islands[0])
+            names = {other.name for other in self.ring.up if self._knows(host, other)} | {host.name}
+            overlapping = [island for island in islands if island & names]
+            islands = [island for island in islands if not island & names]
+            islands.append(names.union(*overlapping))
+        first = next(host for host in self.ring.up if host.name in islands[0])
         for island in islands[1:]:
             for host in self.ring.up:
-                if host.id in island:
+                if host.name in island:
                     host.peers.add(first.address)
                     host.join([first.address])
                     break
+
+    def _knows(self, host: Host, other: Host) -> bool:
+        """Return whether `host` knows `other` itself, and not merely its clone."""
+        has_clone = sum(candidate.id == other.id for candidate in self.ring.up) > 1
+        return any(
+            peer.id == other.id
+            and peer.health is not MemberHealth.DEPARTED
+            and (not has_clone or peer.address == other.address)
+            for peer in host.node.members
+        )
 
     # --- The faults
 

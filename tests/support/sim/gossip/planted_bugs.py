@@ -259,7 +259,7 @@ BUGS: Final = (
             "should_broadcast=False)"
         ),
         scenarios=("hermit", "healed_partition"),
-        first_seed=487,
+        first_seed=None,
     ),
     Bug(
         name="a document's revision does not grow",
