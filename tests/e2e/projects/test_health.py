@@ -163,8 +163,8 @@ def check_web_ui_rolls_back(ann, lab, host):
             link = next(line.strip() for line in process.stdout if line.startswith("http://"))
             page = get(link)
             assert "410" in get(link)
-            # The project is at risk because its backups are on its only host.
-            for text in (DOMAIN, ann.json("releases")[0]["commit"], ">at risk<"):
+            # The update is unverified, because it has had no visitors.
+            for text in (DOMAIN, ann.json("releases")[0]["commit"], ">unverified<"):
                 assert text in page
             form = dict(re.findall(r'type="hidden" name="(\w+)" value="([^"]*)"', page))
 

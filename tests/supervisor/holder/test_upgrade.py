@@ -9,7 +9,6 @@ import asyncio
 import json
 import os
 import signal
-import sys
 from pathlib import Path
 
 import pytest
@@ -127,8 +126,8 @@ async def test_services_and_logs_survive_upgrades_and_downgrades(
         "web", harness.shell_request("i=0; while :; do i=$((i+1)); echo line $i; sleep 0.001; done")
     )
     lock = (harness.state_dir / "LOCK").stat().st_ino
-    versions = ["9.1", (await client.hello()).stead_version]
-    programs = [install_other_version(tmp_path, "9.1"), sys.executable]
+    versions = ["9.1", "9.0"]
+    programs = [install_other_version(tmp_path, version) for version in versions]
     for number in range(6):
         log = str(harness.log(f"short{number}"))
         script = (
