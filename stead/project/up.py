@@ -95,7 +95,7 @@ class Request:
     unlisted_hosts: Sequence[str] = ()
     hosts_to_add: Sequence[str] = ()
     checks_protection: bool = True  # Removing a host exposes nothing, and may be urgent.
-    repeats_failed_backup: bool = False  # Whether this deployment repairs a cause of such failures.
+    adds_volumes: bool = False  # Whether it adds the volumes without which backups fail.
 
 
 class RunContext(Struct, frozen=True, kw_only=True):
@@ -140,7 +140,7 @@ def up(
             f"{image_data.GENERATED_PLAN}, and deploying again"
         )
         second_request = Request(
-            assume_yes=request.assume_yes, force=request.force, repeats_failed_backup=True
+            assume_yes=request.assume_yes, force=request.force, adds_volumes=True
         )
         result, unsaved = deploy_once(checkout, second_request, lambda *_: None)
     if unsaved:
@@ -284,8 +284,8 @@ def finish_deployment(hosts: Hosts, checkout: ProjectDirectory, request: Request
     if hosts.project.depot_url and hosts.project.backup_schedule != BACKUPS_DISABLED:
         hosts.data_host.call(KeepPackages(hosts.project.service))  # Pruning deletes the archives.
     packages.prune(hosts)
-    if request.repeats_failed_backup:
-        backups.repeat_if_failed(hosts)
+    if request.adds_volumes:
+        backups.repeat_backup(hosts)
     backups.schedule_backups(hosts)
 
 

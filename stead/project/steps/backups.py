@@ -195,16 +195,15 @@ def schedule_backups(hosts: Hosts) -> None:
         warn(f"{warning}; next: {project.format_command('backup')}")
 
 
-def repeat_if_failed(hosts: Hosts) -> None:
-    """Wait for a running backup, and make another if the last one has failed."""
+def repeat_backup(hosts: Hosts) -> None:
+    """Make another backup if the last one has failed, or if the archiver may have begun one."""
     host, job = hosts.data_host, get_job_name(hosts.project.service)
     if job not in host.services:
         return
-    running_jobs.wait({host: [job]}, running_jobs.WAIT_S)
-    if read_backup_state(hosts)[0].problem:
-        host.say("repeating the failed backup")
-        with suppress(SteadError):  # `schedule_backups` warns about another failure.
-            host.call(RunJob(job, []))
+    if hosts.project_record.archives_log or read_backup_state(hosts)[0].problem:
+        host.say("making a backup that includes the new volumes")
+        with suppress(SteadError):  # `schedule_backups` warns about a failure.
+            host.call(RunJob(job, []))  # This first waits for a run in progress.
 
 
 def ensure_job_scheduled(hosts: Hosts, job: str, cron: str) -> None:
