@@ -89,8 +89,7 @@ def change_owner(service_dir: Path, account: Account) -> str:
                 entry_names = list(USER_DIRECTORIES)
             else:
                 entry_names = sorted(path.name for path in service_dir.iterdir())
-            for name in entry_names:
-                change.change_tree(service_dir, name)
+            change.change_trees(service_dir, entry_names)
         _write_owners(service_dir, [new_owner])
     if not previous_owners:
         return ""
@@ -145,8 +144,19 @@ class OwnerChange(Struct):
     device: int = 0  # The file system of the current top-level entry.
     # The number of links seen so far for each hard-linked file, by device and inode.
     links_seen: dict[tuple[int, int], int] = field(default_factory=dict)
+    # Hard-linked files of which an overlay has copied only the changed link to its upper layer.
+    split_files: set[tuple[int, int]] = field(default_factory=set)
 
-    def change_tree(self, service_dir: Path, name: str) -> None:
+    def change_trees(self, service_dir: Path, names: list[str]) -> None:
+        """Change top-level entries. A second pass finds the other links of split files."""
+        for name in names:
+            self._change_tree(service_dir, name)
+        if self.split_files:
+            self.skipped_count, self.links_seen = 0, {}
+            for name in names:
+                self._change_tree(service_dir, name)
+
+    def _change_tree(self, service_dir: Path, name: str) -> None:
         """Recursively change the owner of a top-level entry of the service directory.
 
         `data` and similar directories may be mount points. They always get the new owner, because a
@@ -221,12 +231,14 @@ class OwnerChange(Struct):
         # fchown does not support O_PATH descriptors.
         os.chown(f"/proc/self/fd/{fd}", new_uid, new_gid)
         self.changed_count += 1
+        if _has_hard_links(file_stat) and not os.path.samestat(file_stat, os.fstat(fd)):
+            self.split_files.add((file_stat.st_dev, file_stat.st_ino))
 
     def _all_links_seen(self, file_stat: os.stat_result) -> bool:
         """Count a link to a file, and return whether all its hard links have now been seen."""
-        if stat.S_ISDIR(file_stat.st_mode) or file_stat.st_nlink == 1:
-            return True
         key = (file_stat.st_dev, file_stat.st_ino)
+        if not _has_hard_links(file_stat) or key in self.split_files:
+            return True
         seen = self.links_seen.pop(key, 0) + 1
         # The file counts as skipped from its first link until its last link is found.
         if seen == 1:
@@ -236,6 +248,10 @@ class OwnerChange(Struct):
         if seen < file_stat.st_nlink:
             self.links_seen[key] = seen
         return seen == file_stat.st_nlink
+
+
+def _has_hard_links(file_stat: os.stat_result) -> bool:
+    return not stat.S_ISDIR(file_stat.st_mode) and file_stat.st_nlink != 1
 
 
 def _read_mount_id(parent: int, name: str) -> str:

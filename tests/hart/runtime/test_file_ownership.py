@@ -161,18 +161,23 @@ def mount():
         yield mount_at
 
 
-@pytest.mark.slow
-def test_files_on_an_overlay_are_transferred_but_mounted_files_are_not(tmp_path, mount):
-    """On such an overlay, files report a different device than their directories."""
-    lower, memory, root = (tmp_path / name for name in ("lower", "memory", "root"))
-    for directory in (lower, memory, root):
-        directory.mkdir()
+def mount_overlay(directory, mount):
+    """Mount an overlay of `directory/lower` and another file system, and return its root."""
+    lower, memory, root = (directory / name for name in ("lower", "memory", "root"))
+    for path in (lower, memory, root):
+        path.mkdir(exist_ok=True)
     mount(memory, "-t", "tmpfs", "tmpfs")
     for name in ("upper", "work"):
         (memory / name).mkdir()
-    options = f"lowerdir={lower},upperdir={memory}/upper,workdir={memory}/work,xino=off"
+    options = f"lowerdir={lower},upperdir={memory}/upper,workdir={memory}/work,xino=off,index=off"
     mount(root, "-t", "overlay", "-o", options, "overlay")
-    service = root / "svc/web"
+    return root
+
+
+@pytest.mark.slow
+def test_files_on_an_overlay_are_transferred_but_mounted_files_are_not(tmp_path, mount):
+    """On such an overlay, files report a different device than their directories."""
+    service = mount_overlay(tmp_path, mount) / "svc/web"
     start(service, ANN)
     own_file = write_as(service / "data/rows", ANN)
     other_file = write_as(tmp_path / "other/file", ANN)
@@ -182,3 +187,21 @@ def test_files_on_an_overlay_are_transferred_but_mounted_files_are_not(tmp_path,
 
     assert get_owner(own_file) == (BEN.uid, BEN.gid)
     assert get_owner(other_file) == (ANN.uid, ANN.gid)
+
+
+@pytest.mark.slow
+def test_every_hard_link_in_the_lower_layer_of_an_overlay_is_transferred(tmp_path, mount):
+    """An overlay copies only the changed link to its upper layer."""
+    lower = tmp_path / "lower/svc/web"
+    start(lower, ANN)
+    first, *others = links = ("data/first", "data/second", "var/third")
+    write_as(lower / first, ANN)
+    for name in others:
+        (lower / name).hardlink_to(lower / first)
+    (lower / "data/foreign").hardlink_to(write_as(lower.parent / "other/file", ANN))
+    service = mount_overlay(tmp_path, mount) / "svc/web"
+
+    start(service, BEN)
+
+    assert {get_owner(service / name) for name in links} == {(BEN.uid, BEN.gid)}
+    assert get_owner(service / "data/foreign") == (ANN.uid, ANN.gid)
