@@ -43,6 +43,7 @@ def test_undeclared_data_and_database_url_survive_an_update_and_a_restore(
     lab.point_dns(DOMAIN, host)
     ann.stead("up", "--image=image.tar", f"--host={host}", f"--domain={DOMAIN}")
     assert lab.run(host, "test -s /hab/svc/greeter/data/data/orders").returncode == 0
+    assert ann.json("status")["problems"] == []  # A backup without that volume would have failed.
     old_url = ann.run("run", "printenv", "DATABASE_URL").stdout.strip()
     ann.stead("set", "DSN", stdin=f"{old_url}?sslmode=disable\n")
 
