@@ -272,9 +272,13 @@ def test_php_finds_the_ca_bundle_of_each_distribution(tmp_path: Path, installed_
     )
 
     def fetch(*mounts: str | Path) -> str:
-        host = ["bwrap", "--ro-bind", "/", "/", "--dev", "/dev", "--tmpfs", "/etc", *mounts]
+        host = ["bwrap", "--ro-bind", "/", "/", "--dev-bind", "/dev", "/dev", "--tmpfs", "/etc"]
         return subprocess.run(
-            [*host, "php", "-r", script], env=environ, capture_output=True, text=True, check=False
+            [*host, *mounts, "php", "-r", script],
+            env=environ,
+            capture_output=True,
+            text=True,
+            check=False,
         ).stdout
 
     with serving(server):

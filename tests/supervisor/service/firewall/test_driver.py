@@ -45,16 +45,17 @@ KEY = generate_ring_key("prod", "20260101000000")
 DB, APP, BLOG, PROXY = (f"{name}{os.getpid()}" for name in ("db", "app", "blog", "proxy"))
 ROOT, UNRELATED_UID = 0, 54321
 # An echo server on the sockets that it inherits, on the TCP port `port` unless it inherits one, and
-# on the TCP and the UDP port `extra`.
+# on the TCP and the UDP port `extra`. A UDP port prevents overlapping updates, so a service that
+# asks for them has none.
 SERVER = """
 import os, select, socket, sys
-port, extra = map(int, sys.argv[1:])
+port, extra, has_udp_port = map(int, sys.argv[1:])
 def listen(number):
     return socket.create_server(("", number), family=socket.AF_INET6, dualstack_ipv6=True)
 listeners = [socket.socket(fileno=3) if "LISTEN_FDS" in os.environ else listen(port), listen(extra)]
 datagrams = socket.socket(type=socket.SOCK_DGRAM)
-datagrams.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEPORT, 1)
-datagrams.bind(("", extra))
+if has_udp_port:
+    datagrams.bind(("", extra))
 connections = []
 while True:
     for sock in select.select([*listeners, datagrams, *connections], [], [])[0]:
@@ -89,10 +90,11 @@ class Machine:
 
     def load(self, name: str, port: int, settings: str = "", exports: str = "", **options) -> int:
         """Load an echo server on `port` and the undeclared `port + 1`, and return its user."""
+        has_udp_port = "overlap = true" not in settings
         files = {
             "server.py": SERVER,
             "hooks/run": "#!/bin/sh\nexec /usr/bin/python3 {{pkg.path}}/server.py "
-            "{{cfg.port}} {{cfg.extra}}\n",
+            "{{cfg.port}} {{cfg.extra}} " + f"{has_udp_port:d}\n",
             "config/service.json": "",
             "default.toml": f"port = {port}\nextra = {port + 1}\nssh_port = 22\nmail_port = 25\n",
             "EXPORTS": f"port=port\n{exports}",
@@ -312,13 +314,19 @@ def test_the_proxy_is_public_and_reaches_only_web_ports(
     # The port stays closed, and open to the proxy, during a zero-downtime update.
     pid = server.host.service_status(APP)["pid"]
     server.host.apply(f"{APP}.default", 2, 'extra = 7102\n[web]\ndomains = ["example.org"]\n')
+    # Only the new instance listens on port 7102, and only the old one on 7101.
+    has_overlapped = False
 
     def is_updated() -> bool:
+        nonlocal has_overlapped
+        has_overlapped |= all(server.reaches(ROOT, "127.0.0.1", port) for port in (7102, 7101))
         assert edge.reaches(proxy, server.address, 7100)
         assert not server.reaches(UNRELATED_UID, "127.0.0.1", 7100)
         return not Path(f"/proc/{pid}").exists()
 
     until("the old instance exits", is_updated, retry_on=(), within_s=120)
+    assert has_overlapped
+    assert edge.reaches(proxy, server.address, 7100)
     assert not outsider.reaches(ROOT, server.address, 7100)
 
 
