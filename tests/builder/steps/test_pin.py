@@ -97,7 +97,11 @@ def test_lock_file_is_created_with_the_packaged_python_version(
 ) -> None:
     """The host has no Python on its PATH. Without a requested version, Stead uses 3.13."""
     # This fake Python writes its own version to the lock file.
-    script = """#!/bin/sh\ncase $* in *' lock '*) echo %s >pylock.toml;; *) echo '{"a": 1}'; esac"""
+    script = """#!/bin/sh
+        case $* in
+          *' lock '*) echo VERSION >pylock.toml;;
+          *) echo '{"python_full_version": "VERSION"}';;
+        esac"""
     (tmp_path / "shop").mkdir()
     files = {".python-version": requested, "requirements.txt": "flask\n", "app.py": "app.run()\n"}
     for name, text in files.items():
@@ -105,7 +109,7 @@ def test_lock_file_is_created_with_the_packaged_python_version(
     with Mirror() as mirror:
         mirror.add("pip", "26", files={"bin/pip3": "#!/bin/sh"})
         for entry in ("3.12.1", "3.13.1", "3.14.1"):
-            mirror.add("python", entry, files={"bin/python3": script % entry})
+            mirror.add("python", entry, files={"bin/python3": script.replace("VERSION", entry)})
         environ = mirror.environ | {"PATH": str(tmp_path)}
         pinned = pin(
             tmp_path / "shop",
