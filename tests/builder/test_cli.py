@@ -133,6 +133,7 @@ def test_static_site_builds_with_or_without_a_plan(
         "key": "",
         "guessed": False,
         "seen": False,
+        "skipped": False,
     }
     assert json.loads(run("plan_check", "--json").stdout)["findings"] == []
     # A change in an ignored directory does not trigger a rebuild.
