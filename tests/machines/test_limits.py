@@ -21,7 +21,8 @@ from tests.support.machines.host_setup import SET_UP_HOST, STEAD
 from tests.support.machines.image import Platform
 from tests.support.waiting import until
 
-pytestmark = [pytest.mark.slow, pytest.mark.network, pytest.mark.timeout(1400)]
+# The time limit excludes the fixtures, which may first have to compile a release.
+pytestmark = [pytest.mark.slow, pytest.mark.network, pytest.mark.timeout(1400, func_only=True)]
 URL = "http://127.0.0.1:8000"
 
 

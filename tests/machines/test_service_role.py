@@ -24,7 +24,8 @@ from tests.support.machines.image import Platform
 from tests.support.supervisor.real_supervisor import install_package
 
 __all__ = ["aws", "host_env"]
-pytestmark = [pytest.mark.slow, pytest.mark.network, pytest.mark.timeout(1400)]
+# The time limit excludes the fixtures, which may first have to compile a release.
+pytestmark = [pytest.mark.slow, pytest.mark.network, pytest.mark.timeout(1400, func_only=True)]
 RELEASE = "1.0/20260101000000"
 
 

@@ -17,7 +17,8 @@ from tests.support.machines.guest import DEADLINE_S, HOST, Guest
 from tests.support.machines.image import Platform
 from tests.support.waiting import until
 
-pytestmark = [pytest.mark.slow, pytest.mark.network, pytest.mark.timeout(1400)]
+# The time limit excludes the fixtures, which may first have to compile a release.
+pytestmark = [pytest.mark.slow, pytest.mark.network, pytest.mark.timeout(1400, func_only=True)]
 PROJECT_FILE = """
 name = "{name}"
 hosts = ["{host}"]
