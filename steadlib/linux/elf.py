@@ -4,17 +4,19 @@ Except for `read_machine`, these functions support only 64-bit little-endian fil
 Stead's targets use.
 
 The offsets and `struct` formats follow the structures in elf(5), whose names the comments give.
+
+Import only the standard library here. Stead's own plan runs this module beside libraries that may
+be compiled for another architecture.
 """
 
 from __future__ import annotations
 
 import struct
 from collections.abc import Iterator
+from dataclasses import dataclass
 from mmap import mmap
 from struct import iter_unpack, unpack_from
 from typing import Final
-
-from msgspec import Struct
 
 # The number of bytes read for a name. The C library's names are much shorter.
 NAME_MAX: Final = 256
@@ -34,7 +36,8 @@ SYMBOL_SIZE: Final = 24  # The size of an Elf64_Sym.
 VERSION_INDEX_MASK: Final = 0x7FFF  # The remaining bit marks a symbol as hidden.
 
 
-class Binary(Struct, frozen=True, kw_only=True):
+@dataclass(frozen=True, slots=True, kw_only=True)
+class Binary:
     """The dynamic linking information of an ELF file.
 
     `machine` is the architecture number, and `needed` lists the required libraries. `search_dirs`
@@ -123,7 +126,8 @@ def read_dynamic_entries(data: Content, offset: int, length: int) -> Iterator[tu
         yield tag, value
 
 
-class VersionRequirement(Struct, frozen=True):
+@dataclass(frozen=True, slots=True)
+class VersionRequirement:
     """A required symbol version of a library.
 
     `file_offset` is the file offset of the entry, and `version_index` is the version index by which
