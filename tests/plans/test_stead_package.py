@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import re
 import subprocess
+import sys
 from pathlib import Path
 
 from tests.support.paths import PROJECT
@@ -41,6 +42,18 @@ def test_plan_keeps_botocore_models_for_every_aws_service_in_use() -> None:
     kept = re.search(r"'! -name %s ' \\\n(.*?)\)", (PLAN / "plan.toml").read_text(), re.DOTALL)
     assert kept
     assert called <= set(kept[1].split())
+
+
+def test_plan_runs_only_modules_that_need_no_installed_library(tmp_path: Path) -> None:
+    """The libraries of a bundle for another architecture cannot be loaded on the build host."""
+    plan = (PLAN / "plan.toml").read_text()
+    commands = re.findall(r'cd "\$packages" && python3 (.*)\)$', plan, re.MULTILINE)
+    assert commands
+    (tmp_path / "program").write_bytes(Path("/bin/sh").read_bytes())
+    for arguments in commands:
+        # -S hides site-packages.
+        command = ["/bin/sh", "-c", f'"$0" -S {arguments}', sys.executable]
+        assert subprocess.check_output(command, cwd=PROJECT, env={"out": str(tmp_path)})
 
 
 def test_launcher_reports_an_outdated_glibc(tmp_path: Path) -> None:
