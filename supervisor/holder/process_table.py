@@ -61,6 +61,7 @@ from supervisor.holder.registry import (
 )
 from supervisor.holder.spawn import ChildResources, SpawnError, spawn
 from supervisor.holder.standby import BindWatcher
+from supervisor.holder.thrashing import ThrashingGuard
 
 # The pause between reads of a readiness channel. A service that reports progress in a loop wakes
 # the holder at most 20 times per second.
@@ -101,6 +102,7 @@ class ProcessTable:
         self._registry = registry
         self._loop = loop
         self._cgroup_parent = cgroup_parent
+        self._thrashing_guard = ThrashingGuard(loop, cgroup_parent)
         self._boot_id = boot_id
         self._emit_event = emit_event
         self._log_message = log_message
@@ -162,6 +164,7 @@ class ProcessTable:
         self._cgroup_parent.remove_unused(
             path for process in self._processes.values() for path in process.record.cgroup_paths
         )
+        self._thrashing_guard.watch()
 
     def get_child_pids(self) -> set[int]:
         """Return the PIDs of the holder's own children whose exit status is still needed."""
@@ -197,6 +200,7 @@ class ProcessTable:
         cgroup, warnings = self._cgroup_parent.create_cgroup(
             get_cgroup_name(service, start_id), request.limits, request.shared_memory
         )
+        self._thrashing_guard.watch()
 
         def commit(pid: int, start_time: int, setup_warnings: Sequence[str]) -> None:
             """Record the forked process on disk. `spawn()` calls this before the program runs."""

@@ -1,0 +1,114 @@
+"""End the thrashing of applications that have exhausted their shared memory.
+
+The kernel kills no process while it can still evict a page of code. The applications can therefore
+evict each other's code indefinitely, and none of them responds. If that happens, their limit is
+lowered for a moment, so that the kernel must swap or kill the largest process.
+
+This needs cgroup v2, because v1 refuses a limit below the current usage.
+"""
+
+from __future__ import annotations
+
+import os
+import select
+import time
+from typing import Final, NamedTuple
+
+from steadlib.limits import MIB
+from supervisor.holder.cgroup import APPLICATIONS_CGROUP, parse_counter, read_text, write_setting
+from supervisor.holder.cgroup_site import Site
+from supervisor.holder.loop import Loop
+
+CHECK_INTERVAL_S: Final = 1.0  # A full page cache also reaches the limit, many times a second.
+CACHE_MIN: Final = 32 * MIB  # This is about the code that an interpreter uses.
+CACHE_SHARE_MAX: Final = 0.05  # It lowers CACHE_MIN on a small host.
+REREAD_PER_S_MIN: Final = MIB  # Even a slow disk exceeds this while applications thrash.
+
+
+class Reading(NamedTuple):
+    """The applications' memory in bytes. `reread` totals the evicted pages that were read again."""
+
+    at: float
+    limit: int
+    used: int
+    cache: int
+    reread: int
+
+    @property
+    def cache_min(self) -> int:
+        return min(CACHE_MIN, int(self.limit * CACHE_SHARE_MAX))
+
+    @property
+    def is_exhausted(self) -> bool:
+        return self.limit - self.used + self.cache < self.cache_min
+
+
+def is_thrashing(before: Reading, after: Reading) -> bool:
+    """Return whether almost no cache is left, and all of it is read again every second."""
+    threshold = max(after.cache, REREAD_PER_S_MIN) * (after.at - before.at)
+    return before.is_exhausted and after.is_exhausted and after.reread - before.reread > threshold
+
+
+def read_memory(cgroup: str) -> Reading | None:
+    """Return a reading, or None if the cgroup is gone or has no limit."""
+    limit, used, statistics = (
+        read_text(f"{cgroup}/memory.{name}").strip() for name in ("max", "current", "stat")
+    )
+    if not (limit.isdecimal() and used.isdecimal()):
+        return None
+    return Reading(
+        at=time.monotonic(),
+        limit=int(limit),
+        used=int(used),
+        cache=parse_counter(statistics, "active_file") + parse_counter(statistics, "inactive_file"),
+        reread=parse_counter(statistics, "workingset_refault_file") * os.sysconf("SC_PAGE_SIZE"),
+    )
+
+
+class ThrashingGuard:
+    """A watch on the applications' cgroup, which runs only when they reach their limit."""
+
+    def __init__(self, loop: Loop, site: Site) -> None:
+        self._loop, self._site = loop, site
+        self._watch: tuple[select.epoll, int] | None = None
+        self._previous: Reading | None = None
+
+    def watch(self) -> None:
+        """Watch the cgroup if it exists. Call this whenever it may have been created."""
+        self._unwatch()
+        if self._site.version != 2:
+            return
+        (base,) = self._site.controllers_by_directory
+        cgroup = f"{base}/{APPLICATIONS_CGROUP}"
+        try:
+            # The file signals a change as an error, which the loop could not pause.
+            changes = select.epoll()
+            fd = os.open(f"{cgroup}/memory.events.local", os.O_RDONLY | os.O_CLOEXEC)
+        except OSError:
+            return
+        changes.register(fd, select.EPOLLPRI)
+        self._watch = changes, fd
+        self._loop.watch(changes.fileno(), lambda: self._check(cgroup, changes, fd))
+
+    def _unwatch(self) -> None:
+        if self._watch is not None:
+            changes, fd = self._watch
+            self._loop.unwatch(changes.fileno())
+            changes.close()
+            os.close(fd)
+        self._watch = None
+
+    def _check(self, cgroup: str, changes: select.epoll, fd: int) -> None:
+        try:
+            os.pread(fd, 1024, 0)  # This acknowledges the change.
+        except OSError:
+            self._unwatch()  # The cgroup has been removed.
+            return
+        before, after = self._previous, read_memory(cgroup)
+        self._previous = after
+        if before and after and is_thrashing(before, after):
+            # The first write returns once the usage is below the new limit.
+            write_setting(f"{cgroup}/memory.max", str(after.limit - after.cache_min))
+            write_setting(f"{cgroup}/memory.max", str(after.limit))
+            self._previous = None
+        self._loop.pause(changes.fileno(), CHECK_INTERVAL_S)
