@@ -102,7 +102,7 @@ class ProcessTable:
         self._registry = registry
         self._loop = loop
         self._cgroup_parent = cgroup_parent
-        self._thrashing_guard = ThrashingGuard(loop, cgroup_parent)
+        self._thrashing_guard = ThrashingGuard(loop, cgroup_parent, log_message)
         self._boot_id = boot_id
         self._emit_event = emit_event
         self._log_message = log_message

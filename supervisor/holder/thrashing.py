@@ -12,6 +12,8 @@ from __future__ import annotations
 import os
 import select
 import time
+from collections.abc import Callable, Sequence
+from itertools import pairwise
 from typing import Final, NamedTuple
 
 from steadlib.limits import MIB
@@ -22,17 +24,23 @@ from supervisor.holder.loop import Loop
 CHECK_INTERVAL_S: Final = 1.0  # A full page cache also reaches the limit, many times a second.
 CACHE_MIN: Final = 32 * MIB  # This is about the code that an interpreter uses.
 CACHE_SHARE_MAX: Final = 0.05  # It lowers CACHE_MIN on a small host.
-REREAD_PER_S_MIN: Final = MIB  # Even a slow disk exceeds this while applications thrash.
+FAULTS_PER_S_MIN: Final = 50  # Even a hard disk serves more.
+READINGS_MIN: Final = 4  # They span three intervals, so that a program's start is not thrashing.
 
 
 class Reading(NamedTuple):
-    """The applications' memory in bytes. `reread` totals the evicted pages that were read again."""
+    """The applications' memory in bytes.
+
+    `reread` totals the evicted pages that were read again. `faults` counts the major page faults,
+    which missing code causes, but reading a file does not.
+    """
 
     at: float
     limit: int
     used: int
     cache: int
     reread: int
+    faults: int
 
     @property
     def cache_min(self) -> int:
@@ -43,10 +51,24 @@ class Reading(NamedTuple):
         return self.limit - self.used + self.cache < self.cache_min
 
 
-def is_thrashing(before: Reading, after: Reading) -> bool:
-    """Return whether almost no cache is left, and all of it is read again every second."""
-    threshold = max(after.cache, REREAD_PER_S_MIN) * (after.at - before.at)
-    return before.is_exhausted and after.is_exhausted and after.reread - before.reread > threshold
+def add_reading(readings: Sequence[Reading], reading: Reading) -> Sequence[Reading]:
+    """Return the latest readings that are at least one interval apart."""
+    if readings and reading.at - readings[-1].at < CHECK_INTERVAL_S:
+        return readings
+    return [*readings, reading][-READINGS_MIN:]
+
+
+def is_thrashing(readings: Sequence[Reading]) -> bool:
+    """Return whether almost no cache is left, and programs fault all of it in every second."""
+    return (
+        len(readings) >= READINGS_MIN
+        and all(reading.is_exhausted for reading in readings)
+        and all(
+            after.reread - before.reread > after.cache * (after.at - before.at)
+            and after.faults - before.faults > FAULTS_PER_S_MIN * (after.at - before.at)
+            for before, after in pairwise(readings)
+        )
+    )
 
 
 def read_memory(cgroup: str) -> Reading | None:
@@ -62,16 +84,17 @@ def read_memory(cgroup: str) -> Reading | None:
         used=int(used),
         cache=parse_counter(statistics, "active_file") + parse_counter(statistics, "inactive_file"),
         reread=parse_counter(statistics, "workingset_refault_file") * os.sysconf("SC_PAGE_SIZE"),
+        faults=parse_counter(statistics, "pgmajfault"),
     )
 
 
 class ThrashingGuard:
     """A watch on the applications' cgroup, which runs only when they reach their limit."""
 
-    def __init__(self, loop: Loop, site: Site) -> None:
-        self._loop, self._site = loop, site
+    def __init__(self, loop: Loop, site: Site, log_message: Callable[[str], None]) -> None:
+        self._loop, self._site, self._log_message = loop, site, log_message
         self._watch: tuple[select.epoll, int] | None = None
-        self._previous: Reading | None = None
+        self._readings: Sequence[Reading] = ()
 
     def watch(self) -> None:
         """Watch the cgroup if it exists. Call this whenever it may have been created."""
@@ -84,11 +107,13 @@ class ThrashingGuard:
             # The file signals a change as an error, which the loop could not pause.
             changes = select.epoll()
             fd = os.open(f"{cgroup}/memory.events.local", os.O_RDONLY | os.O_CLOEXEC)
-        except OSError:
-            return
-        changes.register(fd, select.EPOLLPRI)
-        self._watch = changes, fd
-        self._loop.watch(changes.fileno(), lambda: self._check(cgroup, changes, fd))
+            self._watch = changes, fd
+            changes.register(fd, select.EPOLLPRI)
+            self._loop.watch(changes.fileno(), lambda: self._check(cgroup, changes, fd))
+        except FileNotFoundError:
+            return  # No application has started, or there is no memory controller.
+        except OSError as error:
+            self._log_message(f"cannot watch the memory of {cgroup}: {error.strerror}")
 
     def _unwatch(self) -> None:
         if self._watch is not None:
@@ -104,11 +129,15 @@ class ThrashingGuard:
         except OSError:
             self._unwatch()  # The cgroup has been removed.
             return
-        before, after = self._previous, read_memory(cgroup)
-        self._previous = after
-        if before and after and is_thrashing(before, after):
-            # The first write returns once the usage is below the new limit.
-            write_setting(f"{cgroup}/memory.max", str(after.limit - after.cache_min))
-            write_setting(f"{cgroup}/memory.max", str(after.limit))
-            self._previous = None
+        reading = read_memory(cgroup)
+        self._readings = add_reading(self._readings, reading) if reading else ()
+        if reading and is_thrashing(self._readings):
+            self._log_message(
+                "the services are stalled by a lack of memory; forcing a swap or kill"
+            )
+            # The kernel frees the memory during the first write. If a signal interrupts that, the
+            # thrashing is detected again. The next start of a service also restores the limit.
+            write_setting(f"{cgroup}/memory.max", str(reading.limit - reading.cache_min))
+            write_setting(f"{cgroup}/memory.max", str(reading.limit))
+            self._readings = ()
         self._loop.pause(changes.fileno(), CHECK_INTERVAL_S)
