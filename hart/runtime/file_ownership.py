@@ -31,6 +31,8 @@ from steadlib.linux.service_user import derive_user_name
 
 OWNER_FILE: Final = ".owner"  # A file of UID:GID lines in the service directory.
 OWNER_FILE_MAX: Final = 1024  # Size limit of that file in bytes. A line has at most 22 bytes.
+# The hard-linked files of an unfinished change, one line of `_identify_file` for each.
+LINKS_FILE: Final = ".owner-links"
 # The maximum number of files that one call changes. That many take up to 20 s on a busy disk,
 # during which the service cannot be stopped.
 CHANGED_MAX: Final = 200_000
@@ -144,17 +146,30 @@ class OwnerChange(Struct):
     device: int = 0  # The file system of the current top-level entry.
     # The number of links seen so far for each hard-linked file, by device and inode.
     links_seen: dict[tuple[int, int], int] = field(default_factory=dict)
-    # Hard-linked files of which an overlay has copied only the changed link to its upper layer.
-    split_files: set[tuple[int, int]] = field(default_factory=set)
+    # Hard-linked files with no link elsewhere: those in LINKS_FILE, and those that this change saw.
+    recorded_files: set[str] = field(default_factory=set)
+    found_files: set[str] = field(default_factory=set)
 
     def change_trees(self, service_dir: Path, names: list[str]) -> None:
-        """Change top-level entries. A second pass finds the other links of split files."""
+        """Change top-level entries. Record their hard-linked files before changing those.
+
+        An overlay copies only the changed link to its upper layer. Without the record, the other
+        links would then seem to belong to a file with a link elsewhere.
+        """
+        record = service_dir / LINKS_FILE
+        with suppress(FileNotFoundError):
+            self.recorded_files = set(record.read_text(errors="replace").split())
         for name in names:
             self._change_tree(service_dir, name)
-        if self.split_files:
+        if self.found_files - self.recorded_files:
+            self.recorded_files |= self.found_files
+            write_atomic(record, "\n".join(sorted(self.recorded_files)).encode())
             self.skipped_count, self.links_seen = 0, {}
             for name in names:
                 self._change_tree(service_dir, name)
+        # A rollback does not visit the unchanged links, and a later change needs their record.
+        if self.recorded_files <= self.found_files:
+            record.unlink(missing_ok=True)
 
     def _change_tree(self, service_dir: Path, name: str) -> None:
         """Recursively change the owner of a top-level entry of the service directory.
@@ -209,13 +224,15 @@ class OwnerChange(Struct):
     def _chown(self, fd: int) -> None:
         """Change the owner of an open file, if it belongs to a previous user."""
         file_stat = os.fstat(fd)
-        if (
-            not self._is_outdated(file_stat)
-            or stat.S_ISLNK(file_stat.st_mode)
-            or not self._all_links_seen(file_stat)
-        ):
+        if not self._is_outdated(file_stat) or stat.S_ISLNK(file_stat.st_mode):
             return
-        if self.changed_count == CHANGED_MAX:
+        if _has_hard_links(file_stat):
+            identity = _identify_file(file_stat)
+            if identity in self.recorded_files or self._all_links_seen(file_stat):
+                self.found_files.add(identity)
+            if identity not in self.recorded_files:
+                return
+        if self.changed_count >= CHANGED_MAX:
             cause = (
                 f"more than {CHANGED_MAX} files belong to {get_user_name(file_stat.st_uid)}, the "
                 "previous user"
@@ -231,14 +248,10 @@ class OwnerChange(Struct):
         # fchown does not support O_PATH descriptors.
         os.chown(f"/proc/self/fd/{fd}", new_uid, new_gid)
         self.changed_count += 1
-        if _has_hard_links(file_stat) and not os.path.samestat(file_stat, os.fstat(fd)):
-            self.split_files.add((file_stat.st_dev, file_stat.st_ino))
 
     def _all_links_seen(self, file_stat: os.stat_result) -> bool:
         """Count a link to a file, and return whether all its hard links have now been seen."""
         key = (file_stat.st_dev, file_stat.st_ino)
-        if not _has_hard_links(file_stat) or key in self.split_files:
-            return True
         seen = self.links_seen.pop(key, 0) + 1
         # The file counts as skipped from its first link until its last link is found.
         if seen == 1:
@@ -252,6 +265,11 @@ class OwnerChange(Struct):
 
 def _has_hard_links(file_stat: os.stat_result) -> bool:
     return not stat.S_ISDIR(file_stat.st_mode) and file_stat.st_nlink != 1
+
+
+def _identify_file(file_stat: os.stat_result) -> str:
+    """Return an identity that a new link invalidates. It omits the device, which a boot changes."""
+    return f"{file_stat.st_ino}:{file_stat.st_nlink}:{file_stat.st_ctime_ns}"
 
 
 def _read_mount_id(parent: int, name: str) -> str:

@@ -28,6 +28,7 @@ ANN = Account(user="ann", group="ann", home="/", uid=12345, gid=12345)
 BEN = Account(user="ben", group="ben", home="/", uid=12346, gid=12346)
 ROOT = get_current_account()
 FILES = {"run": b"r", "config/a": b"a"}
+HARD_LINKS = ("data/first", "data/second", "var/third")
 
 
 def start(service: Path, account: Account) -> str:
@@ -189,19 +190,46 @@ def test_files_on_an_overlay_are_transferred_but_mounted_files_are_not(tmp_path,
     assert get_owner(other_file) == (ANN.uid, ANN.gid)
 
 
-@pytest.mark.slow
-def test_every_hard_link_in_the_lower_layer_of_an_overlay_is_transferred(tmp_path, mount):
-    """An overlay copies only the changed link to its upper layer."""
+@pytest.fixture
+def linked_service(tmp_path, mount):
+    """Return Ann's service directory, whose hard links are in the lower layer of an overlay."""
     lower = tmp_path / "lower/svc/web"
     start(lower, ANN)
-    first, *others = links = ("data/first", "data/second", "var/third")
+    first, *others = HARD_LINKS
     write_as(lower / first, ANN)
     for name in others:
         (lower / name).hardlink_to(lower / first)
     (lower / "data/foreign").hardlink_to(write_as(lower.parent / "other/file", ANN))
-    service = mount_overlay(tmp_path, mount) / "svc/web"
+    return mount_overlay(tmp_path, mount) / "svc/web"
 
-    start(service, BEN)
 
-    assert {get_owner(service / name) for name in links} == {(BEN.uid, BEN.gid)}
-    assert get_owner(service / "data/foreign") == (ANN.uid, ANN.gid)
+@pytest.mark.slow
+def test_every_hard_link_in_the_lower_layer_of_an_overlay_is_transferred(linked_service):
+    """An overlay copies only the changed link to its upper layer."""
+    start(linked_service, BEN)
+
+    assert {get_owner(linked_service / name) for name in HARD_LINKS} == {(BEN.uid, BEN.gid)}
+    assert get_owner(linked_service / "data/foreign") == (ANN.uid, ANN.gid)
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("next_users", [[BEN], [ANN, BEN]], ids=["retry", "rollback and retry"])
+def test_transfer_that_is_interrupted_between_hard_links_is_completed(
+    linked_service, monkeypatch, next_users
+):
+    def get_link_owners():
+        return {get_owner(linked_service / name) for name in HARD_LINKS}
+
+    with monkeypatch.context() as patch:
+        patch.setattr(file_ownership, "CHANGED_MAX", 1)
+        for _ in range(20):
+            if len(get_link_owners()) == 1:
+                with pytest.raises(StorageError):
+                    change_owner(linked_service, BEN)
+    assert len(get_link_owners()) == 2
+
+    for account in next_users:
+        start(linked_service, account)
+        assert get_link_owners() == {(account.uid, account.gid)}
+    assert get_owner(linked_service / "data/foreign") == (ANN.uid, ANN.gid)
+    assert not (linked_service / file_ownership.LINKS_FILE).exists()
