@@ -23,6 +23,7 @@ from msgspec import Struct, field
 
 from hart.image.owners import is_image_id, transfer_owner
 from hart.metafiles import read_bounded
+from hart.runtime.link_journal import LinkJournal
 from hart.runtime.service_dir import USER_DIRECTORIES
 from steadlib.errors import StorageError
 from steadlib.files import translate_os_errors, write_atomic
@@ -31,8 +32,6 @@ from steadlib.linux.service_user import derive_user_name
 
 OWNER_FILE: Final = ".owner"  # A file of UID:GID lines in the service directory.
 OWNER_FILE_MAX: Final = 1024  # Size limit of that file in bytes. A line has at most 22 bytes.
-# The hard-linked files of an unfinished change, one line of `_identify_file` for each.
-LINKS_FILE: Final = ".owner-links"
 # The maximum number of files that one call changes. That many take up to 20 s on a busy disk,
 # during which the service cannot be stopped.
 CHANGED_MAX: Final = 200_000
@@ -85,7 +84,7 @@ def change_owner(service_dir: Path, account: Account) -> str:
         if previous_owners:
             # Record all owners first, so that the next start resumes an interrupted change.
             _write_owners(service_dir, [*previous_owners, new_owner])
-            change = OwnerChange(dict(previous_owners), new_owner)
+            change = OwnerChange(dict(previous_owners), new_owner, LinkJournal(service_dir))
             if supervisor_uid in change.previous_gids_by_uid:
                 # The service ran as the supervisor's user, which must keep its hooks and logs.
                 entry_names = list(USER_DIRECTORIES)
@@ -141,35 +140,23 @@ class OwnerChange(Struct):
 
     previous_gids_by_uid: dict[int, int]  # Maps the UID of each previous user to its GID.
     new_owner: Owner
+    journal: LinkJournal
     changed_count: int = 0
     skipped_count: int = 0
     device: int = 0  # The file system of the current top-level entry.
     # The number of links seen so far for each hard-linked file, by device and inode.
     links_seen: dict[tuple[int, int], int] = field(default_factory=dict)
-    # Hard-linked files with no link elsewhere: those in LINKS_FILE, and those that this change saw.
-    recorded_files: set[str] = field(default_factory=set)
-    found_files: set[str] = field(default_factory=set)
+    has_split_files: bool = False  # Whether an overlay copied one of several links to a file.
 
     def change_trees(self, service_dir: Path, names: list[str]) -> None:
-        """Change top-level entries. Record their hard-linked files before changing those.
-
-        An overlay copies only the changed link to its upper layer. Without the record, the other
-        links would then seem to belong to a file with a link elsewhere.
-        """
-        record = service_dir / LINKS_FILE
-        with suppress(FileNotFoundError):
-            self.recorded_files = set(record.read_text(errors="replace").split())
+        """Change top-level entries. A second pass finds the other links of split files."""
         for name in names:
             self._change_tree(service_dir, name)
-        if self.found_files - self.recorded_files:
-            self.recorded_files |= self.found_files
-            write_atomic(record, "\n".join(sorted(self.recorded_files)).encode())
+        if self.has_split_files:
             self.skipped_count, self.links_seen = 0, {}
             for name in names:
                 self._change_tree(service_dir, name)
-        # A rollback does not visit the unchanged links, and a later change needs their record.
-        if self.recorded_files <= self.found_files:
-            record.unlink(missing_ok=True)
+        self.journal.remove_users(self._is_outdated)
 
     def _change_tree(self, service_dir: Path, name: str) -> None:
         """Recursively change the owner of a top-level entry of the service directory.
@@ -200,7 +187,7 @@ class OwnerChange(Struct):
                         names = [entry.name for entry in entries]
                     for child_name in names:
                         self._change_entry(directory, child_name, depth + 1)
-            elif self._is_outdated(file_stat) and not stat.S_ISLNK(file_stat.st_mode):
+            elif self._is_outdated(file_stat.st_uid) and not stat.S_ISLNK(file_stat.st_mode):
                 fd = os.open(name, os.O_PATH | os.O_NOFOLLOW | os.O_CLOEXEC, dir_fd=parent)
                 try:
                     self._chown(fd)
@@ -214,25 +201,22 @@ class OwnerChange(Struct):
         is_directory = stat.S_ISDIR(file_stat.st_mode)
         return is_directory or _read_mount_id(parent, name) != _read_mount_id(parent, ".")
 
-    def _is_outdated(self, file_stat: os.stat_result) -> bool:
-        """Return whether a file belongs to a previous user, or to a user of that user's image."""
-        uid = file_stat.st_uid
+    def _is_outdated(self, uid: int) -> bool:
+        """Return whether a UID is that of a previous user, or of a user of that user's image."""
         if is_image_id(uid):
-            return transfer_owner((uid, file_stat.st_gid), self.new_owner)[0] != uid
+            return transfer_owner((uid, uid), self.new_owner)[0] != uid
         return uid in self.previous_gids_by_uid
 
     def _chown(self, fd: int) -> None:
         """Change the owner of an open file, if it belongs to a previous user."""
         file_stat = os.fstat(fd)
-        if not self._is_outdated(file_stat) or stat.S_ISLNK(file_stat.st_mode):
+        if (
+            not self._is_outdated(file_stat.st_uid)
+            or stat.S_ISLNK(file_stat.st_mode)
+            or not self._all_links_seen(file_stat)
+        ):
             return
-        if _has_hard_links(file_stat):
-            identity = _identify_file(file_stat)
-            if identity in self.recorded_files or self._all_links_seen(file_stat):
-                self.found_files.add(identity)
-            if identity not in self.recorded_files:
-                return
-        if self.changed_count >= CHANGED_MAX:
+        if self.changed_count == CHANGED_MAX:
             cause = (
                 f"more than {CHANGED_MAX} files belong to {get_user_name(file_stat.st_uid)}, the "
                 "previous user"
@@ -245,13 +229,20 @@ class OwnerChange(Struct):
             new_uid, new_gid = transfer_owner((file_stat.st_uid, file_stat.st_gid), self.new_owner)
         elif file_stat.st_gid != self.previous_gids_by_uid[file_stat.st_uid]:
             new_gid = -1  # Keep a group other than that of the previous user.
+        if _has_hard_links(file_stat) and file_stat not in self.journal:
+            self.journal.add(file_stat)
         # fchown does not support O_PATH descriptors.
         os.chown(f"/proc/self/fd/{fd}", new_uid, new_gid)
         self.changed_count += 1
+        if _has_hard_links(file_stat) and not os.path.samestat(file_stat, os.fstat(fd)):
+            self.has_split_files = True
+            self.journal.sync()
 
     def _all_links_seen(self, file_stat: os.stat_result) -> bool:
         """Count a link to a file, and return whether all its hard links have now been seen."""
         key = (file_stat.st_dev, file_stat.st_ino)
+        if not _has_hard_links(file_stat) or file_stat in self.journal:
+            return True
         seen = self.links_seen.pop(key, 0) + 1
         # The file counts as skipped from its first link until its last link is found.
         if seen == 1:
@@ -265,11 +256,6 @@ class OwnerChange(Struct):
 
 def _has_hard_links(file_stat: os.stat_result) -> bool:
     return not stat.S_ISDIR(file_stat.st_mode) and file_stat.st_nlink != 1
-
-
-def _identify_file(file_stat: os.stat_result) -> str:
-    """Return an identity that a new link invalidates. It omits the device, which a boot changes."""
-    return f"{file_stat.st_ino}:{file_stat.st_nlink}:{file_stat.st_ctime_ns}"
 
 
 def _read_mount_id(parent: int, name: str) -> str:

@@ -32,7 +32,7 @@ class Reading(NamedTuple):
     """The applications' memory in bytes.
 
     `reread` totals the evicted pages that were read again. `faults` counts the major page faults,
-    which missing code causes, but reading a file does not.
+    which missing code and memory-mapped files cause, but read() does not.
     """
 
     at: float

@@ -11,6 +11,7 @@ import pytest
 
 from hart.runtime import file_ownership
 from hart.runtime.file_ownership import change_owner
+from hart.runtime.link_journal import JOURNAL_FILE
 from hart.runtime.service_dir import (
     USER_DIRECTORIES,
     find_differences,
@@ -50,6 +51,18 @@ def write_as(path: Path, account: Account) -> Path:
     for target in (path.parent, path):
         os.chown(target, account.uid or 0, account.gid or 0)
     return path
+
+
+def transfer_partly(service, files, monkeypatch):
+    """Transfer a service to Ben one file at a time, and stop once he owns one of `files`."""
+    with monkeypatch.context() as patch:
+        patch.setattr(file_ownership, "CHANGED_MAX", 1)
+        for _ in range(20):
+            with pytest.raises(StorageError):
+                change_owner(service, BEN)
+            if len({get_owner(file) for file in files}) == 2:
+                return
+    pytest.fail("the transfer did not reach the files")
 
 
 @pytest.fixture
@@ -150,6 +163,23 @@ def test_interrupted_transfer_is_completed_on_the_next_start(
     } == {(ANN.uid, ANN.gid)}
 
 
+def test_link_that_is_moved_outside_after_an_interruption_keeps_its_owner(
+    service, tmp_path, monkeypatch
+):
+    start(service, ANN)
+    files = [write_as(service / "data" / name, ANN) for name in ("first", "second")]
+    (service / "data/snapshot").mkdir()
+    for file in files:
+        (service / "data/snapshot" / file.name).hardlink_to(file)
+    transfer_partly(service, files, monkeypatch)
+    (service / "data/snapshot").rename(tmp_path / "snapshot")
+
+    start(service, BEN)
+
+    assert {get_owner(file) for file in files} == {(ANN.uid, ANN.gid), (BEN.uid, BEN.gid)}
+    assert not (service / JOURNAL_FILE).exists()
+
+
 @pytest.fixture
 def mount():
     """Yield a function that mounts something until the test ends."""
@@ -217,19 +247,11 @@ def test_every_hard_link_in_the_lower_layer_of_an_overlay_is_transferred(linked_
 def test_transfer_that_is_interrupted_between_hard_links_is_completed(
     linked_service, monkeypatch, next_users
 ):
-    def get_link_owners():
-        return {get_owner(linked_service / name) for name in HARD_LINKS}
-
-    with monkeypatch.context() as patch:
-        patch.setattr(file_ownership, "CHANGED_MAX", 1)
-        for _ in range(20):
-            if len(get_link_owners()) == 1:
-                with pytest.raises(StorageError):
-                    change_owner(linked_service, BEN)
-    assert len(get_link_owners()) == 2
+    links = [linked_service / name for name in HARD_LINKS]
+    transfer_partly(linked_service, links, monkeypatch)
 
     for account in next_users:
         start(linked_service, account)
-        assert get_link_owners() == {(account.uid, account.gid)}
+        assert {get_owner(link) for link in links} == {(account.uid, account.gid)}
     assert get_owner(linked_service / "data/foreign") == (ANN.uid, ANN.gid)
-    assert not (linked_service / file_ownership.LINKS_FILE).exists()
+    assert not (linked_service / JOURNAL_FILE).exists()
