@@ -32,7 +32,7 @@ from steadlib.errors import StorageError
 from steadlib.files import write_atomic
 from steadlib.limits import MIB
 from steadlib.linux.account import DEFAULT_PATH
-from steadlib.linux.enter_view import call
+from steadlib.linux.file_systems import sync_file_system
 
 MAIN_PROCESS: Final = "run"
 SQLITE_HEADER: Final = b"SQLite format 3\0"
@@ -240,14 +240,6 @@ def _extract(archive: Path, target: Path, owner: Owner) -> None:
         reason = result.stderr.decode(errors="replace").partition("\n")[0]
         raise StorageError(str(archive), f"cannot be unpacked: {reason}")
     sync_file_system(target)
-
-
-def sync_file_system(directory: Path) -> None:
-    fd = os.open(directory, os.O_RDONLY | os.O_DIRECTORY)
-    try:
-        call(str(directory), "syncfs", fd)
-    finally:
-        os.close(fd)
 
 
 def _stat_or_none(path: Path | str, parent_fd: int | None = None) -> os.stat_result | None:

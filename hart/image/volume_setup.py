@@ -24,7 +24,7 @@ from hart.image.directories import get_type, move_missing, open_entry, remove_en
 from hart.image.owners import Owner
 from hart.image.rules import Volumes, strip_journal_suffix
 from hart.image.settings import is_within
-from hart.image.store import MAIN_PROCESS, ImageStore, Layer, sync_file_system
+from hart.image.store import MAIN_PROCESS, ImageStore, Layer
 from hart.image.volumes import (
     FILES_DIRECTORY,
     LIST_FILE,
@@ -33,6 +33,7 @@ from hart.image.volumes import (
     read_stored_volumes,
 )
 from steadlib.files import write_atomic
+from steadlib.linux.file_systems import sync_file_system
 
 STAGING_DIRECTORY: Final = ".new-volume"
 REPLACED_PREFIX: Final = ".replaced-"

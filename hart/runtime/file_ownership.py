@@ -28,6 +28,7 @@ from hart.runtime.service_dir import USER_DIRECTORIES
 from steadlib.errors import StorageError
 from steadlib.files import translate_os_errors, write_atomic
 from steadlib.linux.account import Account, can_switch_user, get_user_name
+from steadlib.linux.file_systems import may_be_overlay, read_mount_id, sync_file_system
 from steadlib.linux.service_user import derive_user_name
 
 OWNER_FILE: Final = ".owner"  # A file of UID:GID lines in the service directory.
@@ -146,6 +147,7 @@ class OwnerChange(Struct):
     device: int = 0  # The file system of the current top-level entry.
     # The number of links seen so far for each hard-linked file, by device and inode.
     links_seen: dict[tuple[int, int], int] = field(default_factory=dict)
+    is_overlay_by_device: dict[int, bool] = field(default_factory=dict)
     has_split_files: bool = False  # Whether an overlay copied one of several links to a file.
 
     def change_trees(self, service_dir: Path, names: list[str]) -> None:
@@ -156,6 +158,7 @@ class OwnerChange(Struct):
             self.skipped_count, self.links_seen = 0, {}
             for name in names:
                 self._change_tree(service_dir, name)
+        _sync_trees(service_dir, names)  # Nothing resumes the change once its records are gone.
         self.journal.remove_users(self._is_outdated)
 
     def _change_tree(self, service_dir: Path, name: str) -> None:
@@ -173,7 +176,6 @@ class OwnerChange(Struct):
                     if new_uid != os.geteuid() and os.fstat(directory).st_uid != new_uid:
                         os.fchown(directory, new_uid, new_gid)
                         self.changed_count += 1
-                    os.fsync(directory)  # The change must be durable before `.owner` is updated.
 
     def _change_entry(self, parent: int, name: str, depth: int) -> None:
         with suppress(FileNotFoundError):
@@ -229,13 +231,21 @@ class OwnerChange(Struct):
             new_uid, new_gid = transfer_owner((file_stat.st_uid, file_stat.st_gid), self.new_owner)
         elif file_stat.st_gid != self.previous_gids_by_uid[file_stat.st_uid]:
             new_gid = -1  # Keep a group other than that of the previous user.
-        if _has_hard_links(file_stat) and file_stat not in self.journal:
-            self.journal.add(file_stat)
+        if _has_hard_links(file_stat):
+            self._record_links(fd, file_stat)
         # fchown does not support O_PATH descriptors.
         os.chown(f"/proc/self/fd/{fd}", new_uid, new_gid)
         self.changed_count += 1
         if _has_hard_links(file_stat) and not os.path.samestat(file_stat, os.fstat(fd)):
             self.has_split_files = True
+
+    def _record_links(self, fd: int, file_stat: os.stat_result) -> None:
+        """Add a file to the journal, and sync the journal if the change could split the links."""
+        if file_stat not in self.journal:
+            self.journal.add(file_stat)
+        if self.device not in self.is_overlay_by_device:
+            self.is_overlay_by_device[self.device] = may_be_overlay(fd)
+        if self.is_overlay_by_device[self.device]:
             self.journal.sync()
 
     def _all_links_seen(self, file_stat: os.stat_result) -> bool:
@@ -254,14 +264,26 @@ class OwnerChange(Struct):
         return seen == file_stat.st_nlink
 
 
+def _sync_trees(service_dir: Path, names: list[str]) -> None:
+    """Flush each file system once. On XFS, an fsync of a directory does not cover its files."""
+    directories_by_device = {service_dir.stat().st_dev: service_dir}
+    for name in names:
+        with suppress(FileNotFoundError):
+            file_stat = (service_dir / name).lstat()
+            if stat.S_ISDIR(file_stat.st_mode):
+                directories_by_device.setdefault(file_stat.st_dev, service_dir / name)
+    for directory in directories_by_device.values():
+        sync_file_system(directory)
+
+
 def _has_hard_links(file_stat: os.stat_result) -> bool:
     return not stat.S_ISDIR(file_stat.st_mode) and file_stat.st_nlink != 1
 
 
-def _read_mount_id(parent: int, name: str) -> str:
+def _read_mount_id(parent: int, name: str) -> int:
     fd = os.open(name, os.O_PATH | os.O_NOFOLLOW | os.O_CLOEXEC, dir_fd=parent)
     try:
-        return Path(f"/proc/self/fdinfo/{fd}").read_text().partition("mnt_id:")[2].split()[0]
+        return read_mount_id(fd)
     finally:
         os.close(fd)
 

@@ -16,7 +16,7 @@ from contextlib import suppress
 from pathlib import Path
 from typing import Final
 
-from steadlib.files import write_atomic
+from steadlib.files import fsync_dir, write_atomic
 
 JOURNAL_FILE: Final = ".owner-links"
 
@@ -27,6 +27,7 @@ class LinkJournal:
     def __init__(self, service_dir: Path) -> None:
         self._path = service_dir / JOURNAL_FILE
         self._lines: set[bytes] = set()
+        self._synced_count = 0  # The number of lines that are known to be on disk.
         with suppress(FileNotFoundError):
             self._lines = set(re.findall(rb"\d+:\d+:\d+:\d+", self._path.read_bytes()))
 
@@ -41,9 +42,14 @@ class LinkJournal:
         self._lines.add(line)
 
     def sync(self) -> None:
-        """Write the journal to disk."""
+        """Write the journal to disk, unless it has not grown since the last call."""
+        if self._synced_count == len(self._lines):
+            return
         with self._path.open("ab") as file:
             os.fsync(file.fileno())
+        if not self._synced_count:
+            fsync_dir(self._path.parent)
+        self._synced_count = len(self._lines)
 
     def remove_users(self, is_finished: Callable[[int], bool]) -> None:
         """Forget the files of the UIDs that a complete change has replaced.

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import os
+import shutil
 import subprocess
 from contextlib import ExitStack
 from pathlib import Path
@@ -19,6 +20,7 @@ from hart.runtime.service_dir import (
     write_rendered_files,
 )
 from steadlib.errors import StorageError
+from steadlib.files import write_atomic
 from steadlib.linux.account import Account, get_current_account
 
 pytestmark = pytest.mark.skipif(
@@ -192,15 +194,22 @@ def mount():
         yield mount_at
 
 
-def mount_overlay(directory, mount):
-    """Mount an overlay of `directory/lower` and another file system, and return its root."""
-    lower, memory, root = (directory / name for name in ("lower", "memory", "root"))
-    for path in (lower, memory, root):
+def mount_overlay(directory, mount, disk=None):
+    """Mount an overlay of `directory/lower`, and return its root.
+
+    The upper layer is in memory, or in the disk image `disk`.
+    """
+    name = disk.stem if disk else "memory"
+    lower, top, root = directory / "lower", directory / name, directory / f"{name}-root"
+    for path in (lower, top, root):
         path.mkdir(exist_ok=True)
-    mount(memory, "-t", "tmpfs", "tmpfs")
-    for name in ("upper", "work"):
-        (memory / name).mkdir()
-    options = f"lowerdir={lower},upperdir={memory}/upper,workdir={memory}/work,xino=off,index=off"
+    if disk:
+        mount(top, "-o", "loop", disk)
+    else:
+        mount(top, "-t", "tmpfs", "tmpfs")
+    for path in (top / "upper", top / "work"):
+        path.mkdir(exist_ok=True)
+    options = f"lowerdir={lower},upperdir={top}/upper,workdir={top}/work,xino=off,index=off"
     mount(root, "-t", "overlay", "-o", options, "overlay")
     return root
 
@@ -220,16 +229,21 @@ def test_files_on_an_overlay_are_transferred_but_mounted_files_are_not(tmp_path,
     assert get_owner(other_file) == (ANN.uid, ANN.gid)
 
 
-@pytest.fixture
-def linked_service(tmp_path, mount):
-    """Return Ann's service directory, whose hard links are in the lower layer of an overlay."""
-    lower = tmp_path / "lower/svc/web"
+def create_lower_layer(directory):
+    """Create Ann's service directory with `HARD_LINKS` and a link to another service's file."""
+    lower = directory / "lower/svc/web"
     start(lower, ANN)
     first, *others = HARD_LINKS
     write_as(lower / first, ANN)
     for name in others:
         (lower / name).hardlink_to(lower / first)
     (lower / "data/foreign").hardlink_to(write_as(lower.parent / "other/file", ANN))
+
+
+@pytest.fixture
+def linked_service(tmp_path, mount):
+    """Return Ann's service directory, whose hard links are in the lower layer of an overlay."""
+    create_lower_layer(tmp_path)
     return mount_overlay(tmp_path, mount) / "svc/web"
 
 
@@ -255,3 +269,62 @@ def test_transfer_that_is_interrupted_between_hard_links_is_completed(
         assert {get_owner(link) for link in links} == {(account.uid, account.gid)}
     assert get_owner(linked_service / "data/foreign") == (ANN.uid, ANN.gid)
     assert not (linked_service / JOURNAL_FILE).exists()
+
+
+def create_disk(path, file_system):
+    """Create a disk image. A copy of the mounted image is what a power failure would leave."""
+    if not shutil.which(f"mkfs.{file_system}") or not Path("/dev/loop-control").exists():
+        pytest.skip(f"needs mkfs.{file_system} and loop devices")
+    with path.open("wb") as file:
+        file.truncate(300 * 1024 * 1024)  # This is the minimum size of XFS.
+    subprocess.run([f"mkfs.{file_system}", "-q", path], check=True)
+    return path
+
+
+@pytest.mark.slow
+def test_transfer_is_completed_after_a_power_failure_between_hard_links(
+    tmp_path, mount, monkeypatch
+):
+    create_lower_layer(tmp_path)
+    disk, crashed_disk = create_disk(tmp_path / "disk.img", "ext4"), tmp_path / "crashed.img"
+    root = mount_overlay(tmp_path, mount, disk)
+    chown = os.chown
+
+    def chown_and_lose_power(path, uid, gid):
+        chown(path, uid, gid)
+        owners = {get_owner(root / "svc/web" / name) for name in HARD_LINKS}
+        if len(owners) == 2 and not crashed_disk.exists():
+            write_atomic(root / "unrelated", b"")  # Any sync commits ext4's pending metadata.
+            subprocess.run(["cp", disk, crashed_disk], check=True)
+
+    with monkeypatch.context() as patch:
+        patch.setattr(os, "chown", chown_and_lose_power)
+        change_owner(root / "svc/web", BEN)
+    service = mount_overlay(tmp_path, mount, crashed_disk) / "svc/web"
+    assert len({get_owner(service / name) for name in HARD_LINKS}) == 2
+
+    start(service, BEN)
+
+    assert {get_owner(service / name) for name in HARD_LINKS} == {(BEN.uid, BEN.gid)}
+    assert get_owner(service / "data/foreign") == (ANN.uid, ANN.gid)
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize(("file_system", "options"), [("ext4", "loop"), ("xfs", "loop,nouuid")])
+def test_completed_transfer_on_a_data_volume_survives_a_power_failure(
+    service, tmp_path, mount, monkeypatch, file_system, options
+):
+    disk, crashed_disk = create_disk(tmp_path / "disk.img", file_system), tmp_path / "crashed.img"
+    start(service, ANN)
+    mount(service / "data", "-o", options, disk)
+    files = [write_as(service / "data" / name, ANN) for name in ("first", "second")]
+    # The file system commits the first half of the transfer, as it does periodically.
+    transfer_partly(service, files, monkeypatch)
+    subprocess.run(["sync", "--file-system", service / "data"], check=True)
+    change_owner(service, BEN)
+    subprocess.run(["cp", disk, crashed_disk], check=True)
+    mount(service / "data", "-o", options, crashed_disk)
+
+    start(service, BEN)
+
+    assert {get_owner(file) for file in files} == {(BEN.uid, BEN.gid)}
