@@ -14,11 +14,16 @@ from typing import Any
 from supervisor.gossip.engine.core.node import Node
 from supervisor.gossip.keys.identity import MemberKey, announce
 from supervisor.gossip.keys.keyring import Keyring
+from supervisor.gossip.membership.members import RingMember
 from supervisor.gossip.messages import (
+    ANY_RECEIVER,
     Address,
     Announcement,
     CloseStream,
     Effect,
+    MemberClaim,
+    MemberHealth,
+    MessageKind,
     OpenStream,
     Packet,
     SendDatagram,
@@ -30,6 +35,7 @@ from tests.support.sim.gossip.codec import PlainCodec
 
 KEYRING = Keyring("test")
 RING = KEYRING.ring_id
+PROBE_PERIOD_S = LAN.period_s
 
 
 def key_of(name: str) -> MemberKey:
@@ -240,3 +246,68 @@ class NodeCluster:
     def packets(self, name: str) -> list[Packet]:
         # PlainCodec passes Packet objects instead of bytes.
         return [effect.data for effect in self.effects(name, SendDatagram)]  # type: ignore[misc]
+
+
+def get_member(node: Node, name: str) -> RingMember:
+    member = node.members.get(key_of(name).id)
+    assert member is not None
+    return member
+
+
+def make_packet(
+    sender: str,
+    to: str | None,
+    kind: MessageKind,
+    *,
+    counter: int = 1000,
+    seq: int = 1,
+    generation: int = 1,
+    target: str = "",
+    announcements: tuple[object, ...] = (),
+    claims: tuple[MemberClaim, ...] = (),
+) -> Packet:
+    """Build a packet. `to` is None in a join ping, whose sender knows only an address.
+
+    A receiver drops a repeated `counter` as a replay, so later packets use higher values. `seq`
+    identifies a probe, and `target` is the member that a relay is asked to ping.
+    """
+    return Packet(
+        key_of(sender).id,
+        generation,
+        counter,
+        key_of(to).id if to else ANY_RECEIVER,
+        0,
+        kind,
+        seq,
+        key_of(target).id if target else b"",
+        address_of(target) if target else None,
+        announcements,  # type: ignore[arg-type]
+        claims,
+        (),
+        (),
+    )
+
+
+def make_claim(
+    subject: str,
+    accuser: str,
+    *,
+    health: MemberHealth = MemberHealth.SUSPECT,
+    incarnation: int = 0,
+    generation: int = 1,
+) -> MemberClaim:
+    return MemberClaim(health, key_of(subject).id, generation, incarnation, key_of(accuser).id)
+
+
+def extract_packets(effects: list[Effect]) -> list[Packet]:
+    # The test codec passes objects instead of bytes.
+    return [effect.data for effect in effects if isinstance(effect, SendDatagram)]  # type: ignore[misc]
+
+
+def make_settled_cluster(*names: str) -> NodeCluster:
+    """Return a cluster whose members know each other and have no pending broadcasts."""
+    cluster = NodeCluster(*names)
+    cluster.run(12 * PROBE_PERIOD_S)
+    assert all(node.broadcasts.idle for node in cluster.nodes.values())
+    cluster.effect_log.clear()
+    return cluster
