@@ -1,6 +1,12 @@
 """Builders for the inputs of `decide`, the function that chooses a member's next rollout action.
 
 The sample rollout moves three members, h1 to h3, from the base state `OLD` to the target `NEW`.
+
+`local_member` builds the member that decides: `number` is H1 (the default), H2 or H3, and `at` is
+the state that it runs. `view` takes the reports of h1, h2 and h3, where None is a missing report. A
+dead member has been unreachable for 99 s. Keywords of `decide_for` override the fields of the
+sample rollout, which is at revision 5. A turn succeeds after 3 s of serving (`served_s`) and fails
+if it has lasted 20 s (`active_s`).
 """
 
 from __future__ import annotations
@@ -30,6 +36,8 @@ OLD, NEW = (
 )
 OTHER = RolloutTarget(Ident("t", "web", "1.0", "20260101000009"), 0)
 IDS = [bytes([number]) * 16 for number in (1, 2, 3)]
+# These are the roster indexes of the hosts h1, h2 and h3.
+H1, H2, H3 = range(3)
 REVISION_ID = RevisionId(5, b"five")
 ROLLOUT = Rollout(
     group=ServiceGroup("web", "default"),
