@@ -23,7 +23,6 @@ from msgspec import Struct, field
 
 from hart.image.owners import is_image_id, transfer_owner
 from hart.metafiles import read_bounded
-from hart.runtime.link_journal import LinkJournal
 from hart.runtime.service_dir import USER_DIRECTORIES
 from steadlib.errors import StorageError
 from steadlib.files import translate_os_errors, write_atomic
@@ -34,12 +33,14 @@ from steadlib.linux.service_user import derive_user_name
 OWNER_FILE: Final = ".owner"  # A file of UID:GID lines in the service directory.
 OWNER_FILE_MAX: Final = 1024  # Size limit of that file in bytes. A line has at most 22 bytes.
 # The maximum number of files that one call changes. That many take up to 20 s on a busy disk,
-# during which the service cannot be stopped.
+# during which the service cannot be stopped. Copying files in an overlay and flushing the writes
+# of other programs add to that time.
 CHANGED_MAX: Final = 200_000
 DEPTH_MAX: Final = 256  # Directory nesting limit. Each level holds an open descriptor.
 DIRECTORY_OPEN_FLAGS: Final = os.O_RDONLY | os.O_DIRECTORY | os.O_NOFOLLOW | os.O_CLOEXEC
 
 Owner = tuple[int, int]  # A UID and a GID.
+Link = tuple[int, str]  # The inode of a directory and the name of an entry in it.
 
 
 def _get_owner(account: Account) -> Owner:
@@ -85,7 +86,7 @@ def change_owner(service_dir: Path, account: Account) -> str:
         if previous_owners:
             # Record all owners first, so that the next start resumes an interrupted change.
             _write_owners(service_dir, [*previous_owners, new_owner])
-            change = OwnerChange(dict(previous_owners), new_owner, LinkJournal(service_dir))
+            change = OwnerChange(dict(previous_owners), new_owner)
             if supervisor_uid in change.previous_gids_by_uid:
                 # The service ran as the supervisor's user, which must keep its hooks and logs.
                 entry_names = list(USER_DIRECTORIES)
@@ -141,25 +142,19 @@ class OwnerChange(Struct):
 
     previous_gids_by_uid: dict[int, int]  # Maps the UID of each previous user to its GID.
     new_owner: Owner
-    journal: LinkJournal
     changed_count: int = 0
     skipped_count: int = 0
     device: int = 0  # The file system of the current top-level entry.
-    # The number of links seen so far for each hard-linked file, by device and inode.
-    links_seen: dict[tuple[int, int], int] = field(default_factory=dict)
+    # The links seen so far of each hard-linked file that is still unchanged, by device and inode.
+    links_seen: dict[tuple[int, int], set[Link]] = field(default_factory=dict)
     is_overlay_by_device: dict[int, bool] = field(default_factory=dict)
-    has_split_files: bool = False  # Whether an overlay copied one of several links to a file.
 
     def change_trees(self, service_dir: Path, names: list[str]) -> None:
-        """Change top-level entries. A second pass finds the other links of split files."""
+        """Change top-level entries of the service directory, and write the changes to disk."""
         for name in names:
             self._change_tree(service_dir, name)
-        if self.has_split_files:
-            self.skipped_count, self.links_seen = 0, {}
-            for name in names:
-                self._change_tree(service_dir, name)
-        _sync_trees(service_dir, names)  # Nothing resumes the change once its records are gone.
-        self.journal.remove_users(self._is_outdated)
+        self.skipped_count += len(self.links_seen)
+        _sync_trees(service_dir, names)  # Nothing resumes the change once `.owner` is updated.
 
     def _change_tree(self, service_dir: Path, name: str) -> None:
         """Recursively change the owner of a top-level entry of the service directory.
@@ -192,7 +187,7 @@ class OwnerChange(Struct):
             elif self._is_outdated(file_stat.st_uid) and not stat.S_ISLNK(file_stat.st_mode):
                 fd = os.open(name, os.O_PATH | os.O_NOFOLLOW | os.O_CLOEXEC, dir_fd=parent)
                 try:
-                    self._chown(fd)
+                    self._change_file(fd, parent, name)
                 finally:
                     os.close(fd)
 
@@ -209,14 +204,32 @@ class OwnerChange(Struct):
             return transfer_owner((uid, uid), self.new_owner)[0] != uid
         return uid in self.previous_gids_by_uid
 
-    def _chown(self, fd: int) -> None:
-        """Change the owner of an open file, if it belongs to a previous user."""
+    def _change_file(self, fd: int, parent: int, name: str) -> None:
+        """Change the owner of an open file, unless it may have hard links elsewhere."""
         file_stat = os.fstat(fd)
-        if (
-            not self._is_outdated(file_stat.st_uid)
-            or stat.S_ISLNK(file_stat.st_mode)
-            or not self._all_links_seen(file_stat)
-        ):
+        if not self._is_outdated(file_stat.st_uid) or stat.S_ISLNK(file_stat.st_mode):
+            return
+        if file_stat.st_nlink > 1 and self._is_on_overlay(parent):
+            file_stat = _copy_to_upper_layer(fd)
+        if file_stat.st_nlink != 1:
+            key = (file_stat.st_dev, file_stat.st_ino)
+            links = self.links_seen.setdefault(key, set())
+            if read_mount_id(fd) == read_mount_id(parent):  # A bind-mounted file is not a link.
+                links.add((os.fstat(parent).st_ino, name))
+            if len(links) != file_stat.st_nlink:
+                return
+            del self.links_seen[key]
+        self._chown(fd)
+
+    def _is_on_overlay(self, directory: int) -> bool:
+        if self.device not in self.is_overlay_by_device:
+            self.is_overlay_by_device[self.device] = may_be_overlay(directory)
+        return self.is_overlay_by_device[self.device]
+
+    def _chown(self, fd: int) -> None:
+        """Change the owner of an open file or directory, if it belongs to a previous user."""
+        file_stat = os.fstat(fd)
+        if not self._is_outdated(file_stat.st_uid):
             return
         if self.changed_count == CHANGED_MAX:
             cause = (
@@ -231,37 +244,20 @@ class OwnerChange(Struct):
             new_uid, new_gid = transfer_owner((file_stat.st_uid, file_stat.st_gid), self.new_owner)
         elif file_stat.st_gid != self.previous_gids_by_uid[file_stat.st_uid]:
             new_gid = -1  # Keep a group other than that of the previous user.
-        if _has_hard_links(file_stat):
-            self._record_links(fd, file_stat)
         # fchown does not support O_PATH descriptors.
         os.chown(f"/proc/self/fd/{fd}", new_uid, new_gid)
         self.changed_count += 1
-        if _has_hard_links(file_stat) and not os.path.samestat(file_stat, os.fstat(fd)):
-            self.has_split_files = True
 
-    def _record_links(self, fd: int, file_stat: os.stat_result) -> None:
-        """Add a file to the journal, and sync the journal if the change could split the links."""
-        if file_stat not in self.journal:
-            self.journal.add(file_stat)
-        if self.device not in self.is_overlay_by_device:
-            self.is_overlay_by_device[self.device] = may_be_overlay(fd)
-        if self.is_overlay_by_device[self.device]:
-            self.journal.sync()
 
-    def _all_links_seen(self, file_stat: os.stat_result) -> bool:
-        """Count a link to a file, and return whether all its hard links have now been seen."""
-        key = (file_stat.st_dev, file_stat.st_ino)
-        if not _has_hard_links(file_stat) or file_stat in self.journal:
-            return True
-        seen = self.links_seen.pop(key, 0) + 1
-        # The file counts as skipped from its first link until its last link is found.
-        if seen == 1:
-            self.skipped_count += 1
-        if seen == file_stat.st_nlink:
-            self.skipped_count -= 1
-        if seen < file_stat.st_nlink:
-            self.links_seen[key] = seen
-        return seen == file_stat.st_nlink
+def _copy_to_upper_layer(fd: int) -> os.stat_result:
+    """Make an overlay copy a file to its upper layer, and return the file's new status.
+
+    Unless the overlay has `index=on`, any change turns a hard link in a lower layer into a separate
+    file. The link count therefore only tells which names share an owner after this copy.
+    """
+    with suppress(PermissionError):  # The file is immutable.
+        Path(f"/proc/self/fd/{fd}").chmod(stat.S_IMODE(os.fstat(fd).st_mode))
+    return os.fstat(fd)
 
 
 def _sync_trees(service_dir: Path, names: list[str]) -> None:
@@ -274,10 +270,6 @@ def _sync_trees(service_dir: Path, names: list[str]) -> None:
                 directories_by_device.setdefault(file_stat.st_dev, service_dir / name)
     for directory in directories_by_device.values():
         sync_file_system(directory)
-
-
-def _has_hard_links(file_stat: os.stat_result) -> bool:
-    return not stat.S_ISDIR(file_stat.st_mode) and file_stat.st_nlink != 1
 
 
 def _read_mount_id(parent: int, name: str) -> int:

@@ -2,8 +2,10 @@
 
 from __future__ import annotations
 
+import errno
 import os
 import shutil
+import stat
 import subprocess
 from contextlib import ExitStack
 from pathlib import Path
@@ -12,7 +14,6 @@ import pytest
 
 from hart.runtime import file_ownership
 from hart.runtime.file_ownership import change_owner
-from hart.runtime.link_journal import JOURNAL_FILE
 from hart.runtime.service_dir import (
     USER_DIRECTORIES,
     find_differences,
@@ -179,7 +180,6 @@ def test_link_that_is_moved_outside_after_an_interruption_keeps_its_owner(
     start(service, BEN)
 
     assert {get_owner(file) for file in files} == {(ANN.uid, ANN.gid), (BEN.uid, BEN.gid)}
-    assert not (service / JOURNAL_FILE).exists()
 
 
 @pytest.fixture
@@ -253,7 +253,7 @@ def test_every_hard_link_in_the_lower_layer_of_an_overlay_is_transferred(linked_
     start(linked_service, BEN)
 
     assert {get_owner(linked_service / name) for name in HARD_LINKS} == {(BEN.uid, BEN.gid)}
-    assert get_owner(linked_service / "data/foreign") == (ANN.uid, ANN.gid)
+    assert get_owner(linked_service.parent / "other/file") == (ANN.uid, ANN.gid)
 
 
 @pytest.mark.slow
@@ -267,8 +267,73 @@ def test_transfer_that_is_interrupted_between_hard_links_is_completed(
     for account in next_users:
         start(linked_service, account)
         assert {get_owner(link) for link in links} == {(account.uid, account.gid)}
-    assert get_owner(linked_service / "data/foreign") == (ANN.uid, ANN.gid)
-    assert not (linked_service / JOURNAL_FILE).exists()
+    assert get_owner(linked_service.parent / "other/file") == (ANN.uid, ANN.gid)
+
+
+@pytest.mark.slow
+def test_lower_layer_link_to_an_outside_file_becomes_a_separate_file(linked_service):
+    inside, outside = linked_service / "data/foreign", linked_service.parent / "other/file"
+
+    start(linked_service, BEN)
+    inside.write_text("changed")
+
+    assert get_owner(inside) == (BEN.uid, BEN.gid)
+    assert get_owner(outside) == (ANN.uid, ANN.gid)
+    assert outside.read_text() != "changed"
+
+
+@pytest.mark.slow
+def test_lower_layer_links_are_transferred_after_the_service_deleted_one(linked_service):
+    deleted, *remaining = (linked_service / name for name in HARD_LINKS)
+    deleted.unlink()
+
+    start(linked_service, BEN)
+
+    assert {get_owner(link) for link in remaining} == {(BEN.uid, BEN.gid)}
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("is_overlay", [False, True], ids=["plain", "upper layer"])
+def test_link_that_is_moved_outside_after_a_failed_chown_keeps_its_owner_and_mode(
+    tmp_path, mount, monkeypatch, is_overlay
+):
+    root = mount_overlay(tmp_path, mount) if is_overlay else tmp_path
+    service = root / "svc/web"
+    start(service, ANN)
+    file = write_as(service / "data/snapshot/file", ANN)
+    file.chmod(0o4755)
+    (service / "data/link").hardlink_to(file)
+    chown = os.chown
+
+    def fail_for_file(path, uid, gid):
+        if file.samefile(path):
+            raise OSError(errno.EIO, "Input/output error")
+        chown(path, uid, gid)
+
+    with monkeypatch.context() as patch:
+        patch.setattr(os, "chown", fail_for_file)
+        with pytest.raises(StorageError):
+            change_owner(service, BEN)
+    outside = file.parent.rename(root / "snapshot") / file.name
+
+    start(service, BEN)
+
+    assert get_owner(outside) == (ANN.uid, ANN.gid)
+    assert stat.S_IMODE(outside.stat().st_mode) == 0o4755
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("mounted", [".", "uploads", "uploads/file"])
+def test_link_that_a_bind_mount_shows_twice_is_counted_once(service, tmp_path, mount, mounted):
+    start(service, ANN)
+    outside = tmp_path / "outside"
+    outside.hardlink_to(write_as(service / "data/uploads/file", ANN))
+    write_as(service / "var/uploads/file", ANN)
+    mount(service / "var" / mounted, "--bind", service / "data" / mounted)
+
+    start(service, BEN)
+
+    assert get_owner(outside) == (ANN.uid, ANN.gid)
 
 
 def create_disk(path, file_system):
@@ -306,7 +371,7 @@ def test_transfer_is_completed_after_a_power_failure_between_hard_links(
     start(service, BEN)
 
     assert {get_owner(service / name) for name in HARD_LINKS} == {(BEN.uid, BEN.gid)}
-    assert get_owner(service / "data/foreign") == (ANN.uid, ANN.gid)
+    assert get_owner(service.parent / "other/file") == (ANN.uid, ANN.gid)
 
 
 @pytest.mark.slow
