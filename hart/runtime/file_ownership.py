@@ -14,6 +14,7 @@ from __future__ import annotations
 import os
 import pwd
 import stat
+from collections import Counter
 from collections.abc import Iterator
 from contextlib import contextmanager, suppress
 from pathlib import Path
@@ -27,7 +28,12 @@ from hart.runtime.service_dir import USER_DIRECTORIES
 from steadlib.errors import StorageError
 from steadlib.files import translate_os_errors, write_atomic
 from steadlib.linux.account import Account, can_switch_user, get_user_name
-from steadlib.linux.file_systems import may_be_overlay, read_mount_id, sync_file_system
+from steadlib.linux.file_systems import (
+    copy_to_upper_layer,
+    may_split_hard_links,
+    read_mount_id,
+    sync_file_system,
+)
 from steadlib.linux.service_user import derive_user_name
 
 OWNER_FILE: Final = ".owner"  # A file of UID:GID lines in the service directory.
@@ -40,7 +46,6 @@ DEPTH_MAX: Final = 256  # Directory nesting limit. Each level holds an open desc
 DIRECTORY_OPEN_FLAGS: Final = os.O_RDONLY | os.O_DIRECTORY | os.O_NOFOLLOW | os.O_CLOEXEC
 
 Owner = tuple[int, int]  # A UID and a GID.
-Link = tuple[int, str]  # The inode of a directory and the name of an entry in it.
 
 
 def _get_owner(account: Account) -> Owner:
@@ -145,9 +150,10 @@ class OwnerChange(Struct):
     changed_count: int = 0
     skipped_count: int = 0
     device: int = 0  # The file system of the current top-level entry.
-    # The links seen so far of each hard-linked file that is still unchanged, by device and inode.
-    links_seen: dict[tuple[int, int], set[Link]] = field(default_factory=dict)
-    is_overlay_by_device: dict[int, bool] = field(default_factory=dict)
+    # The number of links seen so far for each unchanged file, by mount, device and inode. Mounts
+    # are counted separately because a bind mount can show the same link again.
+    links_seen: Counter[tuple[int, int, int]] = field(default_factory=Counter)
+    splits_links_by_mount: dict[int, bool] = field(default_factory=dict)
 
     def change_trees(self, service_dir: Path, names: list[str]) -> None:
         """Change top-level entries of the service directory, and write the changes to disk."""
@@ -187,7 +193,7 @@ class OwnerChange(Struct):
             elif self._is_outdated(file_stat.st_uid) and not stat.S_ISLNK(file_stat.st_mode):
                 fd = os.open(name, os.O_PATH | os.O_NOFOLLOW | os.O_CLOEXEC, dir_fd=parent)
                 try:
-                    self._change_file(fd, parent, name)
+                    self._change_file(fd, parent)
                 finally:
                     os.close(fd)
 
@@ -204,27 +210,29 @@ class OwnerChange(Struct):
             return transfer_owner((uid, uid), self.new_owner)[0] != uid
         return uid in self.previous_gids_by_uid
 
-    def _change_file(self, fd: int, parent: int, name: str) -> None:
+    def _change_file(self, fd: int, parent: int) -> None:
         """Change the owner of an open file, unless it may have hard links elsewhere."""
         file_stat = os.fstat(fd)
         if not self._is_outdated(file_stat.st_uid) or stat.S_ISLNK(file_stat.st_mode):
             return
-        if file_stat.st_nlink > 1 and self._is_on_overlay(parent):
-            file_stat = _copy_to_upper_layer(fd)
         if file_stat.st_nlink != 1:
-            key = (file_stat.st_dev, file_stat.st_ino)
-            links = self.links_seen.setdefault(key, set())
-            if read_mount_id(fd) == read_mount_id(parent):  # A bind-mounted file is not a link.
-                links.add((os.fstat(parent).st_ino, name))
-            if len(links) != file_stat.st_nlink:
+            mount_id = read_mount_id(fd)
+            # A link that an overlay splits off has its own owner, so split it before counting.
+            # A bind-mounted file would still be the same file as its source.
+            if self._splits_links(mount_id) and mount_id == read_mount_id(parent):
+                copy_to_upper_layer(fd)
+                file_stat = os.fstat(fd)
+            key = (mount_id, file_stat.st_dev, file_stat.st_ino)
+            self.links_seen[key] += 1
+            if self.links_seen[key] != file_stat.st_nlink:
                 return
             del self.links_seen[key]
         self._chown(fd)
 
-    def _is_on_overlay(self, directory: int) -> bool:
-        if self.device not in self.is_overlay_by_device:
-            self.is_overlay_by_device[self.device] = may_be_overlay(directory)
-        return self.is_overlay_by_device[self.device]
+    def _splits_links(self, mount_id: int) -> bool:
+        if mount_id not in self.splits_links_by_mount:
+            self.splits_links_by_mount[mount_id] = may_split_hard_links(mount_id)
+        return self.splits_links_by_mount[mount_id]
 
     def _chown(self, fd: int) -> None:
         """Change the owner of an open file or directory, if it belongs to a previous user."""
@@ -247,17 +255,6 @@ class OwnerChange(Struct):
         # fchown does not support O_PATH descriptors.
         os.chown(f"/proc/self/fd/{fd}", new_uid, new_gid)
         self.changed_count += 1
-
-
-def _copy_to_upper_layer(fd: int) -> os.stat_result:
-    """Make an overlay copy a file to its upper layer, and return the file's new status.
-
-    Unless the overlay has `index=on`, any change turns a hard link in a lower layer into a separate
-    file. The link count therefore only tells which names share an owner after this copy.
-    """
-    with suppress(PermissionError):  # The file is immutable.
-        Path(f"/proc/self/fd/{fd}").chmod(stat.S_IMODE(os.fstat(fd).st_mode))
-    return os.fstat(fd)
 
 
 def _sync_trees(service_dir: Path, names: list[str]) -> None:

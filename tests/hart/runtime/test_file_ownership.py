@@ -194,7 +194,7 @@ def mount():
         yield mount_at
 
 
-def mount_overlay(directory, mount, disk=None):
+def mount_overlay(directory, mount, disk=None, features="xino=off,index=off"):
     """Mount an overlay of `directory/lower`, and return its root.
 
     The upper layer is in memory, or in the disk image `disk`.
@@ -209,7 +209,7 @@ def mount_overlay(directory, mount, disk=None):
         mount(top, "-t", "tmpfs", "tmpfs")
     for path in (top / "upper", top / "work"):
         path.mkdir(exist_ok=True)
-    options = f"lowerdir={lower},upperdir={top}/upper,workdir={top}/work,xino=off,index=off"
+    options = f"lowerdir={lower},upperdir={top}/upper,workdir={top}/work,{features}"
     mount(root, "-t", "overlay", "-o", options, "overlay")
     return root
 
@@ -334,6 +334,34 @@ def test_link_that_a_bind_mount_shows_twice_is_counted_once(service, tmp_path, m
     start(service, BEN)
 
     assert get_owner(outside) == (ANN.uid, ANN.gid)
+
+
+@pytest.mark.slow
+def test_mounted_outside_links_on_an_overlay_are_skipped(tmp_path, mount):
+    """With `xino=on`, mounted files report the same device as the service's directories."""
+    create_lower_layer(tmp_path)
+    service = mount_overlay(tmp_path, mount, features="xino=on,index=off") / "svc/web"
+    outside = service.parent / "other/file"
+    mount(write_as(service / "data/mounted", ANN), "--bind", outside)
+    os.chown(outside.parent, 0, 0)
+    (service / "data/read-only").mkdir()
+    mount(service / "data/read-only", "-o", "bind,ro", outside.parent)
+
+    start(service, BEN)
+
+    assert get_owner(outside) == (ANN.uid, ANN.gid)
+
+
+@pytest.mark.slow
+def test_overlay_that_preserves_hard_links_does_not_copy_skipped_files(tmp_path, mount):
+    create_lower_layer(tmp_path)
+    service = mount_overlay(tmp_path, mount, features="index=on") / "svc/web"
+
+    start(service, BEN)
+
+    assert {get_owner(service / name) for name in HARD_LINKS} == {(BEN.uid, BEN.gid)}
+    assert get_owner(service / "data/foreign") == (ANN.uid, ANN.gid)
+    assert not (tmp_path / "memory/upper/svc/web/data/foreign").exists()
 
 
 def create_disk(path, file_system):
