@@ -6,4 +6,4 @@ the small parent process of the supervisor and its services.
 
 from typing import Final
 
-VERSION: Final = "0.3.0"  # This must match pyproject.toml.
+VERSION: Final = "0.4.0"  # This must match pyproject.toml.
