@@ -17,6 +17,26 @@ GRANT CONNECT ON DATABASE postgres TO replication; -- members compare their posi
 {{/if}}
 {{#each cfg.accounts}}
 SELECT 'CREATE ROLE "{{@key}}"' WHERE NOT EXISTS (SELECT FROM pg_roles WHERE rolname = '{{@key}}') \gexec
-ALTER ROLE "{{@key}}" LOGIN PASSWORD '{{strReplace password "'" "''"}}';
+{{#if (lookup this "password")}}
+ALTER ROLE "{{@key}}" {{#if (lookup this "disabled")}}NOLOGIN{{else}}LOGIN{{/if}} PASSWORD '{{strReplace password "'" "''"}}';
+{{else}}
+ALTER ROLE "{{@key}}" NOLOGIN PASSWORD NULL;
+{{/if}}
+{{#unless (lookup this "role")}}
 SELECT 'CREATE DATABASE "{{@key}}" OWNER "{{@key}}"' WHERE NOT EXISTS (SELECT FROM pg_database WHERE datname = '{{@key}}') \gexec
+{{/unless}}
 {{/each}}
+-- stead.role records the membership that this file has granted, so that it revokes no other one.
+SET client_min_messages = warning;
+BEGIN;
+{{#each cfg.accounts}}
+SELECT format('REVOKE %I FROM %2$I; ALTER ROLE %2$I RESET role; ALTER ROLE %2$I RESET stead.role', granted.rolname, account.rolname)
+  FROM pg_roles account, pg_roles granted
+  WHERE account.rolname = '{{@key}}' AND 'stead.role=' || granted.rolname = ANY (account.rolconfig) \gexec
+{{#if (lookup this "role")}}
+GRANT "{{role}}" TO "{{@key}}";
+ALTER ROLE "{{@key}}" SET role = '{{role}}';
+ALTER ROLE "{{@key}}" SET stead.role = '{{role}}';
+{{/if}}
+{{/each}}
+COMMIT;
