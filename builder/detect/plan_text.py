@@ -62,7 +62,7 @@ from builder.detect.port import (
     FALLBACK_PORT,
     LISTENING_CODE,
     SHELL_PORT_VARIABLE,
-    apply_example_port,
+    find_example_port,
     find_script_port,
 )
 from builder.detect.servers import configure_server_port, enable_socket_activation
@@ -281,7 +281,7 @@ def resolve_start_and_port(
         if port is None and SHELL_PORT_VARIABLE.search(start.command):
             port = Port(number=FALLBACK_PORT, variable="PORT")
         if is_web:
-            port = apply_example_port(application, port, *detected.source_suffixes)
+            port = port or find_example_port(application, *detected.source_suffixes)
     if trial is not None and trial.port is not None:
         port = trial.port
     elif is_web and start is not None:
@@ -506,13 +506,10 @@ def explain_plan(
     if detected.pre_start_command is not None:
         findings.append(report_release_hook(detected.pre_start_command, name, data_path_entries))
     findings += report_data_paths(detected, data_path_entries, trial)
-    if keys := [setting.key for setting in settings if setting.variable and setting.key != "port"]:
-        file = next(setting.note for setting in settings if setting.key == keys[0])
-        findings.append(
-            Finding(
-                what=f"reads {', '.join(keys)}: set your own values", file=file, key="default.toml"
-            )
-        )
+    if unset := [setting for setting in settings if setting.variable and setting.key != "port"]:
+        keys = ", ".join(setting.key for setting in unset)
+        message = f"reads {keys} (not set): add the values that you need"
+        findings.append(Finding(what=message, file=unset[0].note, key="default.toml"))
     return findings + report_network_use(detected)
 
 

@@ -14,11 +14,10 @@ from __future__ import annotations
 
 import posixpath
 import re
-from dataclasses import replace
 
 from builder.detect import shell_commands
 from builder.detect.application import Application, Port, detect_language
-from builder.detect.docker_and_procfile import declared
+from builder.detect.docker_and_procfile import hints
 
 # The port to assume if the program's port is configurable but its default is unknown.
 FALLBACK_PORT = 8080
@@ -118,21 +117,12 @@ def find_script_port(application: Application, command: str) -> Port | None:
     return None
 
 
-def apply_example_port(application: Application, port: Port | None, *suffixes: str) -> Port | None:
-    """Apply the port number from the example .env file if the program reads that variable."""
-    variable = port.variable if port and port.variable else "PORT"
-    example_port = declared.find_example_port(application, variable)
-    if example_port is None:
-        return port
-    number, file = example_port
-    if port is None:
-        if application.search(re.compile(r"\bPORT\b"), *suffixes):
-            return Port(number=number, place=file, variable="PORT")
-        return None
-    if port.place and not port.variable:
-        # The port was found in the source code, which doesn't take it from a variable.
-        return port
-    return replace(port, number=number, place=file)
+def find_example_port(application: Application, *suffixes: str) -> Port | None:
+    """Find a PORT variable that both the example .env file and the source code name."""
+    _, example = hints.read_env_example(application)
+    if "PORT" in example.values and application.search(re.compile(r"\bPORT\b"), *suffixes):
+        return Port(number=FALLBACK_PORT, variable="PORT")
+    return None
 
 
 def find_pydantic_port(application: Application, suffixes: tuple[str, ...]) -> Port | None:

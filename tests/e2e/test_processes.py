@@ -73,7 +73,7 @@ def test_a_procfile_becomes_one_service(root: Root) -> None:
     port = free_port()
     user_config = root.user_config("invoices")
     user_config.parent.mkdir(parents=True)
-    user_config.write_text(f"port = {port}\n")
+    user_config.write_text(f"port = {port}\ncurrency = 'EUR'\n")
 
     def fetch_page() -> Any:
         with urlopen(f"http://127.0.0.1:{port}/", timeout=DEADLINE_S) as response:

@@ -127,7 +127,7 @@ LIBPQ_KEYWORDS: Final = {
 LIBPQ_PARAMETER: Final = re.compile(rf"\b({'|'.join(LIBPQ_KEYWORDS)})=\S*")
 # Matches a variable that selects the database engine, such as DB_CONNECTION.
 DRIVER_VARIABLE: Final = re.compile(
-    r"(?:DB|DATABASE)_(?:CONNECTION|DRIVER|TYPE|ENGINE|CLIENT|DIALECT|ADAPTER)"
+    r"(?:DB|DATABASE|SQL)_(?:CONNECTION|DRIVER|TYPE|ENGINE|CLIENT|DIALECT|ADAPTER)"
 )
 SQLITE: Final = re.compile(r"(?i)sqlite")
 SOURCE_SUFFIXES: Final = sorted(set().union(*OPTIONAL_PATTERNS) - {".tsx", ".ru"})
@@ -168,7 +168,7 @@ def detect_required_services(
         name: value
         for service in compose_services
         if service.name not in services_by_host
-        for name, value in service.environment.items()
+        for name, value in hints.sample_environment(application, service).items()
     }
     code_locations = {
         variable.name: variable.location for variable in find_variables(application, *suffixes)
@@ -203,8 +203,9 @@ def detect_required_services(
         if variables:
             variables |= {  # Without a variable such as APP_DB_TYPE, SQLite may still be selected.
                 variable: value
-                for variable, value in compose_values.items()
-                if DRIVER_VARIABLE.search(variable) and re.fullmatch(CLIENTS[name].schemes, value)
+                for variable, value in values.items()
+                if DRIVER_VARIABLE.search(variable)
+                and re.fullmatch(CLIENTS[name].schemes, value.rpartition(".")[2])
             }
             first_variable = next(iter(variables))
             requirements.append(

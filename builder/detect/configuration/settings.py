@@ -1,7 +1,7 @@
 """Generate a service's default.toml and its configuration schema.
 
-The configuration contains the listen address, a key for each variable in the example .env file, and
-an [env] table for all other variables.
+The configuration contains the listen address, an empty key for each variable in the example .env
+file, and an [env] table for all other variables.
 
 This module performs no I/O.
 """
@@ -101,7 +101,7 @@ def build_settings(
             settings.append(
                 Setting(
                     key=key,
-                    value=value,
+                    value="",
                     note=file,
                     variable=name,
                     secret=is_secret(name, value),

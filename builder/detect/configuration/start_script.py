@@ -70,11 +70,9 @@ def render_script(
                 f"export {setting.variable}={fill_placeholders(setting.value_template, name)}"
             )
         elif setting.variable:
+            # Leave the variable unset until the user configures a value.
             line = f"export {setting.variable}={{{{sh cfg.{setting.key}}}}}"
-            if setting.value == "":
-                # Leave the variable unset until the user configures a value.
-                line = f"{{{{#if cfg.{setting.key}}}}}{line}{{{{/if}}}}"
-            lines.append(line)
+            lines.append(f"{{{{#if cfg.{setting.key}}}}}{line}{{{{/if}}}}")
     if data_paths := DATA_PATH.findall(start.command):
         # A path with an extension is assumed to be a file.
         directories = dict.fromkeys(

@@ -22,6 +22,7 @@ from builder.detect.docker_and_procfile.dockerfile import parse_port
 from builder.detect.docker_and_procfile.interpolation import interpolate
 from builder.detect.docker_and_procfile.unread import Unread
 from builder.detect.docker_and_procfile.yaml_text import load_documents
+from builder.plan.private_names import is_example
 from hart.config import dotenv
 
 COMPOSE_FILES: Final = ("compose.yaml", "compose.yml", "docker-compose.yml", "docker-compose.yaml")
@@ -108,15 +109,22 @@ class ComposeFile(Struct, frozen=True):
     unread: tuple[Unread, ...]
 
 
-def parse_compose(path: str, texts: Mapping[str, str], variables: Mapping[str, str]) -> ComposeFile:
-    """Parse `texts[path]`. `texts` also provides the files of `extends` and `env_file`."""
-    parser = _Parser(texts, variables)
+def parse_compose(path: str, texts: Mapping[str, str]) -> ComposeFile:
+    """Parse `texts[path]`. `texts` also provides the files of `extends` and `env_file`.
+
+    Variable references take their defaults. An example file in `env_file` provides only names.
+    """
+    parser = _Parser(texts)
     services = {name: Service(name=name) for name in parser.load(path)}
     for name, service in services.items():
         parser.apply_definition(service, path, name)
         from_files: dict[str, str] = {}
         for env_file in service.env_files:
-            from_files.update(dotenv.read(texts.get(env_file, "")).values)
+            values = dotenv.read(texts.get(env_file, "")).values
+            if is_example(posixpath.basename(env_file)):
+                from_files = dict.fromkeys(values, "") | from_files
+            else:
+                from_files.update(values)
         service.environment = from_files | service.environment
         service.volumes = list({mount.target: mount for mount in service.volumes}.values())
     return ComposeFile(services, tuple(parser.unread))
@@ -130,9 +138,8 @@ def _expect(value: object, kind: type[T]) -> T:
 
 
 class _Parser:
-    def __init__(self, texts: Mapping[str, str], variables: Mapping[str, str]) -> None:
+    def __init__(self, texts: Mapping[str, str]) -> None:
         self.texts = texts
-        self.variables = variables
         self.unread: list[Unread] = []
         self.definitions: dict[str, dict[str, dict[str, Any]]] = {}
 
@@ -180,6 +187,8 @@ class _Parser:
 
     def apply_key(self, service: Service, path: str, key: str, value: Any) -> None:  # noqa: C901  one case per key
         match key:
+            case "working_dir" if "$" in self.expand(value):
+                raise ValueError("refers to a variable that has no default")
             case "image" | "user" | "working_dir" | "restart" | "network_mode":
                 setattr(service, key, self.expand(value))
             case "profiles" | "cap_add":
@@ -197,7 +206,10 @@ class _Parser:
             case "environment":
                 service.environment.update(self.read_variables(value, service.unset))
             case "build":
-                service.build = self.read_build(value, path, service.build)
+                unset: set[str] = set()
+                service.build = self.read_build(value, path, service.build, unset)
+                if unset:
+                    raise ValueError(f"has no value for {', '.join(sorted(unset))}")
             case "healthcheck":
                 service.healthcheck = self.read_healthcheck(value, service.healthcheck)
                 for name in value.keys() - {"test"}:
@@ -221,7 +233,7 @@ class _Parser:
                 raise ValueError("is not supported")
 
     def expand(self, value: object) -> str:
-        return interpolate(_expect(value, str), self.variables)
+        return interpolate(_expect(value, str), {})
 
     def locate(self, compose_path: str, path: str) -> str:
         return posixpath.normpath(posixpath.join(posixpath.dirname(compose_path), path))
@@ -242,23 +254,28 @@ class _Parser:
             value = {name: text if has_value else None for name, has_value, text in entries}
         variables = {}
         for name, text in _expect(value, dict).items():
-            missing = {name} if text is None and name not in self.variables else set()
+            missing = {name} if text is None else set()
             variables[str(name)] = (
-                self.variables.get(name, "")
-                if text is None
-                else interpolate(_expect(text, str), self.variables, missing)
+                "" if text is None else interpolate(_expect(text, str), {}, missing)
             )
             unset.discard(name)
             if missing:
                 unset.add(str(name))
         return variables
 
-    def read_build(self, value: Any, path: str, base: Build | None) -> Build:
-        get = self.read_fields(value, "context")
-        if get("dockerfile_inline"):
+    def read_build(self, value: Any, path: str, base: Build | None, unset: set[str]) -> Build:
+        """Parse `build`. Fields and arguments without a value are omitted and added to `unset`."""
+        get_field = self.read_fields(value, "context")
+
+        def get(key: str) -> str:
+            if "$" in (text := get_field(key)):
+                unset.add(key)
+                return ""
+            return text
+
+        if get_field("dockerfile_inline"):
             raise ValueError("dockerfile_inline is not supported")
         base = base or Build(self.locate(path, "."))
-        unset: set[str] = set()
         args = self.read_variables((isinstance(value, dict) and value.get("args")) or {}, unset)
         return Build(
             self.locate(path, get("context")) if get("context") else base.context,

@@ -246,19 +246,6 @@ def find_health_path(application: Application) -> tuple[str, str]:
     return "", ""
 
 
-def find_example_port(application: Application, variable: str) -> tuple[int, str] | None:
-    """Return (port, file name) for a variable in the example .env file, or None.
-
-    The variable's value may be a port number or a host:port address.
-    """
-    file, example = hints.read_env_example(application)
-    match = re.fullmatch(r"(?:\S*:)?(\d{2,5})", example.values.get(variable, ""))
-    if match is None:
-        return None
-    port = int(match[1])
-    return (port, file) if 0 < port < 65536 else None
-
-
 def read_all_services(application: Application) -> Iterator[Service]:
     """Yield the services of all top-level Compose files."""
     for path in filter(COMPOSE_FILE_NAME.fullmatch, application.files):

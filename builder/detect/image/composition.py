@@ -11,7 +11,6 @@ from msgspec import Struct, field
 
 from builder.detect.application import Application
 from builder.detect.configuration.backing_services import CLIENTS, UNPACKAGED_SERVICES
-from builder.detect.docker_and_procfile import hints
 from builder.detect.docker_and_procfile.compose_file import (
     COMPOSE_FILES,
     ComposeFile,
@@ -59,7 +58,6 @@ class Composition(Struct, frozen=True, kw_only=True):
     siblings: tuple[Service, ...] = ()
     foreign: tuple[Service, ...] = ()
     awaited: Collection[str] = ()  # The services that must finish before another one starts.
-    example_names: Collection[str] = ()  # The variables with values from the example .env file.
     is_development: bool = False
 
 
@@ -82,10 +80,7 @@ def read_compose_files(application: Application) -> dict[str, ComposeFile]:
             len(path),
         )
     )
-    example_file, example = hints.read_env_example(application)
-    # Authors expect their users to copy the example.
-    texts = {".env": application.texts.get(example_file, ""), **application.texts}
-    return {path: parse_compose(path, texts, example.values) for path in paths}
+    return {path: parse_compose(path, application.texts) for path in paths}
 
 
 def get_dockerfile(service: Service) -> str:
@@ -108,7 +103,6 @@ def find_composition(
 ) -> Composition:
     """Return the first file that runs the image, preferring those that mount no source code."""
     compositions = []
-    _, example = hints.read_env_example(application)
     for path, file in files.items():
         own = _list_own_services(application, list(file.services.values()), image, ports)
         if not own:
@@ -144,12 +138,6 @@ def find_composition(
                 path=path,
                 file=file,
                 main=main,
-                example_names={
-                    name
-                    for name, value in main.environment.items()
-                    if example.values.get(name) == value
-                    and (main.env_files or f"${{{name}" in application.texts.get(path, ""))
-                },
                 awaited=awaited,
                 siblings=tuple(siblings),
                 foreign=tuple(filter(is_started, others)),

@@ -20,7 +20,6 @@ from builder.detect.configuration.variables import Variable, find_variables
 from builder.detect.docker_and_procfile import hints
 from builder.detect.docker_and_procfile.compose_file import COMPOSE_FILES, Service
 from builder.detect.image.composition import Composition
-from builder.plan.model import Image
 from builder.plan.plan_toml import VARIABLE
 from hart.config.secret_names import THIRD_PARTY, is_internal_secret
 
@@ -54,7 +53,8 @@ def narrow_application(application: Application, composition: Composition) -> Ap
     if not composition.path:
         return application
     main = composition.main
-    values = {name: value.replace("$", "") for name, value in main.environment.items()}
+    samples = hints.sample_environment(application, main)
+    values = {name: value.replace("$", "") for name, value in samples.items()}
     services: dict[str, object] = {
         entry.name: {"image": entry.image} for entry in composition.foreign
     }
@@ -70,7 +70,7 @@ def find_requirements(
     application: Application, composition: Composition, image_values: Mapping[str, str]
 ) -> Iterator[ServiceRequirement]:
     """Yield the backing services. `image_values` holds the Dockerfile's variables."""
-    values = {**image_values, **composition.main.environment}
+    values = {**image_values, **hints.sample_environment(application, composition.main)}
     narrowed = narrow_application(application, composition)
     for requirement in detect_required_services(narrowed, _list_suffixes(application)):
         images = CLIENTS[requirement.service.name].images
@@ -146,23 +146,6 @@ def select_values(service: Service) -> dict[str, str]:
     }
 
 
-def omit_local_examples(
-    values: Mapping[str, str], composition: Composition, image: Image
-) -> dict[str, str]:
-    """Remove the values of an example .env file that are placeholders or local addresses."""
-    ports = [str(port) for port in (image.ports or {}).values()]
-
-    def is_local(name: str, value: str) -> bool:
-        is_other_port = name == "PORT" and ports and value not in ports
-        return bool(is_other_port or re.search(r"(?i)localhost|127\.0\.0\.1|\byour[_-]", value))
-
-    return {
-        name: value
-        for name, value in values.items()
-        if not (name in composition.example_names and is_local(name, value))
-    }
-
-
 def is_credential(name: str, value: str) -> bool:
     is_named = is_internal_secret(name) or CREDENTIAL.fullmatch(name) or URL_PASSWORD.search(value)
     return bool(is_named) and not NO_CREDENTIAL.fullmatch(value)
@@ -187,9 +170,12 @@ def list_variables(
     if application.has("config/application.rb"):
         declarations["SECRET_KEY_BASE"] = ("config/application.rb", "")
     declarations |= {name: (composition.path, value) for name, value in main.environment.items()}
+    samples = hints.sample_environment(application, main)
     for name, (file, value) in declarations.items():
         is_placeholder = file == composition.path and bool(value) and name not in main.unset
         is_placeholder |= name in main.unset and "PASS" in name.upper()
+        if (sample := samples.get(name)) and sample != main.environment.get(name):
+            is_placeholder = is_credential(name, sample)
         is_mandatory = name in main.unset and bool(re.search(r"\$\{\w+:?\?", value))
         is_required = is_mandatory or (
             is_credential(name, value)

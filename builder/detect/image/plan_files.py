@@ -25,6 +25,7 @@ from builder.detect.configuration.settings import (
     render_schema,
 )
 from builder.detect.configuration.toml_text import quote_lines, render_entries
+from builder.detect.docker_and_procfile import hints
 from builder.detect.docker_and_procfile.compose_file import Service
 from builder.detect.docker_and_procfile.compose_roles import is_started, sort_by_dependencies
 from builder.detect.docker_and_procfile.dockerfile import Stage
@@ -66,13 +67,11 @@ def render_image_plan(
     variables = environment.list_variables(application, composition, requirements)
     names = {variable.name for variable in variables}
     values = {key: text for key, text in environment.select_values(main).items() if key in names}
-    values = environment.omit_local_examples(values, composition, image)
     missing = {mount.target for mount in main.volumes if FILE_NAME.fullmatch(mount.target)} - {
         *image.data_files
     }
     if composition.is_development:
         values = {name: value for name, value in values.items() if value not in missing}
-    guessed = [name for name in values if name in composition.example_names]
     has_port = bool(image.ports) or _may_listen(application, stage)
     settings = _list_settings(image, main) if has_port else []
 
@@ -102,7 +101,7 @@ def render_image_plan(
         files["hooks/release"] = "\n".join(["#!/bin/sh", "set -e", *script, ""])
     findings = [*_report_image(image, main, composition.path, has_port=has_port)]
     for text, listed in (
-        ("sets", [name for name in values if name not in guessed]),
+        ("sets", list(values)),
         ("needs secret values for", [entry.name for entry in unset if entry.failed_trial]),
     ):
         if listed:
@@ -110,9 +109,6 @@ def render_image_plan(
     if local := [name for name, value in values.items() if "://localhost" in value]:
         text = f"localhost in {', '.join(local)} is only right if visitors never see it"
         findings.append(Finding(what=text, key="stead set NAME=https://DOMAIN"))
-    if guessed:
-        text = f"sets {', '.join(guessed)} as the example .env file does; review these values"
-        findings.append(Finding(what=text, key="default.toml: env", guessed=True))
     findings += [
         Finding(what=text) for text in list_caveats(application, image, stage, composition)
     ]
@@ -123,6 +119,10 @@ def render_image_plan(
     if others := [name for name in composition.main.environment if name not in taken]:
         omitted.append(f"the variables {', '.join(others)}; set those that you need")
     findings += [Finding(what=text, file=composition.path, skipped=True) for text in omitted]
+    example_file, example = hints.read_env_example(application)
+    if samples := [name for name in example.values if name not in {*taken, *others}]:
+        text = f"the sample values of {', '.join(samples)}; set those that you need"
+        findings.append(Finding(what=text, file=example_file, skipped=True))
     return GeneratedPlan(files=files, findings=tuple(findings))
 
 

@@ -25,6 +25,7 @@ from typing import Final
 from builder.build_state import Session
 from builder.detect.application import Port, TrialResult
 from builder.detect.configuration.variables import find_variables
+from builder.detect.docker_and_procfile.hints import read_env_example
 from builder.detect.file_names import SOURCE_SUFFIXES
 from builder.detect.folder_plan import generate_plan
 from builder.detect.monorepo.former_plan import FormerPlan
@@ -340,6 +341,7 @@ class Trial:
         self.variable_names = [
             variable.name for variable in find_variables(snapshot, *SOURCE_SUFFIXES)
         ]
+        self.variable_names += read_env_example(snapshot)[1].values
         ready = session.plan.service.ready if session.plan.service else None
         self.guessed_health_path = guess_health_path(self.source_texts)
         if ready is not None and ready.kind == "http":

@@ -210,9 +210,45 @@ def test_no_credential_is_copied_or_silently_dropped() -> None:
     assert not any("hunter2" in path.read_text() for path in Path("habitat").iterdir())
 
 
-def test_local_example_values_are_omitted() -> None:
-    init_service({"env_file": ".env"}, {".env.example": "PORT=4000\nURL=http://localhost\nA=b"})
-    assert tomllib.loads(Path("habitat/default.toml").read_text())["env"] == {"A": "b"}
+@pytest.mark.parametrize("options", [[], ["--native"]])
+@pytest.mark.parametrize("env_file", [".env", ".env.example"])
+def test_example_file_gives_names_but_no_values(options, env_file) -> None:
+    build = {"target": "$MODE", "args": ["A=${MODE:-production}", "B=$MODE", "MODE"]}
+    common = {"build": build, "env_file": env_file, "user": "$MODE", "working_dir": "/$MODE"}
+    services = {
+        "web": {**common, "environment": ["C=$MODE", "D=${MODE-a}"], "ports": ["$PORT:$PORT"]},
+        "worker": {**common, "environment": ["E=$MODE"], "command": "node a.js $MODE"},
+    }
+    files = {
+        "Dockerfile": "FROM node\nCMD node a.js",
+        "compose.yml": json.dumps({"services": services}),
+        "package.json": '{"scripts": {"start": "node a.js"}}',
+        "a.js": "app.listen(process.env.PORT)",
+        ".env.example": "MODE=laptop\nTITLE=laptop\nPORT=4321\n",
+    }
+    image = init(files, *options).image
+    text = "".join(path.read_text() for path in Path("habitat").iterdir())
+    assert [word for word in ("TITLE", "laptop", "4321") if word in text] == ["TITLE"]
+    if not options:
+        assert (image.args, image.target, image.directory) == ({"A": "production"}, "", "")
+
+
+@pytest.mark.parametrize(
+    "fields",
+    [
+        {"env_file": ".env"},
+        {"env_file": ".env.example"},
+        {"environment": ["ADMIN_TOKEN", "STORE"]},
+        {"environment": ["ADMIN_TOKEN=${ADMIN_TOKEN:-}", "STORE=$STORE"]},
+    ],
+)
+def test_example_file_shows_which_names_are_credentials_and_connections(fields) -> None:
+    example = "ADMIN_TOKEN=laptop\nSTORE=postgresql+asyncpg://laptop:laptop@db/laptop\n"
+    run = init_service(fields, {".env.example": example}, db={"image": "postgres"}).service.run
+    assert "export STORE=postgresql+asyncpg://" in run
+    assert "laptop" not in run
+    schema = json.loads(Path("habitat/config.schema.json").read_text())
+    assert schema["properties"]["env"]["required"] == ["ADMIN_TOKEN"]
 
 
 def test_build_target_is_kept_with_config_mounts_and_reset_for_a_new_image() -> None:
@@ -261,7 +297,7 @@ def test_plain_http_is_preferred_and_placeholders_are_omitted() -> None:
     files = {"compose-ssl.yml": compose % 443, "compose-http.yml": compose % 8080}
     plan = init({"Dockerfile": DOCKERFILE, ".env.example": "A=your_name\nB=2\n", **files})
     assert plan.image.ports == {"port": 8080}
-    assert tomllib.loads(Path("habitat/default.toml").read_text())["env"] == {"B": "2"}
+    assert tomllib.loads(Path("habitat/default.toml").read_text())["env"] == {}
 
 
 def test_an_unsupported_postgresql_is_replaced_by_the_oldest_supported_one() -> None:

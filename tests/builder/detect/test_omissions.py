@@ -51,7 +51,7 @@ def list_skipped(plan):
         ("package.json", '{"scripts": {"start": "node job.js {name}"}}', "job.js {name}"),
         ("Dockerfile", 'ENTRYPOINT node job.js\nCMD ["--help"]', "exec node job.js\n"),
         (".nvmrc", "lts/gallium", "nodejs/16"),
-        (".env.example", "TITLE=Pad\r\n".encode("utf-16"), 'title = "Pad"'),
+        (".env.example", "TITLE=Pad\r\n".encode("utf-16"), 'title = ""'),
         ("compose.yml", WEB + "  a: {image: shop, command: node job.js $$N}", 'job.js "$N"'),
         ("compose.yml", WEB + "  a: {extends: web, entrypoint: node job.js}", "[process.a]"),
         ("compose.yml", WEB + '  a: {build: ., command: [sh, -c, "a\\nb"]}', "exec sh -c 'a\nb'"),

@@ -28,7 +28,7 @@ from tests.support.builder.sample_applications import (
 # --- Environment variables
 
 
-def test_env_example_becomes_the_default_configuration() -> None:
+def test_names_in_env_example_become_empty_settings() -> None:
     """Secrets are marked in the schema, and PORT becomes the port setting."""
     files = {
         "package.json": '{"scripts": {"start": "node a.js"}}',
@@ -36,7 +36,7 @@ def test_env_example_becomes_the_default_configuration() -> None:
         ".env.example": 'PORT=3000\nAPI_KEY=\nTITLE="My shop" # shown\n',
     }
     generated = generate_plan_for(files)
-    assert read_defaults(generated) == {"port": 3000, "api_key": "", "title": "My shop"}
+    assert read_defaults(generated) == {"port": 3000, "api_key": "", "title": ""}
     assert '"secret": true' in generated.files["config.schema.json"]
     assert (
         "{{#if cfg.api_key}}export API_KEY={{sh cfg.api_key}}{{/if}}"
@@ -53,9 +53,9 @@ def test_variables_that_differ_in_letter_case_are_two_keys() -> None:
     generated = generate_plan_for(files)
     assert read_defaults(generated) == {
         "port": 3000,
-        "site": "a",
-        "variable_site": "b",
-        "variable_port": "c",
+        "site": "",
+        "variable_site": "",
+        "variable_port": "",
     }
     # Line 4 is the question mark.
     assert "lines that are not variable assignments: 4" in str(generated.findings)
@@ -143,18 +143,17 @@ def test_dockerfile_env_instruction_can_set_several_variables() -> None:
 @pytest.mark.parametrize(
     ("example", "code", "port"),
     [
-        (".env.example", EXPRESS, 5000),
-        (".example.env", EXPRESS, 5000),
-        ("env.dist", EXPRESS, 5000),
-        (".env.sample", "app.listen(settings.PORT)", 5000),
+        (".env.example", EXPRESS, 3000),
+        (".example.env", "app.listen(settings.PORT)", 8080),
+        ("env.dist", "app.listen(settings.PORT)", 8080),
+        (".env.sample", "app.listen(settings.PORT)", 8080),
         (".env.schema", EXPRESS, 3000),  # rules, not values
         (".env.example", "app.listen(4000)", 4000),
     ],
 )
-def test_port_in_env_example_overrides_the_default_in_the_code(
+def test_env_example_names_the_port_variable_but_not_its_number(
     example: str, code: str, port: int
 ) -> None:
-    """The author runs the program with that port. A hard-coded port is not overridden."""
     generated = generate_plan_for(
         {
             "package.json": '{"scripts": {"start": "node a.js"}}',

@@ -85,6 +85,7 @@ CASES = {
                 "DB_DATABASE": "{account}",
                 "DB_USERNAME": "{account}",
                 "DB_PASSWORD": "{password}",
+                "DB_CONNECTION": "mysql",
             }
         },
     ),

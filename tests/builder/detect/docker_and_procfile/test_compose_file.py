@@ -8,19 +8,20 @@ from builder.detect.docker_and_procfile.compose_file import (
     PublishedPort,
     parse_compose,
 )
+from builder.detect.docker_and_procfile.interpolation import interpolate
 
 
 def parse_service(definition, **texts):
-    """Parse one service with the variables SET=1 and EMPTY="". `texts` holds additional files."""
+    """Parse one service. `texts` holds additional files."""
     texts["c.yml"] = f"services:\n  web: {{{definition}}}\n---\n"
-    return parse_compose("c.yml", texts, {"SET": "1", "EMPTY": ""}).services["web"]
+    return parse_compose("c.yml", texts).services["web"]
 
 
 @pytest.mark.parametrize(
     ("key", "text", "value"),
     [
         ("build", "./", Build()),
-        ("build", "{target: t, args: [A=$SET, B]}", Build(target="t", args={"A": "1"})),
+        ("build", "{target: t, args: ['A=${A:-1}']}", Build(target="t", args={"A": "1"})),
         ("ports", "['[::1]:${P:-81}:80']", [PublishedPort(target=80, published="81")]),
         (
             "ports",
@@ -39,8 +40,7 @@ def parse_service(definition, **texts):
         ("entrypoint", "''", ()),
         ("healthcheck", "{test: a b}", ("/bin/sh", "-c", "a b")),
         ("healthcheck", "{test: [NONE]}", ()),
-        # `:-` replaces an empty value, `-` only an unset one, and `:+` a non-empty one.
-        ("image", "'${EMPTY:-${NO-a}}${EMPTY-b}${SET:+c}'", "ac"),
+        ("image", "'${NO:-${NO-a}}${NO:+c}'", "a"),
         ("restart", "no", "no"),
         ("privileged", "true", True),
     ],
@@ -72,4 +72,15 @@ def test_an_invalid_key_is_reported_and_the_rest_is_read(entry):
 
 @pytest.mark.parametrize("text", ["services: [", "text", "web: {}", "services: {web: a}"])
 def test_an_invalid_file_is_reported(text):
-    assert parse_compose("c.yml", {"c.yml": text}, {}).unread
+    assert parse_compose("c.yml", {"c.yml": text}).unread
+
+
+def test_operators_distinguish_empty_from_unset_variables():
+    """`:-` replaces an empty value, `-` only an unset one, and `:+` a non-empty one."""
+    assert interpolate("${EMPTY:-${NO-a}}${EMPTY-b}${SET:+c}", {"SET": "1", "EMPTY": ""}) == "ac"
+
+
+def test_build_settings_without_a_value_are_omitted_and_reported():
+    service = parse_service("build: {target: $STAGE, args: [A=1, B, C=$C]}")
+    assert service.build == Build(args={"A": "1"})
+    assert [part.place for part in service.unread] == ["services.web.build"]

@@ -68,4 +68,4 @@ def test_malformed_yaml_yields_no_services() -> None:
         "a: &a *a",
         "\n".join(" " * n + "a:" for n in range(3000)),
     ):
-        assert not parse_compose("a", {"a": text}, {}).services
+        assert not parse_compose("a", {"a": text}).services
