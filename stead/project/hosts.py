@@ -382,8 +382,11 @@ class Hosts(ExitStack):
 
     def require_all_connected(self, consequence: str) -> None:
         """Raise an error unless every host of the project is connected."""
-        for error in self.unreachable.values():
+        for login, error in self.unreachable.items():
             error.cause += f"; {consequence}"
+            if login not in self.project.hosts:
+                forget = f"{self.project.format_command('host remove')} --forget {login}"
+                error.next = f"if this former host is permanently lost: {forget}; or {error.next}"
             raise error
         for host_id, member in self.project_record.hosts.items():
             if not member.departed and host_id not in {host.id for host in self.connected}:

@@ -32,6 +32,7 @@ from stead.project.backups import lineage
 from stead.project.configuration.project_directory import ProjectDirectory
 from stead.project.configuration.project_file import BACKUPS_DISABLED, PROJECT_FILE, Login
 from stead.project.confirmation import confirm_plan
+from stead.project.data_rules import reject_split_data
 from stead.project.hosts import Hosts
 from stead.project.restoring import restore, reverted_hosts
 from stead.project.steps import (
@@ -54,7 +55,7 @@ from stead.project.steps import (
     states,
     web,
 )
-from stead.project.steps.build import Builder, PlanChoice
+from stead.project.steps.build import Builder, PlanChoice, preview_package
 from stead.project.steps.postgresql_releases import warn_about_mismatch
 from steadlib.cli.console import say, warn
 from steadlib.errors import ConflictError, NotFoundError, ServiceError, UnavailableError
@@ -377,6 +378,8 @@ def run_deployment(context: RunContext, deployment: Deployment) -> Deployment:
     is_growing = has_new_hosts or not has_been_deployed(hosts.project_record)
     if is_growing:
         check_can_add_hosts(hosts, request)
+        if request.should_build and context.builder:  # The build may have generated the plan.
+            reject_split_data(project, preview_package(hosts.project_dir))
     if not request.force:
         states.reject_outdated_settings(hosts, deployment, request.command_name)
     start_generation_if_outdated(context)

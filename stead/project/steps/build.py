@@ -38,8 +38,9 @@ from stead.project.agent_protocol.operations import (
     Unpack,
     UploadPackages,
 )
-from stead.project.agent_protocol.replies import IncludedPackage, PackageUpdate
+from stead.project.agent_protocol.replies import IncludedPackage, Package, PackageUpdate
 from stead.project.configuration.project_file import Login, Project
+from stead.project.data_rules import find_data_paths
 from stead.project.hosts import Hosts
 from stead.project.preflight import check_glibc
 from stead.project.ssh_transport.connection import Agent
@@ -280,20 +281,51 @@ def list_source_files(directory: Path) -> list[str]:
     ]
 
 
-class _ImagePaths(msgspec.Struct):
+class _ImagePaths(msgspec.Struct, frozen=True):
     archive: str = ""
     include: tuple[str, ...] = ()
+    volumes: tuple[str, ...] = ()
+    data_files: tuple[str, ...] = ()
+
+
+class _ServicePaths(msgspec.Struct, frozen=True):
+    run: str = ""
+    data: tuple[str, ...] = ()
+
+
+class _PlanOutline(msgspec.Struct):
+    """The parts of plan.toml that a deployment reads without loading the builder."""
+
+    image: _ImagePaths = _ImagePaths()
+    service: _ServicePaths = _ServicePaths()
+    binds: dict[str, object] = {}
+    binds_optional: dict[str, object] = {}
+
+
+def _read_plan_outline(directory: Path) -> _PlanOutline:
+    plan = next(filter(Path.exists, (directory / name for name in PLAN_PATHS)), None)
+    if plan and plan.suffix == ".toml":
+        with suppress(FormatError, msgspec.ValidationError):  # The build reports an invalid plan.
+            table = loads(read_text(plan, limit=PLAN_MAX), thing=str(plan))
+            return msgspec.convert(table, _PlanOutline)
+    return _PlanOutline()
+
+
+def preview_package(directory: Path) -> Package:
+    """Return the binds and the data that plan.toml declares. The package may have more data."""
+    plan = _read_plan_outline(directory)
+    return Package(
+        binds=[*plan.binds, *plan.binds_optional],
+        data=[*plan.service.data, *plan.image.volumes, *plan.image.data_files],
+        data_paths=find_data_paths([plan.service.run]),
+    )
 
 
 def list_image_files(directory: Path, image_option: str) -> Iterator[str]:
     """Yield the files that an image is built from, even if Git ignores them."""
+    image = _read_plan_outline(directory).image
     names = [image_option] if (directory / image_option).is_file() else []
-    plan = next(filter(Path.exists, (directory / name for name in PLAN_PATHS)), None)
-    if plan and plan.suffix == ".toml":
-        with suppress(FormatError, msgspec.ValidationError):  # The build reports an invalid plan.
-            table = loads(read_text(plan, limit=PLAN_MAX), thing=str(plan)).get("image", {})
-            image = msgspec.convert(table, _ImagePaths)
-            names += [image.archive, *image.include]
+    names += [image.archive, *image.include]
     for top in (directory / name for name in names if name not in ("", ".git")):
         for path in filter(Path.is_file, (top, *top.rglob("*"))):
             if not (name := os.path.relpath(path, directory)).startswith("../"):

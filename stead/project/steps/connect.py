@@ -11,11 +11,18 @@ from collections.abc import Callable, Mapping, Sequence
 from hart.installed.c_library import get_host_glibc, is_older
 from stead.project.configuration.project_directory import ProjectDirectory
 from stead.project.configuration.project_file import PROJECT_FILE, Login
+from stead.project.data_rules import reject_split_data
 from stead.project.hosts import Hosts
 from stead.project.preflight import Survey, check_host_requirements
 from stead.project.ssh_transport.ssh import Ssh
 from stead.project.steps import install, removal
-from stead.project.steps.build import Builder, PlanChoice, choose_builder, start_local_agent
+from stead.project.steps.build import (
+    Builder,
+    PlanChoice,
+    choose_builder,
+    preview_package,
+    start_local_agent,
+)
 from steadlib.errors import ConflictError, UnavailableError
 
 
@@ -44,6 +51,10 @@ def connect(
     ports = {80, 443}.union(*(survey.listening_ports for survey in surveys.values()))
     builder_ssh = connect_builder(hosts, surveys) if needs_builder else None
     reject_mixed_architectures(surveys)
+    existing_connections = [ssh for ssh in connections if surveys[ssh].stead_release]
+    new_connections = [ssh for ssh in connections if ssh not in existing_connections]
+    if new_connections and needs_builder and not may_skip_build and not any(plan_choice or ()):
+        reject_split_data(project, preview_package(hosts.project_dir))
     archives = install.plan_installs(hosts, surveys, connections)
     glibc_by_host = {ssh.login: surveys[ssh].glibc for ssh in connections if surveys[ssh].glibc}
     builder = None
@@ -52,8 +63,6 @@ def connect(
         # The hosts may refuse the package, so find that out before anything is installed there.
         builder = Builder(hosts, None, glibc_by_host, plan_choice, local_agent)
         builder.build_application()
-    existing_connections = [ssh for ssh in connections if surveys[ssh].stead_release]
-    new_connections = [ssh for ssh in connections if ssh not in existing_connections]
     install.install(
         {ssh: archive for ssh, archive in archives.items() if ssh in existing_connections}
     )
