@@ -1,6 +1,7 @@
 """Tests for moving PostgreSQL and Redis data from Debian's server builds to conda-forge's.
 
-Stead includes these databases for projects. Both builds run under one real supervisor.
+Stead includes these databases for projects. Both builds run under one real supervisor. The password
+rotations of MariaDB and Redis are tested here too.
 """
 
 import os
@@ -38,6 +39,23 @@ QUERIES = {
     "postgresql": (*postgresql.PSQL, "-Upostgres", "-dapp", "-cSELECT count(*) FROM shop.orders"),
     "redis": ("redis-cli", "GET", "orders"),
 }
+SECOND_LOGIN = 'accounts.shop_b = { role = "my_shop", password = "new" }'
+# Each entry has a command that writes, and the configuration before, during and after a rotation.
+ROTATIONS = {
+    "mariadb": (
+        "mariadb --no-defaults -h127.0.0.1 -P{port} -u{user} -p{password} my_shop "
+        "-e 'CREATE OR REPLACE TABLE orders (id INT)'",
+        'accounts.my_shop.password = "old"',
+        f'accounts.my_shop.password = "old"\n{SECOND_LOGIN}',
+        f'accounts.my_shop.password = "unused"\n{SECOND_LOGIN}',
+    ),
+    "redis": (
+        "redis-cli -p {port} -a {password} SET orders 1 | grep -x OK",
+        'password = "old"',
+        'password = "old"\nsecond_password = "new"',
+        'password = "new"\nsecond_password = ""',
+    ),
+}
 
 
 class UnprivilegedRunner(ProgramRunner):
@@ -65,7 +83,8 @@ def build_server(kind, distribution):
         )
 
     # The included plan has symlinks to the hooks and templates in plans/.
-    return build_archives(f"{distribution}-{kind}", build_package, sources=[f"plans/{kind}"])
+    sources = [f"builder/runtimes/included/plans/{kind}"]
+    return build_archives(f"{distribution}-{kind}", build_package, sources=sources)
 
 
 def create_runner(root, name, package):
@@ -158,6 +177,40 @@ def test_data_reaches_another_major_version_only_through_a_restore(tmp_path, mon
             assert collation.read_text().startswith("libicu")
             collation.write_text("libicui18n.so.1\n")
             assert_refused("new")
+
+
+@pytest.mark.parametrize("kind", ROTATIONS)
+def test_both_passwords_work_during_a_rotation(tmp_path, monkeypatch, kind):
+    workshop = Workshop(tmp_path)
+    root = workshop.root
+    monkeypatch.setattr(databases, "ROOT", root)
+    monkeypatch.setattr(databases, "can_switch_user", lambda: False)
+    archives = build_server(kind, "debian" if kind == "mariadb" else "conda")
+    package = install_archives(archives, root, workshop.keys)
+    runner = create_runner(root, kind, package)
+    write_command, *configurations = ROTATIONS[kind]
+
+    def list_working_passwords():
+        port = runner.env["PGPORT"]
+        return [
+            password
+            for user, password in (("my_shop", "old"), ("shop_b", "new"))
+            if runner.try_run(
+                "sh", "-c", write_command.format(user=user, password=password, port=port)
+            ).ok
+        ]
+
+    with run_supervisor(root, "--http-disable", within=get_unprivileged_prefix()) as host:
+        run_svc(root, "load", str(package.ident), "--wait=120")
+        pid = host.service_status(kind)["pid"]
+        for step, expected in enumerate([["old"], ["old", "new"], ["new"]]):
+            host.apply(f"{kind}.default", step + 1, configurations[step])
+            until(
+                f"exactly {expected} work",
+                lambda expected=expected: list_working_passwords() == expected,
+                interval_s=0.5,
+            )
+        assert (host.service_status(kind)["pid"] == pid) == (kind == "mariadb")
 
 
 def read_data(root, name):

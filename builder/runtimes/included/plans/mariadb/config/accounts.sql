@@ -4,8 +4,12 @@ SET SESSION sql_mode = 'NO_BACKSLASH_ESCAPES';
 CREATE USER IF NOT EXISTS '{{pkg.svc_user}}'@'localhost' IDENTIFIED VIA unix_socket;
 GRANT ALL PRIVILEGES ON *.* TO '{{pkg.svc_user}}'@'localhost' WITH GRANT OPTION;
 {{#each cfg.accounts}}
-CREATE DATABASE IF NOT EXISTS `{{@key}}`;
 CREATE USER IF NOT EXISTS '{{@key}}'@'%' IDENTIFIED BY '{{strReplace password "'" "''"}}';
 ALTER USER '{{@key}}'@'%' IDENTIFIED BY '{{strReplace password "'" "''"}}';
+{{#if (lookup this "role")}}
+GRANT ALL PRIVILEGES ON `{{strReplace role "_" "\\_"}}`.* TO '{{@key}}'@'%';
+{{else}}
+CREATE DATABASE IF NOT EXISTS `{{@key}}`;
 GRANT ALL PRIVILEGES ON `{{strReplace @key "_" "\\_"}}`.* TO '{{@key}}'@'%';
+{{/if}}
 {{/each}}
