@@ -22,9 +22,12 @@ from builder.plan.folder import FOLDERS, Folder
 from builder.plan.model import TEMPLATE, Plan, in_place
 from builder.plan.render import build_example_context
 from hart.checks.core.check_file import parse_checks
-from hart.config.schema import Schema, default_problems
+from hart.config.schema import Schema, default_problems, split_dotted_key
+from hart.image.settings import RUN_IMAGE_HOOK
 from hart.runtime.legacy_hooks import LEGACY_HOOKS
 from hart.runtime.probes import POLLED_KINDS, PROBES
+from hart.runtime.processes import get_hook_name
+from hart.runtime.restart_files import forces_restart
 from hart.template.absent_bind import AbsentBind
 from hart.template.engine import (
     Template,
@@ -36,6 +39,7 @@ from hart.template.engine import (
 from hart.template.habitat import translate
 from hart.template.joined_lines import JOINED_LINES_WARNING, find_joined_line
 from hart.template.shellplace import ShellPlace, places
+from hart.template.value_uses import list_value_uses
 from hart.toml import loads
 from steadlib.errors import ErrorCode, FormatError, PlanError, SteadError, TemplateError
 from steadlib.spelling import find_nearest
@@ -114,6 +118,8 @@ def check_plan_directory(plan: Plan, plan_files: Folder, *, strict: bool) -> lis
     findings += check_service(plan, plan_files, strict=strict)
     if any(iter_templates(plan, plan_files)):
         findings += check_templates(plan, plan_files, strict=strict, config=config)
+    if all(finding.severity is not Severity.ERROR for finding in findings):
+        findings += check_reloadable_keys(plan, plan_files)
     if plan_files.checks is not None:
         findings += check_tests(plan_files.checks, strict=strict)
     # If the plan builds from local directories, the application may have a directory of its own
@@ -413,6 +419,46 @@ def check_templates(
         if is_hook:
             findings += check_shell_code(text, file)
     return findings
+
+
+def check_reloadable_keys(plan: Plan, plan_files: Folder) -> Iterator[PlanFinding]:
+    """Warn about `reload` keys in files that force a restart. The files must have no errors."""
+    marks = sorted(Schema.load(plan_files.schema or "{}", thing=plan.schema_file).reloads())
+    if not marks:
+        return
+    has_hook = "reconfigure" in plan_files.hooks
+    for file, path, text in _iter_rendered_files(plan, plan_files):
+        if not forces_restart(path, has_reconfigure_hook=has_hook):
+            continue
+        advice = "add a reconfigure hook that applies it"
+        if path == RUN_IMAGE_HOOK:
+            advice = "an image's addresses are set at its start, so remove the mark"
+        elif forces_restart(path, has_reconfigure_hook=True):
+            advice = "render it into a file in config/, and read that file here"
+        uses = list_value_uses(text, name=file, find_partial=plan_files.config.get)
+        for mark in marks:
+            keys = ("cfg", *split_dotted_key(mark))
+            if lines := [use.line for use in uses if use.depends_on(keys)]:
+                message = (
+                    f"{mark} is marked `reload`, but changing it restarts the service: {advice}"
+                )
+                yield make_warning(file, message, min(lines))
+
+
+def _iter_rendered_files(plan: Plan, plan_files: Folder) -> Iterator[tuple[str, str, str]]:
+    """Yield each template's location in the plan, its path on a host, and its text."""
+    for hook, data in plan_files.hooks.items():
+        file = f"hooks/{plan_files.hook_files[hook]}"
+        yield file, f"hooks/{LEGACY_HOOKS.get(hook, hook)}", decode_text(data, subject=file)
+    for name, data in plan_files.config.items():
+        yield f"config/{name}", f"config/{name}", decode_text(data, subject=name)
+    if plan.service is not None:
+        yield "plan.toml [service] run", "hooks/run", plan.service.run or ""
+        for name, process in plan.service.processes.items():
+            yield f"plan.toml [process.{name}] run", f"hooks/{get_hook_name(name)}", process.run
+    if plan.image is not None:
+        for key in ("host", *(plan.image.ports or ["port"])):
+            yield "plan.toml [image] ports", RUN_IMAGE_HOOK, f"{{{{cfg.{key}}}}}"
 
 
 def _describe_decoding_error(exception: FormatError) -> str:

@@ -208,8 +208,8 @@ class Schema:
         secret_references = references(config)
         # A value from a secret reference is secret even if the schema does not mark it.
         secret_paths = _Marked(
-            [*map(_split_dotted_key, self._secrets), *secret_references],
-            [*map(_split_dotted_key, self._declared)],
+            [*map(split_dotted_key, self._secrets), *secret_references],
+            [*map(split_dotted_key, self._declared)],
         )
         unresolved = [
             path for path, reference in secret_references.items() if reference not in resolved
@@ -269,8 +269,8 @@ def redact(
     return _redact_table(
         config,
         _Marked(
-            [_split_dotted_key(key) for key in secrets if key],
-            [_split_dotted_key(key) for key in declared],
+            [split_dotted_key(key) for key in secrets if key],
+            [split_dotted_key(key) for key in declared],
         ),
     )
 
@@ -352,7 +352,7 @@ def unmarked(config: Mapping[str, Any], marks: set[str] | frozenset[str]) -> dic
     that adding its first key does not change the result.
     """
     values: dict[str, object] = {}
-    _collect_unmarked(config, (), [_split_dotted_key(key) for key in marks], values)
+    _collect_unmarked(config, (), [split_dotted_key(key) for key in marks], values)
     return values
 
 
@@ -378,7 +378,7 @@ def _collect_unmarked(
         values[name(path)] = value
 
 
-def _split_dotted_key(key: str) -> tuple[str, ...]:
+def split_dotted_key(key: str) -> tuple[str, ...]:
     words = WORD.findall(key)
     return tuple(json.loads(word) if word.startswith('"') else word for word in words)
 

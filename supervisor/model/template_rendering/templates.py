@@ -19,6 +19,7 @@ from msgspec import Struct
 from hart.editor_files import is_editor_file
 from hart.runtime.legacy_hooks import LEGACY_HOOKS
 from hart.runtime.processes import PROCESS_HOOK_PREFIX
+from hart.runtime.restart_files import RUN_FILES
 from hart.template.engine import Template, compile_template
 from hart.template.habitat import without_originals
 from hart.template.joined_lines import JOINED_LINES_WARNING, find_joined_line
@@ -27,7 +28,6 @@ from steadlib.files import is_absent, translate_os_errors
 from steadlib.limits import MIB, TEMPLATES_MAX
 from supervisor.model.lifecycle.processes import make_token_key
 from supervisor.model.template_rendering.core.context import reads_peers
-from supervisor.model.template_rendering.core.restart_or_reload import RUN_FILES
 from supervisor.model.template_rendering.hook_names import HOOK_NAMES
 
 TEMPLATE_FILE_MAX: Final = 1 * MIB  # The maximum size of one template.

@@ -25,14 +25,10 @@ from enum import StrEnum
 
 from msgspec import Struct
 
-from hart.image.settings import RUN_IMAGE_HOOK
-from hart.runtime.processes import PROCESS_HOOK_PREFIX
+from hart.runtime.restart_files import RECONFIGURE_HOOK, forces_restart, is_startup_hook
 from steadlib.listing import summarize_names
 from supervisor.model.template_rendering.core.inputs import RenderInputs, find_changed_keys
 
-RUN_FILES = ("hooks/run", "run")
-STARTUP_HOOKS = ("hooks/init", "hooks/run", "run", "hooks/post-run", RUN_IMAGE_HOOK)
-RECONFIGURE_HOOK = "hooks/reconfigure"
 LISTED_KEYS_MAX = 5  # The maximum number of keys listed in a reason.
 
 
@@ -54,7 +50,7 @@ def needs_restart(path: str, all_paths: Collection[str]) -> bool:
     """Return whether a change of other members restarts the service if it changes this file."""
     if path.startswith("config/"):
         return RECONFIGURE_HOOK not in all_paths
-    return path in STARTUP_HOOKS or path.startswith(f"hooks/{PROCESS_HOOK_PREFIX}")
+    return is_startup_hook(path)
 
 
 def choose_file_action(
@@ -74,10 +70,7 @@ def choose_file_action(
     )
     if not changed:
         return FileVerdict(FileAction.NOTHING, "no rendered file has changed")
-    extra_process_hooks = [
-        path for path in changed if path.startswith(f"hooks/{PROCESS_HOOK_PREFIX}")
-    ]
-    restart_hooks = [*extra_process_hooks, *(path for path in changed if path in STARTUP_HOOKS)]
+    restart_hooks = list(filter(is_startup_hook, changed))
     config_files = [path for path in changed if path.startswith("config/")]
     has_reconfigure_hook = RECONFIGURE_HOOK in desired
     restart_keys: list[str] = []  # The changed keys that are not marked `reload`.
@@ -85,18 +78,13 @@ def choose_file_action(
     if applied_inputs is not None and now is not None:
         restart_keys = find_changed_keys(applied_inputs, now)
         reloadable = [
-            path
-            for path in changed
-            if path in (*config_files, *extra_process_hooks, *RUN_FILES, RECONFIGURE_HOOK)
+            path for path in changed if path in (*config_files, *restart_hooks, RECONFIGURE_HOOK)
         ]
         only_reload_keys_changed = not restart_keys and applied_inputs.others == now.others
-        startup_hooks_unchanged = set(restart_hooks) <= {*extra_process_hooks, *RUN_FILES}
-        if (
-            has_reconfigure_hook
-            and reloadable
-            and only_reload_keys_changed
-            and startup_hooks_unchanged
-        ):
+        is_forced = any(
+            forces_restart(path, has_reconfigure_hook=has_reconfigure_hook) for path in changed
+        )
+        if has_reconfigure_hook and reloadable and only_reload_keys_changed and not is_forced:
             return FileVerdict(
                 FileAction.RECONFIGURE,
                 f"{', '.join(reloadable)} changed, and the changed settings do not require a "
