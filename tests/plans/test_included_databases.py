@@ -43,8 +43,10 @@ SECOND_LOGIN = 'accounts.shop_b = { role = "my_shop", password = "new" }'
 # Each entry has a command that writes, and the configuration before, during and after a rotation.
 ROTATIONS = {
     "mariadb": (
-        "mariadb --no-defaults -h127.0.0.1 -P{port} -u{user} -p{password} my_shop "
-        "-e 'CREATE OR REPLACE TABLE orders (id INT)'",
+        (
+            "mariadb --no-defaults -h127.0.0.1 -P{port} -u{user} -p{password} my_shop "
+            "-e 'CREATE OR REPLACE TABLE orders (id INT)'"
+        ),
         'accounts.my_shop.password = "old"',
         f'accounts.my_shop.password = "old"\n{SECOND_LOGIN}',
         f'accounts.my_shop.password = "unused"\n{SECOND_LOGIN}',

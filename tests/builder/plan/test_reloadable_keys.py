@@ -100,7 +100,7 @@ def test_a_reconfigure_hook_covers_only_commands_and_configuration_files():
 @pytest.mark.parametrize("path", SHIPPED, ids=lambda path: str(path.parent.relative_to(PROJECT)))
 def test_shipped_plans_need_no_restart_for_reloadable_keys(path, tmp_path):
     """A plan with a reconfigure hook and no marks promises to apply every key."""
-    text = path.read_text().replace("%version%", "1").replace("%debs%", '"php"')
+    text = path.read_text().replace("%version%", "1").replace("%debs%", "php")
     text = text.replace("%extensions%", "")
     plan = read_plan(text, thing=str(path))
     directory = shutil.copytree(path.parent, tmp_path / "plan")  # This resolves the symlinks.
