@@ -71,6 +71,7 @@ from supervisor.model.secrets.sources import Sources
 from supervisor.model.settings import Settings, get_own_version
 from supervisor.model.storage.kept_configs import read_kept
 from supervisor.model.storage.spec_store import SpecDir
+from supervisor.monitoring.timeline_recorder import Recorder
 from supervisor.ring.admission.visitors import ConnectionDispatcher
 from supervisor.ring.keyfiles import load_initial_keyring
 from supervisor.ring.member import Ring
@@ -134,6 +135,7 @@ async def adopt_and_start_services(host: Host) -> None:
     """Adopt the holder's processes, then start the other services that should run."""
     holder_info = await host.holder.hello()
     boot_marker.record_start(host.journal, holder_info.boot_id)
+    host.leases.resume()
     processes = await host.holder.list()
     # Look for a previous Habitat run. Habitat cannot have been running if the holder has processes.
     if not processes:
@@ -460,6 +462,8 @@ async def shut_down_on_request(
     """Wait for a stop request, then shut down the services, the holder and the supervisor."""
     reason = await host.stop_requests.get()
     host.journal.write("supervisor", "supervisor", f"stopping all services: {reason}")
+    with manager.isolate_errors(host, Recorder.name, "shutdown"):
+        host.parts[Recorder].announce(f"is stopping all services: {reason}")
     all_stopped = await manager.stop_all(host, reason, within_s=host.lifecycle.stop_timeout_s)
     if all_stopped:
         outcome = "all services are down"

@@ -18,7 +18,6 @@ from supervisor.model.cloud import InstanceLifecycle
 from supervisor.model.groups.census import Census
 from supervisor.model.secrets.reader import Secrets
 from supervisor.model.spec.spec import ServiceGroup
-from supervisor.model.timeline.core.own_entries import OwnEntries
 from supervisor.ring.remote_commands.control import RemoteControl
 from supervisor.service.firewall.driver import Firewall
 from supervisor.service.host import HostResources
@@ -50,8 +49,6 @@ class Host(HostResources):
     load_errors: dict[ServiceGroup, str] = field(default_factory=dict)
     # The (load balancer, target) pairs that other hosts report as unhealthy.
     reported_unhealthy_targets: frozenset[tuple[str, str]] = frozenset()
-    # The entries that this host contributes to `stead events`.
-    local_timeline: OwnEntries = field(default_factory=OwnEntries)
 
     @property
     def census(self) -> Census:

@@ -1,8 +1,9 @@
-"""Prepare the service records for the next supervisor when Stead's version changes.
+"""Prepare the ring and the service records for the next supervisor when Stead's version changes.
 
 This happens when the holder (the parent process of all services) is replaced by another version.
 A service record is the file in which the supervisor keeps a service's state across restarts.
 
+- The other hosts learn that this one will be silent for a moment, and its leases are passed on.
 - The records contain digests of the inputs from which each service's files were rendered. The next
   version uses them to distinguish a real change from a difference in its own rendering.
 - The first two releases of Stead restart a service for any difference, so the records also contain
@@ -27,20 +28,32 @@ from supervisor.model.template_rendering.other_version import (
     compute_version_digests,
     digest_inputs,
 )
+from supervisor.monitoring.timeline_recorder import Recorder
 
 if TYPE_CHECKING:
-    from supervisor.service.host import ServicesHost
+    from supervisor.api.host import Host
 
 # How long to wait for the new holder, which kills this supervisor after SUPERVISOR_EXIT_TIMEOUT_S.
 SUCCESSOR_WAIT_S: Final = 3.0
 POLL_S: Final = 0.02
+ANNOUNCE_MAX_S: Final = 1.0  # The longest wait for the other hosts, under the same time limit.
 
 
-async def hand_over(host: ServicesHost) -> None:
-    """Update the service records if the holder is being replaced by another version."""
+async def hand_over(host: Host) -> None:
+    """Prepare for the next supervisor if the holder is being replaced by another version."""
     successor = await _wait_for_next_holder(host)
     if successor is None:
         return
+    host.parts[Recorder].announce("its supervisor is being upgraded; services keep running")
+    host.ring.announce_pause()
+    host.leases.renew_all()
+    await asyncio.sleep(min(host.ring.propagation_s, ANNOUNCE_MAX_S))
+    host.leases.pause()
+    _update_service_records(host, successor)
+    await host.parts[Recorder].close()
+
+
+def _update_service_records(host: Host, successor: HolderInfo) -> None:
     for service in host.services.values():
         rendering = service.run.rendering
         if rendering is None or service.run.prepared is None or not service.is_up_to_date:
@@ -63,7 +76,7 @@ async def hand_over(host: ServicesHost) -> None:
             service.records.save(inputs=inputs, former={**differing_digests, **run_record.former})
 
 
-async def _wait_for_next_holder(host: ServicesHost) -> HolderInfo | None:
+async def _wait_for_next_holder(host: Host) -> HolderInfo | None:
     """Wait for the re-executed holder and return its info, or None if there is none."""
     old_holder = host.holder.info
     deadline = clock.now() + SUCCESSOR_WAIT_S

@@ -116,6 +116,11 @@ class Recorder(HostPart):
         await self._host.changed.wait_for_change_since(change_count, WRITE_RETRY_S)
         await asyncio.sleep(AFTER_CHANGE_S)  # Let a crashed service be restarted first.
 
+    def announce(self, text: str) -> None:
+        """Record planned work on this host, and tell the other hosts at once."""
+        self._host.local_timeline.record(clock.wall(), EntryKind.MEMBERSHIP, text)
+        self._buffer(self._collect_new_entries())
+
     async def close(self) -> None:
         self._buffer(self._collect_new_entries())
         await self._write()

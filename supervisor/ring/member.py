@@ -35,6 +35,7 @@ from steadlib.clouds.registry import Feature, find_cloud
 from steadlib.errors import ConflictError, SteadError, StorageError
 from steadlib.files import is_absent, translate_os_errors, write_atomic
 from steadlib.limits import RING_ISOLATION_WARNING_S
+from steadlib.wire import encode
 from supervisor.base import clock
 from supervisor.base.condition import ChangeCondition, sleep_until_tick
 from supervisor.base.critical_section import CriticalSection
@@ -49,6 +50,7 @@ from supervisor.gossip.engine.driver import Driver, StreamHandler
 from supervisor.gossip.keys.identity import member_id
 from supervisor.gossip.keys.key_rotation import DOCUMENT_KEY
 from supervisor.gossip.keys.keyring import Keyring
+from supervisor.gossip.membership import planned_pause
 from supervisor.gossip.membership.members import Members, RingMember
 from supervisor.gossip.messages import (
     Address,
@@ -182,6 +184,7 @@ class Ring:
 
         # Facts and documents.
         self._publish_errors: list[str] = []  # The reasons why some facts could not be published.
+        self._pause_fact: dict[str, bytes] = {}
         self.documents_changed = ChangeCondition()
         self._write_queue = Backlog()
         self._failed_writes = Backlog()  # These are queued again at the next periodic check.
@@ -458,6 +461,7 @@ class Ring:
             facts, errors = select_publishable_facts(
                 self.keychain.published_fact
                 | self._revocations_fact
+                | self._pause_fact
                 | (self.cloud_instances.facts if self.cloud_instances else {})
                 | self._get_facts()
             )
@@ -469,6 +473,11 @@ class Ring:
                     )
             self._publish_errors = errors
             self.driver.execute_effects(self.node.publish(facts, clock.now()))
+
+    def announce_pause(self) -> None:
+        """Tell the other members that this supervisor is about to be replaced."""
+        self._pause_fact = {planned_pause.FACT_NAME: encode({})}
+        self.publish()
 
     def guard_writes(self, check: Callable[[str], None]) -> None:
         """Register a check that is called with each document's key before it is written.
@@ -700,6 +709,8 @@ class Ring:
             case RecordAccepted(record):
                 if not record.key.startswith("member/"):  # Facts are not saved to disk.
                     self._on_document(record)
+                else:
+                    planned_pause.observe_fact(self.members, record, clock.now())
                 self._notify_soon()
             case UnknownKey():
                 self._on_unknown_key(effect)

@@ -141,9 +141,13 @@ class ServiceDriver:
                 service.complete_switch()
             if (event := await service.reconfiguration.rerender()) is not None:
                 await self._handle(event)
+        if (event := service.handover.take_due_event()) is not None:
+            await self._handle(event)
 
-    async def _handle(self, event: ServiceEvent) -> None:
+    async def _handle(self, requested: ServiceEvent) -> None:
         service = self._service
+        if (event := service.handover.screen(requested)) is None:
+            return
         if event.event is Event.RESTART and service.overlap.try_postpone(event):
             return
         if event.event is Event.RESTART:

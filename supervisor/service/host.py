@@ -29,6 +29,7 @@ from supervisor.model.private_network import NETWORK_SERVICE, LinkFault
 from supervisor.model.settings import Settings
 from supervisor.model.spec.spec import ServiceGroup
 from supervisor.model.storage.spec_store import SpecDir
+from supervisor.model.timeline.core.own_entries import OwnEntries
 from supervisor.ring.member import Ring
 from supervisor.service.depot.depot_access import Depots
 from supervisor.service.host_interfaces import HostPort
@@ -74,6 +75,8 @@ class HostResources:
     services: dict[str, Service] = field(default_factory=dict)
     changed: ChangeCondition = field(default_factory=ChangeCondition)  # Signals every state change.
     request_counters: RequestCounters = field(default_factory=RequestCounters)
+    # The entries that this host contributes to `stead events`.
+    local_timeline: OwnEntries = field(default_factory=OwnEntries)
     # Wakes the rollout driver.
     rollout_wakeup: asyncio.Event = field(default_factory=asyncio.Event)
     # The reason for each stop request.

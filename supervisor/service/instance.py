@@ -64,6 +64,7 @@ from supervisor.service.config_files.reconfigure import Reconfiguration
 from supervisor.service.config_files.secrets_in_use import SecretsInUse
 from supervisor.service.data.notices import DataNotices
 from supervisor.service.error_isolation import ErrorBoundary
+from supervisor.service.handover import Handover
 from supervisor.service.health_checks.health_monitor import ServiceMonitor
 from supervisor.service.health_checks.unhealthy_restart import UnhealthyRestarter
 from supervisor.service.interfaces import ServicePart
@@ -136,6 +137,7 @@ class Service:
         self.registration = Registration(self)
         self.reconfiguration = Reconfiguration(self)
         self.turn = Turn(self)
+        self.handover = Handover(self)
         self.state_trial = StateTrial(self)
         self.config_trial = ConfigTrial(self)
         self.secret_trial = SecretTrial(self)
@@ -241,14 +243,14 @@ class Service:
 
     def _restart_or_stop_job(self, reason: str) -> None:
         """Restart the service or, if it has become a job, stop it until a run is due."""
-        self.send(Event.RESTART if self.job is None else Event.WANTED_DOWN, reason)
+        self.send(Event.RESTART if self.job is None else Event.WANTED_DOWN, reason, hands_over=True)
         self.request_start(reason)
 
-    def send(self, event: Event, because: str = "") -> None:
+    def send(self, event: Event, because: str = "", *, hands_over: bool = False) -> None:
         """Queue an event with its reason."""
         if event is Event.RESTART and self.job is not None:
             return  # The job's next run picks up the change.
-        self.queue.put_nowait(QueuedEvent(ServiceEvent(event=event, reason=because)))
+        self.post(ServiceEvent(event=event, reason=because, hands_over=hands_over))
 
     def post(self, event: ServiceEvent) -> None:
         """Queue an event that has further details."""
@@ -340,6 +342,7 @@ class Service:
             and not self.is_handling_event
             and not self.preparation.is_fetching
             and not self.overlap.is_restart_deferred
+            and not self.handover.has_postponed_event
         )
 
     @property
@@ -410,6 +413,7 @@ class Service:
             isolated=prepared.private_view is not None,
             aws_role=prepared.env.get(ROLE_VARIABLE, ""),
             term=rendering.term,
+            bound_leaders=rendering.bound_leaders,
             restarts=self.machine.restarts_after_failures,
             all_restarts=self.machine.restarts,
         )

@@ -10,8 +10,9 @@ writes) and determines each group's leader.
 - A service with the leader topology has a leader even on a host that is not an elector. The leader
   is the member that a majority of electors has accepted (see core/leader_view.py).
 - The token of a held lease is revalidated on every use.
-- A supervisor that is stopped permanently releases its leases once its services are down. A host
-  that is at risk of termination hands them over earlier (see core/eligibility.py).
+- A leader hands over before a planned stop (see service/handover.py), and if its host is at risk of
+  termination (see core/eligibility.py). Without a successor, it releases the lease once it is down.
+- An upgrade of the supervisor keeps the leases and votes (see paused_leases.py).
 """
 
 from __future__ import annotations
@@ -30,6 +31,7 @@ from steadlib.wire import decode, encode
 from supervisor.base import clock
 from supervisor.base.condition import ChangeWatch
 from supervisor.base.part import HostPart
+from supervisor.cluster.lease import paused_leases
 from supervisor.cluster.lease.core import documents
 from supervisor.cluster.lease.core.eligibility import (
     LeaderCandidate,
@@ -52,6 +54,7 @@ from supervisor.model.groups.census import GroupMember
 from supervisor.model.groups.fact_view import read_host_fact
 from supervisor.model.lifecycle.events import UP_STATES, ServiceHealth, ServiceState
 from supervisor.model.spec.spec import ServiceGroup
+from supervisor.model.timeline.core.entry import EntryKind
 from supervisor.ring import permits
 from supervisor.service.error_isolation import LoopErrorBoundary
 
@@ -143,6 +146,7 @@ class Leases(HostPart):
         self._leader_views: dict[ServiceGroup, LeaderView] = {}
         # The leases that this host keeps although it is at risk of termination.
         self._kept_at_risk: set[ServiceGroup] = set()
+        self._is_paused = False
         self._error_boundary = LoopErrorBoundary(host, "leader election")
 
     # Queries
@@ -267,6 +271,41 @@ class Leases(HostPart):
         ring_member = self.host.ring.members.get(member)
         return ring_member.display_name if ring_member is not None else member.hex()[:8]
 
+    # Upgrades
+
+    def renew_all(self) -> None:
+        """Begin to renew the held leases, so that they outlast an upgrade."""
+        for group, elector in self.local_electors.items():
+            elector.lease.renew(clock.now(), self.snapshots(elector.lease.electorate, group))
+        self.host.changed.notify_all()
+
+    def pause(self) -> None:
+        """Stop voting, and save the leases for the next supervisor."""
+        self._is_paused = True
+        leases = {
+            str(group): elector.lease.pause()
+            for group, elector in self.local_electors.items()
+            if not elector.abstains
+        }
+        if leases:
+            saved = paused_leases.PausedLeases(self.host.holder.identity, clock.now(), leases)
+            with suppress(SteadError, OSError):  # The next supervisor then abstains for a while.
+                paused_leases.save(self.host.root.sup, saved)
+
+    def resume(self) -> None:
+        """Continue with the leases that the previous supervisor has saved, if any."""
+        host, now = self.host, clock.now()
+        for name, paused in paused_leases.take(host.root.sup, host.holder.identity, now).items():
+            group = ServiceGroup.parse(name)
+            elector = LocalElector(
+                host.settings.leases_dir, group, self.own_member_id, paused.electorate
+            )
+            if elector.lease.state.promised == paused.state.promised:
+                elector.lease.resume(paused)
+                elector.published = paused.state
+                elector.held_token = elector.lease.get_held_token(now)
+                self.local_electors[group] = elector
+
     # The main loop
 
     async def run(self) -> None:
@@ -338,7 +377,7 @@ class Leases(HostPart):
         """Update one lease and return whether a round is in progress."""
         electorate = self.electorate(group)
         now = clock.now()
-        if electorate is None:
+        if electorate is None or self._is_paused:
             return False
         elector = self.local_electors.get(group)
         if elector is None:
@@ -412,13 +451,16 @@ class Leases(HostPart):
         if token == elector.held_token:
             return
         elector.held_token = token
-        message = (
-            f"this host is the leader (token {token})"
+        change = (
+            f"is the leader (token {token})"
             if token is not None
-            else f"this host is no longer the leader: {elector.lease.status_reason}"
+            else f"is no longer the leader: {elector.lease.status_reason}"
         )
-        group = elector.group
-        self.host.journal.write("lease", group.service, message, group=str(group), token=token or 0)
+        host, group = self.host, elector.group
+        host.journal.write(
+            "lease", group.service, f"this host {change}", group=str(group), token=token or 0
+        )
+        host.local_timeline.record(clock.wall(), EntryKind.LEADER, change, group=str(group))
 
     def _find_handover_reason(
         self, group: ServiceGroup, electorate: Electorate, at_risk: frozenset[MemberId]
@@ -549,6 +591,7 @@ class Leases(HostPart):
             ring_member is not None
             and record is not None
             and record.version.major < ring_member.generation
+            and clock.now() >= ring_member.paused_until
         )
 
 

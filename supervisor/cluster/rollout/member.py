@@ -98,7 +98,7 @@ class LocalMember:
         self._gate: TrafficGate | None = None
         self._watch: TrafficWatch | None = None
         self.permit_watch = PermitWatch()
-        self.step_down = LeaderStepDown(observed.leases)
+        self.step_down = LeaderStepDown()
 
     def _has_lost_overlap(self) -> bool:
         """Return whether both processes were lost during a zero-downtime update.
@@ -418,7 +418,7 @@ class LocalMember:
             traffic_wait=gate.wait_reason if gate is not None else "",
             has_served=has_served,
             is_failing=service is not None and service.machine.is_failing,
-            is_leader=service is not None and self.step_down.is_leader(service),
+            is_leader=service is not None and service.handover.is_leader,
             serving_peers=frozenset() if has_served else self._find_serving_peers(),
             is_restarting_base=self._restarts_base,
             passed_checks=self.count_passed_checks(),

@@ -14,6 +14,7 @@ no ACK at the end of the period, it accuses the target, which makes the target a
   accusations until the silence has lasted as long as the maximum suspicion timeout.
 - A member that has the worst health score but still receives packets makes no accusations. The ACKs
   may be waiting unread, and healthy members will detect a real failure.
+- A member that has announced a pause is not accused (see planned_pause.py).
 - Time during which the process was suspended does not count toward timeouts.
 - The few members that follow a new suspect in the probe order probe it immediately, so that the
   suspicion is confirmed or refuted within one period.
@@ -231,6 +232,8 @@ class FailureDetector:
         A live relay sends a NACK if the target does not respond to it either. A missing NACK
         therefore points to a problem with the local member.
         """
+        if probe.sent_at < probe.member.paused_until:
+            return
         relays = probe.relays or []
         expected_nacks = sum(other.health is MemberHealth.ALIVE for other in relays)
         missing_nacks = max(0, expected_nacks - probe.nacks)

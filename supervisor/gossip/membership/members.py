@@ -81,6 +81,7 @@ class RingMember:
         "joined_generation",
         "last_packet_at",
         "list_index",
+        "paused_until",
         "replay_window",
         "suspicion",
     )
@@ -103,6 +104,7 @@ class RingMember:
         self.last_packet_at = -1.0  # The arrival time of the member's last packet, or -1 if none.
         # The index in `Members.live_peers` or `Members.dead`, or -1 if in neither.
         self.list_index = -1
+        self.paused_until = -math.inf  # Set by planned_pause.py.
         self.suspicion: Suspicion | None = None
         self.replay_window: Window | None = None  # The replay window for the current generation.
 

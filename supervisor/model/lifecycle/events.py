@@ -149,6 +149,7 @@ class ServiceEvent(Struct, frozen=True, kw_only=True):
     side_by_side: bool = False
     # For RESTART, whether an old instance is handling the requests.
     old_instance_serves: bool = False
+    hands_over: bool = False  # For RESTART, whether a leader first gives its lease to a successor.
 
 
 class QueuedEvent(Struct, frozen=True):

@@ -94,6 +94,7 @@ class RunRecord:
     # The lease token in the process's files or in LEADER_TERM, or 0 if it is not configured as the
     # leader.
     term: int = 0
+    bound_leaders: Mapping[str, str] = field(default_factory=dict)  # See `Rendering`.
 
     def to_table(self) -> dict[str, object]:
         values = {
@@ -117,15 +118,16 @@ class RunRecord:
             "applied": {**self.applied, **self.former},
             "renewed": {path: self.applied[path] for path in self.former} or None,
             "inputs": dict(self.inputs) or None,
+            "bound_leaders": dict(self.bound_leaders) or None,
             "basis": None if self.basis is None else self.basis.to_table(),
         }
         return {key: value for key, value in values.items() if value is not None}
 
     @classmethod
     def parse(cls, table: Mapping[str, Any]) -> RunRecord:
-        applied, renewed, inputs = (
+        applied, renewed, inputs, bound_leaders = (
             {str(name): str(digest) for name, digest in dict(table.get(key, {})).items()}
-            for key in ("applied", "renewed", "inputs")
+            for key in ("applied", "renewed", "inputs", "bound_leaders")
         )
         return cls(
             release=Ident.parse_full(str(table["release"])) if "release" in table else None,
@@ -140,6 +142,7 @@ class RunRecord:
             # The first release of Stead wrote neither key.
             by=str(table.get("by", "" if "term" in table else FIRST_STEAD_RELEASE)),
             inputs=inputs,
+            bound_leaders=bound_leaders,
             basis=RenderInputs.parse(table.get("basis")),
             revision=int(table.get("revision", 0)),
             revision_hash=parse_hash(table.get("revision_hash")),

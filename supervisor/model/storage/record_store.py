@@ -51,6 +51,7 @@ VOLATILE_FIELDS = frozenset(
         "post_run",
         "available",
         "term",
+        "bound_leaders",
         "by",
         "inputs",
         "former",

@@ -226,6 +226,12 @@ class Rendering(Struct, frozen=True, kw_only=True):
     has_placeholder_leader: bool = False
     secret_paths: frozenset[str] = frozenset()  # The files that contain a secret.
 
+    @property
+    def bound_leaders(self) -> dict[str, str]:
+        """The member ID of each satisfied bind's leader, or "" if the bind has no leader."""
+        views = self.membership.get("bind", {}).items()
+        return {name: (view["leader"] or {}).get("member_id", "") for name, view in views if view}
+
 
 def prepare_release(
     host: RenderHost, spec: ServiceSpec, package: InstalledPackage

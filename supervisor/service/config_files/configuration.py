@@ -8,7 +8,7 @@ happens after the files change, and auto_rollback/configuration.py for rollbacks
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Mapping, Sequence
 from contextlib import suppress
 from typing import Final, NamedTuple
 
@@ -16,9 +16,9 @@ from msgspec import Struct
 from msgspec.structs import replace
 
 from hart.runtime import service_dir
-from steadlib.errors import InputError, NotFoundError, SteadError, StorageError
+from steadlib.errors import InputError, NotFoundError, SteadError, StorageError, TemplateError
 from supervisor.base.text import quote_log_lines
-from supervisor.model.groups.census import Census, ConfigReport
+from supervisor.model.groups.census import Census, ConfigReport, GroupMember
 from supervisor.model.groups.config import NO_REVISION, ConfigDocument, ConfigId, find_document
 from supervisor.model.lifecycle import order
 from supervisor.model.lifecycle.events import UP_STATES
@@ -27,6 +27,7 @@ from supervisor.model.storage.kept_configs import write_kept
 from supervisor.model.template_rendering.config_fallback import apply_newest_valid
 from supervisor.model.template_rendering.config_state import ConfigState, build_config_report
 from supervisor.model.template_rendering.core.binds import (
+    NotFedError,
     find_last_members,
     get_visible_census,
     resolve_binds,
@@ -38,7 +39,11 @@ from supervisor.model.template_rendering.release import (
     merge_and_validate_config,
 )
 from supervisor.model.template_rendering.rendering import get_proxy_routes, render_release
-from supervisor.model.template_rendering.secret_values import SecretsUnreadError, redact_secrets
+from supervisor.model.template_rendering.secret_values import (
+    SecretsUnreadError,
+    SecretValues,
+    redact_secrets,
+)
 from supervisor.model.template_rendering.secrets import list_secret_texts
 from supervisor.model.template_rendering.templates import template_paths
 from supervisor.service.interfaces import ServiceForConfiguration
@@ -231,9 +236,7 @@ class ServiceConfiguration:
         with service.secrets.fetch_if_missing():
             accepted = apply_newest_valid(
                 self._list_candidates(NO_REVISION if waiting else self.state.effective_version),
-                lambda document: render_release(
-                    host,
-                    spec,
+                lambda document: self._render_release(
                     prepared,
                     document=document,
                     census=census,
@@ -260,6 +263,41 @@ class ServiceConfiguration:
         )
         self._keep_documents()
         return accepted.result
+
+    def _render_release(
+        self,
+        prepared: PreparedRelease,
+        *,
+        document: ConfigDocument | None,
+        census: Census,
+        binds: Mapping[str, Sequence[GroupMember]],
+        secrets: SecretValues,
+        was_leader: bool = False,
+    ) -> Rendering:
+        """Render the files, without blaming the templates for an election in a bound group."""
+        host, spec = self._service.host, self._service.spec
+        try:
+            return render_release(
+                host,
+                spec,
+                prepared,
+                document=document,
+                census=census,
+                binds=binds,
+                secrets=secrets,
+                was_leader=was_leader,
+            )
+        except TemplateError:
+            for name, (member, *_) in binds.items():
+                if (
+                    host.leases.count_electors(member.group)
+                    and census.leader(member.group) is None
+                    and prepared.templates.may_read("bind", name, "leader")
+                ):
+                    raise NotFedError(
+                        f"service {spec.name}", f"is waiting for a leader of {member.group}"
+                    ) from None
+            raise
 
     def fall_back(self, failed: ConfigId, good: ConfigDocument, reason: str) -> None:
         """Use a good document on this host alone, for as long as the failed one is the newest."""
@@ -321,9 +359,7 @@ class ServiceConfiguration:
             is_waiting_to_start=False,
         )
         with service.secrets.fetch_if_missing():
-            return render_release(
-                host,
-                spec,
+            return self._render_release(
                 prepared,
                 document=document,
                 census=census,

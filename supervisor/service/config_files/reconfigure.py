@@ -18,10 +18,11 @@ even if the hook fails.
 from __future__ import annotations
 
 import asyncio
-from functools import partial
+from collections.abc import Mapping
 from typing import assert_never
 
 from steadlib.errors import SteadError
+from supervisor.model.groups.turns import HELD_STEPS
 from supervisor.model.lifecycle.events import UP_STATES, Event, ServiceEvent
 from supervisor.model.spec.spec import Strategy, Topology
 from supervisor.model.template_rendering.core import restart_or_reload
@@ -31,8 +32,6 @@ from supervisor.model.template_rendering.core.timing import (
     Change,
     Timing,
     choose_timing,
-    has_new_leader,
-    restore_leader,
 )
 from supervisor.model.template_rendering.other_version import (
     digest_inputs,
@@ -42,6 +41,10 @@ from supervisor.model.template_rendering.other_version import (
     is_caused_by_upgrade,
 )
 from supervisor.model.template_rendering.release import PreparedRelease, Rendering
+from supervisor.service.config_files.named_leaders import (
+    changes_own_leader,
+    find_changed_bound_leaders,
+)
 from supervisor.service.config_files.restart_delay import RestartDelay
 from supervisor.service.interfaces import ServiceForConfiguration, ServicePart
 
@@ -126,8 +129,9 @@ class Reconfiguration(ServicePart):
         prepared = service.run.prepared
         try:
             rendering = self._render(prepared, reusable_rendering)
-            verdict = self._choose_action(prepared, rendering)
-            if not self._may_apply(verdict, rendering):
+            leaders = find_changed_bound_leaders(service, prepared, rendering)
+            verdict = self._choose_action(prepared, rendering, leaders)
+            if not self._may_apply(verdict, rendering, leaders):
                 service.published.update()
                 return None
             # After a restart, the start writes the files.
@@ -159,16 +163,24 @@ class Reconfiguration(ServicePart):
         service = self._service
         return service.secrets.has_changed_secrets and not service.configuration.lacks_strict_bind
 
-    def _may_apply(self, verdict: restart_or_reload.FileVerdict, rendering: Rendering) -> bool:
-        """Return whether the verdict may be carried out now, and request a turn if it needs one."""
+    def _may_apply(
+        self,
+        verdict: restart_or_reload.FileVerdict,
+        rendering: Rendering,
+        leaders: Mapping[str, str],
+    ) -> bool:
+        """Return whether the verdict may be carried out now, and request a turn if it needs one.
+
+        `leaders` holds the changed leaders of the bound groups (see named_leaders.py).
+        """
         service = self._service
-        change = self._describe_change(verdict.action, rendering)
+        change = self._describe_change(verdict.action, rendering, leaders)
         timing = choose_timing(change)
         self.is_hook_postponed = timing is Timing.WHEN_READY
         is_member_restart = change.stops_a_process and not change.changes_config
         if not is_member_restart or change.changes_leader:
             self.delay.cancel()
-        elif self.delay.postpone(verdict.reason):
+        elif self.delay.postpone(verdict.reason, leaderless_groups=leaders):
             self._release_turn_request()
             return False
         if timing is Timing.IN_TURN:
@@ -191,34 +203,15 @@ class Reconfiguration(ServicePart):
             previous.membership, rendering.membership, uses_peers=prepared.templates.uses_peers
         )
 
-    def _changes_leader(self, rendering: Rendering) -> bool:
-        """Return whether the group has another leader than before, and the files depend on it."""
-        service = self._service
-        prepared, previous = service.run.prepared, service.run.rendering
-        term = service.records.current.run.term
-        if prepared is None or previous is None:
-            return rendering.term != term
-        if not has_new_leader(previous.context["svc"], rendering.context["svc"]):
-            return rendering.term != term
-        census = service.host.sync.render_census
-        if previous.context["svc"]["leader"] and prepared.templates.may_read("svc", "leader"):
-            return True  # The former leader may have left the census.
-        former = restore_leader(census, str(service.spec.service_group), previous.context["svc"])
-        render = partial(
-            service.configuration.render_dry_run, prepared, service.configuration.state.document
-        )
-        try:
-            return render(census=former).digests != render(census=census).digests
-        except SteadError:
-            return True
-
-    def _describe_change(self, action: FileAction, rendering: Rendering) -> Change:
+    def _describe_change(
+        self, action: FileAction, rendering: Rendering, leaders: Mapping[str, str]
+    ) -> Change:
         service = self._service
         record, document = service.records.current, service.configuration.state.document
         return Change(
             action=action,
             changes_leader=action in (FileAction.RESTART, FileAction.RECONFIGURE)
-            and self._changes_leader(rendering),
+            and (any(leaders.values()) or changes_own_leader(service, rendering)),
             changes_config=self._is_new_config(rendering),
             is_applied_at_once=document is not None
             and not document.uses_rollout
@@ -253,7 +246,11 @@ class Reconfiguration(ServicePart):
                     revision_hash=service.configuration.state.effective_hash,
                 )
                 # The files are identical, so any other differences count as applied.
-                service.records.save(basis=rendering.inputs, term=rendering.term)
+                service.records.save(
+                    basis=rendering.inputs,
+                    term=rendering.term,
+                    bound_leaders=rendering.bound_leaders,
+                )
             case FileAction.REWRITE:
                 service.config_trial.inherit_status()
                 service.records.save(
@@ -262,10 +259,16 @@ class Reconfiguration(ServicePart):
                     revision=service.configuration.state.effective_version,
                     revision_hash=service.configuration.state.effective_hash,
                     term=rendering.term,
+                    bound_leaders=rendering.bound_leaders,
                 )
             case FileAction.RESTART:
                 service.config_trial.record_rollback_target()
-                return ServiceEvent(event=Event.RESTART, reason=verdict.reason)
+                # A member that restarts in order to become the leader must keep its lease.
+                keeps_role = rendering.term == service.records.current.run.term
+                hands_over = keeps_role and service.turn.report.step in HELD_STEPS
+                return ServiceEvent(
+                    event=Event.RESTART, reason=verdict.reason, hands_over=hands_over
+                )
             case FileAction.RECONFIGURE:
                 service.config_trial.record_rollback_target()
                 same_version = (
@@ -294,7 +297,7 @@ class Reconfiguration(ServicePart):
         return cached or service.configuration.render(prepared, waiting=False)
 
     def _choose_action(
-        self, prepared: PreparedRelease, rendering: Rendering
+        self, prepared: PreparedRelease, rendering: Rendering, leaders: Mapping[str, str]
     ) -> restart_or_reload.FileVerdict:
         """Return the action that a new rendering requires."""
         service = self._service
@@ -307,9 +310,9 @@ class Reconfiguration(ServicePart):
         if (
             verdict.action is FileAction.RECONFIGURE
             and service.machine.is_starting_up
-            and self._is_new_config(rendering)
+            and (self._is_new_config(rendering) or any(leaders.values()))
         ):
-            # The old configuration may be the reason why the process is not ready.
+            # The old configuration or a former leader may keep the process from becoming ready.
             reason = "the configuration changed before the service was ready"
             return restart_or_reload.FileVerdict(FileAction.RESTART, reason)
         return verdict
@@ -380,6 +383,7 @@ class Reconfiguration(ServicePart):
                 revision=config_state.effective_version,
                 revision_hash=config_state.effective_hash,
                 term=rendering.term,
+                bound_leaders=rendering.bound_leaders,
             )
             self._applied_rendering = None if self._is_rerender_postponed else rendering
             old_failure = self.last_error

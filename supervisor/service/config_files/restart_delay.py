@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+from collections.abc import Collection
 from typing import Final
 
 from steadlib.errors import SteadError
@@ -38,16 +39,20 @@ class RestartDelay:
         self._restart_times = [*member_restarts.select_recent(self._restart_times, now), now]
         self._last_cause = cause
 
-    def postpone(self, cause: str) -> bool:
-        """Return whether a restart must wait. If so, the service is rerendered later."""
+    def postpone(self, cause: str, leaderless_groups: Collection[str]) -> bool:
+        """Return whether a restart must wait. If so, the service is rerendered later.
+
+        `leaderless_groups` have lost a leader that the files name. Its successor will cause another
+        restart, which this one would delay.
+        """
         now = clock.now()
         until = member_restarts.get_earliest_restart(self._restart_times)
         reason = f"waiting, because other members have caused {len(self._restart_times)} restarts"
-        if now >= until and (absent := self._find_absent_cause()):
+        if now >= until and (awaited := self._describe_awaited(leaderless_groups)):
             if self._absent_since is None:
                 self._absent_since = now
             until = self._absent_since + self._service.spec.policy.deadline_s
-            reason = f"waiting for {absent.sys.hostname} to return"
+            reason = f"waiting for {awaited}"
         if now >= until:
             self._set_wait("")
             return False
@@ -67,6 +72,12 @@ class RestartDelay:
         if reason and reason != self.wait_reason:
             self._service.host.journal.write("service", self._service.name, reason)
         self.wait_reason, self._timer = reason, None
+
+    def _describe_awaited(self, leaderless_groups: Collection[str]) -> str:
+        if leaderless_groups:
+            return f"a leader of {min(leaderless_groups)}"
+        absent = self._find_absent_cause()
+        return f"{absent.sys.hostname} to return" if absent else ""
 
     def _find_absent_cause(self) -> GroupMember | None:
         """Return an absent member, if the return of all of them makes the restart unnecessary."""

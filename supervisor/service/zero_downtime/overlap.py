@@ -142,7 +142,7 @@ class Overlap(ServicePart):
         """The warm-up period for a new instance that starts now.
 
         A downgrade has no warm-up, because a problem with the current release may be the reason for
-        it.
+        it. Neither has the replacement of an instance that may still use a former leader.
         """
         old_run = self.serving_old_run
         release = self._service.release
@@ -152,11 +152,20 @@ class Overlap(ServicePart):
             or old_run.prepared is None
             or release is None
             or ident_key(release) < ident_key(old_run.prepared.package.ident)
+            or self._follows_new_leader
         ):
             return 0.0
         if configured_s is not None:
             return configured_s
         return WARM_UP_S if self._has_domains else 0.0
+
+    @property
+    def _follows_new_leader(self) -> bool:
+        old, new = self._old_record, self._service.records.current.run
+        return (old.release, old.revision) == (new.release, new.revision) and any(
+            new.bound_leaders.get(name, leader) != leader
+            for name, leader in old.bound_leaders.items()
+        )
 
     @property
     def _has_domains(self) -> bool:

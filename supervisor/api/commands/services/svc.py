@@ -364,7 +364,7 @@ async def restart_one(
         override_stop_timeout(host, name, request)
         service.overlap.clear_failure()
         observe = watch_restart(host, service, in_turn=request.in_turn)
-        service.send(Event.RESTART, "stead svc restart")
+        service.send(Event.RESTART, "stead svc restart", hands_over=True)
         await host.changed.wait_until(lambda: service.is_idle, SETTLE_S)
     finally:
         if request.in_turn:

@@ -144,6 +144,20 @@ class LeaseOrders(Struct, frozen=True, kw_only=True):
     step_down_token: int = 0
 
 
+class PausedLease(Struct, frozen=True, kw_only=True):
+    """The attributes of a `Lease` with which another process on the same clock can continue."""
+
+    electorate: Electorate
+    state: Snapshot
+    abstain_until: float
+    accepted_until: float
+    last_accepted_round: int
+    held_until: float
+    round_started_at: float
+    next_request_at: float
+    cooldown_until: float
+
+
 class Lease:
     """One elector's state for one lease. Times are seconds on the local monotonic clock.
 
@@ -185,6 +199,14 @@ class Lease:
         # The reason for the current state, for users.
         self.status_reason = "this host has just started"
 
+    def pause(self) -> PausedLease:
+        """Return the state for `resume`. This object must not be updated afterwards."""
+        return PausedLease(**{name: getattr(self, name) for name in PausedLease.__struct_fields__})
+
+    def resume(self, paused: PausedLease) -> None:
+        for name in PausedLease.__struct_fields__:
+            setattr(self, name, getattr(paused, name))
+
     # Queries
 
     def get_held_token(self, now: float) -> int | None:
@@ -222,6 +244,12 @@ class Lease:
         self.state = replace(self.state, electorate=electorate.revision)
         if self._is_requesting:
             self._abandon_round("the electorate has changed", now)
+
+    def renew(self, now: float, snapshots: Mapping[MemberId, Snapshot]) -> None:
+        """Begin to renew a held lease ahead of time."""
+        if self.get_held_token(now) and not self._is_requesting:
+            votes = {**self._drop_implausible_snapshots(snapshots), self.me: self.state}
+            self._start_round(now, votes, self.state.token)
 
     def update(
         self,
@@ -297,7 +325,7 @@ class Lease:
         )
 
     def release(self, reason: str, now: float) -> None:
-        """Give up the held lease, and do not request it again for one lease duration."""
+        """Give up the held lease, and leave it to the others for up to one lease duration."""
         self.held_until = 0.0
         self.state = replace(self.state, phase=Phase.RELEASE)
         self.status_reason = f"lease released: {reason}"
@@ -352,6 +380,7 @@ class Lease:
         """Accept once for each round, so that an old snapshot does not extend the lease."""
         if self.state.accepted != proposal.round and self.last_accepted_round < proposal.round:
             self.last_accepted_round = proposal.round
+            self.cooldown_until = 0.0  # This member has a successor, which it may have to succeed.
             self.accepted_until = now + self.electorate.acceptor_duration_s
             self.state = replace(
                 self.state,
@@ -441,14 +470,18 @@ class Lease:
     ) -> int:
         """Return how many live members may request the lease before this one.
 
-        Members that have just released the lease do not count. A pinned member has rank 0.
+        A member that is already requesting comes first, because two rounds can block each other.
+        The member that has just released the lease does not count. A pinned member has rank 0.
         """
         if orders.pinned == self.me:
             return 0
 
-        def priority(member: MemberId) -> tuple[bool, bool, int, MemberId]:
+        last_token = max(vote.token for vote in votes.values())
+
+        def priority(member: MemberId) -> tuple[bool, bool, bool, int, MemberId]:
             vote = self.state if member == self.me else votes.get(member)
             return (
+                vote is not None and vote.phase in (Phase.PREPARE, Phase.PROPOSE),
                 member not in self.at_risk,
                 member == orders.preferred_successor,
                 vote.suits if vote is not None else 0,
@@ -460,7 +493,7 @@ class Lease:
             return (
                 member in alive
                 and member != self.me
-                and (vote is None or vote.phase is not Phase.RELEASE)
+                and (vote is None or vote.phase is not Phase.RELEASE or vote.token < last_token)
             )
 
         own_priority = priority(self.me)

@@ -74,18 +74,11 @@ def list_member_keys(membership: Mapping[str, Any]) -> set[tuple[str, str]]:
 
 
 def is_failover(before: Mapping[str, Any], after: Mapping[str, Any], *, uses_peers: bool) -> bool:
-    """Return whether the new lists drop a member, or give a bind a first member or a leader."""
+    """Return whether the new lists drop a member, or give a bind a first member."""
     old_keys, new_keys = list_member_keys(before), list_member_keys(after)
-    if not dict(new_keys).keys() <= dict(old_keys).keys() or _list_bind_leaders(
-        before
-    ) != _list_bind_leaders(after):
+    if not dict(new_keys).keys() <= dict(old_keys).keys():
         return True
     return any(bind or uses_peers for bind, _ in old_keys - new_keys)
-
-
-def _list_bind_leaders(membership: Mapping[str, Any]) -> dict[str, str]:
-    binds = membership["bind"].items()
-    return {name: view["leader"]["member_id"] for name, view in binds if view and view["leader"]}
 
 
 def _select_living(views: Sequence[dict[str, object]]) -> list[dict[str, object]]:

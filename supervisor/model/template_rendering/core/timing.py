@@ -56,9 +56,25 @@ def restore_leader(census: Census, group: str, svc: Mapping[str, Any]) -> Census
     return replace(census, leaders=leaders)
 
 
+def restore_bound_leader(census: Census, group: str, former_id: str) -> Census:
+    """Return the census with a group's former leader, or with no leader for an empty ID.
+
+    If the former leader has left the census, any member but the current leader stands in for it.
+    """
+    leaders = dict(census.leaders)
+    current_id, token = leaders.pop(group, ("", 1))
+    if former_id and census.index_of(group, former_id) is None:
+        others = (member.sys.member_id for member in census.members(group))
+        former_id = next((member_id for member_id in others if member_id != current_id), "")
+    if former_id:
+        leaders[group] = former_id, token
+    return replace(census, leaders=leaders)
+
+
 def choose_timing(change: Change) -> Timing:
     """Return when to apply a change."""
     # A former leader must stop at once, and a new one may need its followers to become ready.
+    # A client of a former leader does not work, so a turn would protect nothing.
     if change.changes_leader:
         return Timing.NOW
     is_restart = change.action is FileAction.RESTART

@@ -34,6 +34,7 @@ class EntryKind(StrEnum):
     HEALTH = "health"
     MEMBERSHIP = "membership"
     COMMAND = "command"
+    LEADER = "leader"
 
 
 class EntryCode(StrEnum):
@@ -148,11 +149,13 @@ def folded(entries: Iterable[Entry]) -> list[MergedEvent]:
     """Merge identical events from several hosts into rows, oldest first.
 
     A row never spans two rollouts, and merging never reorders a service's events on one host.
+    Nor does it move a stop ahead of the command or the shutdown that has caused it.
     """
     rows: list[MergedEvent] = []
-    last_row_by_event: dict[object, int] = {}  # These three dictionaries hold indexes into `rows`.
+    last_row_by_event: dict[object, int] = {}  # These dictionaries hold indexes into `rows`.
     last_row_by_service: dict[tuple[str, str], int] = {}
     last_rollout_row_by_group: dict[str, int] = {}
+    last_cause_by_host: dict[str, int] = {}
     for entry in _select_real_events(entries):
         event_key = entry.kind, entry.group, entry.text, entry.by, entry.rollout, bool(entry.host)
         index = last_row_by_event.get(event_key, -1)
@@ -161,6 +164,8 @@ def folded(entries: Iterable[Entry]) -> list[MergedEvent]:
         # An entry has no rollout ID if it occurred outside a rollout or an older version wrote it.
         if not entry.rollout:
             boundary = max(boundary, last_rollout_row_by_group.get(entry.group, -1))
+        if entry.kind == EntryKind.STOP:
+            boundary = max(boundary, last_cause_by_host.get(entry.host, -1))
         # The index -1 means that there is no such row, so a new row is started.
         if index <= boundary or entry.at - rows[index]["until"] > MERGE_WINDOW_S:
             index = last_row_by_event[event_key] = len(rows)
@@ -171,6 +176,8 @@ def folded(entries: Iterable[Entry]) -> list[MergedEvent]:
         last_row_by_service[entry.group, entry.host] = index
         if entry.kind == EntryKind.ROLLOUT:
             last_rollout_row_by_group[entry.group] = index
+        elif entry.kind in (EntryKind.COMMAND, EntryKind.MEMBERSHIP):
+            last_cause_by_host[entry.host] = index
     return rows
 
 
