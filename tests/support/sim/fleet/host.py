@@ -31,6 +31,7 @@ class SupervisorLoop(NetworkLoop):
     """The event loop of a supervisor, through which patched functions find their machine."""
 
     machine: FleetHost
+    restart_s = RESTART_S
     supervisor: Host | None = None  # It is set once the supervisor has started.
 
 
@@ -123,7 +124,14 @@ class FleetHost(SimulatedHost):
             if self.is_powered and self.loops[-1] is loop:
                 self._start_supervisor()
 
-        self.fleet.world.after(RESTART_S, start_successor)
+        self.fleet.world.after(loop.restart_s, start_successor)
+
+    def upgrade(self, pause_s: float = RESTART_S) -> None:
+        """Replace the holder. The next supervisor starts `pause_s` after this one has exited."""
+        if self.is_up:
+            self.fleet.note(self.name, "is upgraded")
+            self.loops[-1].restart_s = pause_s
+            self.holder.disconnect()
 
     def shut_down(self) -> None:
         """Begin an orderly shutdown, after which the machine powers off."""

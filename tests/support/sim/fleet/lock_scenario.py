@@ -26,6 +26,7 @@ from tests.support.sim.fleet.host import FleetHost
 from tests.support.sim.fleet.lock_checkers import PermitChecker, await_agreement, await_release
 from tests.support.sim.fleet.operator import GROUP, Kind
 from tests.support.sim.fleet.patches import forget_stopped_hosts
+from tests.support.sim.fleet.planned_work import CLIENT_GROUP
 from tests.support.sim.fleet.scenario import (
     HOSTS_MAX,
     PAUSE_S,
@@ -83,6 +84,8 @@ class LockScenario(Scenario):
         self.lock = lock
         self.permits = PermitChecker(fleet)
         open_groups = [GROUP] if lock.admission is Admission.ANY_HOST else []
+        if setup.has_leader:
+            open_groups.append(CLIENT_GROUP)
         needs_rules = lock.admission in (Admission.RULES, Admission.JOINING_STACK)
         # Setting the first secret also sets the admission rules, but a group that starts with
         # several electors rejects that secret.

@@ -20,6 +20,7 @@ from msgspec.structs import replace
 from nacl.bindings import crypto_box, crypto_box_NONCEBYTES, crypto_scalarmult_base
 
 from supervisor import daemon
+from supervisor.api import successor
 from supervisor.api.host import Host
 from supervisor.base import clock, exit_watchdog
 from supervisor.base.journal.writer import Journal
@@ -130,6 +131,7 @@ def patch_supervisor(fleet: Fleet) -> Iterator[None]:
         },
         cloud: {"open_cloud": lambda _: aws.open_cloud(fleet.aws, get_loop().machine.name)},
         HolderClient: {"connect": connect_to_holder},
+        successor: {"_wait_for_next_holder": lambda host: host.holder.hello()},
         exit_watchdog: {"in_time": lambda: asyncio.sleep(0)},
         daemon: {
             "ControlServer": NoControlServer,

@@ -29,6 +29,14 @@ from tests.support.sim.fleet.checkers import (
 from tests.support.sim.fleet.fleet import BALANCER, Fleet
 from tests.support.sim.fleet.host import FleetHost
 from tests.support.sim.fleet.operator import GROUP, FleetOperator, Kind
+from tests.support.sim.fleet.planned_work import (
+    AFTERMATH_S,
+    FormerLeaderChecker,
+    check_handover,
+    check_upgrades,
+    find_leader,
+    load_clients,
+)
 from tests.support.supervisor.simulated_programs import fails
 
 EPISODES: Final = (2, 3)
@@ -58,6 +66,7 @@ class Setup:
     has_concurrent_changes: bool = False
     lasting_fault: str = ""
     has_wrong_secret: bool = False
+    upgrade_s: float = 0.0  # The pause between two supervisors in an upgrade, or 0 for no upgrades.
 
     @classmethod
     def choose(cls, rng: Random) -> Setup:
@@ -85,6 +94,7 @@ class Setup:
             has_concurrent_changes=rng.random() < 0.3,
             lasting_fault=rng.choice(("", "dead host", "broken member")) if size > 1 else "",
             has_wrong_secret=self.has_secret and rng.random() < 0.4,
+            upgrade_s=rng.choice((0.0, 0.0, 1.0, 6.0)),
         )
         return replace(varied, has_bind=self.has_bind or varied.lasting_fault == "dead host")
 
@@ -111,6 +121,7 @@ class Scenario:
         self.budget = BudgetChecker(fleet, setup.max_unavailable if setup.is_rolling else inf)
         self.regressions = RegressionChecker(fleet)
         PackageChecker(fleet)
+        FormerLeaderChecker(fleet)
         RollbackChecker(fleet, is_rolling=setup.is_rolling)
 
     def run(self) -> None:
@@ -121,6 +132,10 @@ class Scenario:
             self._set_wrong_secret()
         if self.setup.has_concurrent_changes:
             self._change_concurrently()
+        if self.setup.upgrade_s:
+            self._begin(self._upgrade_all)
+        if self.setup.has_leader and self.setup.survives_host_loss:
+            self._begin(self._stop_leader)
         if self.setup.lasting_fault == "dead host" and self.setup.survives_host_loss:
             self._abandon_host()
         elif self.setup.lasting_fault == "broken member":
@@ -204,6 +219,7 @@ class Scenario:
         electors = [host.name for host in self.fleet.hosts[: 3 if self.setup.size >= 3 else 1]]
         result = self.fleet.hosts[0].stead("lease", "electorate", GROUP, *electors)
         assert result.returncode == 0, result.stderr
+        load_clients(self.fleet)
 
     # --- Steps
 
@@ -267,6 +283,12 @@ class Scenario:
         for _ in range(self.rng.choice((1, 1, 2))):
             self.rng.choice(changes)()
             self._pause(longest_pause_s)
+
+    def _replace_supervisor(self, host: FleetHost) -> None:
+        if self.setup.upgrade_s and len(host.loops) % 2:  # Upgrades and crashes alternate.
+            host.upgrade(self.setup.upgrade_s)
+        else:
+            host.kill_supervisor()
 
     def _configure_concurrently(self, *, bad: FleetHost, good: FleetHost) -> None:
         self.operator.configure_concurrently(bad=bad, good=good)
@@ -378,7 +400,7 @@ class Scenario:
     def _kill_supervisor(self) -> None:
         self._make_changes()
         for _ in range(self.rng.randint(1, 3)):
-            self._choose_host().kill_supervisor()
+            self._replace_supervisor(self._choose_host())
             self._pause(6.0)
 
     def _interrupt_restart(self) -> None:
@@ -398,7 +420,7 @@ class Scenario:
     def _disturb(self, host: FleetHost) -> None:
         match self.rng.choice(("kill", "power cut", "isolation", "kill in isolation")):
             case "kill":
-                host.kill_supervisor()
+                self._replace_supervisor(host)
             case "power cut":
                 host.power_off()
                 self._pause(20.0)
@@ -468,6 +490,19 @@ class Scenario:
         self._await_replication()
         if not is_member:
             fleet.lose_host(isolated)
+        self._converge()
+
+    def _upgrade_all(self) -> None:
+        self.fleet.wait(AFTERMATH_S)
+        check_rest(self.fleet, self.operator.latest)
+        check_upgrades(self.fleet, self.setup.upgrade_s)
+
+    def _stop_leader(self) -> None:
+        self._await_electors()
+        check_rest(self.fleet, self.operator.latest)
+        leader = find_leader(self.fleet)
+        restart = partial(leader.send_command, "restart", name="web", in_turn=True, wait_s=300)
+        check_handover(leader, self.rng.choice((leader.restart, restart)))
         self._converge()
 
     def _abandon_host(self) -> None:

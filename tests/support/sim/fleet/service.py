@@ -13,6 +13,7 @@ from pathlib import Path
 from signal import SIGKILL, SIGTERM
 from typing import Any, Final
 
+from supervisor.holder.client.connection import Lost
 from supervisor.holder.protocol import HeldProcess, StartRequest
 from tests.support.sim.world import World
 from tests.support.supervisor.real_supervisor import DEFAULT_TOML, READY, config_template
@@ -89,6 +90,9 @@ class RecordingHolder(SimulatedHolder):
         """Return the running process that has the service's name in the holder."""
         return self._processes.get(self.running().get(service, ""))
 
+    def disconnect(self) -> None:
+        self._events.put_nowait(Lost(reason="the holder has closed the connection"))
+
     async def notify_attached(self) -> None: ...
 
     async def shutdown(self) -> None:
@@ -118,6 +122,7 @@ class RecordingHolder(SimulatedHolder):
         for process in self._processes.values():
             process.ended_at = self._world.now
         self._processes.clear()
+        self.identity = f"{self._world.now} 1 1"
         super().lose_power()
 
     def _deliver_signal(self, held: HeldProcess, number: int) -> None:

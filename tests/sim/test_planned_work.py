@@ -1,0 +1,135 @@
+"""Test what the clients of a leader see of handovers, stops and upgrades."""
+
+import json
+
+import pytest
+
+from tests.support.sim.fleet.fleet import simulated_fleet
+from tests.support.sim.fleet.operator import GROUP
+from tests.support.sim.fleet.planned_work import (
+    FormerLeaderChecker,
+    check_handover,
+    check_upgrades,
+    find_leader,
+    load_clients,
+    read_leader,
+)
+from tests.support.sim.fleet.service import BOUND
+
+pytestmark = pytest.mark.simulation
+
+
+@pytest.fixture
+def fleet(tmp_path):
+    with simulated_fleet(tmp_path) as fleet:
+        fleet.publish("t/web/1")
+        fleet.load("t/web", strategy="rolling", topology="leader")
+        fleet.add_hosts(3)
+        fleet.wait(5)
+        run(fleet.hosts[0], "lease", "electorate", GROUP, "h1", "h2", "h3")
+        fleet.until_serving()
+        yield fleet
+
+
+def run(host, *arguments):
+    result = host.stead(*arguments)
+    assert result.returncode == 0, result.stderr
+    return result.stdout
+
+
+def start_clients(fleet, *template):
+    fleet.wait(2)  # All hosts learn that the bound members serve.
+    load_clients(fleet, *template)
+    fleet.until_serving("client")
+    fleet.wait(12)
+
+
+def list_client_starts(host):
+    processes = (process for process in host.fleet.processes if process.service == "client")
+    return [process.config["leader"] for process in processes if process.host == host.name]
+
+
+def list_events(host, kind):
+    return json.loads(run(host, "events", "--kind", kind, "--json"))
+
+
+def test_clients_restart_once_and_without_a_turn_for_each_new_leader(fleet):
+    """Six handovers exceed the restarts that other members may cause without a delay."""
+    start_clients(fleet)
+    FormerLeaderChecker(fleet)
+    leaders = [find_leader(fleet).name]
+    for _ in range(6):
+        run(fleet.hosts[0], "lease", "step-down", GROUP, "--wait=2")
+        leaders.append(find_leader(fleet).name)
+        fleet.until_serving("client", leader=leaders[-1])
+    assert all(list_client_starts(host) == leaders for host in fleet.hosts)
+
+
+def test_clients_of_a_lost_leader_restart_only_for_its_successor(fleet):
+    start_clients(fleet)
+    FormerLeaderChecker(fleet)
+    fleet.lose_host(former := find_leader(fleet))
+    successor = find_leader(fleet)
+    fleet.until_serving("client", leader=successor.name)
+    assert all(list_client_starts(host) == [former.name, successor.name] for host in fleet.hosts)
+
+
+def test_clients_that_do_not_name_the_leader_still_take_turns(fleet):
+    start_clients(fleet, "{{#with bind.db}}{{#each members}}{{sys.ip}} {{/each}}{{/with}}")
+    run(find_leader(fleet), "svc", "stop", "web")
+    run(fleet.hosts[0], "lease", "step-down", GROUP)
+    fleet.wait(6)
+    assert sorted(len(list_client_starts(host)) for host in fleet.hosts) == [1, 1, 2]
+
+
+@pytest.mark.parametrize("work", ["stop", "unload", "restart", "shutdown", "termination"])
+def test_planned_work_hands_over_first(fleet, work):
+    leader = find_leader(fleet)
+    stops = {"shutdown": leader.shut_down, "termination": lambda: fleet.remove_host(leader)}
+    check_handover(leader, stops.get(work, lambda: run(leader, "svc", work, "web")))
+    fleet.wait(5)
+    successor = find_leader(fleet)
+    hosts = [event["hosts"] for event in list_events(successor, "leader")]
+    assert hosts == [[leader.name], [leader.name], [successor.name]]
+
+
+def test_start_during_a_handover_cancels_the_stop(fleet):
+    leader = find_leader(fleet)
+    process = leader.process()
+    leader.send_command("stop", name="web", wait_s=0)
+    leader.send_command("start", name="web", wait_s=0)
+    fleet.wait(25)
+    assert leader.process() is process
+
+
+def test_hosts_that_shut_down_together_do_not_wait_for_a_successor(fleet):
+    for host in fleet.hosts:
+        host.shut_down()
+    fleet.until("all are off", lambda: not any(host.is_powered for host in fleet.hosts), within_s=8)
+
+
+@pytest.mark.parametrize("pause_s", [1.0, 8.0])
+def test_upgrades_restart_nothing_and_keep_the_leader(fleet, pause_s):
+    start_clients(fleet, BOUND.replace("each", "eachAlive") + "{{bind.db.leader.sys.hostname}}")
+    starts = [list_events(host, "start") for host in fleet.hosts]
+    check_upgrades(fleet, pause_s)
+    assert [list_events(host, "start") for host in fleet.hosts] == starts
+
+
+def test_leader_that_never_returns_from_its_upgrade_is_replaced(fleet):
+    former = find_leader(fleet)
+    former.upgrade(pause_s=3600)
+    fleet.wait(45)
+    successor = find_leader(fleet)
+    assert successor is not former
+    assert len(successor.internals.census.serving_members(GROUP)) == 2
+
+
+def test_lease_is_resumed_only_by_the_supervisor_that_follows_the_upgrade(fleet):
+    leader = find_leader(fleet)
+    leader.upgrade()
+    fleet.wait(5)
+    assert read_leader(leader) == leader.name
+    leader.kill_supervisor()
+    fleet.wait(5)
+    assert not read_leader(leader)
