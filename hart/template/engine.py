@@ -70,6 +70,9 @@ class Template:
     # The context paths that the template reads. An empty path means the whole context.
     _roots: frozenset[Keys] = field(default=frozenset({()}), repr=False)
 
+    def mentions(self, text: str) -> bool:
+        return text in self._source.text
+
     def may_read(self, *keys: str) -> bool:
         """Return whether the output may depend on the context value at the given path.
 

@@ -269,6 +269,7 @@ class PreparationPort(Protocol):
 
     blocked_reason: str
     is_waiting: bool
+    awaits_data: bool
 
     def find_package(self) -> InstalledPackage | None: ...
 

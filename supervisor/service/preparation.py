@@ -73,6 +73,8 @@ class Preparation(ServicePart):
         self.is_waiting = False
         self._cache_key: object = None  # The cache key of the prepared release.
         self._is_changing_files = False
+        self.awaits_data = False  # Whether this is an empty member of a group that has a founder.
+        self._was_data_unavailable = False
         self._was_unpermitted = False  # Whether the last attempt has lacked a permit.
         # The task that installs the release for a changed spec.
         self._fetch_task: asyncio.Task[None] | None = None
@@ -172,13 +174,14 @@ class Preparation(ServicePart):
         )
         service.published.update()  # Its peers can list the service once it has a release.
         self._require_dependencies()
-        self.require_leader()
         prepared = cached or self._prepare_and_cache_release(package, read_at)
+        self._require_leader_and_data(prepared)
         self._require_founding_members(prepared)
         try:
             rendering = service.configuration.render(prepared, waiting=True)
         except SecretsUnreadError as error:
             await service.host.secrets.read(error.missing)
+            self._require_leader_and_data(prepared)  # The leader may have changed meanwhile.
             rendering = service.configuration.render(prepared, waiting=True)
         await self._create_directories(package, prepared)
         if image is not None:
@@ -339,6 +342,33 @@ class Preparation(ServicePart):
                 f"is waiting for a leader of {group}: "
                 f"{service.host.leases.explain_no_leader(group)}",
             )
+
+    def _require_leader_and_data(self, prepared: PreparedRelease) -> None:
+        """Raise NotYetError until there is a leader, and an empty member can get the data."""
+        service, group = self._service, self._service.spec.service_group
+        leases = service.host.leases
+        self.awaits_data = (
+            service.spec.topology is Topology.LEADER
+            and prepared.templates.uses_founder
+            and leases.is_host_empty(group)
+        )
+        if self.awaits_data:
+            service.published.update()
+        self.require_leader()
+        if self.awaits_data and (reason := leases.explain_wait_for_data(group)):
+            self._was_data_unavailable = True
+            raise NotYetError(
+                f"service {service.name}",
+                f"is waiting for the data of {group}: {reason}",
+                next=f"stead lease status {group}",
+            )
+        self.awaits_data = False
+
+    def retry_if_data_is_available(self) -> None:
+        leases, group = self._service.host.leases, self._service.spec.service_group
+        if self._was_data_unavailable and not leases.explain_wait_for_data(group):
+            self._was_data_unavailable = False
+            self.retry()
 
     def _require_founding_members(self, prepared: PreparedRelease) -> None:
         """Raise NotYetError if a Habitat package would found its cluster with too few members.

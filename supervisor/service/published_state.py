@@ -148,6 +148,7 @@ class PublishedState:
             exports=exports,
             state=str(service.machine.state),
             is_inactive=True,
+            awaits_data=service.preparation.awaits_data,
         )
 
     def _find_package(self) -> InstalledPackage | None:
@@ -208,5 +209,6 @@ class PublishedState:
             file_reports_by_name=service.files.reports if machine.state in UP_STATES else None,
             secret_reports=service.secret_trial.reports,
             turn=service.turn.report,
+            awaits_data=service.preparation.awaits_data,
             awaits_balancer=service.serving and bool(service.registration.wait_reason),
         )

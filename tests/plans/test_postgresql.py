@@ -14,10 +14,12 @@ import subprocess
 import tomllib
 from collections.abc import Callable, Iterator
 from concurrent.futures import ThreadPoolExecutor
-from contextlib import ExitStack, contextmanager
+from contextlib import ExitStack, contextmanager, suppress
 from itertools import takewhile
 from pathlib import Path
+from random import Random
 
+import psutil
 import pytest
 
 from hart.installed.tree import InstalledTree
@@ -33,11 +35,14 @@ from tests.support.plans.packages import (
 )
 from tests.support.plans.unprivileged_user import get_unprivileged_prefix
 from tests.support.ports import free_port
+from tests.support.seeds import scale_seeds
 from tests.support.supervisor.real_supervisor import RealSupervisor, run_supervisor
 from tests.support.waiting import until
 
 PROGRAMS = Path(min(Path("/usr/lib/postgresql").glob("*/bin"), default="/nowhere"))
 GROUP = "postgresql.default"
+CREATE_TABLE = "CREATE TABLE t (n int); INSERT INTO t VALUES (1) RETURNING n"
+SYNCHRONOUS = '[settings]\nsynchronous_standby_names = "ANY 1 (*)"\n'
 
 pytestmark = [pytest.mark.slow, pytest.mark.timeout(600)]
 needs_postgresql = pytest.mark.skipif(
@@ -71,7 +76,9 @@ def artifact(tmp_path_factory: pytest.TempPathFactory) -> Path:
 class Cluster:
     """Three connected supervisors that each run a PostgreSQL server."""
 
-    def __init__(self, base: Path, artifact: Path, stack: ExitStack) -> None:
+    def __init__(self, base: Path, artifact: Path, stack: ExitStack, config: str = "") -> None:
+        if os.geteuid() == 0 and not get_unprivileged_prefix():
+            pytest.skip("PostgreSQL does not run as root")
         self.base, self.stack = base, stack
         self.gossip, self.ports = [free_port() for _ in range(3)], [free_port() for _ in range(3)]
         keys = Workshop(base).keys
@@ -81,7 +88,7 @@ class Cluster:
             file.parent.mkdir(parents=True)
             file.write_text(
                 f'port = {self.ports[number]}\nreplication_password = "copies"\n[accounts.shop]\n'
-                'password = "one"\n'
+                f'password = "one"\n{config}'
             )
         self.hosts = [self.boot(number) for number in range(3)]
 
@@ -113,15 +120,34 @@ class Cluster:
         )
 
     def crash(self, number: int) -> None:
-        """Kill a host's supervisor and server, as if the machine had failed."""
-        # The holder is the supervisor's parent process.
-        service, holder = (
-            self.hosts[number].service_status("postgresql")["pid"],
-            self.hosts[number].send_command("sup status")["holder_pid"],
-        )
-        os.kill(holder, signal.SIGKILL)
+        """Kill all processes of a host, as if the machine had failed."""
+        for process in self.freeze(number):
+            with suppress(psutil.NoSuchProcess):
+                process.kill()
         self.hosts[number].process.wait(timeout=20)
-        os.kill(service, signal.SIGKILL)
+
+    def freeze(self, number: int) -> set[psutil.Process]:
+        holder, frozen = psutil.Process(self.hosts[number].process.pid), set[psutil.Process]()
+        while running := {holder, *holder.children(recursive=True)} - frozen:
+            for process in running:
+                with suppress(psutil.NoSuchProcess):
+                    process.suspend()
+            frozen |= running
+        return frozen
+
+    def declare_electorate(self) -> None:
+        self.until(
+            "all hosts see each other",
+            lambda: all(
+                host.send_command("ring status")["counts"]["alive"] == 3 for host in self.hosts
+            ),
+        )
+        self.run(0, "lease", "electorate", GROUP, *map(self.get_id, range(3)))
+
+    def load(self, number: int) -> None:
+        self.run(
+            number, "svc", "load", "acme/postgresql", "--topology=leader", "--strategy=rolling"
+        )
 
     def sql(self, number: int, text: str) -> str:
         """Run SQL as the application user, and return its output, which is empty on failure."""
@@ -175,24 +201,12 @@ class Cluster:
 @contextmanager
 def start_cluster(base: Path, artifact: Path, *, is_pinned: bool = True) -> Iterator[Cluster]:
     """Yield a cluster in which host 0 leads, and the table `t` contains the single value 1."""
-    if os.geteuid() == 0 and not get_unprivileged_prefix():
-        pytest.skip("PostgreSQL does not run as root")
     with ExitStack() as stack:
         group = Cluster(base, artifact, stack)
         first = group.hosts[0]
-        first.until(
-            "all hosts see each other",
-            lambda: all(
-                host.send_command("ring status")["counts"]["alive"] == 3 for host in group.hosts
-            ),
-        )
         first.load("acme/postgresql", wait_s=60)
-        assert group.sql(0, "CREATE TABLE t (n int); INSERT INTO t VALUES (1) RETURNING n") == "1"
-        first.send_command(
-            "lease electorate",
-            group=GROUP,
-            hosts=[host.send_command("sup status")["member_id"] for host in group.hosts],
-        )
+        assert group.sql(0, CREATE_TABLE) == "1"
+        group.declare_electorate()
         if is_pinned:  # This saves the elections of members without data.
             group.run(0, "lease", "pin", GROUP, group.get_id(0))
         for host in group.hosts:
@@ -201,6 +215,62 @@ def start_cluster(base: Path, artifact: Path, *, is_pinned: bool = True) -> Iter
         if is_pinned:
             group.run(0, "lease", "pin", GROUP, "--none")
         yield group
+
+
+def has_vote(host: RealSupervisor, member_id: str) -> bool:
+    """Return whether a majority still accepts a member's lease, as far as a host knows."""
+    electors = host.send_command("lease status", group=GROUP)["electors"]
+    return sum(member_id[:8] in str(elector["voted_for"]) for elector in electors) >= 2
+
+
+@needs_postgresql
+@pytest.mark.parametrize("seed", scale_seeds(range(4)))
+def test_a_first_start_creates_one_database(tmp_path: Path, artifact: Path, seed: int) -> None:
+    """The first leader loses its lease during initdb, just after it, or once it serves."""
+    random = Random(seed)
+    order, early = random.sample(range(3), 3), random.randint(1, 3)
+    moment = random.choice(["data/pgdata*", "data/pgdata", "var/in-place"])
+    with ExitStack() as stack:
+        group = Cluster(tmp_path, artifact, stack, "" if seed % 4 == 3 else SYNCHRONOUS)
+        for number in order[:early]:
+            group.load(number)
+        group.declare_electorate()
+        (founder,) = until(
+            "a leader creates the database",
+            lambda: [n for n in order if any(group.root(n).service("postgresql").glob(moment))],
+            within_s=120,
+        )
+        with ExitStack() as fault:
+            host, other = group.hosts[founder], group.hosts[founder - 1]
+            founder_id = group.get_id(founder)
+            if seed % 3 == 0:
+                host.send_command("lease step-down", group=GROUP, wait_s=0)
+            elif seed % 3 == 1:  # The hook and the server continue, as they do in a partition.
+                supervisor = psutil.Process(host.send_command("sup status")["pid"])
+                supervisor.suspend()
+                fault.callback(supervisor.resume)
+            else:
+                group.crash(founder)
+            for number in order[early:]:
+                group.load(number)
+            group.until("the first lease has ended", lambda: not has_vote(other, founder_id))
+        if seed % 3 == 2:
+            group.hosts[founder] = group.boot(founder)
+
+        create = "CREATE TABLE IF NOT EXISTS t AS SELECT 1 AS n; SELECT 1"
+        group.until(
+            "all members are ready, and one commits a write",
+            lambda: (
+                all(host.service_status("postgresql")["ready"] for host in group.hosts)
+                and any(group.sql(number, create) for number in order)
+            ),
+        )
+        group.wait_for_sum(1)
+        query = "SELECT system_identifier FROM pg_control_system()"
+        assert len({int(group.sql(number, query)) for number in order}) == 1
+        assert [n for n in order if "checksums are enabled" in group.read_log(n, "init")] == [
+            founder
+        ]
 
 
 @needs_postgresql

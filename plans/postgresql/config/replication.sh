@@ -67,6 +67,7 @@ follow_leader() {
   [ $# = 5 ] && [ "$1" = "$3" ] || return 1
   end=$5
   [ "$2" = "$4" ] || end=$(ask_leader "TIMELINE_HISTORY $4" | sed '1s/^[^ ]* //' | grep "^$2[[:space:]]" | cut -f 2)
+  rm -f "$var/founder"
   is_true "pg_last_wal_replay_lsn() <= '${end:-0/0}'" && replicate_from "$leader" "stead.follows = '$me $leader'"
 }
 is_following() { follow_leader && is_receiving; }
@@ -105,7 +106,8 @@ SQL
 list_members() { grep . "$config/members" | cut -d ' ' -f 1 | sort; }
 list_replicas() { { list_members; cat ../replicas 2>/dev/null; } | sort -u; }
 save_replicas() { "$1" >../replicas.$$ && sync ../replicas.$$ && mv ../replicas.$$ ../replicas; }
-was_replicated() { [ -e ../replicas ] || [ ! -e "$var/standalone" ]; }
+has_only_copy() { [ -e "$var/founder" ] && [ "${GROUP_FOUNDER:-}" = yes ]; }
+was_replicated() { ! has_only_copy && { [ -e ../replicas ] || [ ! -e "$var/standalone" ]; }; }
 
 update_replicas() {
   [ -n "$(list_members)" ] && [ "$(list_members)" != "$(cat ../replicas 2>/dev/null)" ] || return 0

@@ -18,6 +18,7 @@ writes) and determines each group's leader.
 from __future__ import annotations
 
 import asyncio
+import os
 from contextlib import suppress
 from copy import copy
 from functools import partial
@@ -32,7 +33,7 @@ from supervisor.base import clock
 from supervisor.base.condition import ChangeWatch
 from supervisor.base.part import HostPart
 from supervisor.cluster.lease import paused_leases
-from supervisor.cluster.lease.core import documents
+from supervisor.cluster.lease.core import documents, founding
 from supervisor.cluster.lease.core.eligibility import (
     LeaderCandidate,
     explain_ineligibility,
@@ -52,7 +53,7 @@ from supervisor.gossip.messages import MemberId
 from supervisor.model.groups.at_risk import hosts_at_risk, read_risk_reason
 from supervisor.model.groups.census import GroupMember
 from supervisor.model.groups.fact_view import read_host_fact
-from supervisor.model.lifecycle.events import UP_STATES, ServiceHealth, ServiceState
+from supervisor.model.lifecycle.events import BACKOFF_STATES, UP_STATES, ServiceHealth, ServiceState
 from supervisor.model.spec.spec import ServiceGroup
 from supervisor.model.timeline.core.entry import EntryKind
 from supervisor.ring import permits
@@ -267,6 +268,42 @@ class Leases(HostPart):
             else "no leader yet"
         )
 
+    def is_host_empty(self, group: ServiceGroup) -> bool:
+        """Return whether this host has no data of a service, and nothing is creating any."""
+        service = self.host.services.get(group.service)
+        idle_states = (ServiceState.DOWN, ServiceState.WAITING, *BACKOFF_STATES)
+        if service is not None and service.machine.state not in idle_states:
+            return False
+        if service is not None and service.host.init_hooks.has_unclaimed(group.service):
+            return False
+        try:
+            with os.scandir(self.host.root.service(group.service) / "data") as entries:
+                return all(entry.name == "lost+found" for entry in entries)
+        except OSError as error:
+            return isinstance(error, FileNotFoundError)
+
+    def is_founder(self, group: ServiceGroup) -> bool:
+        """Return whether this host leads a group in which no other host has data."""
+        return self._find_possible_data_hosts(group) == []
+
+    def _find_possible_data_hosts(self, group: ServiceGroup) -> list[MemberId] | None:
+        """Return the other hosts that may have data, or None if this host does not lead."""
+        token, electorate, census = self.token(group), self.electorate(group), self._sync.census
+        if token is None or electorate is None:
+            return None
+        members = (*census.members(group), *census.inactive.get(str(group), ()))
+        return founding.find_possible_data_hosts(
+            self.own_member_id, token, electorate, self.snapshots(electorate, group), members
+        )
+
+    def explain_wait_for_data(self, group: ServiceGroup) -> str:
+        """Return why an empty member can neither create nor copy the data, or an empty string."""
+        hosts = self._find_possible_data_hosts(group)
+        if hosts is None:
+            leader = self._sync.census.leader(group)
+            return "" if leader is not None and leader.serving else "the leader is not serving yet"
+        return f"{', '.join(map(self.get_member_name, hosts))} may have it" if hosts else ""
+
     def get_member_name(self, member: MemberId) -> str:
         ring_member = self.host.ring.members.get(member)
         return ring_member.display_name if ring_member is not None else member.hex()[:8]
@@ -321,6 +358,9 @@ class Leases(HostPart):
                         is_electing |= self._update_lease(group)
             with self._error_boundary.guard("leases"), suppress(SteadError, OSError):
                 self.update_leaders()
+                for group in self._leader_views:
+                    if (service := self._find_service(group)) is not None:
+                        service.preparation.retry_if_data_is_available()
             if not self.local_electors and not self._leader_views:  # No group has an electorate.
                 await changes.wait_until_due()
                 continue
@@ -411,9 +451,11 @@ class Leases(HostPart):
                 alive=self.get_live_members(),
                 ineligible_reason=handover_reason
                 or explain_ineligibility(candidate)
+                or self._explain_missing_data(service, electorate)
                 or self._explain_missing_permit(service, electorate),
                 release_now=bool(handover_reason) or is_stopped_permanently(candidate),
                 at_risk=at_risk,
+                is_empty=self.is_host_empty(group),
             )
         except Exception:
             elector.lease = saved_lease  # Discard the partial update. A held lease will expire.
@@ -425,6 +467,14 @@ class Leases(HostPart):
             else:
                 # A vote that is not on disk must not count, even locally.
                 elector.lease = saved_lease
+
+    def _explain_missing_data(self, service: Service | None, electorate: Electorate) -> str:
+        if service is None or not service.preparation.awaits_data:
+            return ""
+        snapshots = self.snapshots(electorate, service.spec.service_group)
+        if founding.has_other_elector_data(self.own_member_id, snapshots):
+            return "it has no data, and another elector may have some"
+        return ""
 
     def _explain_missing_permit(self, service: Service | None, electorate: Electorate) -> str:
         """Return why a missing permit keeps this host from leading, or an empty string.

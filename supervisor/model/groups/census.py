@@ -201,6 +201,7 @@ class GroupMember:
     failure: ServiceFailure | None = None
     turn: TurnReport | None = None  # None for older versions of Stead, which take no turns.
     awaits_balancer: bool = False  # True if it is ready, but a load balancer sends it no requests.
+    awaits_data: bool = False  # True if it is empty, and waits for the group's founder.
     is_inactive: bool = False
     is_restarting: bool = False  # True if it has just served, and is expected to serve again soon.
     # A cache of the member's template data, used by template_rendering/core/context.py.

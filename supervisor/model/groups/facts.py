@@ -244,6 +244,8 @@ def _encode_turn(member: GroupMember) -> dict[str, object]:
         values["restarting"] = True
     if member.awaits_balancer:
         values["awaits_balancer"] = True
+    if member.awaits_data:
+        values["awaits_data"] = True
     return values
 
 
@@ -327,6 +329,7 @@ def parse_service_fact(record: Record, presence: MemberHealth = MemberHealth.ALI
         secret_reports=secret_reports.from_wire(fact.table),
         turn=_parse_turn(fact),
         awaits_balancer=fact.table.get("awaits_balancer") is True,
+        awaits_data=fact.table.get("awaits_data") is True,
         is_inactive=is_inactive,
         is_restarting=fact.table.get("restarting") is True,
         config_report=ConfigReport(

@@ -32,6 +32,7 @@ from supervisor.model.template_rendering.hook_names import HOOK_NAMES
 
 TEMPLATE_FILE_MAX: Final = 1 * MIB  # The maximum size of one template.
 LEADER_TERM: Final = "LEADER_TERM"  # The environment variable that holds the leader's lease token.
+GROUP_FOUNDER: Final = "GROUP_FOUNDER"  # The variable that lets a leader create the group's data.
 
 
 class Templates(Struct, frozen=True):
@@ -50,6 +51,11 @@ class Templates(Struct, frozen=True):
         return frozenset(
             path.removeprefix("hooks/") for path in self.templates if path.startswith("hooks/")
         )
+
+    @property
+    def uses_founder(self) -> bool:
+        init = self.templates.get("hooks/init")
+        return init is not None and init.mentions(GROUP_FOUNDER)
 
     def may_read(self, *keys: str) -> bool:
         return any(template.may_read(*keys) for template in self.templates.values())

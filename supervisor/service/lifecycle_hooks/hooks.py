@@ -14,8 +14,9 @@ from hart.runtime.view import wrap_command
 from supervisor.model.lifecycle.events import Event
 from supervisor.model.lifecycle.hook_failures import HookFailures
 from supervisor.model.spec.restart_backoff import get_restart_delay
+from supervisor.model.spec.spec import Topology
 from supervisor.model.template_rendering.release import hook_environment
-from supervisor.model.template_rendering.templates import LEADER_TERM
+from supervisor.model.template_rendering.templates import GROUP_FOUNDER, LEADER_TERM
 from supervisor.service.interfaces import ServiceForHooks, ServicePart
 from supervisor.service.run import hook_runner
 
@@ -168,6 +169,10 @@ class ServiceHooks(ServicePart):
         service.records.save(post_run="")
 
     def _get_leader_env(self) -> dict[str, str]:
-        """Return the environment variable with the lease token if this member is the leader."""
-        token = self._service.host.leases.token(self._service.spec.service_group)
-        return {LEADER_TERM: str(token)} if token is not None else {}
+        """Return the environment variables that describe this member's lease."""
+        leases, spec = self._service.host.leases, self._service.spec
+        token = leases.token(spec.service_group)
+        env = {LEADER_TERM: str(token)} if token is not None else {}
+        if spec.topology is Topology.LEADER:
+            env[GROUP_FOUNDER] = "yes" if leases.is_founder(spec.service_group) else "no"
+        return env

@@ -199,15 +199,12 @@ def start_cluster(program, base):
             for key in (*program.secrets, *program.fixed_secrets):
                 lab.set_secret(key, "--for=h0,h1,h2")
             if program.topology == "leader":
-                lab.run("svc", "load", f"acme/{lab.name}", "--wait=120")
                 lab.run("lease", "electorate", lab.group, "h0", "h1", "h2")
-                lab.run("lease", "pin", lab.group, "h0")
             for number in lab.hosts:
-                lab.load(number, "--force")
+                lab.load(number)
             lab.until_all("are healthy", lab.is_healthy)
-            if program.topology == "leader":
-                lab.run("lease", "pin", lab.group, "--none")
-            lab.until("the client has logged in", lambda: lab.call_client(0, "prepare") is None)
+            first = lab.find_leader() if program.topology == "leader" else 0
+            lab.until("the client has logged in", lambda: lab.call_client(first, "prepare") is None)
             if program.later_settings:
                 lab.run(
                     "config", "apply", lab.group, *program.later_settings, "--min-healthy-time=1s"

@@ -67,6 +67,7 @@ def encode_snapshot(snapshot: Snapshot) -> bytes:
             "holder": snapshot.holder,
             "holder_token": snapshot.holder_token,
             "suits": snapshot.suits,
+            **({"empty": True} if snapshot.is_empty else {}),
         }
     )
 
@@ -111,6 +112,7 @@ def _parse_snapshot(value: object, subject: str) -> Snapshot:
         holder=value["holder"],
         holder_token=value["holder_token"],
         suits=value["suits"],
+        is_empty=value.get("empty") is True,
     )
 
 

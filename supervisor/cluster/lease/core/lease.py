@@ -99,6 +99,7 @@ class Snapshot(Struct, frozen=True, kw_only=True):
     holder: MemberId = NO_MEMBER  # The member that holds the accepted lease.
     holder_token: int = 0
     suits: int = 0
+    is_empty: bool = False  # Whether the host has none of the service's data (see founding.py).
 
 
 class Electorate(Struct, frozen=True):
@@ -262,6 +263,7 @@ class Lease:
         ineligible_reason: str = "",
         release_now: bool = False,
         at_risk: frozenset[MemberId] = frozenset(),
+        is_empty: bool = False,
     ) -> None:
         """Advance the state machine using the other electors' snapshots.
 
@@ -270,7 +272,7 @@ class Lease:
         electors in `at_risk` lead only if no other elector can.
         """
         snapshots = self._drop_implausible_snapshots(snapshots)
-        self.state = replace(self.state, suits=suitability)
+        self.state = replace(self.state, suits=suitability, is_empty=is_empty)
         self._record_ineligibility(now, ineligible_reason, release_now=release_now)
         self.at_risk = at_risk
         if self._is_holding and now >= self.held_until:
