@@ -4,6 +4,7 @@ import json
 
 import pytest
 
+from supervisor.cli.fleet import all_hosts
 from tests.support.sim.fleet.fleet import simulated_fleet
 from tests.support.sim.fleet.operator import GROUP
 from tests.support.sim.fleet.planned_work import (
@@ -28,6 +29,7 @@ def fleet(tmp_path):
         fleet.wait(5)
         run(fleet.hosts[0], "lease", "electorate", GROUP, "h1", "h2", "h3")
         fleet.until_serving()
+        fleet.wait(3)  # All hosts learn that the members serve.
         yield fleet
 
 
@@ -38,7 +40,6 @@ def run(host, *arguments):
 
 
 def start_clients(fleet, *template):
-    fleet.wait(2)  # All hosts learn that the bound members serve.
     load_clients(fleet, *template)
     fleet.until_serving("client")
     fleet.wait(12)
@@ -74,6 +75,25 @@ def test_clients_of_a_lost_leader_restart_only_for_its_successor(fleet):
     assert all(list_client_starts(host) == [former.name, successor.name] for host in fleet.hosts)
 
 
+def test_template_that_requires_a_leader_waits_for_the_election(fleet):
+    start_clients(fleet, "{{bind.db.leader.sys.hostname}}")
+    fleet.lose_host(find_leader(fleet))
+    host = fleet.hosts[0]
+    fleet.until("the leader is missed", lambda: not read_leader(host))
+    run(host, "config", "apply", "client.default", "word=second")
+    fleet.until_serving("client", word="second", leader=find_leader(fleet).name)
+
+
+def test_stop_command_and_shutdown_are_separate_events(fleet):
+    a, b, c = fleet.hosts
+    run(a, "svc", "stop", "web")
+    fleet.wait(3)
+    b.shut_down()
+    fleet.wait(10)
+    events = json.loads(run(c, "events", "--json"))
+    assert [event["hosts"] for event in events if event["kind"] == "stop"] == [["h1"], ["h2"]]
+
+
 def test_clients_that_do_not_name_the_leader_still_take_turns(fleet):
     start_clients(fleet, "{{#with bind.db}}{{#each members}}{{sys.ip}} {{/each}}{{/with}}")
     run(find_leader(fleet), "svc", "stop", "web")
@@ -91,6 +111,23 @@ def test_planned_work_hands_over_first(fleet, work):
     successor = find_leader(fleet)
     hosts = [event["hosts"] for event in list_events(successor, "leader")]
     assert hosts == [[leader.name], [leader.name], [successor.name]]
+
+
+def test_restart_on_all_hosts_reaches_the_leader_last(fleet, monkeypatch):
+    relay, leader, _ = fleet.hosts
+    run(relay, "lease", "promote", GROUP, leader.name)
+
+    def send(_, fields, *arguments):
+        return relay.send_command(**fields)
+
+    def restart(arguments):
+        order.append(arguments[0])
+        return 0
+
+    order = []
+    monkeypatch.setattr(all_hosts, "run_on_host", send)
+    assert all_hosts.run_on_all(["svc", "restart", "t/web"], restart, ["svc restart"]) == 0
+    assert order[2:] == [leader.internals.sys.member_id]
 
 
 def test_start_during_a_handover_cancels_the_stop(fleet):

@@ -2,7 +2,7 @@
 
 A read-only command runs on many hosts in parallel, and the responses are printed as they arrive.
 Any other command runs on one host at a time, so that the hosts do not all stop at once. The host
-that relays the commands to the others goes last.
+that relays the commands to the others goes last, except that a service's leader restarts last.
 
 A failure on one host does not prevent the command from running on the rest, except for
 `svc restart`. The overall exit code is the highest of the individual exit codes.
@@ -41,6 +41,7 @@ from supervisor.cli.fleet.parallel import CommandResult, capture_stdout, run_in_
 from supervisor.cli.rings.ring import complete_member_list
 from supervisor.cli.services.svc_status import FailedName, show_status
 from supervisor.cli.status_format import TableRow, describe_problems
+from supervisor.model.messages.lease import ListElections
 from supervisor.model.messages.ring import GetRingStatus, ListMembers, MemberRow
 from supervisor.model.settings import Settings
 from supervisor.ring.remote_commands.client import run_on_host
@@ -100,7 +101,9 @@ def run_on_all(args: list[str], run: RunOnMember, command_names: Collection[str]
     if matches_command(args, READ_ONLY_COMMANDS):
         commands = run_in_parallel(ring_members, args, run)
     elif matches_command(args, ["svc restart"]):
-        commands = restart_in_turns(ring_members, args, run)
+        leaders = find_leaders(args)  # A leader that goes last hands over only once.
+        in_order = sorted(ring_members, key=lambda member: member.member in leaders)
+        commands = restart_in_turns(in_order, args, run)
     else:
         commands = run_sequentially(ring_members, args, run)
     results: dict[str, dict[str, object]] = {}
@@ -216,21 +219,37 @@ def find_root_option(args: list[str]) -> str | None:
     return None
 
 
+def query(root: str | None, request: Request[Reply]) -> Reply:
+    """Send a request to the supervisor that the CLI is connected to."""
+    path = Settings(root=Root.choose(root, os.environ)).control_socket
+    return request.read_reply(
+        run_on_host("", to_plain(request), path, os.environ, say, lambda _part: None)
+    )
+
+
+def find_leaders(args: list[str]) -> set[str]:
+    """Return the member IDs of the leaders of the services that a command line names."""
+    try:
+        elections = query(find_root_option(args), ListElections()).groups
+    except SteadError:
+        return set()  # Any order is safe.
+    names = {part for arg in args[2:] for part in arg.split("/")}  # An argument may be an ident.
+    return {
+        election.leader_id
+        for election in elections
+        if election.leader_id and names & {election.group, election.group.partition(".")[0]}
+    }
+
+
 def list_members(root: str | None) -> list[MemberRow]:
     """Return the members that have not departed, ordered by name.
 
     The member that the CLI is connected to comes last, because it relays the command to the others.
     This matters for commands such as `sup term`.
     """
-    path = Settings(root=Root.choose(root, os.environ)).control_socket
-
-    def query(request: Request[Reply]) -> Reply:
-        no_host = ""  # The request goes to the supervisor that the CLI is connected to.
-        return request.read_reply(
-            run_on_host(no_host, to_plain(request), path, os.environ, say, lambda _part: None)
-        )
-
-    rows, omitted = complete_member_list(query(ListMembers()), lambda: query(GetRingStatus()))
+    rows, omitted = complete_member_list(
+        query(root, ListMembers()), lambda: query(root, GetRingStatus())
+    )
     if omitted:
         say(
             f"warning: skipping {omitted} members because only {len(rows)} can be listed; next: "

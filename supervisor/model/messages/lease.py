@@ -27,6 +27,7 @@ class Election(Struct, kw_only=True):
 
     group: str
     leader: str | None
+    leader_id: str | UnsetType | None = UNSET  # The leader's member ID.
     token: int | None  # The token of the leader's lease, which only increases.
     no_leader_reason: str = field(name="because")  # The reason why there is no leader.
     # The state of the responding host in the election.

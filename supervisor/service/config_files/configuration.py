@@ -236,7 +236,7 @@ class ServiceConfiguration:
         with service.secrets.fetch_if_missing():
             accepted = apply_newest_valid(
                 self._list_candidates(NO_REVISION if waiting else self.state.effective_version),
-                lambda document: self._render_release(
+                lambda document: self.render_with(
                     prepared,
                     document=document,
                     census=census,
@@ -264,7 +264,7 @@ class ServiceConfiguration:
         self._keep_documents()
         return accepted.result
 
-    def _render_release(
+    def render_with(
         self,
         prepared: PreparedRelease,
         *,
@@ -359,7 +359,7 @@ class ServiceConfiguration:
             is_waiting_to_start=False,
         )
         with service.secrets.fetch_if_missing():
-            return self._render_release(
+            return self.render_with(
                 prepared,
                 document=document,
                 census=census,

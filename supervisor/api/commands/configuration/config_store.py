@@ -47,7 +47,6 @@ from supervisor.model.template_rendering.release import (
     merge_and_validate_config,
     prepare_release,
 )
-from supervisor.model.template_rendering.rendering import render_release
 from supervisor.ring.lock.sessions import get_signer
 from supervisor.ring.write_retry import is_stale, retry_on_stale_write
 from supervisor.service.depot.release_check import check_release
@@ -325,9 +324,7 @@ def predict_effect(
             service.run.bound_members,
             is_waiting_to_start=False,
         )
-        rendering = render_release(
-            host,
-            service.spec,
+        rendering = service.configuration.render_with(
             prepared,
             document=document,
             census=host.census,

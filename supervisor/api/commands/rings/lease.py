@@ -106,14 +106,14 @@ def describe_election(host: Host, group: ServiceGroup) -> Election:
         local_state = "this host is not a voting member"
     else:
         local_state = participant.voting_error or participant.lease.status_reason
-    leader_name = None
-    token = None
+    leader_name = leader_id = token = None
     if leader is not None:
         leader_id, token = leader
         leader_name = leases.get_member_name(bytes.fromhex(leader_id))
     return Election(
         group=str(group),
         leader=leader_name,
+        leader_id=leader_id,
         token=token,
         no_leader_reason=leases.explain_no_leader(group) if leader is None else "",
         local_state=local_state,
