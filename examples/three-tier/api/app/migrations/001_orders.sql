@@ -1,0 +1,1 @@
+CREATE TABLE orders (number bigint PRIMARY KEY, shipped_at timestamptz);
