@@ -74,7 +74,13 @@ class TemporarySupervisor(Struct, frozen=True):
     def load(self, ident: str, binds: Sequence[str], wait_s: float) -> None:
         """Load a service, and raise ServiceError if it does not become ready in time."""
         result = self.run_command(
-            "svc", "load", ident, *binds, f"--wait={wait_s:g}", *FAST_STOP_OPTIONS
+            "svc",
+            "load",
+            ident,
+            *binds,
+            f"--wait={wait_s:g}",
+            "--min-healthy-time=0s",
+            *FAST_STOP_OPTIONS,
         )
         if result.exit_code:
             raise ServiceError(ident, result.error)

@@ -2,12 +2,14 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable
+import asyncio
+from collections.abc import Awaitable, Callable, Iterable
 from math import inf
 from typing import Final
 
 from msgspec.structs import replace
 
+from steadlib.errors import SteadError, joined
 from steadlib.listing import summarize_names
 from supervisor.api.host import Host
 from supervisor.base import clock
@@ -38,7 +40,7 @@ def include_trial(observe: Callable[[], ChangeOutcome]) -> Callable[[], ChangeOu
         if now - applied_at >= TRIAL_S:
             return outcome
         reason = f"{outcome.reason}; watching for failures for {TRIAL_S:g} s"
-        return replace(outcome, state=ChangeState.PENDING, reason=reason)
+        return replace(outcome, state=ChangeState.PENDING, reason=reason, trial_s=TRIAL_S)
 
     return observe_trial
 
@@ -72,6 +74,8 @@ async def wait_for_change(
     reported_reason = ""
     while (outcome := observe()).state in (ChangeState.PENDING, ChangeState.FAILING):
         now, until = clock.now(), deadline
+        if outcome.trial_s:
+            until += outcome.trial_s + POLL_S
         if outcome.state is ChangeState.FAILING:
             failing_since = now if failing_since is None else failing_since
             until = min(deadline, failing_since + recovery_s)
@@ -87,3 +91,13 @@ async def wait_for_change(
     if unreachable := ", ".join(outcome.tally.unreachable):
         say(warning(f"unreachable hosts will receive the change when they return: {unreachable}"))
     return outcome
+
+
+async def wait_for_all(waits: Iterable[Awaitable[object]]) -> None:
+    """Wait for several changes, and raise one error with the highest of their exit codes."""
+    results = await asyncio.gather(*waits, return_exceptions=True)
+    for result in results:
+        if isinstance(result, BaseException) and not isinstance(result, SteadError):
+            raise result
+    if errors := [result for result in results if isinstance(result, SteadError)]:
+        raise joined(sorted(errors, key=lambda error: -error.exit_code))

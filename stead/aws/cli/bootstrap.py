@@ -40,7 +40,7 @@ from steadlib.linux.account import HABITAT_USER
 from supervisor.base.control.names import parse_service_name
 from supervisor.cli.host.host_file import (
     apply_plan,
-    await_ready,
+    await_outcome,
     fetch_host_state,
     validate_and_install,
 )
@@ -385,7 +385,7 @@ def apply_services(settings: BootstrapSettings, deadline: float) -> None:
     validate_and_install(settings.root, desired, changes, dry_run=False)
     apply_plan(settings.root, changes)
     announce(choose_root(settings.root).sup, ())  # No more services are about to be loaded.
-    await_ready(settings.root, desired, set(), max(1.0, deadline - time.monotonic()))
+    await_outcome(settings.root, desired, changes, {}, max(1.0, deadline - time.monotonic()))
 
 
 STEPS: Final[dict[str, Callable[[BootstrapSettings], str]]] = {

@@ -12,7 +12,7 @@ from __future__ import annotations
 
 import sys
 import time
-from collections.abc import Callable
+from collections.abc import Callable, Mapping
 from pathlib import Path
 from typing import Any
 
@@ -24,7 +24,7 @@ from steadlib.cli import declare, questions
 from steadlib.cli.console import format_value, say, show_json, show_lines, show_toml, warn
 from steadlib.cli.file_arguments import read_argument_bytes
 from steadlib.cli.options import json_option, root_option
-from steadlib.errors import EXIT_DIFFERS, ConflictError, SteadError, UnavailableError
+from steadlib.errors import EXIT_DIFFERS, ConflictError, ErrorCode, SteadError, UnavailableError
 from steadlib.files import write_atomic
 from steadlib.limits import HOST_FILE_MAX
 from supervisor.base.control.messages import Request
@@ -49,8 +49,15 @@ from supervisor.cli.host.host_plan import (
 )
 from supervisor.cli.options import require_isolation_support, seconds_option, send
 from supervisor.model.messages.config import ApplyConfig
+from supervisor.model.messages.deploy import ListRollouts
 from supervisor.model.messages.host_file import CheckSpec, GetHostState
-from supervisor.model.messages.service import LoadSpec, StartService, StopService, UnloadService
+from supervisor.model.messages.service import (
+    AwaitOutcome,
+    LoadSpec,
+    StartService,
+    StopService,
+    UnloadService,
+)
 from supervisor.model.messages.service_status import GetStatus
 from supervisor.model.messages.supervisor import GetSupervisorStatus
 from supervisor.model.spec.spec import ServiceGroup, ServiceSpec
@@ -82,7 +89,7 @@ from supervisor.model.spec.spec import ServiceGroup, ServiceSpec
 @seconds_option(
     "--wait",
     "wait_s",
-    "Wait up to SECONDS for all services to be ready with their configuration [default: 0].",
+    "Wait up to SECONDS for the outcome of the changes, as config apply does [default: 0].",
 )
 @json_option
 def apply(
@@ -107,7 +114,8 @@ def apply(
        0  the host matches FILE
        3  FILE, a bind or a configuration is invalid
        6  another command made a conflicting change, or the plan was not confirmed
-      11  a service did not become ready in time
+       7  --wait expired; the changes continue
+      11  a service or a configuration failed, or was rolled back
       12  --dry-run found differences
 
     \b
@@ -153,29 +161,19 @@ def apply(
             show_json({**result, "applied": False})
         return EXIT_DIFFERS if host_plan.steps else 0
     confirm(len(remaining_plan.steps))
-    apply_plan(root, remaining_plan, file)
+    # The configuration of a group without members is judged by the start of its service.
+    rows = send(root, ListRollouts()).groups if wait_s else []
+    running_groups = {row.group for row in rows if row.members}
+    versions = apply_plan(root, remaining_plan, file)
     if wait_s:
-        await_ready(
-            root, desired, _list_configured_groups(desired, current_state, host_plan), wait_s
-        )
+        groups = sorted(running_groups.intersection(map(str, desired.config)))
+        configs = {group: versions.get(group) for group in groups}
+        await_outcome(root, desired, remaining_plan, configs, wait_s)
     if as_json:
         show_json({**result, "applied": True})
     elif host_plan.steps:
         say(f"done: {len(host_plan.steps)} steps" if len(host_plan.steps) > 1 else "done")
     return 0
-
-
-def _list_configured_groups(
-    desired: DesiredHost, initial_state: CurrentHost, host_plan: HostPlan
-) -> set[str]:
-    """Return the file's groups that have a configuration once the plan has been applied."""
-    already_configured = [
-        str(group)
-        for group in desired.config
-        if group in initial_state.config and initial_state.config[group].version
-    ]
-    newly_configured = [step.subject for step in host_plan.steps if step.config_table is not None]
-    return {*already_configured, *newly_configured}
 
 
 def read_host_file(file: str) -> bytes:
@@ -281,12 +279,7 @@ def confirm_steps(step_count: int) -> None:
 
 
 def build_request(step: HostStep) -> Request[Any]:
-    """Build the request that executes a step.
-
-    Restore steps are not supported, because they need several requests.
-    """
-    if step.config_table is not None:
-        return build_config_request(step)
+    """Build the request for a step that changes a service."""
     if step.spec is not None:
         return LoadSpec(spec=step.spec.render(), release=step.release)
     request_class = {
@@ -349,16 +342,19 @@ def validate_and_install(
                 say(f"{effect.service}: {effect.effect}: {effect.reason}")
 
 
-def apply_plan(root: str | None, host_plan: HostPlan, file: str = "") -> None:
-    """Execute the steps of a plan, stopping at the first failure.
+def apply_plan(root: str | None, host_plan: HostPlan, file: str = "") -> dict[str, int]:
+    """Execute the steps of a plan, and return the new configuration version of each group.
 
-    The raised error lists the completed and remaining steps. `file` is used to suggest the command
-    that resumes the plan.
+    The first failure raises an error that lists the completed and remaining steps. `file` is used
+    to suggest the command that resumes the plan.
     """
+    versions = {}
     for index, step in enumerate(host_plan.steps):
         try:
             if step.restoration is not None:
                 restore(root, step.restoration)
+            elif step.config_table is not None:
+                versions[step.subject] = send(root, build_config_request(step)).version
             else:
                 send(root, build_request(step))
         except SteadError as error:
@@ -377,21 +373,34 @@ def apply_plan(root: str | None, host_plan: HostPlan, file: str = "") -> None:
         # The supervisor reports loads and changes itself.
         if str(step.action) not in ("load", "change"):
             say(f"{step.action} {step.subject}")
+    return versions
 
 
-def await_ready(root: str | None, desired: DesiredHost, groups: set[str], wait_s: float) -> None:
-    """Wait until the services are ready and the groups have applied their configuration.
-
-    Services whose desired state is down are skipped.
-    """
+def await_outcome(
+    root: str | None,
+    desired: DesiredHost,
+    host_plan: HostPlan,
+    configs: Mapping[str, int | None],
+    wait_s: float,
+) -> None:
+    """Wait for the outcome of an executed plan. `configs` has the meaning of `AwaitOutcome`'s."""
+    names = sorted(name for name, spec in desired.services.items() if spec.should_run)
+    loaded = [step.subject for step in host_plan.steps if step.spec is not None]
     deadline = time.monotonic() + wait_s
-    # An empty change creates no new version, but it waits until every member has acknowledged the
-    # current version.
-    for group in sorted(groups):
-        send(root, ApplyConfig(group=group, body=b"", wait_s=max(0.1, deadline - time.monotonic())))
-    for name, spec in sorted(desired.services.items()):
-        if spec.should_run:
-            send(root, GetStatus(name=name, wait_s=max(0.1, deadline - time.monotonic())))
+    try:
+        send(root, AwaitOutcome(services=names, loaded=loaded, configs={**configs}, wait_s=wait_s))
+    except SteadError as error:
+        if error.error_code != ErrorCode.UNKNOWN_COMMAND:
+            raise
+        warn("the supervisor is too old to report a late failure; next: stead sup upgrade")
+        requests: list[ApplyConfig | GetStatus] = [
+            # An empty change waits until the members have acknowledged the current version.
+            *(ApplyConfig(group=group, body=b"") for group, version in configs.items() if version),
+            *(GetStatus(name=name) for name in names),
+        ]
+        for request in requests:
+            timed: Request[Any] = replace(request, wait_s=max(0.1, deadline - time.monotonic()))
+            send(root, timed)
 
 
 @declare.command(

@@ -20,7 +20,8 @@ from hart.keys.cache import KeyCache, KeyKind, KeyName, RingKey, generate_ring_k
 from steadlib.cli import declare
 from steadlib.cli.console import show_fields, show_rows, standard_output, warn
 from steadlib.cli.options import cache_options, json_option, root_option
-from steadlib.errors import FormatError, NotFoundError, UnavailableError
+from steadlib.errors import ErrorCode, FormatError, NotFoundError, UnavailableError
+from steadlib.listing import summarize_names
 from steadlib.messages import to_plain
 from supervisor.cli.options import seconds_option, send
 from supervisor.gossip.keys.keyring import key_id
@@ -303,3 +304,10 @@ def send_key_change(root: str | None, request: RingKeyChange, *, as_json: bool) 
     if reply.waiting_for:
         fields["waiting for"] = reply.waiting_for
     show_fields(reply if as_json else fields, as_json=as_json)
+    if reply.waiting_for and request.wait_s != 0:
+        raise UnavailableError(
+            f"key {fields['key']}",
+            f"the change has not been confirmed by {summarize_names(reply.waiting_for)}",
+            next="stead ring key list",
+            error_code=ErrorCode.CHANGE_UNCONFIRMED,
+        )

@@ -71,7 +71,8 @@ timeout_option = seconds_option(
     "--wait",
     "wait_s",
     **SECONDS,
-    help="Wait up to SECONDS for the service to become ready [default: 0, do not wait].",
+    help="Wait up to SECONDS for the service to start, then check that it stays healthy "
+    "[default: 0, do not wait].",
 )
 @option(
     COMMON_SECTION,
@@ -134,6 +135,7 @@ def load(
         options=read_load_options(options),
         force=force,
         wait_s=0 if no_wait else wait_s or 0,
+        awaits_outcome=True,
     )
     if request.options.isolate or request.options.publish or request.options.aws_role:
         require_isolation_support(root)
@@ -217,7 +219,7 @@ def unload(
 def start(
     name: tuple[str, ...], root: str | None, wait_s: float | None, no_wait: bool, as_json: bool
 ) -> int:
-    """Start loaded services, and wait until they are ready."""
+    """Start loaded services, and wait until they have stayed healthy."""
     return change_services(
         StartService, name, root, as_json=as_json, wait_s=0 if no_wait else wait_s
     )
@@ -279,8 +281,8 @@ def restart(
 ) -> int:
     """Restart running services on this host without changing their release.
 
-    The services are drained, stopped and started one at a time. The command waits until each is
-    ready.
+    The services are drained, stopped and started one at a time. The command waits until each has
+    stayed healthy.
 
     \b
     Examples:
@@ -310,7 +312,7 @@ def change_services(
     """Send a state change for each service in order, and return the highest exit code."""
     wait_s = COMMAND_WAIT_S if wait_s is None else wait_s
     requests = [
-        build_request(name=name, wait_s=wait_s, shutdown_timeout_s=timeout_s)
+        build_request(name=name, wait_s=wait_s, shutdown_timeout_s=timeout_s, awaits_outcome=True)
         for name in dict.fromkeys(names)
     ]
     if len(requests) == 1:

@@ -1,4 +1,4 @@
-"""The outcome of a release, configuration, file, secret or restart, and its exit code.
+"""The outcome of a release, configuration, file, secret, start or stop, and its exit code.
 
 This module performs no I/O.
 """
@@ -55,6 +55,8 @@ class ChangeOutcome(Struct, frozen=True):
     tally: Tally = Tally()
     codes: ChangeCodes = ChangeCodes()
     data: Mapping[str, object] = {}
+    # If only the health-check period remains, its length. It does not count toward the time limit.
+    trial_s: float = 0.0
 
     def build_error(self, waited_s: float) -> SteadError | None:
         """Return the error of a command that stops waiting now, or None if it has succeeded."""

@@ -10,7 +10,7 @@ from msgspec.structs import asdict
 
 from steadlib.limits import COMMAND_WAIT_S
 from steadlib.messages import from_plain
-from supervisor.base.control.messages import Duration, OperatorRole, Request
+from supervisor.base.control.messages import Duration, OperatorRole, Request, Revision
 from supervisor.model.messages.service_status import RunRow, ServiceRow
 
 
@@ -85,6 +85,10 @@ ServiceResult = ServiceRow | BundleRow | AbsentService
 class ServiceRequest(Request[ServiceResult], kw_only=True):
     """A request that returns the resulting state of a service or a bundle."""
 
+    # Whether to wait through the health-check period, and to report a timeout as unconfirmed.
+    # Otherwise the request only waits for the service's state, and a timeout is a failure.
+    awaits_outcome: bool = False
+
     @classmethod
     def read_reply(cls, value: object) -> ServiceResult:
         """Decode the reply, inferring its type from its fields because it has no tag."""
@@ -142,6 +146,18 @@ class RestartService(StateChange, tag="restart"):
 
 class UnloadService(StateChange, tag="unload"):
     required_role = OperatorRole.ADMINISTER
+
+
+class AwaitOutcome(Request[None], tag="outcome", kw_only=True):
+    """Wait for the outcome of the changes that earlier requests have made."""
+
+    required_role = OperatorRole.ADMINISTER
+    services: list[str]
+    loaded: list[str] = []  # The services that the caller has just loaded.
+    # The version that the caller has stored for each group, or None if it was up to date.
+    configs: dict[str, Revision | None] = {}
+    period_s: Duration | None = None  # This replaces the services' health-check period.
+    wait_s: Duration
 
 
 class RunResult(RunRow, kw_only=True):

@@ -35,7 +35,7 @@ from supervisor.service.interfaces import ServiceForRollback, ServicePart
 class StateTrial(ServicePart):
     """The component that puts a service's new releases and specs on trial.
 
-    `last_rollback` describes the last rollback that this supervisor process performed.
+    `last_rollback` describes the last rollback by this supervisor process since the last load.
     """
 
     def __init__(self, service: ServiceForRollback) -> None:

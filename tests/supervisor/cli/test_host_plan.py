@@ -8,6 +8,7 @@ from __future__ import annotations
 
 from collections.abc import Mapping
 from dataclasses import replace
+from types import SimpleNamespace
 from typing import Any
 
 import pytest
@@ -353,10 +354,11 @@ def test_a_failed_step_is_reported_with_finished_and_remaining_steps(
     """A second apply resumes at the failed step, because finished steps drop out of the plan."""
     commands = []
 
-    def send(_root: str | None, request: Request[Any]) -> None:
+    def send(_root: str | None, request: Request[Any]) -> Any:
         commands.append(request.command_name())
         if isinstance(request, LoadSpec) and request.spec.startswith('ident = "t/redis"'):
             raise StorageError("disk", "no space left on the device", next="free some space")
+        return SimpleNamespace(version=1)
 
     monkeypatch.setattr(host_file, "send", send)
     with pytest.raises(StorageError) as caught:

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import dataclasses
 from functools import partial
 from typing import Final
 
@@ -53,9 +54,10 @@ async def wait_for_members(
 ) -> ConfigResult:
     """Add the rollout's status to the result or, without a rollout, the members' reports."""
     wait_s = request.wait_s
+    if not result.changed:  # The command may be a repetition of one that timed out.
+        rollout = find_rollout(host, edit.group, result.version, must_be_open=True)
     if rollout is not None:
-        rollout_wait_s = 0 if rollout.mode is Mode.PAUSED else wait_s
-        rollout_status = await wait_for_config_rollout(host, edit, rollout, rollout_wait_s, say)
+        rollout_status = await wait_for_config_rollout(host, edit, rollout, wait_s, say)
         return structs.replace(result, rollout=rollout_status)
     if wait_s > 0:
         if not host.census.reachable_members(edit.group):
@@ -82,6 +84,46 @@ async def wait_for_members(
     return result
 
 
+async def wait_for_stored_config(
+    host: Host, group: ServiceGroup, version: int | None, wait_s: float, say: ProgressCallback
+) -> None:
+    """Wait for the outcome of a version. For None, wait for a change that is still in progress."""
+    latest = host.proposer.latest_config(group)
+    document = host.group_configs.get_document(group, version) if version else latest
+    if document is None:
+        return
+    edit = ConfigEdit(group=group, body=document.text.encode(), replaces_all=True)
+    rollout = find_rollout(host, group, document.version, must_be_open=not version)
+    if rollout is not None:
+        await wait_for_config_rollout(host, edit, rollout, wait_s, say)
+    elif version and document.uses_rollout:
+        if not contains_edit(latest, edit):
+            raise ConflictError(
+                f"configuration {version} of {group}",
+                "was superseded by a rollout that does not include your change",
+                next=RETRY_HINT.format(group),
+            )
+        await wait_for_stored_config(host, group, None, wait_s, say)
+    elif version or document.version == host.group_configs.current_version(group):
+        observe = partial(observe_edit, host, edit, document.version)
+        is_new = version is not None or observe().state is not ChangeState.APPLIED
+        warn_about_unpermitted(host, str(group), say)
+        await wait_for_change(host, include_trial(observe) if is_new else observe, wait_s, say)
+
+
+def find_rollout(
+    host: Host, group: ServiceGroup, version: int, *, must_be_open: bool
+) -> Rollout | None:
+    """Return the group's latest or queued rollout if it introduces this version."""
+    if (rollout := host.rollouts.get_rollout(group)) is None:
+        return None
+    queued = host.proposer.queue.get_request(group)
+    if queued is not None and queued.target.config == version:
+        return dataclasses.replace(rollout, id=queued.id, target=queued.target)
+    is_introduced = rollout.target.config == version and rollout.base.config != version
+    return rollout if is_introduced and (rollout.open or not must_be_open) else None
+
+
 async def wait_for_config_rollout(
     host: Host, edit: ConfigEdit, rollout: Rollout, wait_s: float, say: ProgressCallback
 ) -> RolloutStatus:
@@ -90,6 +132,8 @@ async def wait_for_config_rollout(
     If the rollout is superseded by one that also contains the requested values, wait for the new
     rollout instead.
     """
+    if rollout.mode is Mode.PAUSED:
+        wait_s = 0
     deadline = clock.now() + wait_s
     while True:
         try:

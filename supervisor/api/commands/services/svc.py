@@ -42,10 +42,9 @@ from supervisor.api.commands.services.svc_lookup import (
 )
 from supervisor.api.commands.services.svc_wait import (
     SETTLE_S,
-    wait_all_ready,
+    StartWatch,
     wait_down,
-    wait_ready,
-    watch_restart,
+    wait_for_starts,
 )
 from supervisor.api.host import Host
 from supervisor.api.waiter import wait_for_change
@@ -100,11 +99,12 @@ async def status(host: Host, request: GetStatus, say: ProgressCallback) -> list[
     if request.wait_s:
         loaded = [host.services[name] for name in names if name in host.services]
         has_name = request.name is not None
-        await wait_all_ready(
+        await wait_for_starts(
             host,
             [candidate.name for candidate in loaded if has_name or candidate.spec.should_run],
             request.wait_s,
             say,
+            awaits_outcome=False,
         )
     for candidate in filter(None, map(host.services.get, names)):
         if (prepared := candidate.run.prepared) and prepared.image_view:
@@ -134,7 +134,8 @@ async def load_spec(host: Host, request: LoadSpec, say: ProgressCallback) -> Ser
     load_admitted(host, spec, package, say, is_from_backup=bool(request.release))
     if request.accepts_lost_binds and (service := host.services.get(spec.name)) is not None:
         service.configuration.accept_lost_binds()
-    return await wait_ready(host, spec.name, request.wait_s, say)
+    watch = StartWatch(host, spec.name, awaits_outcome=request.awaits_outcome)
+    return await watch.wait(request.wait_s, say)
 
 
 @handler(quotes_services=True)
@@ -150,7 +151,8 @@ async def load(host: Host, request: LoadService, say: ProgressCallback) -> Servi
     load_admitted(host, spec, package, say)
     if package is not None and (hint := suggest_newer_release(host, spec, package.ident)):
         say(hint)
-    row = await wait_ready(host, spec.name, request.wait_s, say)
+    watch = StartWatch(host, spec.name, awaits_outcome=request.awaits_outcome)
+    row = await watch.wait(request.wait_s, say)
     warn_about_unenforced_settings(host, spec, package, say)
     return row
 
@@ -168,6 +170,8 @@ def load_admitted(
     `is_from_backup` means that the release was taken from a backup.
     """
     refuse_while_stopping(host)
+    if (service := host.services.get(spec.name)) is not None:
+        service.state_trial.last_rollback = None
     if package is None:
         host.specs.write(spec)
         reconcile_all(host)
@@ -279,7 +283,9 @@ async def load_bundle(
     reconcile_all(host)
     for spec, installed in admitted.values():
         say(admission.describe_load(spec, installed))
-    await wait_all_ready(host, admitted, request.wait_s, say)
+    await wait_for_starts(
+        host, admitted, request.wait_s, say, awaits_outcome=request.awaits_outcome
+    )
     for spec, installed in admitted.values():
         warn_about_unenforced_settings(host, spec, installed, say)
     return bundle.build_row(
@@ -317,7 +323,8 @@ async def start_one(
     host.specs.write(dataclasses.replace(spec, desired=DesiredState.UP))
     await retry_adoption(host)
     reconcile_all(host)
-    return await wait_ready(host, spec.name, request.wait_s, say)
+    watch = StartWatch(host, spec.name, awaits_outcome=request.awaits_outcome)
+    return await watch.wait(request.wait_s, say)
 
 
 @handler(quotes_services=True)
@@ -363,18 +370,14 @@ async def restart_one(
                 raise error
         override_stop_timeout(host, name, request)
         service.overlap.clear_failure()
-        observe = watch_restart(host, service, in_turn=request.in_turn)
+        period_s = None if request.awaits_outcome else 0
+        watch = StartWatch(host, name, period_s=period_s, in_turn=request.in_turn)
         service.send(Event.RESTART, "stead svc restart", hands_over=True)
         await host.changed.wait_until(lambda: service.is_idle, SETTLE_S)
     finally:
         if request.in_turn:
             service.turn.cancel_reservation(RESTART_CAUSE)
-    if request.wait_s > 0:
-        wait_s = request.wait_s + (service.spec.warm_up_s or 0.0)
-        if request.in_turn:
-            wait_s += service.spec.policy.min_healthy_s
-        await wait_for_change(host, observe, wait_s, say, recovery_s=wait_s)
-    return build_row(service)
+    return await watch.wait(request.wait_s, say)
 
 
 def request_turn(service: Service) -> ChangeOutcome:
@@ -415,11 +418,13 @@ def find_restart_error(host: Host, name: str) -> SteadError | None:
 
 
 @handler(quotes_services=True)
-async def stop(host: Host, request: StopService, _: ProgressCallback) -> ServiceResult:
-    return await change_state(host, request, lambda name: stop_one(host, name, request))
+async def stop(host: Host, request: StopService, say: ProgressCallback) -> ServiceResult:
+    return await change_state(host, request, lambda name: stop_one(host, name, request, say))
 
 
-async def stop_one(host: Host, name: str, request: StopService) -> ServiceRow | AbsentService:
+async def stop_one(
+    host: Host, name: str, request: StopService, say: ProgressCallback
+) -> ServiceRow | AbsentService:
     spec = require_spec(host, name)
     try:
         host.specs.write(dataclasses.replace(spec, desired=DesiredState.DOWN))
@@ -434,22 +439,24 @@ async def stop_one(host: Host, name: str, request: StopService) -> ServiceRow | 
     await retry_adoption(host)
     override_stop_timeout(host, spec.name, request)
     reconcile_all(host)
-    return await wait_down(host, spec.name, request.wait_s)
+    return await wait_down(host, spec.name, request, say)
 
 
 @handler(quotes_services=True)
-async def unload(host: Host, request: UnloadService, _: ProgressCallback) -> ServiceResult:
-    return await change_state(host, request, lambda name: unload_one(host, name, request))
+async def unload(host: Host, request: UnloadService, say: ProgressCallback) -> ServiceResult:
+    return await change_state(host, request, lambda name: unload_one(host, name, request, say))
 
 
-async def unload_one(host: Host, name: str, request: UnloadService) -> ServiceRow | AbsentService:
+async def unload_one(
+    host: Host, name: str, request: UnloadService, say: ProgressCallback
+) -> ServiceRow | AbsentService:
     if name not in host.spec_errors:  # A service can be unloaded even if its spec is unreadable.
         require_spec(host, name)
     host.specs.remove(name)
     await retry_adoption(host)
     override_stop_timeout(host, name, request)
     reconcile_all(host)
-    return await wait_down(host, name, request.wait_s)
+    return await wait_down(host, name, request, say)
 
 
 def override_stop_timeout(host: Host, name: str, request: StateChange) -> None:

@@ -2,37 +2,43 @@
 
 from __future__ import annotations
 
-import asyncio
 from collections.abc import Callable, Iterable
+from math import inf
+
+from msgspec.structs import replace
 
 from hart.ident import Ident
 from hart.runtime.processes import SECOND_RUN_LOG, get_process_name
 from hart.version import ident_key
 from steadlib.errors import (
+    ErrorCode,
     ServiceError,
     SteadError,
-    joined,
 )
 from supervisor.api.commands.services.svc_lookup import (
     build_row,
     build_unknown_service_error,
 )
 from supervisor.api.host import Host
-from supervisor.api.waiter import QUIET_WAIT_S
+from supervisor.api.waiter import QUIET_WAIT_S, wait_for_all, wait_for_change
+from supervisor.base import clock
 from supervisor.base.control import progress
 from supervisor.base.control.client import ProgressCallback
 from supervisor.base.text import quote_log_lines
 from supervisor.model.groups.change_outcome import (
+    ChangeCodes,
     ChangeOutcome,
     ChangeState,
 )
 from supervisor.model.groups.turns import HELD_STEPS
 from supervisor.model.lifecycle.events import BACKOFF_STATES, ServiceHealth, ServiceState
-from supervisor.model.lifecycle.last_good import LocalRollback
+from supervisor.model.lifecycle.last_good import GoodState, LocalRollback
 from supervisor.model.messages.service import (
     AbsentService,
+    StateChange,
 )
 from supervisor.model.messages.service_status import ServiceRow
+from supervisor.model.spec.spec import Topology
 from supervisor.service.instance import Service
 from supervisor.service.logs.query import suggest_log_command
 from supervisor.service.quarantine import list_quarantines
@@ -44,100 +50,191 @@ MAX_FAILED_STARTS = 3
 SLOW_START_S = 30.0  # A command reports the state of a start that takes this much longer.
 
 
-def watch_restart(host: Host, service: Service, *, in_turn: bool) -> Callable[[], ChangeOutcome]:
-    """Return a function that observes the outcome of the restart that is about to begin."""
-    subject = f"service {service.name}"
-    previous_rollback = service.state_trial.last_rollback
+class StartWatch:
+    """The observer of a service's start or restart.
 
-    def observe() -> ChangeOutcome:
-        state = judge_restart(service, in_turn=in_turn)
+    Args:
+        awaits_outcome: Whether the service must stay healthy, instead of being ready once.
+        period_s: How long it must stay healthy, if not for its own health-check period.
+        in_turn: Whether the restart has taken a turn, and is complete only when that has ended.
+        is_loaded: Whether a rollback since the service was last loaded counts too.
+    """
+
+    def __init__(
+        self,
+        host: Host,
+        name: str,
+        *,
+        awaits_outcome: bool = True,
+        period_s: float | None = None,
+        in_turn: bool = False,
+        is_loaded: bool = False,
+    ) -> None:
+        if (service := host.services.get(name)) is None:
+            raise build_unknown_service_error(host, name)
+        self._host, self._service = host, service
+        self._awaits_outcome, self._period_s, self._in_turn = awaits_outcome, period_s, in_turn
+        self._earlier_rollback = None if is_loaded else service.state_trial.last_rollback
+        self._earlier_overlap_failure = service.overlap.rollback_reason
+
+    async def wait(self, wait_s: float, say: ProgressCallback) -> ServiceRow:
+        """Return the service's row once it has started. Its warm-up extends `wait_s`."""
+        host, service = self._host, self._service
+        await host.changed.wait_until(lambda: service.is_idle, SETTLE_S)
+        if wait_s <= 0 or service.job is not None:  # A job is ready as soon as it is loaded.
+            return build_row(service)
+        wait_s += service.spec.warm_up_s or 0.0
+        if self._in_turn:
+            wait_s += service.spec.policy.min_healthy_s
+        started_at = clock.now()
+        reported: set[str] = set()
+
+        def observe() -> ChangeOutcome:
+            outcome = self._observe()
+            if outcome.state in (ChangeState.PENDING, ChangeState.FAILING):
+                kind, text = describe_wait(service, outcome, clock.now() - started_at)
+                if text and kind not in reported:
+                    reported.add(kind)
+                    say(text)
+            return outcome
+
+        await wait_for_service(host, observe, wait_s, say, awaits_outcome=self._awaits_outcome)
+        return build_row(service)
+
+    def _observe(self) -> ChangeOutcome:
+        service = self._service
+        subject, hint = f"service {service.name}", f"stead why {service.name}"
+        state = self._judge()
         rollback = service.state_trial.last_rollback
-        is_decided = state in (ChangeState.APPLIED, ChangeState.FAILED)
-        if is_decided and rollback is not None and rollback is not previous_rollback:
-            error = build_rollback_error(service, rollback)
-            return ChangeOutcome(
-                ChangeState.ROLLED_BACK, subject, error.cause, error.next, data=error.data
-            )
-        if service.is_idle and (reason := service.overlap.rollback_reason):
+        if rollback is not None and rollback is not self._earlier_rollback:
+            is_over = state in (ChangeState.APPLIED, ChangeState.FAILED)
+            state = ChangeState.ROLLED_BACK if is_over else ChangeState.FAILING
+            outcome = build_outcome(state, build_rollback_error(service, rollback))
+            return replace(outcome, codes=ChangeCodes(failed=ErrorCode.CHANGE_ROLLED_BACK))
+        reason = service.overlap.rollback_reason
+        is_new_failure = reason and reason != self._earlier_overlap_failure
+        if self._awaits_outcome and service.is_idle and is_new_failure:
             cause = f"was not restarted: {reason}; the old instance is still serving"
             hint = suggest_log_command(service.name, service.overlap.failed_hook)
             return ChangeOutcome(ChangeState.ROLLED_BACK, subject, cause, hint)
-        if (unready := find_readiness_error(host, service)) is not None:
-            return ChangeOutcome(
-                state, unready.thing, unready.cause, unready.next, data=unready.data
-            )
         reason = explain_state(service)
         if service.overlap.is_restart_deferred:
             reason = f"has not been updated yet; the update continues in the background: {reason}"
-        return ChangeOutcome(state, subject, reason, f"stead why {service.name}")
+            return ChangeOutcome(ChangeState.PENDING, subject, reason, hint)
+        if (unready := find_readiness_error(self._host, service)) is not None:
+            return build_outcome(state, unready)
+        outcome = ChangeOutcome(state, subject, reason, hint)
+        if state is ChangeState.APPLIED and self._awaits_outcome:
+            return self._include_trial(outcome)
+        return outcome
 
-    return observe
+    def _judge(self) -> ChangeState:
+        """Return the state of the start, apart from rollbacks and the health-check period."""
+        service = self._service
+        if not service.is_idle:
+            return ChangeState.PENDING
+        processes = [service, *(service.starting_processes if has_started(service) else ())]
+        is_in_turn = self._in_turn and service.turn.report.step in HELD_STEPS
+        if service.turn.is_reserved and service.machine.passed_trial:
+            is_in_turn = False  # A reboot is keeping the turn.
+        is_unhealthy = (
+            self._awaits_outcome and service.machine.known_health is ServiceHealth.UNHEALTHY
+        )
+        if any(map(cannot_start, processes)):
+            return ChangeState.FAILED
+        if has_started(service) and not (service.starting_processes or is_in_turn or is_unhealthy):
+            return ChangeState.APPLIED
+        if is_joining(service):
+            # Until the leader serves, the others fail through no fault of their own.
+            leader = self._host.census.leader(service.spec.service_group)
+            is_leader = leader is not None and leader.sys.member_id == self._host.sys.member_id
+            if leader is None or not (leader.serving or is_leader):
+                return ChangeState.PENDING
+        elif any(map(keeps_failing, processes)):
+            return ChangeState.FAILED
+        has_failed = any(process.machine.outage is not None for process in processes)
+        return ChangeState.FAILING if has_failed else ChangeState.PENDING
+
+    def _include_trial(self, outcome: ChangeOutcome) -> ChangeOutcome:
+        """Keep a start pending until all processes have served for the health-check period."""
+        service = self._service
+        period_s = choose_period(service) if self._period_s is None else self._period_s
+        processes = [service, *(item for item in service.processes.values() if item.job is None)]
+        if not period_s or all(has_served_for(process, period_s) for process in processes):
+            return outcome
+        reason = f"is ready; watching for failures for {period_s:g} s"
+        return replace(outcome, state=ChangeState.PENDING, reason=reason, trial_s=period_s)
 
 
-def judge_restart(service: Service, *, in_turn: bool) -> ChangeState:
-    """Return the state of a restart. One that took a turn is complete when the turn has ended."""
-    if not service.is_idle:
-        return ChangeState.PENDING
-    processes = [service, *(service.starting_processes if has_started(service) else ())]
-    is_in_turn = in_turn and service.turn.report.step in HELD_STEPS
-    if service.turn.is_reserved and service.machine.passed_trial:
-        is_in_turn = False  # A reboot is keeping the turn.
-    is_unhealthy = service.machine.known_health is ServiceHealth.UNHEALTHY
-    if any(map(is_unlikely_to_start, processes)):
-        return ChangeState.FAILED
-    if has_started(service) and is_unhealthy:
-        return ChangeState.FAILED
-    if has_started(service) and not service.starting_processes and not is_in_turn:
-        return ChangeState.APPLIED
-    has_failed = any(process.machine.outage is not None for process in processes)
-    return ChangeState.FAILING if has_failed else ChangeState.PENDING
-
-
-# Waiting for results
-
-
-async def wait_all_ready(
-    host: Host, names: Iterable[str], wait_s: float, say: ProgressCallback
+async def wait_for_starts(
+    host: Host, names: Iterable[str], wait_s: float, say: ProgressCallback, *, awaits_outcome: bool
 ) -> None:
-    """Wait for all services to be ready, and raise one error for all that are not."""
-    results = await asyncio.gather(
-        *(wait_ready(host, name, wait_s, say) for name in names), return_exceptions=True
-    )
-    for result in results:
-        if isinstance(result, BaseException) and not isinstance(result, SteadError):
-            raise result
-    if errors := [outcome for outcome in results if isinstance(outcome, SteadError)]:
-        raise joined(errors)
+    watches = [StartWatch(host, name, awaits_outcome=awaits_outcome) for name in names]
+    await wait_for_all(watch.wait(wait_s, say) for watch in watches)
 
 
-async def wait_ready(host: Host, name: str, wait_s: float, say: ProgressCallback) -> ServiceRow:
-    """Wait for a service to be ready and return its status row.
+async def wait_for_service(
+    host: Host,
+    observe: Callable[[], ChangeOutcome],
+    wait_s: float,
+    say: ProgressCallback,
+    *,
+    awaits_outcome: bool,
+) -> None:
+    """Wait for a service, which may be retried until the time is up."""
+    try:
+        await wait_for_change(host, observe, wait_s, say, reports_progress=False, recovery_s=inf)
+    except SteadError as error:
+        if awaits_outcome:
+            raise
+        failure = ServiceError(error.thing, observe().reason, next=error.next)
+        failure.data = error.data
+        raise failure from None
 
-    Raise ServiceError if it is not ready in time or is unlikely to become ready.
-    """
-    service = host.services.get(name)
-    if service is None:
-        raise build_unknown_service_error(host, name)
-    previous_rollback = service.state_trial.last_rollback
-    await host.changed.wait_until(lambda: service.is_idle, SETTLE_S)
-    if wait_s > 0 and service.job is None:  # A job counts as ready as soon as it is loaded.
-        await _wait_for_start_result(host, service, wait_s, say)
-        if service.overlap.is_restart_deferred:
-            raise ServiceError(
-                f"service {name}",
-                "has not been updated yet; the update continues in the background: "
-                f"{explain_state(service)}",
-                next=f"stead svc status {name}",
-            )
-        rollback = service.state_trial.last_rollback
-        if rollback is not None and rollback is not previous_rollback:
-            raise build_rollback_error(service, rollback)
-        machine = service.machine
-        if machine.state is ServiceState.READY and service.starting_processes:
-            await wait_processes_ready(host, service, wait_s)
-        if (error := find_readiness_error(host, service)) is not None:
-            raise error
-    return build_row(service)
+
+def build_outcome(state: ChangeState, error: ServiceError) -> ChangeOutcome:
+    return ChangeOutcome(state, error.thing, error.cause, error.next, data=error.data)
+
+
+def choose_period(service: Service) -> float:
+    """Return the health-check period of a start, which lasts while a crash would roll it back."""
+    trial_s = service.machine.plan.trial_s
+    if service.release is not None:
+        current = GoodState(service.release, service.spec.render())
+        if service.records.current.good.get_rollback_target(current) is not None:
+            return trial_s
+    return min(trial_s, service.spec.policy.min_healthy_s)
+
+
+def has_served_for(process: Service, period_s: float) -> bool:
+    machine, now = process.machine, clock.now()
+    trial_s = machine.plan.trial_s
+    if machine.passed_trial:
+        return period_s <= max(trial_s, machine.get_uptime_s(now))
+    if machine.trial_ends_at is None or period_s >= trial_s:
+        return False
+    return now >= machine.trial_ends_at - trial_s + period_s
+
+
+def is_joining(service: Service) -> bool:
+    """Return whether this is the first start of a member that depends on its group's leader."""
+    return service.spec.topology is Topology.LEADER and not service.records.current.has_served
+
+
+def describe_wait(service: Service, outcome: ChangeOutcome, waited_s: float) -> tuple[str, str]:
+    """Return the kind and the text of the progress message that is due, or empty strings."""
+    machine = service.machine
+    if outcome.trial_s:
+        return "trial", f"{service.name} {outcome.reason}"
+    if waited_s >= QUIET_WAIT_S + SLOW_START_S:
+        last_line = quote_log_lines(service.start_log.last_lines(1))
+        details = "; ".join([explain_state(service, brief=True), *last_line])
+        text = f"still waiting for {service.name}: {details}"
+        return "slow", progress.Progress(text, progress.WarningEvent(is_slow_start=True))
+    is_held_back = machine.is_warming_up or service.overlap.is_restart_deferred
+    if waited_s >= QUIET_WAIT_S and (machine.state is ServiceState.WAITING or is_held_back):
+        return "waiting", f"{service.name} is waiting: {explain_state(service)}"
+    return "", ""
 
 
 def find_readiness_error(host: Host, service: Service) -> ServiceError | None:
@@ -167,68 +264,18 @@ def has_started(service: Service) -> bool:
     return service.machine.state is ServiceState.READY and service.overlap.serving_old_run is None
 
 
-def is_unlikely_to_start(service: Service) -> bool:
-    machine = service.machine
-    is_stopped = machine.state is ServiceState.DOWN and not service.spec.should_run
-    # Below the limit, the next start may still succeed.
-    keeps_failing = (
-        machine.state in BACKOFF_STATES and machine.consecutive_failures >= MAX_FAILED_STARTS
-    )
+def cannot_start(service: Service) -> bool:
+    is_stopped = service.machine.state is ServiceState.DOWN and not service.spec.should_run
     is_blocked = service.records.not_started_reason != ""  # Only editing a file can resolve this.
-    return is_stopped or keeps_failing or is_blocked
+    return is_stopped or is_blocked or service.is_unloading
 
 
-async def _wait_for_start_result(
-    host: Host, service: Service, wait_s: float, say: ProgressCallback
-) -> None:
-    """Wait until a service is ready or is unlikely to become ready.
-
-    After QUIET_WAIT_S seconds, report what the service is waiting for. The service's warm-up period
-    does not count towards `wait_s`.
-    """
+def keeps_failing(service: Service) -> bool:
+    """Return whether a retry is unlikely to help. A first start may need time to become healthy."""
     machine = service.machine
-
-    def is_decided() -> bool:
-        return service.is_idle and (has_started(service) or is_unlikely_to_start(service))
-
-    is_decided_early = await host.changed.wait_until(is_decided, min(wait_s, QUIET_WAIT_S))
-    if not is_decided_early and wait_s > QUIET_WAIT_S:
-        if (
-            machine.state is ServiceState.WAITING
-            or machine.is_warming_up
-            or service.overlap.is_restart_deferred
-        ):
-            say(f"{service.name} is waiting: {explain_state(service)}")
-        remaining_s = wait_s - QUIET_WAIT_S + (service.spec.warm_up_s or 0.0)
-        await host.changed.wait_until(is_decided, min(remaining_s, SLOW_START_S))
-        if remaining_s > SLOW_START_S and not is_decided():
-            parts = [
-                explain_state(service, brief=True),
-                *quote_log_lines(service.start_log.last_lines(1)),
-            ]
-            text = f"still waiting for {service.name}: {'; '.join(parts)}"
-            say(progress.Progress(text, progress.WarningEvent(is_slow_start=True)))
-            await host.changed.wait_until(is_decided, remaining_s - SLOW_START_S)
-
-
-async def wait_processes_ready(host: Host, service: Service, wait_s: float) -> None:
-    """Wait for a service's additional processes to start. Raise ServiceError after a rollback."""
-
-    def is_decided() -> bool:
-        return not service.starting_processes or any(
-            child.machine.state in BACKOFF_STATES
-            and child.machine.consecutive_failures >= MAX_FAILED_STARTS
-            for child in service.starting_processes
-        )
-
-    previous_rollback = service.state_trial.last_rollback
-    await host.changed.wait_until(
-        lambda: is_decided() or service.state_trial.last_rollback is not previous_rollback, wait_s
-    )
-    if (
-        rollback := service.state_trial.last_rollback
-    ) is not None and rollback is not previous_rollback:
-        raise build_rollback_error(service, rollback)
+    if has_started(service) and machine.known_health is ServiceHealth.UNHEALTHY:
+        return service.has_served
+    return machine.state in BACKOFF_STATES and machine.consecutive_failures >= MAX_FAILED_STARTS
 
 
 def build_rollback_error(service: Service, rollback: LocalRollback) -> ServiceError:
@@ -298,17 +345,22 @@ def find_alternative_release(host: Host, service: Service) -> Ident | None:
     return max(older or candidates, key=ident_key, default=None)
 
 
-async def wait_down(host: Host, name: str, wait_s: float) -> ServiceRow | AbsentService:
-    """Wait for a service to stop and return its row, or raise ServiceError on timeout."""
+async def wait_down(
+    host: Host, name: str, request: StateChange, say: ProgressCallback
+) -> ServiceRow | AbsentService:
+    """Wait for a service to stop, and return its row."""
     service = host.services.get(name)
     if service is None:
         return AbsentService(name, ServiceState.DOWN)
-    if wait_s > 0 and not await host.changed.wait_until(
-        lambda: service.is_idle and service.is_down, wait_s
-    ):
-        raise ServiceError(
-            f"service {name}",
-            f"has not stopped ({service.machine.state}): {describe_status(service)}",
-            next=f"stead why {name}",
+
+    def observe() -> ChangeOutcome:
+        if service.is_idle and service.is_down:
+            return ChangeOutcome(ChangeState.APPLIED)
+        reason = f"has not stopped ({service.machine.state}): {describe_status(service)}"
+        return ChangeOutcome(ChangeState.PENDING, f"service {name}", reason, f"stead why {name}")
+
+    if request.wait_s > 0:
+        await wait_for_service(
+            host, observe, request.wait_s, say, awaits_outcome=request.awaits_outcome
         )
     return build_row(service)

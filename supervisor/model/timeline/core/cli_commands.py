@@ -18,6 +18,7 @@ READ_ONLY_COMMANDS: Final = frozenset(
         "needs",
         "present",
         "load check",
+        "outcome",
         "backup",
         "remote",
         "verify",

@@ -167,7 +167,7 @@ def test_restart_starts_a_new_process_of_the_same_release(host: SimulatedSupervi
     result = host.stead("svc", "restart", "good")
     after = host.service_status("good")
     assert (result.returncode, result.stdout) == (0, ""), result.stderr
-    assert result.stderr.startswith("good: ready: ")
+    assert result.stderr.splitlines()[-1].startswith("good: ready: ")
     assert (after["state"], after["release"]) == ("ready", before["release"])
     assert after["pid"] != before["pid"]
     assert host.recorded_events("good")[-2:] == ["term", "start first"]
