@@ -144,6 +144,7 @@ def test_exit_code_of_a_stop(fleet, line, situation, wait_s):
 def test_exit_code_of_a_change_to_the_ring(fleet, line, situation, wait_s):
     fleet.load("t/web", topology="leader")
     hosts = fleet.add_hosts(3)
+    fleet.wait(5)
     assert run(hosts[0], ELECTORATE).returncode == 0
     fleet.until_serving()
     fleet.wait(5)
@@ -214,6 +215,7 @@ def test_apply_can_change_the_configuration_and_the_spec_at_once(fleet, strategy
 
 def test_apply_waits_for_a_group_that_is_still_forming(fleet):
     hosts = fleet.add_hosts(3)
+    fleet.wait(5)
     assert run(hosts[0], ELECTORATE).returncode == 0
     for host in hosts:
         host.stub_hook("web", "init", *[fails(1)] * 5, Program())

@@ -22,7 +22,7 @@ from steadlib.limits import GROUP_REASON_MAX
 from steadlib.listing import summarize_names
 from supervisor.api.commands import update_view
 from supervisor.api.host import Host
-from supervisor.api.waiter import wait_for_change, warn_about_unpermitted
+from supervisor.api.waiter import include_trial, wait_for_change, warn_about_unpermitted
 from supervisor.base import clock
 from supervisor.base.control.client import ProgressCallback
 from supervisor.base.control.progress import Progress, warning
@@ -30,6 +30,7 @@ from supervisor.cluster.rollout import freeze
 from supervisor.cluster.rollout.core import alarms, status
 from supervisor.cluster.rollout.core.document import Mode, Result, Rollout
 from supervisor.cluster.rollout.core.steps import RolloutStep
+from supervisor.model.groups.acknowledgements import Tally
 from supervisor.model.groups.change_outcome import (
     ROLLOUT_CODES,
     ChangeOutcome,
@@ -39,6 +40,7 @@ from supervisor.model.messages.deploy import Quarantine, RolloutStatus, RolloutS
 from supervisor.model.spec.spec import ServiceGroup
 from supervisor.model.template_rendering.secret_values import redact_secrets
 from supervisor.model.template_rendering.secrets import list_secret_texts
+from supervisor.model.verdict import PROCESS_FAILURES, judge_member
 from supervisor.ring import permits
 
 # Matches a number at the start of a word, as in "12 s left". Progress messages are compared without
@@ -308,6 +310,25 @@ async def wait_for_rollout(
         await wait_for_change(host, observe, wait_s, say, reports_progress=False)
     current = host.rollouts.get_rollout(rollout.group) or rollout
     return build_detailed_status(host, rollout.group, current)
+
+
+async def watch_restored_members(host: Host, group: ServiceGroup, say: ProgressCallback) -> None:
+    """Raise ServiceError if a member fails within the health-check period after a rollback."""
+    serving = {member.sys.member_id for member in host.census.serving_members(group)}
+    subject = f"rollback of {group}"
+
+    def observe() -> ChangeOutcome:
+        members = [item for item in host.census.members(group) if item.sys.member_id in serving]
+        for member in members:
+            if judge_member(member) in PROCESS_FAILURES:
+                name = member.sys.hostname
+                reason = f"is complete, but the service has failed again on {name}"
+                hint = f"on {name}: stead why {group.service}"
+                return ChangeOutcome(ChangeState.FAILED, subject, reason, hint, codes=ROLLOUT_CODES)
+        tally = Tally(rendered=tuple(member.sys.hostname for member in members))
+        return ChangeOutcome(ChangeState.APPLIED, subject, "is complete", tally=tally)
+
+    await wait_for_change(host, include_trial(observe), 0, say)
 
 
 def warn_about_left_out(host: Host, group: ServiceGroup, say: ProgressCallback) -> None:

@@ -10,7 +10,7 @@ from steadlib.cli import declare
 from steadlib.cli.console import say, show_json, show_outcome, show_rows
 from steadlib.cli.file_arguments import read_argument_bytes
 from steadlib.cli.options import json_option, root_option
-from steadlib.errors import UsageError
+from steadlib.errors import ErrorCode, UnavailableError, UsageError
 from steadlib.limits import SECRET_MAX
 from supervisor.cli.certificate.sealing import build_sealed_fields, for_option, import_pem_module
 from supervisor.cli.options import seconds_option, send
@@ -81,9 +81,8 @@ def add(
             next="stead certificate add --help",
         )
     if chain is None or key is None:
-        show_certificates(
-            send(root, OrderCertificates(group=group, names=list(names), wait_s=wait_s)).rows,
-            as_json=as_json,
+        send_order(
+            root, OrderCertificates(group=group, names=list(names), wait_s=wait_s), as_json=as_json
         )
         return
     certificate = import_pem_module().parse_chain_and_key(
@@ -180,10 +179,25 @@ def renew(
     group: str, names: tuple[str, ...], root: str | None, wait_s: float | None, *, as_json: bool
 ) -> None:
     """Renew certificates now, for example after you have fixed a DNS record."""
-    show_certificates(
-        send(root, RenewCertificates(group=group, names=list(names), wait_s=wait_s)).rows,
-        as_json=as_json,
+    send_order(
+        root, RenewCertificates(group=group, names=list(names), wait_s=wait_s), as_json=as_json
     )
+
+
+def send_order(
+    root: str | None, request: OrderCertificates | RenewCertificates, *, as_json: bool
+) -> None:
+    """Order certificates and show them. Raise UnavailableError if the wait expires."""
+    rows = send(root, request).rows
+    show_certificates(rows, as_json=as_json)
+    pending = [row.name for row in rows if row.stage in ("wanted", "asking")]
+    if pending and request.wait_s != 0:
+        raise UnavailableError(
+            f"certificate for {', '.join(pending)}",
+            "has not been issued yet; the order continues",
+            next=f"stead certificate list {request.group}",
+            error_code=ErrorCode.CHANGE_UNCONFIRMED,
+        )
 
 
 @declare.command(

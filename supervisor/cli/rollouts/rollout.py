@@ -322,7 +322,9 @@ def resume(group: str, root: str | None, why: str, as_json: bool) -> None:
 def abort(group: str, root: str | None, why: str, as_json: bool, wait_s: float | None) -> None:
     """Cancel a rollout, and roll back the members that it has updated."""
     send_rollout_command(
-        root, AbortRollout(group=group, why=why, wait_s=wait_s or 0), as_json=as_json
+        root,
+        AbortRollout(group=group, why=why, awaits_trial=True, wait_s=wait_s or 0),
+        as_json=as_json,
     )
 
 
@@ -346,7 +348,9 @@ def abort(group: str, root: str | None, why: str, as_json: bool, wait_s: float |
 def rollback(group: str, root: str | None, why: str, as_json: bool, **more: Any) -> None:
     """Roll back the most recent rollout, even if it has completed."""
     send_rollout_command(
-        root, RollBack(group=group, why=why, **build_request_fields(more)), as_json=as_json
+        root,
+        RollBack(group=group, why=why, awaits_trial=True, **build_request_fields(more)),
+        as_json=as_json,
     )
 
 

@@ -212,6 +212,7 @@ class RolloutCommand(GroupRequest[Reply], kw_only=True):
     required_role = OperatorRole.OPERATE
     why: str = ""
     wait_s: Duration = 0
+    awaits_trial: bool = False  # Whether to watch the members for failures after a rollback.
 
 
 class RolloutProposal(RolloutCommand[Reply], kw_only=True):

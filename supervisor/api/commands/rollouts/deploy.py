@@ -38,6 +38,7 @@ from supervisor.api.commands.deploy_view import (
     resolve_group,
     resolve_known_group,
     wait_for_rollout,
+    watch_restored_members,
 )
 from supervisor.api.commands.handlers import handler
 from supervisor.api.commands.rollouts.deploy_request import (
@@ -476,7 +477,10 @@ async def wait_for_rollback(
     except ServiceError as error:
         if error.error_code != ErrorCode.ROLLOUT_ROLLED_BACK:
             raise
-        return build_status(host, host.rollouts.get_rollout(rollout.group) or rollout)
+        reply = build_status(host, host.rollouts.get_rollout(rollout.group) or rollout)
+        if request.awaits_trial:
+            await watch_restored_members(host, rollout.group, say)
+        return reply
     if reply.result == RolloutState.DONE:
         raise ConflictError(
             f"rollout of {rollout.group}",
