@@ -190,7 +190,8 @@ def send_order(
     """Order certificates and show them. Raise UnavailableError if the wait expires."""
     rows = send(root, request).rows
     show_certificates(rows, as_json=as_json)
-    pending = [row.name for row in rows if row.stage in ("wanted", "asking")]
+    # An order that no host can place yet is stored for later, like a configuration.
+    pending = [row.name for row in rows if row.stage == "asking"]
     if pending and request.wait_s != 0:
         raise UnavailableError(
             f"certificate for {', '.join(pending)}",

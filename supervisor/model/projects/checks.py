@@ -258,7 +258,7 @@ def build_returned_host_check(service: str, record: Record, login: str) -> Check
 
 
 def build_closed_port_check(login: str, port: int, firewall: str, saw: str) -> Check:
-    """Describe a port of the reverse proxy that is blocked. `firewall` is "" if it is unknown."""
+    """Describe a web port that is blocked. `firewall` is "" if it is unknown."""
     script = {
         "ufw": f"sudo ufw allow {port}/tcp",
         "firewalld": f"sudo firewall-cmd --permanent --add-port={port}/tcp && "

@@ -145,10 +145,7 @@ class StartWatch:
         if has_started(service) and not (service.starting_processes or is_in_turn or is_unhealthy):
             return ChangeState.APPLIED
         if is_joining(service):
-            # Until the leader serves, the others fail through no fault of their own.
-            leader = self._host.census.leader(service.spec.service_group)
-            is_leader = leader is not None and leader.sys.member_id == self._host.sys.member_id
-            if leader is None or not (leader.serving or is_leader):
+            if is_group_forming(self._host, service):
                 return ChangeState.PENDING
         elif any(map(keeps_failing, processes)):
             return ChangeState.FAILED
@@ -221,6 +218,14 @@ def is_joining(service: Service) -> bool:
     return service.spec.topology is Topology.LEADER and not service.records.current.has_served
 
 
+def is_group_forming(host: Host, service: Service) -> bool:
+    """Return whether a member's failures may only mean that it is waiting for the others."""
+    leader = host.census.leader(service.spec.service_group)
+    if leader is not None and leader.sys.member_id == host.sys.member_id:
+        return service.start_log.failed_hook == "init"
+    return leader is None or not leader.serving
+
+
 def describe_wait(service: Service, outcome: ChangeOutcome, waited_s: float) -> tuple[str, str]:
     """Return the kind and the text of the progress message that is due, or empty strings."""
     machine = service.machine
@@ -240,6 +245,7 @@ def describe_wait(service: Service, outcome: ChangeOutcome, waited_s: float) -> 
 def find_readiness_error(host: Host, service: Service) -> ServiceError | None:
     """Return an error if the service or one of its additional processes is not ready."""
     unready, subject = service, f"service {service.name}"
+    process = None
     if service.machine.state is not ServiceState.READY:
         hint = suggest_next_command(host, service)
     elif service.starting_processes:
@@ -255,6 +261,7 @@ def find_readiness_error(host: Host, service: Service) -> ServiceError | None:
         f"is not ready ({state}): {explain_state(unready)}",
         next=hint,
         state=str(state),
+        process=process,
         summary=f"is not ready ({state}): {explain_state(unready, brief=True)}",
     )
 

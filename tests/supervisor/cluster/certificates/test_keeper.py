@@ -181,7 +181,7 @@ def test_order_interrupted_by_a_supervisor_crash_is_retried(
     host_with_ca: SimulatedSupervisor, authority: FakeAuthority
 ) -> None:
     host, authority.hangs = host_with_ca, True
-    run_certificate_cli(host, "add", "web", NAME, "--wait", "10")
+    run_certificate_cli(host, "add", "web", NAME, "--wait", "10", code=7)
     assert len(authority.orders) == 1
     with host.without_supervisor():
         authority.hangs = False
