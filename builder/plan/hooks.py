@@ -35,7 +35,7 @@ def prepare_for_packaging(plan: Plan, plan_files: Folder) -> Folder:
     if plan.service is not None and plan.service.run:
         hooks["run"] = render_run_hook(plan.service.run).encode()
     if plan.image is not None:
-        script = f"{{{{#if cfg.env}}}}{EXPORT_ENV_TABLE}{{{{/if}}}}\nexec {RUN_IMAGE}"
+        script = f'{{{{#if (lookup cfg "env")}}}}{EXPORT_ENV_TABLE}{{{{/if}}}}\nexec {RUN_IMAGE}'
         hooks.setdefault("run", render_run_hook(script).encode())
     processes = plan.service.processes if plan.service is not None else {}
     hooks |= {

@@ -11,8 +11,9 @@ from builder.build import build
 from builder.execution.reporter import Reporter
 from builder.plan.folder import Folder
 from builder.plan.hooks import prepare_for_packaging
-from builder.plan.model import Plan, Service
+from builder.plan.model import Image, Plan, Service
 from builder.plan.template import starter
+from hart.template.engine import compile_template
 from hart.template.habitat import restore
 from tests.support.builder.workshop import Workshop
 
@@ -75,3 +76,11 @@ def test_stead_only_package_is_marked_in_output_and_metadata(
     assert "hooks/init:2: only Stead can run this package" in capfd.readouterr().err
     assert workshop.metafiles(built)["STEAD_ONLY"].startswith(b"hooks/init:2: leader_term")
     assert workshop.install(built).metadata.stead_only[0].startswith("hooks/init:2: ")
+
+
+@pytest.mark.parametrize("config", [{}, {"env": {"A": "b"}}])
+def test_default_command_of_an_image_needs_no_env_table(config: dict[str, object]) -> None:
+    plan = replace(PLAN, service=Service(), image=Image(archive="a.tar"))
+    text = prepare_for_packaging(plan, NO_FILES).hooks["run"].decode()
+    script = compile_template(text, name="run", strict=True, hook=True).render({"cfg": config})
+    assert ("export" in script) == bool(config)
