@@ -13,23 +13,33 @@ from contextlib import closing
 from datetime import datetime
 from pathlib import Path
 
+import msgspec
 import pytest
 
+from stead.project.agent.backup_and_restore.log_archive.repository import LogRepository
+from stead.project.agent.backup_and_restore.log_archive.spool import Spool
 from stead.project.agent.backup_and_restore.restic import Repository
 from stead.project.agent.backup_and_restore.staging import _read_settings
 from stead.project.agent.database_backups.sqlite import restore_copies
 from stead.project.agent.programs import DiskGuard
+from stead.project.backups.log_catalog import choose_recovery
 from stead.project.configuration.project_file import parse
 from stead.project.steps.backups import read_local_keys
 from steadlib.messages import to_plain
 from supervisor.model.projects.backup_state import BackupState
+from supervisor.model.projects.log_state import LogState
 from supervisor.model.projects.record import Record
 from supervisor.monitoring.metrics.core.series import METRICS
 from supervisor.monitoring.metrics.core.spans import HOUR
 from supervisor.monitoring.metrics.store import read_cells
+from tests.support.projects.archived_server import Server, create_work_dir, find_programs
 from tests.support.released.recordings import RECORDINGS
 from tests.support.released.releases import RECORDINGS_DIR
 from tests.support.released.stored import extract, matches
+
+with_log_archive = pytest.mark.parametrize(
+    "release", [name for name in RECORDINGS if RECORDINGS[name].before_last_order_s], indirect=True
+)
 
 
 @pytest.fixture(scope="module", params=RECORDINGS)
@@ -42,6 +52,18 @@ def data_dir(release: str, tmp_path_factory: pytest.TempPathFactory) -> Path:
     directory = tmp_path_factory.mktemp("stored")
     extract(RECORDINGS_DIR / f"stored-{release}.tar.xz", directory)
     return directory
+
+
+def open_repository(data_dir: Path, name: str, work_dir: Path) -> Repository:
+    restic = shutil.which("restic")
+    if restic is None:
+        pytest.skip("restic is not installed")
+    return Repository(
+        program=Path(restic),
+        address=str(data_dir / "backups" / name),
+        password=(data_dir / "root/projects/greeter/backup.key").read_text(),
+        project_dir=work_dir,
+    )
 
 
 def test_the_project_file_keeps_its_meaning(release: str, data_dir: Path) -> None:
@@ -92,15 +114,7 @@ def test_metrics_have_the_values_that_the_release_showed(release: str, data_dir:
 @pytest.mark.slow
 def test_the_backups_can_be_read(release: str, data_dir: Path, tmp_path: Path) -> None:
     """Loading the PostgreSQL dump needs a host: see tests/e2e/projects/test_upgrade.py."""
-    restic = shutil.which("restic")
-    if restic is None:
-        pytest.skip("restic is not installed")
-    repository = Repository(
-        program=Path(restic),
-        address=str(data_dir / "backups/greeter"),
-        password=(data_dir / "root/projects/greeter/backup.key").read_text(),
-        project_dir=tmp_path,
-    )
+    repository = open_repository(data_dir, "greeter", tmp_path)
     backup_ids = [backup.id for backup in repository.list_snapshots() if backup.is_complete]
     assert backup_ids == RECORDINGS[release].backup_ids
 
@@ -115,3 +129,43 @@ def test_the_backups_can_be_read(release: str, data_dir: Path, tmp_path: Path) -
     assert restore_copies(copies / "sqlite", data, settings.sqlite) == []
     with closing(sqlite3.connect(data / "uploads/notes.db")) as notes:
         assert notes.execute("SELECT * FROM notes").fetchall() == [("kept in SQLite",)]
+
+
+@with_log_archive
+def test_no_value_of_the_archivers_state_is_lost(data_dir: Path) -> None:
+    project = data_dir / "root/projects/greeter"
+    written = json.loads((project / "log.json").read_text())
+    assert matches(to_plain(msgspec.convert(written, LogState)), written)
+    chain = json.loads(msgspec.json.encode(Spool(project / "spool").read_chain()))
+    assert matches(chain, json.loads((project / "spool/chain.json").read_text()))
+
+
+@pytest.mark.slow
+@with_log_archive
+def test_a_backup_without_a_dump_can_be_read(data_dir: Path, tmp_path: Path) -> None:
+    repository = open_repository(data_dir, "greeter", tmp_path)
+    (backup,) = (backup for backup in repository.list_snapshots() if backup.needs_log)
+    root = repository.download(backup.id, Path("/hab"), tmp_path, DiskGuard(tmp_path))
+    settings = _read_settings(root / "projects/greeter/copies", backup.id)
+    assert (settings.format, settings.config["env"]["MOOD"]) == (3, "cheerful")
+    assert (root / "svc/greeter/data/uploads/a.png").read_text() == "second picture\n"
+
+
+@pytest.mark.slow
+@pytest.mark.skipif(not find_programs(), reason="PostgreSQL or restic is not installed")
+@with_log_archive
+def test_the_log_archive_restores_a_moment_and_its_end(
+    release: str, data_dir: Path, tmp_path: Path
+) -> None:
+    archive = LogRepository(open_repository(data_dir, "greeter.log", tmp_path))
+    entries = archive.list_entries()
+    major = entries[0].release.split("/")[2].partition(".")[0]
+    with create_work_dir() as directory, Server(directory, "fsync=off") as server:
+        if not server.query("SHOW server_version")[0].startswith(f"{major}."):
+            pytest.skip(f"PostgreSQL {major} is not on PATH")
+        for moment, orders in (
+            (RECORDINGS[release].before_last_order_s, ["tea", "milk"]),
+            (None, ["tea", "milk", "sugar"]),
+        ):
+            assert server.restore(archive, choose_recovery(entries, moment)).differences == []
+            assert server.query(r"\connect app", "SELECT item FROM orders ORDER BY id") == orders

@@ -16,6 +16,7 @@ class Recording:
     backup_ids: list[str]
     metrics_at: str
     metrics: dict[str, float]
+    before_last_order_s: float = 0.0  # A moment in the log archive, if the recording has one.
 
 
 RECORDINGS = {
@@ -57,5 +58,19 @@ RECORDINGS = {
             "errors": 0,
             "latency": 0.0008370834,
         },
+    ),
+    "9d43c1ec": Recording(
+        certificate_authority="https://ca.test:12340/dir",
+        backup_ids=["2dd13032", "4c4b80f3", "1245d937"],
+        metrics_at="2027-01-02T05:40:00Z",
+        metrics={
+            "processor": 0.001999888,
+            "memory": 8323072,
+            "restarts": 0,
+            "requests": 0.1999888,
+            "errors": 0,
+            "latency": 0.001317667,
+        },
+        before_last_order_s=1798868515.48,
     ),
 }

@@ -206,7 +206,7 @@ class StoredData:
     def run_section(self, section: str) -> None:
         for check in self.checks[section]:
             # The supervisor may still be starting its services.
-            if section in ("host", "new_host") and check.get("code", 0) == 0:
+            if section in ("host", "new_host", "image") and check.get("code", 0) == 0:
                 until(check["what"], lambda check=check: self.check(check))
             else:
                 self.check(check)
