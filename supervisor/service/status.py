@@ -272,6 +272,8 @@ def describe_status(service: Service, *, brief: bool = False) -> str:
         parts += quote_log_lines(service.start_log.displayed_lines)
     if wait_reason := service.turn.wait_reason or service.reconfiguration.delay.wait_reason:
         parts.append(wait_reason)
+    if service.monitor.warning:
+        parts.append(f"warning: {service.monitor.warning}")
     if service.unhealthy_restarter.no_restart_reason:
         parts.append(service.unhealthy_restarter.no_restart_reason)
     if not brief:

@@ -70,6 +70,11 @@ def artifact(tmp_path_factory: pytest.TempPathFactory) -> Path:
     for program in PROGRAMS.iterdir():
         (plan_dir / "bin" / program.name).write_text(f'#!/bin/sh\nexec {program} "$@"\n')
         (plan_dir / "bin" / program.name).chmod(0o755)
+    # With the file `data/full`, the disk appears to have no free space.
+    (plan_dir / "bin/stat").write_text(
+        f'#!/bin/sh\n[ -e ../full ] && echo 0 || exec {shutil.which("stat")} "$@"\n'
+    )
+    (plan_dir / "bin/stat").chmod(0o755)
     return Workshop(base).build(plan_dir).path
 
 
@@ -162,6 +167,14 @@ class Cluster:
             check=False,
         ).stdout.strip()
 
+    def administer(self, number: int, *statements: str) -> None:
+        """Run SQL as the superuser."""
+        dsn = f"host=/proc/self/cwd port={self.ports[number]} user=postgres dbname=shop"
+        psql = [*get_unprivileged_prefix(), PROGRAMS / "psql", "-Xq", "-vON_ERROR_STOP=1", dsn]
+        subprocess.run(
+            psql, input=";".join(statements), text=True, cwd=self.data(number), check=True
+        )
+
     def leader(self) -> int | None:
         """Return the host that accepts writes, or None unless there is exactly one."""
         primaries = [
@@ -199,7 +212,7 @@ class Cluster:
 
 
 @contextmanager
-def start_cluster(base: Path, artifact: Path, *, is_pinned: bool = True) -> Iterator[Cluster]:
+def start_cluster(base: Path, artifact: Path) -> Iterator[Cluster]:
     """Yield a cluster in which host 0 leads, and the table `t` contains the single value 1."""
     with ExitStack() as stack:
         group = Cluster(base, artifact, stack)
@@ -207,13 +220,9 @@ def start_cluster(base: Path, artifact: Path, *, is_pinned: bool = True) -> Iter
         first.load("acme/postgresql", wait_s=60)
         assert group.sql(0, CREATE_TABLE) == "1"
         group.declare_electorate()
-        if is_pinned:  # This saves the elections of members without data.
-            group.run(0, "lease", "pin", GROUP, group.get_id(0))
         for host in group.hosts:
             host.load("acme/postgresql", wait_s=0, force=host is first, topology="leader")
         group.wait_for_sum(1)
-        if is_pinned:
-            group.run(0, "lease", "pin", GROUP, "--none")
         yield group
 
 
@@ -276,7 +285,7 @@ def test_a_first_start_creates_one_database(tmp_path: Path, artifact: Path, seed
 @needs_postgresql
 def test_followers_replicate_and_take_over_from_the_leader(tmp_path: Path, artifact: Path) -> None:
     """A step-down loses no write, a former leader rejoins, and an empty member never serves."""
-    with start_cluster(tmp_path, artifact, is_pinned=False) as group:
+    with start_cluster(tmp_path, artifact) as group:
         assert group.leader() == 0  # Only this host had data.
 
         acknowledged = 1 + step_down_during_writes(group)  # The table started with one row.
@@ -306,9 +315,7 @@ def test_followers_replicate_and_take_over_from_the_leader(tmp_path: Path, artif
             lambda: "it has no data" in group.read_log(leader, "init")[offset:],
         )
         assert group.leader() is None
-        # An election cannot compare the followers' data now (see the plan's README). The one that
-        # stopped last may have more WAL, and would then be unable to follow the other.
-        group.run(leader, "lease", "pin", GROUP, group.get_id(followers[-1]))
+        group.run(leader, "lease", "pin", GROUP, "--none")
         group.wait_for_sum(total + 6)
 
 
@@ -328,13 +335,10 @@ def step_down_during_writes(group: Cluster) -> int:
 
 
 @needs_postgresql
-def test_diverged_former_leader_keeps_its_data_and_is_not_ready(
-    tmp_path: Path, artifact: Path
-) -> None:
-    """The member logs the problem, and copies the leader's data once its own is moved away."""
+def test_diverged_former_leader_rejoins_and_keeps_its_data(tmp_path: Path, artifact: Path) -> None:
     with start_cluster(tmp_path, artifact) as group:
         group.crash(0)
-        group.wait_for_new_leader(0)
+        leader = group.wait_for_new_leader(0)
         # Make the former leader diverge by starting it manually and writing to it.
         control = [*get_unprivileged_prefix(), PROGRAMS / "pg_ctl", "-w", "-s", "-D", group.data(0)]
         subprocess.run(
@@ -348,19 +352,54 @@ def test_diverged_former_leader_keeps_its_data_and_is_not_ready(
         subprocess.run([*control, "stop"], check=True)
         # A diverged server reports that it is streaming for a moment during each attempt.
         (group.data(0) / "postgresql.auto.conf").write_text("wal_retrieve_retry_interval = 50ms\n")
-        log = group.root(0).service("postgresql") / "logs" / "post-run.log"
-        before = len(log.read_text())
+        (group.data(0) / "original").touch()
+        aside = group.data(0).with_suffix(".diverged")
+        (aside / "earlier").mkdir(parents=True)
+        # The first copies fail, because the leader cannot read one of its files.
+        obstacle = group.data(leader) / "unreadable"
+        obstacle.touch(mode=0)
         group.hosts[0] = group.boot(0)
-        group.until(
-            "the post-run hook has finished", lambda: "# post-run" in log.read_text()[before:]
-        )
-        assert "not replicating" in log.read_text()[before:]
-        assert group.hosts[0].service_status("postgresql")["state"] == "starting"
+        group.until("a copy has failed", lambda: obstacle.name in group.read_log(0, "init"))
+        assert (group.data(0) / "original").exists()
+        assert (aside / "earlier").exists()
 
-        group.hosts[0].send_command("stop", name="postgresql")
-        group.data(0).rename(group.data(0).with_name("former"))
-        group.hosts[0].send_command("start", name="postgresql")
+        obstacle.unlink()
         group.wait_for_sum(1)
+        assert (aside / "original").exists()
+        assert not (aside / "earlier").exists()
+
+        def is_reported() -> bool:
+            incidents = group.hosts[leader].send_command("incident list")["incidents"]
+            return "health warning" in str(incidents)
+
+        group.until("an incident reports the old data", is_reported)
+        assert group.hosts[0].service_status("postgresql")["health"] == "healthy"
+        shutil.rmtree(aside)
+        group.until("the incident is resolved", lambda: not is_reported())
+
+
+@needs_postgresql
+@pytest.mark.long
+def test_outdated_data_is_replaced_but_another_database_is_not(
+    tmp_path: Path, artifact: Path
+) -> None:
+    with start_cluster(tmp_path, artifact) as group:
+        for host in group.hosts[1:]:
+            host.send_command("stop", name="postgresql")
+        advance = ("INSERT INTO t VALUES (1)", "SELECT pg_switch_wal()", "CHECKPOINT")
+        group.administer(0, "ALTER SYSTEM SET wal_keep_size = 0", "SELECT pg_reload_conf()")
+        group.administer(0, *advance * 3)
+        shutil.rmtree(group.data(2))
+        initdb = [*get_unprivileged_prefix(), PROGRAMS / "initdb", "-NU", "postgres", group.data(2)]
+        subprocess.run(initdb, check=True, capture_output=True)
+        (group.data(2) / "original").touch()
+        for host in group.hosts[1:]:
+            host.send_command("start", name="postgresql", wait_s=0)
+        group.until("host 1 has rejoined", lambda: group.sql(1, "SELECT sum(n) FROM t") == "4")
+        assert list(group.data(1).parent.glob("pgdata.*")) == []
+        group.until("host 2 refuses", lambda: "system identifier" in group.read_log(2, "post-run"))
+        assert (group.data(2) / "original").exists()
+        assert not group.hosts[2].service_status("postgresql")["ready"]
 
 
 def enable_synchronous_replication(group: Cluster) -> None:
@@ -443,10 +482,13 @@ def test_a_former_leader_with_more_wal_does_not_replace_its_successor(
             lambda: group.sql(leader, "INSERT INTO t VALUES (2) RETURNING n"),
         )
 
+        # Without space for a copy, the former leader keeps its data.
+        full_disk = group.root(0).service("postgresql") / "data/full"
+        full_disk.touch()
         group.hosts[0] = group.boot(0)
         group.until(
             "the former leader has failed to replicate",
-            lambda: "not replicating" in group.read_log(0, "post-run"),
+            lambda: "disk space" in group.read_log(0, "post-run"),
         )
         # Even a brief stream would confirm the successor's commits up to this server's position.
         assert "started streaming" not in group.read_log(0, "run")
@@ -460,6 +502,8 @@ def test_a_former_leader_with_more_wal_does_not_replace_its_successor(
         assert group.leader() is None
         group.run(1, "lease", "pin", GROUP, "--none")
         assert group.sql(group.wait_for_new_leader(0), "SELECT sum(n) FROM t") == "3"
+        full_disk.unlink()
+        group.wait_for_sum(3)
 
 
 @needs_postgresql

@@ -16,7 +16,8 @@ def fleet(tmp_path):
         fleet.add_hosts(4)
         fleet.wait(10)
         assert (
-            fleet.hosts[0].stead("lease", "electorate", "web.default", "h1", "h2", "h3").returncode == 0
+            fleet.hosts[0].stead("lease", "electorate", "web.default", "h1", "h2", "h3").returncode
+            == 0
         )
         fleet.wait(5)
         yield fleet

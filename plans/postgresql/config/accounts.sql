@@ -2,6 +2,7 @@
 SET log_statement = 'none';
 SET log_min_duration_statement = -1;
 SET log_min_error_statement = 'panic';
+SET client_min_messages = warning;
 SET synchronous_commit = local; -- no follower can connect before its account exists
 SET default_transaction_read_only = off;
 SELECT pg_advisory_lock(1); -- the post-run and reconfigure hooks may run concurrently
@@ -14,6 +15,8 @@ ALTER ROLE postgres PASSWORD NULL;
 SELECT 'CREATE ROLE replication' WHERE NOT EXISTS (SELECT FROM pg_roles WHERE rolname = 'replication') \gexec
 ALTER ROLE replication LOGIN REPLICATION PASSWORD '{{cfg.replication_password}}';
 GRANT CONNECT ON DATABASE postgres TO replication; -- members compare their positions there
+GRANT pg_read_all_stats TO replication; -- for the size of the databases
+GRANT EXECUTE ON FUNCTION pg_ls_waldir() TO replication;
 {{/if}}
 {{#each cfg.accounts}}
 SELECT 'CREATE ROLE "{{@key}}"' WHERE NOT EXISTS (SELECT FROM pg_roles WHERE rolname = '{{@key}}') \gexec
@@ -27,7 +30,6 @@ SELECT 'CREATE DATABASE "{{@key}}" OWNER "{{@key}}"' WHERE NOT EXISTS (SELECT FR
 {{/unless}}
 {{/each}}
 -- stead.role records the membership that this file has granted, so that it revokes no other one.
-SET client_min_messages = warning;
 BEGIN;
 {{#each cfg.accounts}}
 SELECT format('REVOKE %I FROM %2$I; ALTER ROLE %2$I RESET role; ALTER ROLE %2$I RESET stead.role', granted.rolname, account.rolname)

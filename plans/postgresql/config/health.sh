@@ -4,8 +4,9 @@
 fail() { echo "$1"; exit 2; }
 
 is_up || fail "the server does not accept connections"
-[ -n "$leader" ] || exit 0
-if [ "$role" = leader ] && [ ! -e "$var/leads" ]; then
+if [ -z "$leader" ]; then
+  :
+elif [ "$role" = leader ] && [ ! -e "$var/leads" ]; then
   ! flock -n "$var/role.lock" true || fail "this leader was not promoted; see the log of the reconfigure hook"
 elif is_receiving || is_true "NOT pg_is_in_recovery() AND EXISTS (SELECT FROM pg_stat_replication)"; then
   rm -f "$var/accept-data-loss"
@@ -14,5 +15,13 @@ elif [ "$role" = follower ]; then
   # The promotion may have taken longer than the reconfigure hook waits.
   (flock -n 9 && read_role && [ "$role" = follower ] && report_switch && follow_leader) 9>"$var/role.lock"
   # Nothing can be received until the leader is promoted.
-  [ "$(ask "" "SELECT pg_is_in_recovery()")" = t ] || fail "this follower is not receiving from the leader"
+  if [ "$(ask "" "SELECT pg_is_in_recovery()")" != t ] && ! is_receiving; then
+    reason=$(exec 9>"$var/role.lock" && flock -n 9 && read_role && [ "$role" = follower ] && repair_follower)
+    fail "${reason:-this follower is not receiving from the leader}"
+  fi
 fi
+
+# With synchronous replication, the old data has no acknowledged commit, so the warning lasts a day.
+[ -e "$PWD.diverged" ] || exit 0
+[ $(($(date +%s) - $(stat -c %Y "$PWD.diverged"))) -lt 86400 ] || ! is_synchronous || exit 0
+echo "STEAD_WARNING=rejoined with a copy of the leader's data; review and delete the diverged data in $PWD.diverged"

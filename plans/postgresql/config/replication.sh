@@ -17,7 +17,8 @@ cd {{sh pkg.svc_data_path}}/pgdata
 sql() { psql -XAtq -v ON_ERROR_STOP=1 -h /proc/self/cwd -p {{sh cfg.port}} -U postgres "$@"; }
 is_true() { [ "$(sql -c "SELECT $1")" = t ]; }
 is_up() { pg_isready -q -h /proc/self/cwd -p {{sh cfg.port}} -U postgres; }
-ask() { psql -XAtw -F ' ' "service=leader target_session_attrs=any $1" -c "$2" 2>/dev/null; }
+ask() { psql -XAtw -F ' ' "service=leader target_session_attrs=any $1" -c "$2" ${3:+-c "$3"} 2>/dev/null; }
+read_system_id() { LC_ALL=C pg_controldata "$1" | sed -n 's/^Database system identifier: *//p'; }
 
 # Repeat a command for up to $1 seconds, until it succeeds.
 retry() {
@@ -34,6 +35,8 @@ count_confirmations() {
   postgres -C synchronous_standby_names -D . -c config_file="$config/postgresql.conf" |
     sed -E 's/^ *$/0/; t; s/^ *(any|first)? *([0-9]+) *\(.*/\2/I; t; s/.*/1/'
 }
+
+is_synchronous() { [ "$(count_confirmations)" != 0 ]; }
 
 # Replace the parameters that depend on the role. A new primary_conninfo ends the current stream.
 set_parameters() {
@@ -54,23 +57,89 @@ is_receiving() { is_true "EXISTS ($receiver AND $sender = '$leader')"; }
 has_no_other_sender() { is_true "NOT EXISTS ($receiver AND $sender <> '$leader')"; }
 has_replayed_all() { is_true "'RecoveryRetrieveRetryInterval' IN (SELECT wait_event FROM pg_stat_activity)"; }
 has_switched() { is_true "current_setting('stead.follows', true) = '$me $leader'"; }
-ask_leader() { ask "$leader target_session_attrs=primary replication=yes" "$1"; }
+ask_leader() { ask "$leader target_session_attrs=primary replication=database" "$@"; }
 is_leader_promoted() { ask_leader IDENTIFY_SYSTEM >/dev/null; }
 
-# Connect to the leader, if its history contains this server's position. A server that has diverged
-# would stream briefly on each attempt, and confirm commits that it does not have.
+# Succeed if the leader's history contains this server's position. Otherwise, set `mismatch`, unless
+# a server did not respond:
+#   foreign    The leader has another database.
+#   newer      The leader lacks a whole term, in which commits may have been acknowledged.
+#   diverged   The leader lacks this server's last changes.
+compare_with_leader() {
+  mismatch=
+  set -- $(sql -F ' ' -d replication=database -c "SELECT $term, pg_last_wal_replay_lsn() - '0/0'" -c IDENTIFY_SYSTEM)
+  [ $# = 6 ] || return 1
+  my_term=$1 my_location=$2 my_system=$3 my_timeline=$4
+  # A timeline number is reused if a leader is lost before it has a follower, but a term is not.
+  set -- $(ask_leader IDENTIFY_SYSTEM "SELECT $term, $my_term <= $term AND
+    ($my_term = ANY (terms) OR $my_term < terms[1] OR $term <> ALL (terms)) FROM (SELECT $terms AS terms) history")
+  [ $# = 6 ] || return 1
+  leader_system=$1 leader_timeline=$2 end=$3 leader_term=$5 has_my_term=$6
+  [ "$my_system" = "$leader_system" ] || { mismatch=foreign; return 1; }
+  if [ "$my_timeline" -gt "$leader_timeline" ]; then
+    end=
+  elif [ "$my_timeline" != "$leader_timeline" ]; then
+    history=$(ask_leader "TIMELINE_HISTORY $leader_timeline") || return 1
+    end=$(echo "$history" | sed '1s/^[^ ]* //' | grep "^$my_timeline[[:space:]]" | cut -f 2)
+  fi
+  if [ -n "$end" ] && [ "$has_my_term" = t ]; then
+    [ "$my_location" -gt $(((0x${end%/*} << 32) + 0x${end#*/})) ] || return 0
+    mismatch=diverged
+  elif [ "$my_term" -lt "$leader_term" ] && is_synchronous; then
+    mismatch=diverged
+  else
+    mismatch=newer
+  fi
+  return 1
+}
+
+# Connect to the leader, unless this server has diverged. It would then stream briefly on each
+# attempt, and confirm commits that it does not have.
 follow_leader() {
   has_switched || return 1
   ! grep -q service=leader "$var/role.conf" || return 0
-  # The arguments become this server's system ID and timeline, and the leader's with its location.
-  set -- $(sql -F ' ' -d replication=yes -c IDENTIFY_SYSTEM | cut -d ' ' -f 1,2) $(ask_leader IDENTIFY_SYSTEM)
-  [ $# = 5 ] && [ "$1" = "$3" ] || return 1
-  end=$5
-  [ "$2" = "$4" ] || end=$(ask_leader "TIMELINE_HISTORY $4" | sed '1s/^[^ ]* //' | grep "^$2[[:space:]]" | cut -f 2)
   rm -f "$var/founder"
-  is_true "pg_last_wal_replay_lsn() <= '${end:-0/0}'" && replicate_from "$leader" "stead.follows = '$me $leader'"
+  compare_with_leader && replicate_from "$leader" "stead.follows = '$me $leader'"
 }
 is_following() { follow_leader && is_receiving; }
+is_following_or_mismatched() { is_following || [ -n "${mismatch:-}" ]; }
+
+has_leader_removed_wal() {
+  [ "$(ask_leader "SELECT min(substr(name, 9)) > substr(pg_walfile_name('0/1'::pg_lsn + $my_location), 9)
+    FROM pg_ls_waldir() WHERE name ~ '^[0-9A-F]{24}$'")" = t ]
+}
+
+# Print why this follower does not replicate. If a new copy of the leader's data would help, stop
+# the server. The init hook makes the copy, because only that hook has no timeout.
+repair_follower() {
+  mismatch=
+  if has_switched && has_replayed_all && compare_with_leader && has_leader_removed_wal; then
+    mismatch=outdated
+  fi
+  by_hand="to replace its data with the leader's, stop the service, move $PWD away, and start it"
+  case $mismatch in
+    foreign) echo "this follower is not replicating, because the leader has another system identifier; $by_hand" ;;
+    newer) echo "this follower is not replicating, because the leader lacks all changes of term $my_term; $by_hand" ;;
+    diverged | outdated)
+      size_kb=$(ask_leader "SELECT ($size_query)") || size_kb=$(du -sk . | cut -f 1)
+      require_space "$size_kb" || return 0
+      echo "$mismatch $my_system $leader" >"$var/replace-data"
+      echo "this follower's data is $mismatch, so it restarts to copy the leader's"
+      pg_ctl stop -s -W -D .
+      ;;
+    *) echo "this follower is not replicating from the leader; see the service's log" ;;
+  esac
+}
+
+# Fail unless a copy of $1 KiB fits beside the data, with a tenth and 256 MiB more for its WAL.
+size_query="SELECT (sum(pg_database_size(oid)) / 1024)::bigint FROM pg_database"
+require_space() {
+  needed_mb=$(($1 * 11 / 10240 + 256))
+  free_mb=$(($(stat -f -c '%a * %S' ..) / 1048576))
+  [ "$free_mb" -lt "$needed_mb" ] || return 0
+  echo "a copy of the data needs $needed_mb MiB, but ${PWD%/*} has only $free_mb MiB; free or add disk space"
+  return 1
+}
 
 # Stop receiving from the former leader. stead.follows then tells the new one that this is done.
 switch_to_leader() {
@@ -91,13 +160,18 @@ report_switch() {
 # a comment. A server's position is the last term that it has replayed, and then the location.
 term="coalesce(substring(shobj_description(to_regrole('replication'), 'pg_authid') FROM '^term (\d+)$')::bigint, 0)"
 position="$term * 1e20 + (pg_last_wal_replay_lsn() - '0/0')"
+# The last 100 terms in this server's history are stored as a setting of the same role.
+terms="coalesce((SELECT substring(setting FROM '[{].*') FROM pg_roles, unnest(rolconfig) setting
+  WHERE rolname = 'replication' AND setting LIKE 'stead.terms=%'), '{}')::bigint[]"
 
 record_term() {
   sql <<SQL
 SET synchronous_commit = local;
 SET default_transaction_read_only = off;
-SELECT format('COMMENT ON ROLE replication IS ''term %s''', greatest($term + 1, ${LEADER_TERM:-0}))
-  WHERE to_regrole('replication') IS NOT NULL \gexec
+SELECT 'CREATE ROLE replication' WHERE to_regrole('replication') IS NULL \gexec
+SELECT format('COMMENT ON ROLE replication IS ''term %s''; ALTER ROLE replication SET stead.terms = %L',
+    new_term, earlier[cardinality(earlier) - 97:] || $term || new_term)
+  FROM (SELECT greatest($term + 1, ${LEADER_TERM:-0}) AS new_term, array_remove($terms, $term) AS earlier) history \gexec
 SQL
 }
 
@@ -123,13 +197,15 @@ collect_positions() {
   positions=$(grep -v "^$me" "$config/members" | while read -r id host port; do
     [ -n "$id" ] || continue
     ask "host=$host port=$port" "SELECT $position, 'host=$host port=$port'
-      WHERE pg_is_in_recovery() AND current_setting('stead.follows', true) = '$id $leader'" &
+      FROM pg_control_system() WHERE system_identifier = $system
+      AND pg_is_in_recovery() AND current_setting('stead.follows', true) = '$id $leader'" &
   done | sort -n)
   missing=$(($(list_replicas | grep -cv "$me") - $(echo "$positions" | grep -c host=)))
   [ "$missing" -le "$1" ] || ! was_replicated || [ -e "$var/accept-data-loss" ]
 }
 
 catch_up() {
+  system=$(read_system_id .)
   # Wait briefly for all members, because one that is left out may be ahead and then cannot follow.
   if ! retry 4 collect_positions 0 && ! retry 10 collect_positions "$1"; then
     echo "error: this server is not promoted, because $missing members that may have confirmed commits did not respond"
@@ -154,6 +230,9 @@ promote() {
     catch_up "$confirmations" || return
     # No commit may precede the record of the term.
     replicate_from "" "default_transaction_read_only = on"
+  elif [ ! -e "$var/in-place" ]; then
+    # The election could not compare this server, whose data may be days old. All may be missing.
+    catch_up "$(list_replicas | wc -l)" || return
   fi
   [ "$(cat "$config/role")" = leader ] && touch "$var/promoting" && is_true "pg_promote(true, 50)"
 }

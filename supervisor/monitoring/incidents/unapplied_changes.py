@@ -54,7 +54,7 @@ def check_lock(host: ServicesHost) -> Iterator[Symptom]:
 
 
 def check_unapplied_changes(host: ServicesHost) -> Iterator[Symptom]:
-    """Yield a `Symptom` for each missing configuration, outdated rollout and restart problem.
+    """Yield a `Symptom` for each problem with a configuration, rollout, restart or health check.
 
     The symptoms name no host, so that the members of a group share one incident.
     """
@@ -90,6 +90,15 @@ def check_unapplied_changes(host: ServicesHost) -> Iterator[Symptom]:
                 topic="repeated restarts",
                 failure=ServiceFailure(reason=f"{hostname}: {reason}", since=now),
                 next_step="repair or unload the member that keeps changing; stead events shows it",
+            )
+        if reason := service.monitor.warning:
+            yield Symptom(
+                kind=IncidentKind.DEGRADED,
+                group=group,
+                topic="health warning",
+                failure=ServiceFailure(reason=f"{hostname}: {reason}", since=now),
+                next_step=f"stead --on {hostname} svc status {name}",
+                report_after_s=UNHEALTHY_DELAY_S,
             )
         if service.turn.is_stalled:
             yield Symptom(

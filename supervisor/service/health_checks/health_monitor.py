@@ -55,6 +55,7 @@ class ServiceMonitor(ServicePart):
         self._port_owner = PortOwnerLookup()
         # The start ID of the process that opened its port while the old instance was serving.
         self._listening_start_id = ""
+        self.warning = ""  # The result of the last health check, if it has passed with a warning.
 
     def start_readiness_probe(self) -> None:
         self._start_task("readiness probe", self._poll_readiness)
@@ -82,6 +83,7 @@ class ServiceMonitor(ServicePart):
         for task in self._tasks.values():
             task.cancel()
         self._tasks.clear()
+        self.warning = ""
 
     def list_probe_addresses(self) -> list[tuple[str, int]]:
         """Return the local (host, port) addresses at which the probes expect the service."""
@@ -114,7 +116,7 @@ class ServiceMonitor(ServicePart):
             pause_s = ready_probe.interval_s
             reason = result.reason
             machine = service.machine
-            if result.check is Check.OK:
+            if result.check in PASSING_RESULTS:
                 # If it is unknown which process responded, the success counts only after the
                 # service's process has been up for a while.
                 remaining_s = seconds_until_trusted(
@@ -138,6 +140,7 @@ class ServiceMonitor(ServicePart):
             self._check_requested.clear()
             result = await self.run_probe_once(health_probe)
             check, machine = result.check, self._service.machine
+            self.warning = result.reason if check is Check.WARNING else ""
             # The start is over once a check passes after the minimum uptime.
             starting = machine.state is ServiceState.STARTING and not (
                 check in PASSING_RESULTS and machine.has_min_uptime(clock.now())

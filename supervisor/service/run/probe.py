@@ -36,6 +36,7 @@ from supervisor.service.run.timeout import limit_running_time
 
 # The read limit for an HTTP response. It can be small because the status line comes first.
 PROBE_REPLY_MAX: Final = 4 * KIB
+WARNING_PREFIX = "STEAD_WARNING="  # An `exec` probe has no exit code for a warning.
 SHELL: Final = "/bin/sh"
 LOCALHOST: Final = ("127.0.0.1", "::1")
 HEADERS_MAX = 100  # The number of headers that are searched for the location of a redirect.
@@ -83,6 +84,8 @@ async def run_probe(
             return await probe_tcp(parse_tcp_address(target), timeout_s, source)
         case ProbeKind.EXEC:
             outcome = await run_command([SHELL, "-c", target], "probe", timeout_s)
+            if outcome.ok and outcome.last_line.startswith(WARNING_PREFIX):
+                return ProbeResult(Check.WARNING, outcome.last_line.removeprefix(WARNING_PREFIX))
             if outcome.ok:
                 check = Check.OK
             elif outcome.code is None:

@@ -3,7 +3,6 @@
 Each cluster runs on three real supervisors while clients write to it continuously.
 """
 
-import shutil
 from concurrent.futures import ThreadPoolExecutor, wait
 
 import pytest
@@ -56,28 +55,11 @@ def change_secrets(lab):
         lab.set_secret(key)
 
 
-def copy_leader_if_diverged(lab, number):
-    """Follow PostgreSQL's README for a former leader that has unconfirmed changes."""
-    if lab.program is not PostgreSQL:
-        return
-    offset = len(lab.read_log(number, "post-run"))
-
-    def has_diverged():
-        return "not replicating" in lab.read_log(number, "post-run")[offset:]
-
-    lab.until("the member has started", lambda: lab.is_healthy(number) or has_diverged())
-    if not lab.is_healthy(number):
-        lab.run("svc", "stop", lab.name, on=number)
-        shutil.rmtree(lab.root(number).service(lab.name) / "data/pgdata")
-        lab.run("svc", "start", lab.name, on=number)
-
-
 def lose_leader(lab):
     leader = lab.find_leader()
     lab.crash(leader)
     lab.wait_for_writes()
     lab.boot(leader)
-    copy_leader_if_diverged(lab, leader)
 
 
 def cut_off_leader(lab):
@@ -87,7 +69,6 @@ def cut_off_leader(lab):
     lab.wait_for_writes()
     lab.network.heal()
     lab.until_all("know each other", lab.sees_all_hosts)
-    copy_leader_if_diverged(lab, leader)
 
 
 def replace_host(lab):
@@ -106,13 +87,12 @@ def restart_all(lab):
 
 
 def crash_all(lab):
-    numbers, leader = list(lab.hosts), lab.find_leader()
+    numbers = list(lab.hosts)
     for number in numbers:
         lab.crash(number)
     for number in numbers:
         lab.boot(number)
     lab.wait_for_writes()
-    copy_leader_if_diverged(lab, leader)
 
 
 @pytest.mark.parametrize("program", [Etcd, RabbitMQ, PostgreSQL], ids=lambda program: program.name)
