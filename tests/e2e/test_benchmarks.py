@@ -26,6 +26,7 @@ FETCHING_COMMANDS = (
 PARSE_ONLY_COMMANDS = (
     # Even with --quick, these build a release or deploy one. `make benchmarks NAMES=...` runs them.
     "benchmarks/bundle.py --baseline 89ebd8b4",
+    "benchmarks/failover.py",
     "benchmarks/idle_host.py",
     "benchmarks/set_variables.py",
     # With --quick, these do the same as another documented command.

@@ -17,16 +17,22 @@ cd {{sh pkg.svc_data_path}}/pgdata
 sql() { psql -XAtq -v ON_ERROR_STOP=1 -h /proc/self/cwd -p {{sh cfg.port}} -U postgres "$@"; }
 is_true() { [ "$(sql -c "SELECT $1")" = t ]; }
 is_up() { pg_isready -q -h /proc/self/cwd -p {{sh cfg.port}} -U postgres; }
-ask() { psql -XAtw -F ' ' "service=leader target_session_attrs=any $1" -c "$2" ${3:+-c "$3"} 2>/dev/null; }
+# Send the SQL $2 to the member with the connection options $1, which can hang at any time.
+ask() {
+  timeout --foreground 5 psql -XAtwq -v ON_ERROR_STOP=1 -F ' ' "service=leader target_session_attrs=any $1" 2>/dev/null <<SQL
+$2
+SQL
+}
 read_system_id() { LC_ALL=C pg_controldata "$1" | sed -n 's/^Database system identifier: *//p'; }
 
-# Repeat a command for up to $1 seconds, until it succeeds.
+# Repeat a command for up to $1 seconds, until it succeeds. The first pauses are short, because
+# clients wait during a handover.
 retry() {
-  deadline=$(($(date +%s) + $1))
+  deadline=$(($(date +%s) + $1)) attempts=0
   shift
   until "$@"; do
     [ "$(date +%s)" -lt "$deadline" ] || return 1
-    sleep 0.2
+    if [ $((attempts += 1)) -le 30 ]; then sleep 0.02; else sleep 0.2; fi
   done
 }
 
@@ -42,7 +48,8 @@ is_synchronous() { [ "$(count_confirmations)" != 0 ]; }
 set_parameters() {
   printf '%s\n' "$@" >"$var/role.conf.$$"
   mv "$var/role.conf.$$" "$var/role.conf"
-  is_true "pg_reload_conf()"
+  read -r pid <postmaster.pid
+  kill -HUP "$pid"
 }
 
 replicate_from() {
@@ -54,11 +61,20 @@ receiver="SELECT FROM pg_stat_wal_receiver WHERE status = 'streaming' AND (
   last_msg_receipt_time > now() - nullif(current_setting('wal_receiver_timeout'), '0')::interval) IS NOT FALSE"
 sender="format('host=%s port=%s', sender_host, sender_port)"
 is_receiving() { is_true "EXISTS ($receiver AND $sender = '$leader')"; }
-has_no_other_sender() { is_true "NOT EXISTS ($receiver AND $sender <> '$leader')"; }
-has_replayed_all() { is_true "'RecoveryRetrieveRetryInterval' IN (SELECT wait_event FROM pg_stat_activity)"; }
-has_switched() { is_true "current_setting('stead.follows', true) = '$me $leader'"; }
-ask_leader() { ask "$leader target_session_attrs=primary replication=database" "$@"; }
+# The connection to a lost host stays open. Its stream counts as ended if the ring has given up on
+# the host, and nothing has arrived for as long as switch_to_leader would wait.
+has_no_other_sender() {
+  is_true "NOT EXISTS ($receiver AND $sender <> '$leader' AND (
+    last_msg_receipt_time > now() - interval '10s' OR strpos('$(cat "$config/members")', concat_ws(' ', '', sender_host, sender_port, 'gone')) = 0))"
+}
+replayed_all="'RecoveryRetrieveRetryInterval' IN (SELECT wait_event FROM pg_stat_activity)"
+has_replayed_all() { is_true "$replayed_all"; }
+has_switched() { grep -qF "stead.follows = '$me $leader'" "$var/role.conf"; }
+ask_leader() { ask "$leader target_session_attrs=primary replication=database" "$1"; }
 is_leader_promoted() { ask_leader IDENTIFY_SYSTEM >/dev/null; }
+# This query waits up to :ticks hundredths of a second for a promotion, and fails without one.
+await_promotion="SELECT FROM generate_series(1, :ticks)
+  WHERE CASE WHEN pg_is_in_recovery() THEN pg_sleep(0.01) IS NULL ELSE true END LIMIT 1 \gset"
 
 # Succeed if the leader's history contains this server's position. Otherwise, set `mismatch`, unless
 # a server did not respond:
@@ -71,17 +87,21 @@ compare_with_leader() {
   [ $# = 6 ] || return 1
   my_term=$1 my_location=$2 my_system=$3 my_timeline=$4
   # A timeline number is reused if a leader is lost before it has a follower, but a term is not.
-  set -- $(ask_leader IDENTIFY_SYSTEM "SELECT $term, $my_term <= $term AND
-    ($my_term = ANY (terms) OR $my_term < terms[1] OR $term <> ALL (terms)) FROM (SELECT $terms AS terms) history")
-  [ $# = 6 ] || return 1
-  leader_system=$1 leader_timeline=$2 end=$3 leader_term=$5 has_my_term=$6
+  response=$(ask "$leader replication=database" "\set ticks 100
+    $await_promotion
+    IDENTIFY_SYSTEM \gset
+    SELECT :'systemid', :timeline, :'xlogpos', $term, $my_term <= $term AND
+      ($my_term = ANY (terms) OR $my_term < terms[1] OR $term <> ALL (terms)) FROM (SELECT $terms AS terms) history;
+    SELECT :timeline > 1 AS has_history \gset
+    \if :has_history
+      TIMELINE_HISTORY :timeline \gset
+      SELECT :'content';
+    \endif") || return 1
+  read -r leader_system leader_timeline end leader_term has_my_term <<END
+$response
+END
   [ "$my_system" = "$leader_system" ] || { mismatch=foreign; return 1; }
-  if [ "$my_timeline" -gt "$leader_timeline" ]; then
-    end=
-  elif [ "$my_timeline" != "$leader_timeline" ]; then
-    history=$(ask_leader "TIMELINE_HISTORY $leader_timeline") || return 1
-    end=$(echo "$history" | sed '1s/^[^ ]* //' | grep "^$my_timeline[[:space:]]" | cut -f 2)
-  fi
+  [ "$my_timeline" = "$leader_timeline" ] || end=$(echo "$response" | grep "^$my_timeline[[:space:]]" | cut -f 2)
   if [ -n "$end" ] && [ "$has_my_term" = t ]; then
     [ "$my_location" -gt $(((0x${end%/*} << 32) + 0x${end#*/})) ] || return 0
     mismatch=diverged
@@ -102,7 +122,7 @@ follow_leader() {
   compare_with_leader && replicate_from "$leader" "stead.follows = '$me $leader'"
 }
 is_following() { follow_leader && is_receiving; }
-is_following_or_mismatched() { is_following || [ -n "${mismatch:-}" ]; }
+or_mismatch() { "$@" || [ -n "${mismatch:-}" ]; }
 
 has_leader_removed_wal() {
   [ "$(ask_leader "SELECT min(substr(name, 9)) > substr(pg_walfile_name('0/1'::pg_lsn + $my_location), 9)
@@ -145,14 +165,15 @@ require_space() {
 switch_to_leader() {
   ! has_switched || return 0
   # A leader that steps down accepts writes until its server stops. Keep replicating them, but not
-  # for long, because the connection to a lost host also stays open.
+  # for long, because a server whose supervisor hangs never stops.
+  former=$(sed -n "s/^stead.follows = '$me \(.*\)'/\1/p" "$var/role.conf")
   retry 10 has_no_other_sender || true
   replicate_from ""
   retry 10 report_switch || true # The health check tries again.
 }
 report_switch() {
   has_switched && return
-  is_true "current_setting('primary_conninfo') = ''" && has_replayed_all &&
+  is_true "current_setting('primary_conninfo') = '' AND $replayed_all" &&
     replicate_from "" "stead.follows = '$me $leader'"
 }
 
@@ -165,7 +186,9 @@ terms="coalesce((SELECT substring(setting FROM '[{].*') FROM pg_roles, unnest(ro
   WHERE rolname = 'replication' AND setting LIKE 'stead.terms=%'), '{}')::bigint[]"
 
 record_term() {
-  sql <<SQL
+  sql -v ticks=5000 <<SQL
+SET statement_timeout = 0;
+$await_promotion
 SET synchronous_commit = local;
 SET default_transaction_read_only = off;
 SELECT 'CREATE ROLE replication' WHERE to_regrole('replication') IS NULL \gexec
@@ -192,22 +215,36 @@ update_replicas() {
   fi
 }
 
-# Collect the positions of the other members, and fail if more than $1 of them are missing.
-collect_positions() {
-  positions=$(grep -v "^$me" "$config/members" | while read -r id host port; do
-    [ -n "$id" ] || continue
-    ask "host=$host port=$port" "SELECT $position, 'host=$host port=$port'
-      FROM pg_control_system() WHERE system_identifier = $system
-      AND pg_is_in_recovery() AND current_setting('stead.follows', true) = '$id $leader'" &
-  done | sort -n)
-  missing=$(($(list_replicas | grep -cv "$me") - $(echo "$positions" | grep -c host=)))
-  [ "$missing" -le "$1" ] || ! was_replicated || [ -e "$var/accept-data-loss" ]
+# Print the ID and address of the other members. `list_peers running` omits lost hosts and the
+# former leader, whose stream has ended.
+list_peers() {
+  while read -r id host port presence; do
+    [ -n "$id" ] && [ "$id" != "$me" ] || continue
+    [ "$1" = all ] || { [ "$presence" != gone ] && [ "host=$host port=$port" != "${former:-}" ]; } || continue
+    echo "$id host=$host port=$port"
+  done <"$config/members"
 }
 
+# Collect the positions of the peers that $1 selects, and fail unless all of them respond.
+collect_positions() {
+  positions=$(list_peers "$1" | while read -r id address; do
+    ask "$address" "SELECT $position, '$address' FROM pg_control_system() WHERE system_identifier = $system
+      AND pg_is_in_recovery() AND current_setting('stead.follows', true) = '$id $leader'" &
+  done | sort -n)
+  responses=$(echo "$positions" | grep -c host=)
+  [ "$responses" = "$(list_peers "$1" | wc -l)" ]
+}
+has_enough_positions() {
+  missing=$(($(list_replicas | grep -cv "$me") - responses))
+  [ "$missing" -le "$1" ] || ! was_replicated || [ -e "$var/accept-data-loss" ]
+}
+collect_enough_positions() { collect_positions all; has_enough_positions "$1"; }
+
+# Catch up with the other members, of which $1 may be missing.
 catch_up() {
-  system=$(read_system_id .)
-  # Wait briefly for all members, because one that is left out may be ahead and then cannot follow.
-  if ! retry 4 collect_positions 0 && ! retry 10 collect_positions "$1"; then
+  # Wait briefly for all that run, because one that is left out may be ahead and then cannot follow.
+  retry 4 collect_positions running || true
+  if ! has_enough_positions "$1" && ! retry 10 collect_enough_positions "$1"; then
     echo "error: this server is not promoted, because $missing members that may have confirmed commits did not respond"
     echo "  next: start them, and revert any new replication_password. If their data is permanently lost, run: touch $var/accept-data-loss"
     return 1
@@ -224,8 +261,10 @@ catch_up() {
   return 1
 }
 
+# Begin the promotion. record_term waits for its end.
 promote() {
-  confirmations=$(count_confirmations)
+  confirmations=$(count_confirmations) system=$(read_system_id .)
+  switch_to_leader
   if [ "$confirmations" != 0 ]; then
     catch_up "$confirmations" || return
     # No commit may precede the record of the term.
@@ -234,5 +273,5 @@ promote() {
     # The election could not compare this server, whose data may be days old. All may be missing.
     catch_up "$(list_replicas | wc -l)" || return
   fi
-  [ "$(cat "$config/role")" = leader ] && touch "$var/promoting" && is_true "pg_promote(true, 50)"
+  [ "$(cat "$config/role")" = leader ] && touch "$var/promoting" && is_true "pg_promote(false)"
 }

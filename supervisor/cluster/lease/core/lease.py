@@ -453,7 +453,9 @@ class Lease:
             self.status_reason = (
                 f"the lease of {most_accepted_holder.hex()[:8]} has not expired yet"
             )
-            self.next_request_at = now + self.random_source.uniform(1.0, round_timeout_s)
+            pause_s = self.random_source.uniform(1.0, round_timeout_s)
+            # A lost holder does not renew its lease, so a pause would only prolong the outage.
+            self.next_request_at = now + pause_s if most_accepted_holder in alive else now
             return
         if len(alive & set(self.electorate.members)) < self.electorate.majority:
             self.status_reason = "no quorum"
