@@ -33,7 +33,7 @@ class LeaderStepDown:
 
 
 def _restarts(service: Service, destination: RolloutTarget) -> bool:
-    """Return whether switching to a state stops the service's process."""
+    """Return whether switching to a state is known to stop the service's process."""
     prepared, run = service.run.prepared, service.records.current.run
     if prepared is None or destination.release not in (None, service.release):
         return True
@@ -44,7 +44,7 @@ def _restarts(service: Service, destination: RolloutTarget) -> bool:
             pinned_hash=destination.config_hash,
         )
         rendering = service.configuration.render_dry_run(prepared, document)
-    except SteadError:
-        return True
+    except SteadError:  # A new secret may be unread. A restart for it hands over by itself.
+        return False
     verdict = choose_file_action(run.applied, rendering.digests, run.basis, rendering.inputs)
     return verdict.action is FileAction.RESTART

@@ -22,7 +22,7 @@ from collections.abc import Mapping
 from typing import assert_never
 
 from steadlib.errors import SteadError
-from supervisor.model.groups.turns import HELD_STEPS
+from supervisor.model.groups.census import TurnStep
 from supervisor.model.lifecycle.events import UP_STATES, Event, ServiceEvent
 from supervisor.model.spec.spec import Strategy, Topology
 from supervisor.model.template_rendering.core import restart_or_reload
@@ -265,7 +265,8 @@ class Reconfiguration(ServicePart):
                 service.config_trial.record_rollback_target()
                 # A member that restarts in order to become the leader must keep its lease.
                 keeps_role = rendering.term == service.records.current.run.term
-                hands_over = keeps_role and service.turn.report.step in HELD_STEPS
+                step = service.turn.report.step
+                hands_over = keeps_role and step in (TurnStep.ACTIVE, TurnStep.ROLLOUT)
                 return ServiceEvent(
                     event=Event.RESTART, reason=verdict.reason, hands_over=hands_over
                 )
