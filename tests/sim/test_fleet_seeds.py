@@ -66,3 +66,16 @@ def test_a_seed_always_produces_the_same_trace() -> None:
 def test_fleet_converges_after_every_change(seed: int) -> None:
     outcome = run_seed(seed, may_lock=False)
     assert outcome.error is None, outcome.describe()
+
+
+@pytest.mark.long
+@pytest.mark.parametrize(
+    "seed",
+    [
+        pytest.param(3, id="clients follow a new leader"),
+        pytest.param(18, id="an upgrade keeps a local rollback"),
+    ],
+)
+def test_planned_work_disturbs_no_service(seed: int) -> None:
+    outcome = run_seed(seed)
+    assert outcome.error is None, outcome.describe()

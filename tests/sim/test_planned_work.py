@@ -16,6 +16,7 @@ from tests.support.sim.fleet.planned_work import (
     read_leader,
 )
 from tests.support.sim.fleet.service import BOUND
+from tests.support.supervisor.real_supervisor import RECONFIGURE
 
 pytestmark = pytest.mark.simulation
 
@@ -128,6 +129,17 @@ def test_restart_on_all_hosts_reaches_the_leader_last(fleet, monkeypatch):
     monkeypatch.setattr(all_hosts, "run_on_host", send)
     assert all_hosts.run_on_all(["svc", "restart", "t/web"], restart, ["svc restart"]) == 0
     assert order[2:] == [leader.internals.sys.member_id]
+
+
+def test_secret_that_needs_no_restart_moves_no_lease(fleet):
+    fleet.until_serving(release=fleet.publish("t/web/2", {"hooks/reconfigure": RECONFIGURE}))
+    fleet.wait(15)
+    leader = find_leader(fleet)
+    result = leader.stead(
+        "config", "apply", "--secret", GROUP, "password", "--for=h1,h2,h3", stdin="second"
+    )
+    assert result.returncode == 0, result.stderr
+    assert find_leader(fleet) is leader
 
 
 def test_start_during_a_handover_cancels_the_stop(fleet):

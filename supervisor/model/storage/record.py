@@ -35,8 +35,9 @@ from hart.toml import dumps, loads
 from steadlib.errors import FormatError, InputError
 from steadlib.files import make_dirs, translate_os_errors, write_atomic
 from steadlib.limits import FACT_REASON_MAX
+from steadlib.messages import from_plain, to_plain
 from supervisor.base.text import one_line
-from supervisor.model.groups.config import parse_hash
+from supervisor.model.groups.config import ConfigId, parse_hash
 from supervisor.model.lifecycle.last_good import NO_GOOD_STATES, GoodState, GoodStates
 from supervisor.model.lifecycle.release_choice import ChannelHead, ReleaseChoice
 from supervisor.model.template_rendering.core.inputs import FIRST_STEAD_RELEASE, RenderInputs
@@ -49,6 +50,14 @@ CONFIGS_SUFFIX: Final = ".configs"  # See kept_configs.py.
 # The stored value for "no version". A missing key instead means that an older supervisor wrote the
 # record.
 NO_GOOD_VERSION: Final = -1
+
+
+class LocalFallback(Struct, frozen=True):
+    """A rollback of the configuration that this host could not publish."""
+
+    failed: ConfigId
+    good: ConfigId
+    reason: str
 
 
 class LeftFiles(Struct, frozen=True, kw_only=True):
@@ -190,6 +199,7 @@ class ServiceRecord:
     pin_hash: str = ""
     proven_hash: str = ""
     steady_hash: str = ""
+    fallback: LocalFallback | None = None
     # The target registered with each load balancer (see spec/load_balancer.py).
     targets: Mapping[str, str] = field(default_factory=dict)
     released: tuple[str, ...] = ()  # The releases whose release hook must not run again.
@@ -248,6 +258,7 @@ class ServiceRecord:
             "pin_hash": self.pin_hash or None,
             "proven_hash": self.proven_hash or None,
             "steady_hash": self.steady_hash or None,
+            "fallback": to_plain(self.fallback),
             "lost": self.lost or None,
             "restarts": self.restarts,
             "all_restarts": self.all_restarts,
@@ -339,6 +350,9 @@ class ServiceRecord:
                 str(name): str(target) for name, target in dict(table.get("targets", {})).items()
             },
             released=tuple(str(release) for release in table.get("released", [])),
+            fallback=from_plain(table["fallback"], LocalFallback, thing="fallback")
+            if "fallback" in table
+            else None,
             left=_parse_leftover_files(table.get("left")),
             good=_parse_good_states(table, choice),
             has_served=_has_served(table),

@@ -10,20 +10,21 @@ from __future__ import annotations
 
 from collections.abc import Mapping, Sequence
 from contextlib import suppress
-from typing import Final, NamedTuple
+from typing import Final
 
 from msgspec import Struct
 from msgspec.structs import replace
 
 from hart.runtime import service_dir
 from steadlib.errors import InputError, NotFoundError, SteadError, StorageError, TemplateError
-from supervisor.base.text import quote_log_lines
+from supervisor.base.text import one_line, quote_log_lines
 from supervisor.model.groups.census import Census, ConfigReport, GroupMember
 from supervisor.model.groups.config import NO_REVISION, ConfigDocument, ConfigId, find_document
 from supervisor.model.lifecycle import order
 from supervisor.model.lifecycle.events import UP_STATES
 from supervisor.model.spec.spec import BindingMode, select_binds
 from supervisor.model.storage.kept_configs import write_kept
+from supervisor.model.storage.record import LocalFallback
 from supervisor.model.template_rendering.config_fallback import apply_newest_valid
 from supervisor.model.template_rendering.config_state import ConfigState, build_config_report
 from supervisor.model.template_rendering.core.binds import (
@@ -49,14 +50,7 @@ from supervisor.model.template_rendering.templates import template_paths
 from supervisor.service.interfaces import ServiceForConfiguration
 
 SELECTED_KEPT: Final = 3  # This covers the desired state, the target and the state before them.
-
-
-class LocalFallback(NamedTuple):
-    """A rollback that this host could not publish."""
-
-    failed: ConfigId
-    good: ConfigDocument
-    reason: str
+FALLBACK_REASON_MAX: Final = 2000  # The reason quotes a log, and is kept in the service's record.
 
 
 class WatchedState(Struct, frozen=True):
@@ -99,7 +93,6 @@ class ServiceConfiguration:
         self._previous_version = service.records.current.run.revision
         self._version_at_loss: int | None = None
         self._accepts_lost_binds = False
-        self._fallback: LocalFallback | None = None
         self._kept_ids: set[ConfigId] = set()
 
     def accept_lost_binds(self) -> None:
@@ -252,11 +245,11 @@ class ServiceConfiguration:
             document=accepted.document,
             rejection_reason=accepted.rejection_reason,
         )
-        if self._fallback is not None:
+        if (fallback := service.records.current.fallback) is not None:
             self.state = replace(
                 self.state,
-                newest_version=self._fallback.failed.version,
-                rejection_reason=self._fallback.reason,
+                newest_version=fallback.failed.version,
+                rejection_reason=fallback.reason,
             )
         self.degraded_reason = "; ".join(
             filter(None, (lost_binds_message, self.state.rejection_reason))
@@ -301,16 +294,21 @@ class ServiceConfiguration:
 
     def fall_back(self, failed: ConfigId, good: ConfigDocument, reason: str) -> None:
         """Use a good document on this host alone, for as long as the failed one is the newest."""
-        self._fallback = LocalFallback(failed, good, reason)
+        fallback = LocalFallback(failed, good.id, one_line(reason, FALLBACK_REASON_MAX))
+        self._service.records.save(fallback=fallback)
 
     def _list_candidates(self, min_version: int) -> Sequence[ConfigDocument | None]:
         service, record = self._service, self._service.records.current
         candidates = service.host.group_configs.candidates(
             service.spec.service_group, min_version, record.pin, record.pin_hash
         )
-        if self._fallback and candidates[0] and candidates[0].id == self._fallback.failed:
-            return [self._fallback.good]
-        self._fallback = None
+        if (fallback := record.fallback) is None:
+            return candidates
+        documents = service.host.group_configs.list_all(service.spec.service_group)
+        good = find_document([*documents, ConfigDocument(NO_REVISION, "")], fallback.good)
+        if good and candidates[0] and candidates[0].id == fallback.failed:
+            return [good]
+        service.records.save(fallback=None)
         return candidates
 
     def _keep_documents(self) -> None:
