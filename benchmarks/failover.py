@@ -229,7 +229,7 @@ class Patroni(Cluster):
         self.spawn(host, etcd, ["patroni", "patroni.yml"])
 
     def create(self) -> None:
-        (programs,) = self.base.glob("h1/pkgs/*/conda-postgresql/*/*/bin")
+        (programs,) = self.base.glob("h1/pkgs/*/conda-postgresql*/*/*/bin")
         for host, address in ADDRESSES.items():
             config = {
                 "scope": "bench",

@@ -81,14 +81,16 @@ def artifact(tmp_path_factory: pytest.TempPathFactory) -> Path:
 class Cluster:
     """Three connected supervisors that each run a PostgreSQL server."""
 
-    def __init__(self, base: Path, artifact: Path, stack: ExitStack, config: str = "") -> None:
+    def __init__(
+        self, base: Path, archives: list[Path], stack: ExitStack, config: str = ""
+    ) -> None:
         if os.geteuid() == 0 and not get_unprivileged_prefix():
             pytest.skip("PostgreSQL does not run as root")
         self.base, self.stack = base, stack
         self.gossip, self.ports = [free_port() for _ in range(3)], [free_port() for _ in range(3)]
         keys = Workshop(base).keys
         for number in range(3):
-            InstalledTree(self.root(number)).install(artifact, keys.public)
+            install_archives(archives, self.root(number), keys)
             file = self.root(number).user_config("postgresql")
             file.parent.mkdir(parents=True)
             file.write_text(
@@ -109,9 +111,9 @@ class Cluster:
     def read_log(self, number: int, hook: str) -> str:
         return (self.root(number).service("postgresql") / f"logs/{hook}.log").read_text()
 
-    def run(self, number: int, *arguments: str) -> None:
+    def run(self, number: int, *arguments: str, code: int = 0) -> None:
         result = stead(*arguments, env={"STEAD_ROOT": str(self.root(number).path)})
-        assert result.code == 0, result
+        assert result.code == code, result
 
     def boot(self, number: int) -> RealSupervisor:
         ring = (
@@ -153,6 +155,17 @@ class Cluster:
         self.run(
             number, "svc", "load", "acme/postgresql", "--topology=leader", "--strategy=rolling"
         )
+
+    def start(self) -> int:
+        """Start the group on empty hosts, and return its leader."""
+        self.declare_electorate()
+        for number in range(3):
+            self.load(number)
+        self.until(
+            "all are ready",
+            lambda: all(host.service_status("postgresql")["ready"] for host in self.hosts),
+        )
+        return self.wait_for_new_leader(-1)
 
     def sql(self, number: int, text: str) -> str:
         """Run SQL as the application user, and return its output, which is empty on failure."""
@@ -215,7 +228,7 @@ class Cluster:
 def start_cluster(base: Path, artifact: Path) -> Iterator[Cluster]:
     """Yield a cluster in which host 0 leads, and the table `t` contains the single value 1."""
     with ExitStack() as stack:
-        group = Cluster(base, artifact, stack)
+        group = Cluster(base, [artifact], stack)
         first = group.hosts[0]
         first.load("acme/postgresql", wait_s=60)
         assert group.sql(0, CREATE_TABLE) == "1"
@@ -240,7 +253,7 @@ def test_a_first_start_creates_one_database(tmp_path: Path, artifact: Path, seed
     order, early = random.sample(range(3), 3), random.randint(1, 3)
     moment = random.choice(["data/pgdata*", "data/pgdata", "var/in-place"])
     with ExitStack() as stack:
-        group = Cluster(tmp_path, artifact, stack, "" if seed % 4 == 3 else SYNCHRONOUS)
+        group = Cluster(tmp_path, [artifact], stack, "" if seed % 4 == 3 else SYNCHRONOUS)
         for number in order[:early]:
             group.load(number)
         group.declare_electorate()
@@ -542,3 +555,60 @@ def test_the_server_from_conda_forge_opens_existing_data(tmp_path: Path, artifac
         assert host.service_status("postgresql")["release"] == str(package.ident)
         read = "SET enable_seqscan = off; SELECT name FROM names WHERE name > 'a'"
         assert subprocess.check_output([*psql, read], text=True) == "ä\n"
+
+
+@needs_postgresql
+@pytest.mark.network
+def test_a_backup_is_restored_into_empty_hosts(tmp_path: Path) -> None:
+    repository, archives = tmp_path / "repository", build_plan("postgresql")
+    job = ("svc", "run-once", "postgresql", "--process=backup")
+    settings = {"repository": str(repository), "password": "it's safe", "keep_last": 1}
+    settings |= {"keep_daily": 0, "keep_weekly": 0, "keep_monthly": 0}
+
+    def list_snapshots() -> list[Path]:
+        return list(repository.glob("snapshots/*"))
+
+    with ExitStack() as stack:
+        group = Cluster(
+            tmp_path / "lost", archives, stack, SYNCHRONOUS + dumps({"backup": settings})
+        )
+        leader = group.start()
+        group.sql(leader, CREATE_TABLE)
+        group.run(leader, *job)
+        (first,) = list_snapshots()
+        group.sql(leader, "INSERT INTO t VALUES (2)")
+        group.run(leader, *job)  # No backup is due.
+        assert list_snapshots() == [first]
+        group.run(leader, *job, "--", "now")
+        (second,) = list_snapshots()
+        assert second != first
+
+        # A backup that fails its restore test is reported, and does not replace the good one.
+        table = group.sql(leader, "CREATE TABLE lost (n int); SELECT pg_relation_filepath('lost')")
+        group.administer(leader, "INSERT INTO t VALUES (4)", "CHECKPOINT")
+        (group.data(leader) / table).unlink()
+        group.run(leader, *job, "--", "now", code=1)
+        assert len(list_snapshots()) == 2
+        group.until(
+            "it is reported",
+            lambda: "job failed" in str(group.hosts[leader].send_command("incident list")),
+        )
+        assert not group.data(leader).with_name("backup.tmp").exists()
+
+    with ExitStack() as stack:
+        config = SYNCHRONOUS + dumps({"backup": settings | {"restore": "latest"}})
+        group = Cluster(tmp_path / "new", archives, stack, config)
+        leader = group.start()
+        group.sql(leader, "INSERT INTO t VALUES (8)")
+        group.wait_for_sum(11)
+
+        # Another database needs no repository, and may not use this one.
+        user_config = group.root(0).user_config("other")
+        user_config.parent.mkdir(parents=True)
+        user_config.write_text(f"port = {free_port()}")
+        group.run(0, "svc", "load", "acme/postgresql", "--name=other", "--wait=120")
+        group.run(0, "svc", "run-once", "other", "--process=backup")
+        pid, before = group.hosts[0].service_status("other")["pid"], list_snapshots()
+        group.run(0, "config", "apply", "other", *(f"backup.{k}={v}" for k, v in settings.items()))
+        group.run(0, "svc", "run-once", "other", "--process=backup", code=1)
+        assert (group.hosts[0].service_status("other")["pid"], list_snapshots()) == (pid, before)

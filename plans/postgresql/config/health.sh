@@ -21,6 +21,9 @@ elif [ "$role" = follower ]; then
   fi
 fi
 
+{{#if cfg.backup.repository}}
+[ -e {{sh pkg.svc_path}}/hooks/process-backup ] || echo "STEAD_WARNING=backup.repository is set, but this package has no backup job; use plans/postgresql"
+{{/if}}
 # With synchronous replication, the old data has no acknowledged commit, so the warning lasts a day.
 [ -e "$PWD.diverged" ] || exit 0
 [ $(($(date +%s) - $(stat -c %Y "$PWD.diverged"))) -lt 86400 ] || ! is_synchronous || exit 0
