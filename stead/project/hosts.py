@@ -93,6 +93,7 @@ class Host(Agent):
     """
 
     overdue_runs: frozenset[str] = frozenset()  # The job runs for which this command has waited.
+    has_started_application = False  # Whether this command has started it outside a rollout.
 
     def __init__(self, ssh: Ssh, snapshots: Snapshots | None = None) -> None:
         super().__init__(ssh)

@@ -5,7 +5,7 @@ from __future__ import annotations
 import re
 import socket
 import time
-from collections.abc import Mapping
+from collections.abc import Sequence
 from contextlib import suppress
 from typing import Final
 from urllib.request import getproxies, proxy_bypass
@@ -13,11 +13,13 @@ from urllib.request import getproxies, proxy_bypass
 from msgspec.structs import replace
 
 from stead.project import site_rules, visitor
+from stead.project.endpoints import Endpoint
 from stead.project.hosts import Host, Hosts, map_concurrently
 from stead.project.visitor import Visit
 from steadlib.errors import SteadError
 from supervisor.model.messages.capabilities import GetCapabilities
 from supervisor.model.projects.checks import Check, CheckKind, build_closed_port_check
+from supervisor.model.projects.services import PUBLIC_SOURCES
 from supervisor.model.verdict import Level
 
 # RFC 2606 reserves these names, so public DNS does not lead to anyone's site.
@@ -26,17 +28,19 @@ RETRY_DELAY_S: Final = 0.5
 
 
 class OutsideCheck:
-    """One round of visits. `domains` maps each domain to whether it has HTTPS."""
+    """One round of visits to a project's endpoints."""
 
     def __init__(
-        self, hosts: Hosts, domains: Mapping[str, bool], *, judges_page: bool, timeout_s: float
+        self, hosts: Hosts, endpoints: Sequence[Endpoint], *, judges_page: bool, timeout_s: float
     ) -> None:
+        domains = {item.name: item.has_tls for item in endpoints if not item.port}
+        self._ports = {item.name: item for item in endpoints if item.port}
         self._hosts, self._project, self._domains = hosts, hosts.project, domains
         self._judges_page, self._timeout_s = judges_page, timeout_s
         self._names = [name for name in domains if "*" not in name]
 
     def run(self) -> list[Check]:
-        if not self._names or not self._project.checks_from_outside:
+        if not (self._names or self._ports) or not self._project.checks_from_outside:
             return []
         hosts = self._hosts.configured
         routes = dict(map_concurrently(hosts, lambda host: (host, host.ssh.find_direct_address())))
@@ -73,6 +77,8 @@ class OutsideCheck:
         )
         if not address:
             return [] if has_front else [no_route]
+        if self._ports:
+            return [self._check_port(host, address, self._ports[host.ssh.login.host])]
         checks = []
         for domain in self._names:
             outcome = self._visit(address, domain)
@@ -87,6 +93,21 @@ class OutsideCheck:
             check = self._report_closed(host, plain_port, "redirects and certificates need it")
             checks.append(replace(check, result=Level.AT_RISK))
         return checks
+
+    def _check_port(self, host: Host, address: str, endpoint: Endpoint) -> Check:
+        """Visit the application's own port, which need not be public, nor speak HTTP."""
+        outcome = visitor.visit(address, f"http://{endpoint}/", {}, visitor.CONNECT_TIMEOUT_S)
+        if outcome.closed_port:
+            check = self._report_closed(host, endpoint.port, outcome.error)
+            is_public = not PUBLIC_SOURCES.isdisjoint(self._project.published_networks)
+            is_failure = is_public and not needs_proxy(endpoint.name)
+            return check if is_failure else replace(check, result=Level.UNVERIFIED)
+        check = self._judge(str(endpoint), outcome, f"on {host.label}")
+        # A server returns 400 if it expects TLS, or the name of a load balancer.
+        if outcome.error or outcome.status == 400:
+            saw = f"{endpoint} accepts connections"
+            check = replace(check, result=Level.PASSED, saw=saw, command="")
+        return replace(check, host=self._hosts.get_recorded_login(host))
 
     def _visit(self, address: str, domain: str) -> Visit:
         url = f"{'https' if self._domains[domain] else 'http'}://{domain}/"

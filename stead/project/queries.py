@@ -21,6 +21,7 @@ from supervisor.model.messages.ring import GetRingStatus, ListMembers
 from supervisor.model.messages.service_status import GetStatus
 from supervisor.model.messages.supervisor import GetSupervisorStatus
 from supervisor.model.private_network import NETWORK_GROUP, NETWORK_SERVICE, STATUS_FILE
+from supervisor.model.projects.messages import CheckProject
 from supervisor.model.projects.services import WEB_SERVER
 from supervisor.monitoring.notifications.message import SECRETS_GROUP
 
@@ -65,6 +66,11 @@ def iter_after_rollout(hosts: Hosts, host: Host, release: str) -> Iterator[Query
         yield operations.DescribePackage(release)
         if project.domains:
             yield ListCertificates()
+
+
+def iter_final_checks(hosts: Hosts, host: Host, release: str) -> Iterator[Query]:
+    yield from iter_after_rollout(hosts, host, release)
+    yield CheckProject(service=hosts.project.service)
 
 
 def _iter_common(hosts: Hosts, host: Host) -> Iterator[Query]:

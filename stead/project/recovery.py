@@ -18,6 +18,7 @@ from stead.project.agent_protocol.replies import Package, StagedBackup
 from stead.project.backups import lineage
 from stead.project.backups.cutover_rules import Outcome
 from stead.project.confirmation import confirm_plan
+from stead.project.health.confirmation import confirm_deployment
 from stead.project.hosts import Hosts
 from stead.project.restoring import moments, plan, releases, restore
 from stead.project.steps import (
@@ -98,13 +99,13 @@ def restore_project(
     finish_deployment(hosts, context.checkout, context.request)
     operators.lock_new_ring(hosts, checkout)
     states.record_state(hosts, "restore", deployment)
-    result = build_result(hosts, deployment, web.await_addresses(hosts))
+    web.await_domains(hosts)
+    result = build_result(hosts, deployment, [])
     result = replace(result, backup=hosts.project_record.restored_backup, resumed=is_resumed)
     if restored:
         result.moments = {kind: moments.format_at(moment) for kind, moment in restored.items()}
     mark_restore_finished(hosts)
-    web.require_visitors_served(hosts)
-    return result
+    return replace(result, addresses=confirm_deployment(hosts, deployment.release))
 
 
 def require_own_settings(hosts: Hosts) -> None:

@@ -33,6 +33,7 @@ from stead.project.configuration.project_directory import ProjectDirectory
 from stead.project.configuration.project_file import BACKUPS_DISABLED, PROJECT_FILE, Login
 from stead.project.confirmation import confirm_plan
 from stead.project.data_rules import reject_split_data
+from stead.project.health.confirmation import confirm_deployment
 from stead.project.hosts import Hosts
 from stead.project.restoring import restore, reverted_hosts
 from stead.project.steps import (
@@ -168,8 +169,8 @@ def deploy_once(
         isolation.recommend(hosts)
         for warning in capabilities.list_host_warnings(hosts):
             warn(warning)
-        addresses = web.await_addresses(hosts)
-        web.require_visitors_served(hosts)
+        web.await_domains(hosts)
+        addresses = confirm_deployment(hosts, deployment.release)
         unsaved = image_data.find_unsaved(hosts) if request.should_build else None
         return build_result(hosts, deployment, addresses), unsaved
 

@@ -81,13 +81,14 @@ def _request(address: str, url: str, cookies: CookieJar, timeout_s: float) -> tu
     """Send one request, and return its outcome and the `Location` header."""
     request = Request(url, headers=HEADERS)  # noqa: S310  It only carries the cookies.
     cookies.add_cookie_header(request)
-    domain, port = urlsplit(url).hostname or "", PORTS[request.type]
+    parts = urlsplit(url)
+    domain, port = parts.hostname or "", parts.port or PORTS[request.type]
     try:
         plain = socket.create_connection((address, port), CONNECT_TIMEOUT_S)
     except OSError as error:
         return Visit(url=url, error=error.strerror or "timed out", closed_port=port), ""
     try:
-        with plain, closing(http.client.HTTPConnection(domain)) as connection:
+        with plain, closing(http.client.HTTPConnection(domain, parts.port)) as connection:
             plain.settimeout(timeout_s)
             connection.sock = start_tls(plain, domain) if request.type == "https" else plain
             path = f"/{request.selector.removeprefix('/')}"

@@ -12,7 +12,7 @@ from stead.project.agent_protocol.operations import GetInventory
 from stead.project.cli.operate import connect_hosts
 from stead.project.cli.options import env_option, show_equivalent_command
 from stead.project.configuration import variables
-from stead.project.health.examination import check_database_url, check_site
+from stead.project.health.examination import check_database_url, check_site, list_endpoints
 from stead.project.hosts import Host, Hosts, map_concurrently
 from stead.project.steps import application, claims, settings, states, web
 from stead.project.steps.rollout_progress import follow_rollout
@@ -263,6 +263,7 @@ def show_rollback_result(
         text += f"; reverted: {', '.join(reverted_keys)}"
     show_outcome({"release": release, "changed": reverted_keys}, text, as_json=as_json)
     certificates = web.list_certificates(host) if hosts.project.domains else {}
-    for check in (*check_database_url(hosts, host), *check_site(hosts, certificates)):
+    endpoints = list_endpoints(hosts, certificates)
+    for check in (*check_database_url(hosts, host), *check_site(hosts, endpoints)):
         if check.result is Level.FAILED:
             warn(check.summary)

@@ -164,10 +164,10 @@ def build_overview(hosts: Hosts, host: Host, examination: Examination) -> dict[s
     if project.domains and web.read_rules(hosts).get(site_rules.MAINTENANCE_KEY):
         overview["maintenance"] = f"on; to end it: {project.format_command('maintenance off')}"
     overview["addresses"] = [
-        f"https://{domain}, certificate expires {row.expires}"
-        if (row := examination.certificates.get(domain)) and row.expires
-        else f"http://{domain}"
-        for domain in project.domains
+        f"{endpoint}, certificate expires {examination.certificates[endpoint.name].expires}"
+        if endpoint.has_tls
+        else str(endpoint)
+        for endpoint in examination.endpoints
     ]
     passed = [check for check in examination.checks if check.result is Level.PASSED]
     if visits := [check.saw for check in passed if check.kind == CheckKind.SITE]:

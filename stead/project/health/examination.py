@@ -8,6 +8,7 @@ from msgspec import Struct
 
 from stead.project import site_rules
 from stead.project.configuration.project_file import BACKUPS_DISABLED, PROJECT_FILE, Login
+from stead.project.endpoints import Endpoint
 from stead.project.health import inside
 from stead.project.hosts import Host, Hosts
 from stead.project.restoring import reverted_hosts
@@ -53,14 +54,18 @@ OWN_KINDS = (
 
 class Examination(Struct, kw_only=True):
     checks: list[Check]
+    endpoints: Sequence[Endpoint]
     certificates: Mapping[str, CertificateRow]
     backup: BackupState | None  # None if backups are disabled.
     backup_read_at: float  # The time on the host that has reported the backup.
     losses: Sequence[DataLoss] = ()
 
 
-def examine(hosts: Hosts, host: Host) -> Examination:
-    """Examine a project. `host` is one on which the application is loaded."""
+def examine(hosts: Hosts, host: Host, visits: Sequence[Check] | None = None) -> Examination:
+    """Examine a project. `host` is one on which the application is loaded.
+
+    A deployment passes its own `visits`. It has also just tried to reach the former hosts.
+    """
     project = hosts.project
     report = inside.read_reports(hosts)
     checks = inside.check_unreachable_hosts(hosts, report.backup, report.losses)
@@ -72,10 +77,12 @@ def examine(hosts: Hosts, host: Host) -> Examination:
         if check.kind not in OWN_KINDS or check.result is not Level.FAILED
     ]
     checks += list(check_services(hosts, checks))
-    checks += check_former_hosts(hosts)
+    if visits is None:
+        checks += check_former_hosts(hosts)
     certificates = web.list_certificates(host) if project.domains else {}
     checks += check_certificates(hosts, certificates)
-    checks += check_site(hosts, certificates)
+    endpoints = list_endpoints(hosts, certificates)
+    checks += check_site(hosts, endpoints) if visits is None else visits
     backup = report.backup if project.backup_schedule != BACKUPS_DISABLED else None
     now_s = clock.wall()
     if backup is not None and is_backup_host_connected(hosts):
@@ -94,6 +101,7 @@ def examine(hosts: Hosts, host: Host) -> Examination:
     ]
     return Examination(
         checks=group_by_cause(checks, hosts.project_record.data_login),
+        endpoints=endpoints,
         certificates=certificates,
         backup=backup,
         backup_read_at=now_s,
@@ -138,19 +146,19 @@ def check_services(hosts: Hosts, reported: Sequence[Check]) -> Iterator[Check]:
             )
 
 
-def check_site(hosts: Hosts, certificates: Mapping[str, CertificateRow]) -> list[Check]:
+def list_endpoints(hosts: Hosts, certificates: Mapping[str, CertificateRow]) -> list[Endpoint]:
+    return web.list_endpoints(hosts, [name for name, row in certificates.items() if row.expires])
+
+
+def check_site(hosts: Hosts, endpoints: Sequence[Endpoint]) -> list[Check]:
     project = hosts.project
-    if not project.domains or not any(
-        host.services[project.service].ready for host in hosts.running
-    ):
+    if not endpoints or not any(host.services[project.service].ready for host in hosts.running):
         return []  # The requests would only wait, and the cause is reported already.
-    domains = {
-        name: name in certificates and bool(certificates[name].expires) for name in project.domains
-    }
+    domains = {endpoint.name: endpoint.has_tls for endpoint in endpoints if not endpoint.port}
     failures = []
     if web.serves_home_page(hosts) and not web.read_rules(hosts).get(site_rules.MAINTENANCE_KEY):
         failures = inside.check_proxies(hosts, domains)
-    return failures or web.visit_site(hosts, domains, inside.PROBE_TIMEOUT_S)
+    return failures or web.visit_site(hosts, endpoints, inside.PROBE_TIMEOUT_S)
 
 
 def check_certificates(hosts: Hosts, certificates: Mapping[str, CertificateRow]) -> Iterator[Check]:

@@ -33,17 +33,31 @@ from stead.project.agent_protocol.operations import (
     HideSecrets,
     ReadLogs,
 )
-from stead.project.configuration.project_file import Project
+from stead.project.configuration.project_file import PROJECT_FILE, Project
 from stead.project.hosts import Host, Hosts, map_concurrently
 from stead.project.steps import settings
 from stead.project.steps.rollout_progress import skip_lost_hosts
 from steadlib.cli.console import say
-from steadlib.errors import ConflictError, InputError, NotFoundError, ServiceError, SteadError
+from steadlib.errors import (
+    ConflictError,
+    ErrorCode,
+    InputError,
+    NotFoundError,
+    ServiceError,
+    SteadError,
+)
 from steadlib.polling import poll_until
+from steadlib.schedules.schedule import read_duration
 from supervisor.base.control.progress import WarningEvent, get_event
 from supervisor.cli.rollout_progress import show_progress
 from supervisor.model.messages.deploy import GetRollout, ListRollouts, RolloutState, StartRollout
-from supervisor.model.messages.service import LoadOptions, LoadService, StartService, UnloadService
+from supervisor.model.messages.service import (
+    AwaitOutcome,
+    LoadOptions,
+    LoadService,
+    StartService,
+    UnloadService,
+)
 from supervisor.model.messages.service_status import GetStatus, ServiceRow
 from supervisor.model.spec.spec import JobMode
 
@@ -208,6 +222,29 @@ def await_ready(hosts: Hosts) -> None:
         hosts.snapshots.clear()
 
 
+def await_outcome(hosts: Hosts) -> None:
+    """Wait through the health-check period wherever no rollout has proved the application."""
+    project = hosts.project
+    period_s = read_duration(project.health_check_period, PROJECT_FILE)
+    request = AwaitOutcome(services=[project.service], period_s=period_s, wait_s=START_TIMEOUT_S)
+
+    def is_unproven(host: Host) -> bool:
+        row = host.services[project.service]
+        has_failed = row.failures or any(process.failures for process in row.processes or ())
+        return host.has_started_application or bool(has_failed)
+
+    def wait(host: Host) -> None:
+        try:
+            host.send(request, told=host.say)
+        except SteadError as error:
+            if error.error_code != ErrorCode.UNKNOWN_COMMAND:  # An older host cannot tell.
+                raise
+
+    running = [host for host in hosts.configured if host in hosts.running]
+    with explain_failure(hosts):
+        map_concurrently(list(filter(is_unproven, running)), wait)
+
+
 def build_load_request(
     hosts: Hosts, ident: str, binds: Sequence[str], options: Sequence[str]
 ) -> LoadService:
@@ -357,6 +394,7 @@ def apply_load_options(hosts: Hosts, options: tuple[str, ...]) -> None:
         row = host.services[service]
         reload_options = desired_state.build_reload_options(old, new)
         request = build_load_request(hosts, row.ident or "", row.binds, reload_options)
+        host.has_started_application = True
         host.send(replace(request, force=True, wait_s=wait_s))
 
     # Record both sets of options, so that the next command can finish an interrupted change.
@@ -467,6 +505,7 @@ def start_on_host(
             host.say(message)
 
     host.say(f"starting {hosts.project.service}")
+    host.has_started_application = True
     try:
         settings.start_and_supply_missing_values(
             hosts, host, lambda: host.send(request, told=show_slow_start)
@@ -625,12 +664,16 @@ def explain_failure(hosts: Hosts) -> Iterator[None]:
             lines = read_failure_log(hosts, find_failed_host(hosts, rows))
         summary = str(error.data.get("summary") or error.cause)
         messages = [summary if lines else error.cause, *lines]
+        if process := error.data.get("process"):
+            messages = [f"process {process} {error.cause}"]
         # Redact secrets, because the output may end up in a CI log.
         headline, *lines = hosts.data_host.call(HideSecrets(group=project.group, texts=messages))
         cause = "\n".join([headline, *(f"  | {line}" for line in lines if line not in headline)])
         missing_variable = MISSING_VARIABLE.search(headline)
         if missing_variable:
             next_step = f"{project.format_command('set')} {missing_variable['name']}"
+        elif process:
+            next_step = f"{project.format_command('logs')} --process {process}"
         else:
             next_step = project.format_command("logs") + (" --failed" if lines else "")
         failure = ServiceError(

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import time
-from collections.abc import Mapping
+from collections.abc import Collection, Mapping, Sequence
 from contextlib import suppress
 from typing import Final
 
@@ -11,6 +11,7 @@ from msgspec import UNSET
 
 from stead.project import site_rules
 from stead.project.agent_protocol.operations import (
+    DescribePackage,
     GetInventory,
     ProbeCertificate,
     ProbeDomain,
@@ -20,12 +21,13 @@ from stead.project.agent_protocol.replies import SiteResponse
 from stead.project.configuration.project_file import PROJECT_FILE
 from stead.project.confirmation import confirm_plan
 from stead.project.differences import plan_proxy
+from stead.project.endpoints import Endpoint, list_port_endpoints
 from stead.project.hosts import Host, Hosts, map_concurrently
 from stead.project.outside_check import OutsideCheck
 from stead.project.steps import authority, settings, tls_keys
 from steadlib import legacy_text
 from steadlib.cli.console import say, warn
-from steadlib.errors import ConflictError, ServiceError, UnavailableError
+from steadlib.errors import ConflictError, NotFoundError, ServiceError, UnavailableError
 from steadlib.polling import poll_until
 from supervisor.model.groups.web_table import read_string_list
 from supervisor.model.messages.certificate import (
@@ -35,7 +37,6 @@ from supervisor.model.messages.certificate import (
 )
 from supervisor.model.projects.checks import Check
 from supervisor.model.projects.services import WEB_SERVER
-from supervisor.model.verdict import Level
 
 PROXY_GROUP: Final = authority.PROXY_GROUP
 CERTIFICATE_TIMEOUT_S: Final = 120.0
@@ -79,10 +80,9 @@ def change_rules(hosts: Hosts, changes: Mapping[str, object]) -> None:
         settings.apply_config(hosts, hosts.configured[0], PROXY_GROUP, table)
 
 
-def await_addresses(hosts: Hosts) -> list[str]:
-    """Wait until every host responds for the project's domains, then return their URLs."""
+def await_domains(hosts: Hosts) -> None:
+    """Wait until every host responds for the project's domains."""
     project = hosts.project
-    urls: list[str] = []
     for domain in (name for name in project.domains if "*" not in name):
         uses_tls = project.certificate_authority != "none"
         if uses_tls:
@@ -93,34 +93,29 @@ def await_addresses(hosts: Hosts) -> list[str]:
             hosts.configured if serves_home_page(hosts) else [],
             lambda host: await_response(hosts, host, domain, uses_tls=uses_tls),  # noqa: B023
         )
-        scheme = "https" if uses_tls else "http"
-        urls.append(f"{scheme}://{domain}")
-    return urls
 
 
-def visit_site(hosts: Hosts, domains: Mapping[str, bool], timeout_s: float) -> list[Check]:
-    """Visit the site from this machine. `domains` maps each domain to whether it has HTTPS."""
-    if not domains:
-        return []
+def list_endpoints(hosts: Hosts, secured: Collection[str]) -> list[Endpoint]:
+    """Return the domains, of which `secured` have HTTPS, or else the application's own port."""
+    project = hosts.project
+    if project.domains:
+        return [Endpoint(name, has_tls=name in secured) for name in project.domains]
+    for host in hosts.running:
+        if release := host.services[project.service].release:
+            with suppress(NotFoundError):  # The host may still be installing the release.
+                config = settings.read_applied_config(host, project.group)
+                return list_port_endpoints(project, host.call(DescribePackage(release)), config)
+    return []
+
+
+def visit_site(hosts: Hosts, endpoints: Sequence[Endpoint], timeout_s: float) -> list[Check]:
+    """Visit the project's endpoints from this machine."""
     judges_page = (
         hosts.project.checks_home_page
         and serves_home_page(hosts)
         and not read_rules(hosts).get(site_rules.MAINTENANCE_KEY)
     )
-    return OutsideCheck(hosts, domains, judges_page=judges_page, timeout_s=timeout_s).run()
-
-
-def require_visitors_served(hosts: Hosts) -> None:
-    """Raise ServiceError if a visit from this machine fails, and warn if one proves nothing."""
-    project = hosts.project
-    domains = dict.fromkeys(project.domains, project.certificate_authority != "none")
-    checks = visit_site(hosts, domains, PROBE_TIMEOUT_S)
-    failure = next((check for check in checks if check.result is Level.FAILED), None)
-    for check in checks:
-        if check.result is not Level.PASSED and check is not failure:
-            warn(f"{check.result}: {check.summary}")
-    if failure is not None:
-        raise ServiceError(project.service, f"is deployed, but {failure.saw}", next=failure.remedy)
+    return OutsideCheck(hosts, endpoints, judges_page=judges_page, timeout_s=timeout_s).run()
 
 
 def list_certificates(host: Host) -> dict[str, CertificateRow]:

@@ -24,7 +24,7 @@ from steadlib.cli import declare
 from steadlib.cli.console import say, show_json, warn
 from steadlib.cli.duration import describe_duration
 from steadlib.cli.options import json_option, root_option
-from steadlib.errors import ConflictError, SteadError, UnavailableError
+from steadlib.errors import ConflictError, ErrorCode, SteadError, UnavailableError
 from steadlib.linux.program import run_program
 from supervisor.base import clock
 from supervisor.base.control import client
@@ -95,7 +95,7 @@ async def switch_version(root: Root, program: str, *, wait_s: float) -> VersionC
     """Make the holder exec another Python interpreter, and wait for the new supervisor.
 
     Raise ServiceError or FormatError if the holder rejects the new version, which changes nothing.
-    Raise ConflictError if the new version is not ready within `wait_s` seconds.
+    Raise UnavailableError if the new version is not ready within `wait_s` seconds.
     """
     settings = Settings(root=root)
     started_at = clock.now()
@@ -113,7 +113,7 @@ async def switch_version(root: Root, program: str, *, wait_s: float) -> VersionC
     )
     new_supervisor = await _wait_for_new_supervisor(settings, old_pid, started_at + wait_s)
     if new_supervisor is None:
-        raise ConflictError(
+        raise UnavailableError(
             f"supervisor of {root.path}",
             f"is not responding after {wait_s:g} s; the holder is running {version}, and "
             "services keep running",
@@ -121,6 +121,7 @@ async def switch_version(root: Root, program: str, *, wait_s: float) -> VersionC
                 "check the supervisor's log; to roll back, run `stead sup upgrade` from the "
                 "previous version"
             ),
+            error_code=ErrorCode.CHANGE_UNCONFIRMED,
         )
     return VersionChange(
         old_version=old_holder.stead_version or "an older version",

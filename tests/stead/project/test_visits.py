@@ -8,6 +8,8 @@ from unittest.mock import Mock
 import pytest
 
 from stead.project import outside_check, visitor
+from stead.project.agent_protocol.replies import Package
+from stead.project.endpoints import Endpoint, list_port_endpoints
 from stead.project.ssh_transport.ssh import Ssh
 from tests.support.projects.project_files import parse_project
 
@@ -47,7 +49,10 @@ def check_site(address="127.0.0.1", settings="", domains=DOMAINS):
     hosts = SimpleNamespace(
         project=parse_project(settings), configured=[host], get_recorded_login=lambda _: "web1"
     )
-    checks = outside_check.OutsideCheck(hosts, domains, judges_page=True, timeout_s=30).run()
+    host.ssh.login.host = "web1"
+    endpoints = [Endpoint(name, has_tls=has_tls) for name, has_tls in domains.items()]
+    endpoints = endpoints or [Endpoint("web1", visitor.PORTS["http"])]
+    checks = outside_check.OutsideCheck(hosts, endpoints, judges_page=True, timeout_s=30).run()
     return [f"{item.kind} {item.result}" for item in checks]
 
 
@@ -81,6 +86,38 @@ def test_a_closed_port_fails_only_if_visitors_take_the_same_route(pages):
         "site passed",
         "port unverified",
     ]
+
+
+@pytest.mark.parametrize(
+    ("address", "settings", "status", "expected"),
+    [
+        ("127.0.0.1", "", 200, ["site passed"]),
+        ("127.0.0.1", "", 500, ["site failed"]),
+        ("127.0.0.1", "", 0, ["site passed"]),  # The response is not HTTP.
+        (CLOSED_ADDRESS, "", 200, ["port unverified"]),
+        (CLOSED_ADDRESS, 'publish = ["0.0.0.0/0"]', 200, ["port failed"]),
+        (CLOSED_ADDRESS, 'publish = ["10.0.0.0/8"]', 200, ["port unverified"]),
+        (CLOSED_ADDRESS, "check-from-outside = false", 200, []),
+    ],
+)
+def test_a_site_without_a_domain_is_visited_at_its_port(pages, address, settings, status, expected):
+    pages["/"] = status
+    assert check_site(address, settings, domains={}) == expected
+
+
+@pytest.mark.parametrize(
+    ("exports", "applied", "ports"),
+    [
+        ({"port": "http.port"}, {}, {8000}),
+        ({"port": "http.port"}, {"http": {"port": 8001}}, {8001}),
+        ({"port": "http.port"}, {"host": "127.0.0.1"}, set()),
+        ({}, {}, set()),
+    ],
+)
+def test_only_an_exported_port_beyond_loopback_is_an_endpoint(exports, applied, ports):
+    package = Package(exports=exports, defaults={"http": {"port": 8000}})
+    endpoints = list_port_endpoints(parse_project(""), package, applied)
+    assert {endpoint.port for endpoint in endpoints} == ports
 
 
 def test_a_protected_site_must_ask_for_its_password(pages):

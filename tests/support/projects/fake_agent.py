@@ -171,4 +171,4 @@ class FakeAgent:
 
     def describe(self, row):
         release = self.ring.release if row.service == "shop" else row.release
-        return replace(row, release=release, isolation=[])
+        return replace(row, release=release, isolation=[], desired="up", ready=True)
