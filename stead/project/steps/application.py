@@ -50,6 +50,7 @@ from steadlib.polling import poll_until
 from steadlib.schedules.schedule import read_duration
 from supervisor.base.control.progress import WarningEvent, get_event
 from supervisor.cli.rollout_progress import show_progress
+from supervisor.model.lifecycle.events import TRIAL_S
 from supervisor.model.messages.deploy import GetRollout, ListRollouts, RolloutState, StartRollout
 from supervisor.model.messages.service import (
     AwaitOutcome,
@@ -226,6 +227,9 @@ def await_outcome(hosts: Hosts) -> None:
     """Wait through the health-check period wherever no rollout has proved the application."""
     project = hosts.project
     period_s = read_duration(project.health_check_period, PROJECT_FILE)
+    rows = [host.services[project.service] for host in hosts.running]
+    if any(not process.schedule for row in rows for process in row.processes or ()):
+        period_s = max(period_s, TRIAL_S)  # No visit shows whether a worker works.
     request = AwaitOutcome(services=[project.service], period_s=period_s, wait_s=START_TIMEOUT_S)
 
     def is_unproven(host: Host) -> bool:

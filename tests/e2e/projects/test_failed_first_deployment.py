@@ -71,7 +71,7 @@ def test_failed_first_deployment_is_repairable_and_rollout_continues_after_ctrl_
 
 def test_first_deployment_fails_until_its_worker_stays_up(ann: Laptop, lab: Lab) -> None:
     (host,) = lab.boot(1)
-    ann.create("greeter", 'healthy-for = "5s"\nbackup-at = "never"\n')
+    ann.create("greeter", 'healthy-for = "1s"\nbackup-at = "never"\n')
     worker = "[process.worker]\nrun = \"exec perl -e 'sleep 3; die qq(no broker)'\"\n\n"
     ann.commit("habitat/plan.toml", "[service]", f"{worker}[service]")
     assert "no broker" in ann.stead("up", f"--host={host}", code=Exit.SERVICE_FAILED)
