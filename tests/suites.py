@@ -41,7 +41,8 @@ SUITES = {
             *("sim", "steadlib", "stead", "e2e/test_tutorials.py"),
             *name_files("", "forked", "macos", "packaging", "performance_page", "rules", "suites"),
             name_files("supervisor/", "idle")[0] + "::test_an_idle_project_host_runs_few_callbacks",
-            "supervisor/test_waiting_commands.py::test_every_waiting_command_is_accounted_for",
+            name_files("supervisor/", "waiting_commands")[0]
+            + "::test_every_waiting_command_is_accounted_for",
             "released/test_released.py::test_machine_readable_output_is_compatible_with_every_release",
             # The stored data of the other releases takes too long, and is left to `released`.
             "released/test_released.py::test_data_stored_by_a_release_is_still_readable[79fb560]",

@@ -46,6 +46,9 @@ class StateTrial(ServicePart):
         self._started_state = GoodState(release, record.spec) if release is not None else None
         self.last_rollback: LocalRollback | None = None
 
+    def forget_rollback(self) -> None:
+        self.last_rollback = None
+
     def record_started(self, release: Ident) -> None:
         """Record that the service is starting with this release and the current spec."""
         self._started_state = GoodState(release, self._service.spec.render())

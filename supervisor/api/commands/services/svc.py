@@ -171,7 +171,7 @@ def load_admitted(
     """
     refuse_while_stopping(host)
     if (service := host.services.get(spec.name)) is not None:
-        service.state_trial.last_rollback = None
+        service.state_trial.forget_rollback()
     if package is None:
         host.specs.write(spec)
         reconcile_all(host)

@@ -99,7 +99,9 @@ class StartWatch:
             return outcome
 
         await wait_for_service(host, observe, wait_s, say, awaits_outcome=self._awaits_outcome)
-        return build_row(service)
+        row = build_row(service)
+        # Scripts may read this key, which a start had while it ended before the first health check.
+        return replace(row, awaits=row.awaits or "")
 
     def _observe(self) -> ChangeOutcome:
         service = self._service
