@@ -40,7 +40,7 @@ from supervisor.api.habitat import state_import
 from supervisor.api.host import Host
 from supervisor.api.parts import create_parts
 from supervisor.api.successor import hand_over
-from supervisor.base import exit_watchdog
+from supervisor.base import clock, exit_watchdog
 from supervisor.base.control.server import ControlServer
 from supervisor.base.journal import boot_marker
 from supervisor.base.journal.json_stderr import speak_json
@@ -71,6 +71,7 @@ from supervisor.model.secrets.sources import Sources
 from supervisor.model.settings import Settings, get_own_version
 from supervisor.model.storage.kept_configs import read_kept
 from supervisor.model.storage.spec_store import SpecDir
+from supervisor.model.timeline.core.entry import EntryCode, EntryKind
 from supervisor.monitoring.timeline_recorder import Recorder
 from supervisor.ring.admission.visitors import ConnectionDispatcher
 from supervisor.ring.keyfiles import load_initial_keyring
@@ -134,7 +135,9 @@ async def supervise(settings: Settings) -> None:
 async def adopt_and_start_services(host: Host) -> None:
     """Adopt the holder's processes, then start the other services that should run."""
     holder_info = await host.holder.hello()
-    boot_marker.record_start(host.journal, holder_info.boot_id)
+    if boot_marker.record_start(host.journal, holder_info.boot_id):
+        text = "has booted after a crash or a power failure"
+        host.local_timeline.record(clock.wall(), EntryKind.MEMBERSHIP, text, code=EntryCode.PROBLEM)
     host.leases.resume()
     processes = await host.holder.list()
     # Look for a previous Habitat run. Habitat cannot have been running if the holder has processes.

@@ -570,7 +570,7 @@ class Service:
     def serving(self) -> bool:
         """Whether other services may bind to this one.
 
-        An adopted process keeps its published state until its first health check.
+        An adopted process keeps its published state until its health checks reach a verdict.
         """
         machine = self.machine
         if self.out_of_rotation_reason or self.host.traffic is Traffic.NONE:
@@ -596,7 +596,7 @@ class Service:
         return (
             self.run.is_adopted
             and self.machine.state is ServiceState.READY
-            and self.machine.last_check is None
+            and self.machine.health is ServiceHealth.UNKNOWN
         )
 
     @property

@@ -95,6 +95,17 @@ def test_stop_command_and_shutdown_are_separate_events(fleet):
     assert [event["hosts"] for event in events if event["kind"] == "stop"] == [["h1"], ["h2"]]
 
 
+def test_start_after_a_power_failure_is_not_merged_with_an_earlier_one(fleet):
+    a, b, c = fleet.hosts
+    run(a, "svc", "restart", "web")
+    b.power_off()
+    b.power_on()
+    fleet.until_serving()
+    fleet.wait(3)
+    events = json.loads(run(c, "events", "--json"))
+    assert [event["hosts"] for event in events if event["kind"] == "start"][-2:] == [["h1"], ["h2"]]
+
+
 def test_clients_that_do_not_name_the_leader_still_take_turns(fleet):
     start_clients(fleet, "{{#with bind.db}}{{#each members}}{{sys.ip}} {{/each}}{{/with}}")
     run(find_leader(fleet), "svc", "stop", "web")
@@ -182,3 +193,26 @@ def test_lease_is_resumed_only_by_the_supervisor_that_follows_the_upgrade(fleet)
     leader.kill_supervisor()
     fleet.wait(5)
     assert not read_leader(leader)
+
+
+@pytest.mark.parametrize("is_first_check_failing", [False, True])
+def test_service_with_a_secret_serves_throughout_an_upgrade(tmp_path, is_first_check_failing):
+    """The new supervisor has yet to read the secret, and knows no earlier health checks."""
+    (flag := tmp_path / "healthy").touch()
+    failures = 3 if is_first_check_failing else 1
+    health = f"[health]\nexec = 'test -e {flag}'\ninterval_s = 5\nfailures = {failures}\n"
+    with simulated_fleet(tmp_path) as fleet:
+        fleet.publish("t/web/1", {"service.toml": health})
+        fleet.load("t/web")
+        a, b = fleet.add_hosts(2)
+        fleet.wait(5)
+        a.stead("config", "apply", "--secret", GROUP, "password", "--for=h1,h2", stdin="second")
+        fleet.until_serving(password="second")
+        starts = list_events(a, "start")
+        a.upgrade()
+        fleet.until("the supervisor has exited", lambda: not a.is_up)
+        if is_first_check_failing:
+            flag.unlink()
+            fleet.world.after(3, flag.touch)
+        assert not fleet.wait_for(lambda: len(b.internals.census.serving_members(GROUP)) < 2, 15)
+        assert list_events(a, "start") == starts

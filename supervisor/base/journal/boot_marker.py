@@ -16,14 +16,14 @@ from supervisor.base.journal.history import SUPERVISOR_SUBJECT
 from supervisor.base.journal.writer import Journal
 
 
-def record_start(journal: Journal, boot_id: str) -> None:
-    """Store the boot ID, and write a journal line if the previous boot had no clean shutdown."""
+def record_start(journal: Journal, boot_id: str) -> bool:
+    """Store the boot ID. If the previous boot had no clean shutdown, log that and return True."""
     marker = _marker_path(journal)
     previous_id = ""
     with suppress(OSError):
         previous_id = marker.read_text(errors="replace")
     if previous_id == boot_id:
-        return
+        return False
     if previous_id:
         message = (
             "the host did not shut down cleanly (for example, a power failure); "
@@ -32,6 +32,7 @@ def record_start(journal: Journal, boot_id: str) -> None:
         journal.write("supervisor", SUPERVISOR_SUBJECT, message, level="warning")
     with suppress(SteadError, OSError):  # A full disk must not prevent services from starting.
         write_atomic(marker, boot_id.encode(), mode=0o600)
+    return bool(previous_id)
 
 
 def record_shutdown(journal: Journal) -> None:

@@ -488,7 +488,8 @@ def explain_unsatisfied_bind(census: Census, bind: Bind, exports: Sequence[str])
     the required values.
     """
     serving = census.serving_members(bind.group)
-    if not census.reachable_members(bind.group):
+    loaded = (*census.members(bind.group), *census.inactive.get(bind.group, ()))
+    if not any(member.is_reachable and member.state != "down" for member in loaded):
         return f"bind {bind.name}: no host runs {bind.group}"
     if not serving:
         return f"bind {bind.name}: no ready member of {bind.group}"

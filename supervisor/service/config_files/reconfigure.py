@@ -316,6 +316,9 @@ class Reconfiguration(ServicePart):
             # The old configuration or a former leader may keep the process from becoming ready.
             reason = "the configuration changed before the service was ready"
             return restart_or_reload.FileVerdict(FileAction.RESTART, reason)
+        if groups := [group for group, leader in leaders.items() if leader]:
+            reason = f"{groups[0]} has a new leader: {verdict.reason}"
+            return restart_or_reload.FileVerdict(verdict.action, reason)
         return verdict
 
     def _is_new_config(self, rendering: Rendering) -> bool:

@@ -33,6 +33,7 @@ from supervisor.model.lifecycle.probes import (
 from supervisor.model.template_rendering.core.context import reads_peers
 from supervisor.model.template_rendering.release import build_web_table, configure_newest
 from supervisor.model.template_rendering.rendering import build_context, refresh_context
+from supervisor.model.template_rendering.secret_values import SecretsUnreadError
 from supervisor.service.interfaces import ServiceForHealthChecks, ServicePart
 from supervisor.service.run import probe
 from supervisor.service.run.port_owner_lookup import PortOwnerLookup
@@ -193,7 +194,11 @@ class ServiceMonitor(ServicePart):
             return ProbeResult(check, f"the {service_probe.target} hook {outcome.reason}")
         try:
             kind = service_probe.kind
-            target = self._render_target(service_probe)
+            try:
+                target = self._render_target(service_probe)
+            except SecretsUnreadError as error:  # The process has just been adopted.
+                await self._service.host.secrets.read(error.missing)
+                target = self._render_target(service_probe)
             run_command = self._service.hooks.run_command
             source = self._source_address
 

@@ -149,7 +149,7 @@ def folded(entries: Iterable[Entry]) -> list[MergedEvent]:
     """Merge identical events from several hosts into rows, oldest first.
 
     A row never spans two rollouts, and merging never reorders a service's events on one host.
-    Nor does it move a stop ahead of the command or the shutdown that has caused it.
+    Nor does it move a start or stop ahead of the command, boot or shutdown that has caused it.
     """
     rows: list[MergedEvent] = []
     last_row_by_event: dict[object, int] = {}  # These dictionaries hold indexes into `rows`.
@@ -164,7 +164,7 @@ def folded(entries: Iterable[Entry]) -> list[MergedEvent]:
         # An entry has no rollout ID if it occurred outside a rollout or an older version wrote it.
         if not entry.rollout:
             boundary = max(boundary, last_rollout_row_by_group.get(entry.group, -1))
-        if entry.kind == EntryKind.STOP:
+        if entry.kind in (EntryKind.START, EntryKind.STOP):
             boundary = max(boundary, last_cause_by_host.get(entry.host, -1))
         # The index -1 means that there is no such row, so a new row is started.
         if index <= boundary or entry.at - rows[index]["until"] > MERGE_WINDOW_S:
