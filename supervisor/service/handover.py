@@ -72,7 +72,7 @@ class Handover:
             return event
         if postponed is not None:
             self._postponed = None
-            return postponed if is_stop_postponed else event
+            return replace(postponed, is_fencing=event.is_fencing) if is_stop_postponed else event
         is_planned = event.event is Event.WANTED_DOWN or event.hands_over
         if not (is_planned and service.serving and self.begin(event.reason)):
             return event

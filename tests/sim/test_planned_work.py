@@ -1,10 +1,13 @@
 """Test what the clients of a leader see of handovers, stops and upgrades."""
 
 import json
+from contextlib import contextmanager
+from itertools import pairwise
 
 import pytest
 
 from supervisor.cli.fleet import all_hosts
+from supervisor.model.lifecycle.drain import FENCING_DRAIN_S
 from tests.support.sim.fleet.fleet import simulated_fleet
 from tests.support.sim.fleet.operator import GROUP
 from tests.support.sim.fleet.planned_work import (
@@ -15,22 +18,28 @@ from tests.support.sim.fleet.planned_work import (
     load_clients,
     read_leader,
 )
-from tests.support.sim.fleet.service import BOUND
-from tests.support.supervisor.real_supervisor import RECONFIGURE
+from tests.support.sim.fleet.service import BOUND, PACKAGE, extend_config
+from tests.support.supervisor.real_supervisor import RECONFIGURE, RUN
 
 pytestmark = pytest.mark.simulation
 
 
-@pytest.fixture
-def fleet(tmp_path):
-    with simulated_fleet(tmp_path) as fleet:
-        fleet.publish("t/web/1")
-        fleet.load("t/web", strategy="rolling", topology="leader")
+@contextmanager
+def start_group(directory, files=None, **options):
+    with simulated_fleet(directory) as fleet:
+        fleet.publish("t/web/1", files)
+        fleet.load("t/web", strategy="rolling", topology="leader", **options)
         fleet.add_hosts(3)
         fleet.wait(5)
         run(fleet.hosts[0], "lease", "electorate", GROUP, "h1", "h2", "h3")
         fleet.until_serving()
         fleet.wait(3)  # All hosts learn that the members serve.
+        yield fleet
+
+
+@pytest.fixture
+def fleet(tmp_path):
+    with start_group(tmp_path) as fleet:
         yield fleet
 
 
@@ -216,3 +225,38 @@ def test_service_with_a_secret_serves_throughout_an_upgrade(tmp_path, is_first_c
             fleet.world.after(3, flag.touch)
         assert not fleet.wait_for(lambda: len(b.internals.census.serving_members(GROUP)) < 2, 15)
         assert list_events(a, "start") == starts
+
+
+ROLE = extend_config(leads="{{svc.me.leader}}")
+LONG_DRAIN = {"service.toml": PACKAGE["service.toml"] + "[drain]\nwait_s = 25\ntimeout_s = 60\n"}
+
+
+@pytest.mark.parametrize("work", [("svc", "stop", "web"), ("lease", "step-down", GROUP)])
+def test_former_leader_does_not_act_as_one_during_a_long_drain(tmp_path, work):
+    with start_group(tmp_path, ROLE | LONG_DRAIN) as fleet:
+        leader = find_leader(fleet)
+        process, began_at = leader.process(), fleet.now
+        run(leader, *work)
+        fleet.until("the former leader stops", lambda: process.ended_at)
+        assert process.ended_at - began_at <= FENCING_DRAIN_S
+
+
+def test_leader_that_does_not_hand_over_keeps_its_lease_while_it_drains(tmp_path):
+    with start_group(tmp_path, ROLE | LONG_DRAIN) as fleet:
+        leader = find_leader(fleet)
+        run(leader, "lease", "pin", GROUP, leader.name)
+        leader.send_command("stop", name="web", wait_s=0)
+        fleet.until("the lease is released", lambda: read_leader(leader) != leader.name)
+        assert leader.process() is None
+
+
+def test_handover_does_not_restart_the_members_that_wait_for_their_turns(tmp_path):
+    """A bind restarts the service, whereas a new leader only reloads it."""
+    files = ROLE | {"hooks/reconfigure": RECONFIGURE, "hooks/run": f"{RUN}# {BOUND}\n"}
+    with start_group(tmp_path, files, binds=["db:db.default"], binding_mode="relaxed") as fleet:
+        first = min(fleet.hosts, key=lambda host: host.internals.sys.member_id)
+        run(first, "lease", "promote", GROUP, first.name)
+        first.load(fleet.publish("t/db/1"))
+        fleet.until_serving(db=f"{first.address[0]} ")
+        starts = sorted(host.process().started_at for host in fleet.hosts)
+        assert all(later - earlier >= 10 for earlier, later in pairwise(starts))

@@ -670,4 +670,5 @@ def build_local_candidate(service: Service | None) -> LeaderCandidate | None:
         should_run=should_run,
         health=service.machine.health,
         is_job=service.job is not None,
+        holds_lease=service.handover.is_leader,
     )

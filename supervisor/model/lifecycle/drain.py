@@ -37,6 +37,8 @@ from steadlib.limits import DRAIN_MAX_S, DRAIN_TIMEOUT_S
 from supervisor.model.lifecycle.events import ServicePlan
 
 DRAIN_POLL_S: Final = 1.0  # The interval between runs of the `drained` hook.
+# The limit for a process that still acts as the leader, while its successor is taking over.
+FENCING_DRAIN_S: Final = 5.0
 
 
 class DrainStep(StrEnum):
@@ -101,14 +103,21 @@ class Drain(Struct, frozen=True, kw_only=True):
 
 
 def plan_drain(
-    plan: ServicePlan, *, was_ready: bool, propagation_s: float, now: float
+    plan: ServicePlan,
+    *,
+    was_ready: bool,
+    propagation_s: float,
+    now: float,
+    is_fencing: bool = False,
 ) -> Drain | None:
     """Start a drain, or return None if no step applies.
 
     `propagation_s` is the time that other hosts need to learn of the stop. It is used if the plan
-    sets no drain time.
+    sets no drain time. `is_fencing` cuts the drain of a former leader short.
     """
     wait_s = propagation_s if plan.drain_s is None else plan.drain_s
+    if is_fencing:
+        wait_s = min(wait_s, propagation_s)
     applies = {
         DrainStep.DEREGISTER: was_ready and plan.balancer,
         DrainStep.PRE_STOP: plan.pre_stop,
@@ -122,6 +131,8 @@ def plan_drain(
     timeout_s = max(plan.drain_timeout_s, wait_s)
     if applies[DrainStep.DEREGISTER]:
         timeout_s += plan.deregister_s
+    if is_fencing:
+        timeout_s = min(timeout_s, FENCING_DRAIN_S)
     return Drain(
         remaining_steps=steps,
         wait_s=wait_s,

@@ -150,6 +150,8 @@ class ServiceEvent(Struct, frozen=True, kw_only=True):
     # For RESTART, whether an old instance is handling the requests.
     old_instance_serves: bool = False
     hands_over: bool = False  # For RESTART, whether a leader first gives its lease to a successor.
+    # For WANTED_DOWN and RESTART, whether the process acts as the leader without holding the lease.
+    is_fencing: bool = False
 
 
 class QueuedEvent(Struct, frozen=True):

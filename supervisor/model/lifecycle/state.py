@@ -653,6 +653,7 @@ class StateMachine:
             self.plan,
             was_ready=self.state is ServiceState.READY,
             propagation_s=event.propagation_s,
+            is_fencing=event.is_fencing,
             now=self.now,
         )
         if self.drain is None:

@@ -96,10 +96,26 @@ class Reconfiguration(ServicePart):
             and service.host.leases.token(service.spec.service_group) is None
         )
 
-    def _describe_lost_leadership(self, error: str) -> str:
-        return (
+    def _fence(self, error: str) -> ServiceEvent:
+        """Return the event that restarts a former leader which cannot be told of its new role."""
+        reason = (
             f"this host is no longer the leader of {self._service.spec.service_group}, and the "
             f"service could not be reconfigured: {error}"
+        )
+        return ServiceEvent(event=Event.RESTART, reason=reason, is_fencing=True)
+
+    def _may_hand_over(self, rendering: Rendering) -> bool:
+        """Return whether a leader gives up its lease before it restarts with these files.
+
+        It does not if it restarts in order to become the leader. Nor does it while other members
+        wait for their turns, because a new leader could restart all of them at once.
+        """
+        service = self._service
+        members = service.host.census.reachable_members(service.spec.service_group)
+        return (
+            rendering.term == service.records.current.run.term
+            and service.turn.report.step in (TurnStep.ACTIVE, TurnStep.ROLLOUT)
+            and not any(member.turn and member.turn.step is TurnStep.WAITING for member in members)
         )
 
     async def rerender(self) -> ServiceEvent | None:
@@ -139,15 +155,15 @@ class Reconfiguration(ServicePart):
                 service.configuration.write_files(prepared, rendering)
         except (SteadError, OSError) as error:
             return self._on_render_error(error)
+        is_fencing = self.has_lost_leadership and changes_own_leader(service, rendering)
         service.run.set_release(prepared, rendering)
-        return self._apply_verdict(verdict, rendering, previous=applied)
+        return self._apply_verdict(verdict, rendering, previous=applied, is_fencing=is_fencing)
 
     def _on_render_error(self, error: Exception) -> ServiceEvent | None:
         """Keep the current files, unless they tell a former leader that it still leads."""
         service = self._service
         if self.has_lost_leadership:
-            reason = self._describe_lost_leadership(str(error))
-            return ServiceEvent(event=Event.RESTART, reason=reason)
+            return self._fence(str(error))
         self.delay.cancel()
         self._release_turn_request()
         service.configuration.record_render_error(error)
@@ -230,6 +246,7 @@ class Reconfiguration(ServicePart):
         rendering: Rendering,
         *,
         previous: Rendering | None,
+        is_fencing: bool,
     ) -> ServiceEvent | None:
         """Record a new rendering as applied, or return the event that will apply it.
 
@@ -263,12 +280,11 @@ class Reconfiguration(ServicePart):
                 )
             case FileAction.RESTART:
                 service.config_trial.record_rollback_target()
-                # A member that restarts in order to become the leader must keep its lease.
-                keeps_role = rendering.term == service.records.current.run.term
-                step = service.turn.report.step
-                hands_over = keeps_role and step in (TurnStep.ACTIVE, TurnStep.ROLLOUT)
                 return ServiceEvent(
-                    event=Event.RESTART, reason=verdict.reason, hands_over=hands_over
+                    event=Event.RESTART,
+                    reason=verdict.reason,
+                    hands_over=self._may_hand_over(rendering),
+                    is_fencing=is_fencing,
                 )
             case FileAction.RECONFIGURE:
                 service.config_trial.record_rollback_target()
@@ -376,10 +392,7 @@ class Reconfiguration(ServicePart):
         # Ignore the result if the process has been stopped or replaced in the meantime.
         if service.run.process.start_id == start_id and service.machine.state in UP_STATES:
             if not outcome.ok and self.has_lost_leadership:
-                service.send(
-                    Event.RESTART,
-                    self._describe_lost_leadership(f"the reconfigure hook {outcome.reason}"),
-                )
+                service.post(self._fence(f"the reconfigure hook {outcome.reason}"))
                 return
             service.records.save(
                 applied=rendering.digests,

@@ -32,12 +32,15 @@ class LeaderCandidate(Struct, frozen=True, kw_only=True):
     should_run: bool = True  # Whether the service should be running on this host.
     health: ServiceHealth = ServiceHealth.UNKNOWN
     is_job: bool = False  # Whether the service is a job, which is down between runs.
+    holds_lease: bool = False
 
 
 def explain_ineligibility(candidate: LeaderCandidate | None) -> str:
     """Return the reason why the host cannot lead, or an empty string if it can."""
     if candidate is None:
         return "the service is not loaded"
+    if candidate.holds_lease and candidate.state is ServiceState.DRAINING:
+        return ""  # The process still acts as the leader, and can no longer be reconfigured.
     if not candidate.should_run:
         return "the service is stopped"
     if candidate.is_job:
