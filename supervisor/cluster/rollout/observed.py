@@ -406,6 +406,11 @@ class ObservedRollouts:
             return rollout
         return None
 
+    def must_queue_requests(self, group: ServiceGroup) -> bool:
+        """Return whether a new rollout must wait for a rollback. A halted one may never end."""
+        rollback = self.get_if_rolling_back(group)
+        return rollback is not None and not self.progress(rollback).is_rollback_halted
+
     def progress(self, rollout: Rollout) -> RolloutProgress:
         return RolloutProgress(rollout, NO_MEMBER, LocalState(), self.view(rollout.group))
 

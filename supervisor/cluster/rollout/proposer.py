@@ -378,7 +378,8 @@ class Proposer:
             )
 
         previous = self.observed.get_if_rolling_back(group)
-        if previous is not None and self.host.records.is_locked:
+        must_queue = self.observed.must_queue_requests(group)
+        if must_queue and self.host.records.is_locked:
             # The operator's signature would be gone by the time that the request starts.
             raise ConflictError(
                 f"rollout of {group}",
@@ -387,9 +388,13 @@ class Proposer:
             )
         if renew is not None and (previous is not None or is_repeat):
             target = self._identify(group, RolloutTarget(target.release, await renew()))
-        if previous is not None:
+        if previous is not None and must_queue:
             return await self._enqueue(previous, target, urgent=urgent, **options)
-        proposal = self.build_proposal(group, target, **options)
+        if previous is not None:  # The new rollout keeps the quarantine of the halted rollback.
+            previous = predict_rollback_result(
+                previous, self.observed.view(group), wall_s=clock.wall()
+            )
+        proposal = self.build_proposal(group, target, previous=previous, **options)
         return await self._start_rollout(
             dataclasses.replace(proposal, urgent=urgent or proposal.urgent),
             resubmit_request,

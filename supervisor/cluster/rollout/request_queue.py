@@ -97,7 +97,7 @@ class RequestQueue:
             request = queued_request.read(record)
             if record is None or request is None:
                 continue
-            if self._observed.get_if_rolling_back(request.group) is not None:
+            if self._observed.must_queue_requests(request.group):
                 continue
             # If this host cannot read the rollout, the rollback may still be running. This host
             # would then reject the request and delete it.
@@ -125,7 +125,7 @@ class RequestQueue:
         request = self.get_request(group)
         if record is None or request is None:
             return
-        if self._observed.get_if_rolling_back(group) is None:
+        if not self._observed.must_queue_requests(group):
             await self._start(record, request, start)
 
     async def _start(self, record: Record, request: QueuedRequest, start: StartCallback) -> None:

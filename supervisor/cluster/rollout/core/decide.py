@@ -36,6 +36,8 @@ Rolling back:
 - To see why this preserves the limit, consider the first active member. If it is reverting, it has
   counted all the others. If it is moving forward, a later member that is reverting would have had
   to see it at rest.
+- A member that has reverted but does not serve still counts as active, because the base may no
+  longer work. If that halts the rollback, a new rollout may replace it.
 - Deployment windows, canaries, budgets and an unreachable depot do not delay a rollback.
 - A stopped member does not delay the rollback. Neither do the members whose turns it blocks,
   because they still run the base and will never begin.
@@ -102,6 +104,7 @@ from supervisor.cluster.rollout.core.progress import (
     View,
     can_verify_target,
     has_withdrawn,
+    is_down_after_revert,
     is_initialized,
     is_prepared,
     is_unprepared,
@@ -702,6 +705,7 @@ def _decide_rollback(progress: RolloutProgress, position: int, me: MemberInputs)
     earlier = progress.where_not(RolloutProgress.is_at_rest) & positions_before(position)
     later = progress.where_not(RolloutProgress.is_settled) & ~positions_before(position + 1)
     possibly_active = (earlier | later) & ~progress.blocked_positions
+    possibly_active |= progress.where(is_down_after_revert)
     if possibly_active.bit_count() < progress.max_unavailable or not me.serving:
         return RolloutDecision(RolloutAction.REVERT, reason)
     names = _format_names(progress, possibly_active, ROLLBACK_BLOCKERS_SHOWN)

@@ -261,6 +261,14 @@ class RolloutProgress:
         return self.is_rolling_back or bool(self.where(has_seen_rollback))
 
     @property
+    def is_rollback_halted(self) -> bool:
+        """Whether the base has failed on so many members that no serving one may revert."""
+        is_unfinished = bool(self.where_not(RolloutProgress.is_settled))
+        return (
+            is_unfinished and self.where(is_down_after_revert).bit_count() >= self.max_unavailable
+        )
+
+    @property
     def must_close_as_rollback(self) -> bool:
         """Whether a rollout that has no members left has failed and must not be handed over.
 
@@ -434,6 +442,16 @@ def can_verify_target(progress: RolloutProgress, entry: RosterEntry) -> bool:
 def was_failing(progress: RolloutProgress, entry: RosterEntry) -> bool:
     """Return whether the member was already failing when the rollout reached it."""
     return (report := progress.last_report(entry)) is not None and report.fails_with_base
+
+
+def is_down_after_revert(progress: RolloutProgress, entry: RosterEntry) -> bool:
+    """Return whether the rollback, and no failure of its own, has left the member unavailable."""
+    return (
+        (report := progress.report(entry)) is not None
+        and report.step is RolloutStep.REVERTED
+        and progress.is_reachable(entry)
+        and not (report.serving or report.failed or report.never_served or report.fails_with_base)
+    )
 
 
 def has_target(progress: RolloutProgress, entry: RosterEntry) -> bool:

@@ -36,6 +36,7 @@ from supervisor.cluster.rollout.core.progress import (
     NOT_ACKNOWLEDGED,
     RolloutProgress,
     View,
+    is_down_after_revert,
 )
 from supervisor.cluster.rollout.core.steps import (
     ACTIVE_STEPS,
@@ -243,13 +244,7 @@ def _assess_progress(progress: RolloutProgress) -> tuple[RolloutState, str, str]
     rollout = progress.rollout
     unreachable = _find_unreachable(progress)
     if progress.is_rolling_back:
-        reason = progress.describe_rollback_cause()
-        unsettled = (member for member in rollout.roster if not progress.is_settled(member))
-        blocker = unreachable or next(unsettled, None)
-        if blocker is None:
-            return RolloutState.ROLLING_BACK, reason, ""
-        reason += f"; {_describe_member(progress, blocker)}"
-        return RolloutState.ROLLING_BACK, reason, blocker.name
+        return _assess_rollback(progress)
     if progress.exceeds_failure_budget:
         return (
             RolloutState.HALTED,
@@ -276,6 +271,26 @@ def _assess_progress(progress: RolloutProgress) -> tuple[RolloutState, str, str]
             return RolloutState.ROLLING, f"{entry.name} is waiting: {reason}", host
     reason = "the rollout is finishing" if rollout.roster else "waiting for a host to join"
     return RolloutState.ROLLING, reason, ""
+
+
+def _assess_rollback(progress: RolloutProgress) -> tuple[RolloutState, str, str]:
+    rollout = progress.rollout
+    reason = progress.describe_rollback_cause()
+    if progress.is_rollback_halted:
+        name = next(progress.entries(progress.where(is_down_after_revert))).name
+        reason += (
+            f"; {name} does not serve with {rollout.base}, so the other hosts are not rolled "
+            f"back; next: correct it with stead config apply or stead rollout start, or run "
+            f"stead rollout skip {rollout.group} {shlex.quote(name)}"
+        )
+        return RolloutState.HALTED, reason, name
+    active = (member for member in rollout.roster if progress.step(member) in ACTIVE_STEPS)
+    unsettled = (member for member in rollout.roster if not progress.is_settled(member))
+    blocker = _find_unreachable(progress) or next(active, None) or next(unsettled, None)
+    if blocker is None:
+        return RolloutState.ROLLING_BACK, reason, ""
+    reason += f"; {_describe_member(progress, blocker)}"
+    return RolloutState.ROLLING_BACK, reason, blocker.name
 
 
 def _explain_prepared_member(
