@@ -35,6 +35,7 @@ from tests.support.plans.packages import (
 )
 from tests.support.plans.unprivileged_user import get_unprivileged_prefix
 from tests.support.ports import free_port
+from tests.support.released.releases import GIT
 from tests.support.seeds import scale_seeds
 from tests.support.supervisor.real_supervisor import RealSupervisor, run_supervisor
 from tests.support.waiting import until
@@ -52,10 +53,13 @@ needs_postgresql = pytest.mark.skipif(
 
 @pytest.fixture(scope="module")
 def artifact(tmp_path_factory: pytest.TempPathFactory) -> Path:
-    """Build the plan with wrappers for the host's binaries."""
     base = tmp_path_factory.mktemp("package")
     plan_dir = base / "postgresql"
     shutil.copytree(PROJECT / "plans/postgresql", plan_dir)
+    return build_with_host_binaries(plan_dir)
+
+
+def build_with_host_binaries(plan_dir: Path, **options: str) -> Path:
     # A test can create the file `stop-slowly` to delay the next shutdown.
     (plan_dir / "hooks/pre-stop").write_text(
         "#!/bin/sh\nif rm {{sh pkg.svc_var_path}}/stop-slowly 2>/dev/null; then sleep 2; fi\n"
@@ -75,7 +79,7 @@ def artifact(tmp_path_factory: pytest.TempPathFactory) -> Path:
         f'#!/bin/sh\n[ -e ../full ] && echo 0 || exec {shutil.which("stat")} "$@"\n'
     )
     (plan_dir / "bin/stat").chmod(0o755)
-    return Workshop(base).build(plan_dir).path
+    return Workshop(plan_dir.parent).build(plan_dir, **options).path
 
 
 class Cluster:
@@ -157,14 +161,12 @@ class Cluster:
         )
 
     def start(self) -> int:
-        """Start the group on empty hosts, and return its leader."""
+        """Apply a host file on all empty hosts at once, and return the leader."""
         self.declare_electorate()
-        for number in range(3):
-            self.load(number)
-        self.until(
-            "all are ready",
-            lambda: all(host.service_status("postgresql")["ready"] for host in self.hosts),
-        )
+        spec = {"ident": "acme/postgresql", "topology": "leader", "update_strategy": "rolling"}
+        (file := self.base / "host.toml").write_text(dumps({"service": {"postgresql": spec}}))
+        with ThreadPoolExecutor() as pool:
+            list(pool.map(lambda n: self.run(n, "apply", str(file), "--wait=120"), range(3)))
         return self.wait_for_new_leader(-1)
 
     def sql(self, number: int, text: str) -> str:
@@ -225,7 +227,7 @@ class Cluster:
 
 
 @contextmanager
-def start_cluster(base: Path, artifact: Path) -> Iterator[Cluster]:
+def start_cluster(base: Path, artifact: Path, **options: str) -> Iterator[Cluster]:
     """Yield a cluster in which host 0 leads, and the table `t` contains the single value 1."""
     with ExitStack() as stack:
         group = Cluster(base, [artifact], stack)
@@ -234,7 +236,9 @@ def start_cluster(base: Path, artifact: Path) -> Iterator[Cluster]:
         assert group.sql(0, CREATE_TABLE) == "1"
         group.declare_electorate()
         for host in group.hosts:
-            host.load("acme/postgresql", wait_s=0, force=host is first, topology="leader")
+            host.load(
+                "acme/postgresql", wait_s=0, force=host is first, topology="leader", **options
+            )
         group.wait_for_sum(1)
         yield group
 
@@ -612,3 +616,25 @@ def test_a_backup_is_restored_into_empty_hosts(tmp_path: Path) -> None:
         group.run(0, "config", "apply", "other", *(f"backup.{k}={v}" for k, v in settings.items()))
         group.run(0, "svc", "run-once", "other", "--process=backup", code=1)
         assert (group.hosts[0].service_status("other")["pid"], list_snapshots()) == (pid, before)
+
+
+@needs_postgresql
+@pytest.mark.long
+def test_a_cluster_of_the_released_plan_rolls_to_this_one(tmp_path: Path, artifact: Path) -> None:
+    archive = subprocess.run(
+        [*GIT, "archive", "9d43c1ec", "plans/postgresql"], capture_output=True, check=False
+    )
+    if archive.returncode != 0:
+        pytest.skip("this checkout does not have the history up to 9d43c1ec")
+    subprocess.run(["tar", "-xC", tmp_path], input=archive.stdout, check=True)
+    released = build_with_host_binaries(tmp_path / "plans/postgresql", release="20260101000001")
+    with start_cluster(tmp_path, released, strategy="rolling") as group:
+        enable_synchronous_replication(group)
+        for number in range(3):
+            package = install_archives([artifact], group.root(number), Workshop(tmp_path).keys)
+        group.run(0, "rollout", "start", GROUP, f"--release={package.ident}", "--wait=200")
+        assert group.sql(group.wait_for_new_leader(0), "INSERT INTO t VALUES (2) RETURNING n")
+        group.wait_for_sum(3)
+        for number, host in enumerate(group.hosts):
+            assert host.service_status("postgresql")["release"] == str(package.ident)
+            assert list(group.data(number).parent.glob("pgdata.*")) == []
