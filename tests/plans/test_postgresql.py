@@ -638,3 +638,30 @@ def test_a_cluster_of_the_released_plan_rolls_to_this_one(tmp_path: Path, artifa
         for number, host in enumerate(group.hosts):
             assert host.service_status("postgresql")["release"] == str(package.ident)
             assert list(group.data(number).parent.glob("pgdata.*")) == []
+
+
+@needs_postgresql
+@pytest.mark.long
+def test_a_reused_timeline_number_does_not_hide_a_divergence(
+    tmp_path: Path, artifact: Path
+) -> None:
+    """Host 2 is made to look like a leader that was lost before it had a follower."""
+    with start_cluster(tmp_path, artifact) as group:
+        enable_synchronous_replication(group)
+        term = group.hosts[0].send_command("lease status", group=GROUP)["token"] + 1
+        comment = f"COMMENT ON ROLE replication IS 'term {term}'"
+        group.administer(2, "SELECT pg_promote()", "SET synchronous_commit = local", comment)
+        group.hosts[2].send_command("stop", name="postgresql")
+        group.until(
+            "no later leader can get that term",
+            lambda: (
+                group.hosts[1].send_command("lease status", group=GROUP)["electors"][1]["promised"]
+                >= term
+            ),
+        )
+        group.run(0, "lease", "step-down", GROUP)
+        group.until("host 1 commits", lambda: group.sql(1, "INSERT INTO t VALUES (2) RETURNING n"))
+        group.administer(1, "SELECT pg_switch_wal()")  # Its location is now beyond that of host 2.
+        group.hosts[2].send_command("start", name="postgresql", wait_s=0)
+        group.wait_for_sum(3)
+        assert group.data(2).with_suffix(".diverged").exists()
