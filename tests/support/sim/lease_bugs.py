@@ -251,7 +251,7 @@ BUGS = [
     ),
     Bug(
         title="a paused holder does not notice that its lease expired",
-        seeds=range(7, 10),
+        seeds=range(30),
         target=Lease,
         name="get_held_token",
         replacement=ignore_expiry,
