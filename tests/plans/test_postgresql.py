@@ -383,7 +383,10 @@ def test_diverged_former_leader_rejoins_and_keeps_its_data(tmp_path: Path, artif
         obstacle.unlink()
         group.wait_for_sum(1)
         assert (aside / "original").exists()
-        assert not (aside / "earlier").exists()
+        # Both may have commits that the asynchronous leader acknowledged.
+        assert not (aside / "STEAD_DISPOSABLE").exists()
+        (earlier,) = aside.parent.glob("pgdata.diverged.*/earlier")
+        shutil.rmtree(earlier.parent)
 
         def is_reported() -> bool:
             incidents = group.hosts[leader].send_command("incident list")["incidents"]
@@ -664,4 +667,28 @@ def test_a_reused_timeline_number_does_not_hide_a_divergence(
         group.administer(1, "SELECT pg_switch_wal()")  # Its location is now beyond that of host 2.
         group.hosts[2].send_command("start", name="postgresql", wait_s=0)
         group.wait_for_sum(3)
-        assert group.data(2).with_suffix(".diverged").exists()
+        assert (group.data(2).with_suffix(".diverged") / "STEAD_DISPOSABLE").exists()
+
+
+@needs_postgresql
+@pytest.mark.long
+def test_followers_start_with_a_lower_connection_limit(tmp_path: Path, artifact: Path) -> None:
+    with start_cluster(tmp_path, artifact) as group:
+        group.run(0, "lease", "pin", GROUP, group.get_id(0))
+        for number, limit in ((1, "100"), (0, "50")):
+            before = group.hosts[number].service_status("postgresql")["pid"]
+            with group.root(number).user_config("postgresql").open("a") as file:
+                file.write("[settings]\nmax_connections = 50\n")
+            group.until(
+                "the server has restarted",
+                lambda n=number, pid=before: (
+                    group.hosts[n].service_status("postgresql")["pid"] != pid
+                ),
+            )
+            group.wait_for_sum(1)
+            assert group.sql(number, "SHOW max_connections") == limit
+
+        # The next leader still has the higher limit, so host 0 must raise its own again.
+        group.run(0, "lease", "pin", GROUP, group.get_id(2))
+        group.until("host 2 commits", lambda: group.sql(2, "INSERT INTO t VALUES (2) RETURNING n"))
+        group.wait_for_sum(3)

@@ -4,6 +4,11 @@
 fail() { echo "$1"; exit 2; }
 
 is_up || fail "the server does not accept connections"
+if [ -e standby.signal ] && [ -e "$var/primary-limits" ] && [ "$(read_primary_limits)" != "$(cat "$var/primary-limits")" ] &&
+  is_true "pg_is_wal_replay_paused()"; then
+  pg_ctl stop -s -W -D .
+  fail "this follower restarts, because the leader has higher limits such as max_connections"
+fi
 if [ -z "$leader" ]; then
   :
 elif [ "$role" = leader ] && [ ! -e "$var/leads" ]; then
@@ -24,7 +29,8 @@ fi
 {{#if cfg.backup.repository}}
 [ -e {{sh pkg.svc_path}}/hooks/process-backup ] || echo "STEAD_WARNING=backup.repository is set, but this package has no backup job; use plans/postgresql"
 {{/if}}
-# With synchronous replication, the old data has no acknowledged commit, so the warning lasts a day.
-[ -e "$PWD.diverged" ] || exit 0
-[ $(($(date +%s) - $(stat -c %Y "$PWD.diverged"))) -lt 86400 ] || ! is_synchronous || exit 0
-echo "STEAD_WARNING=rejoined with a copy of the leader's data; review and delete the diverged data in $PWD.diverged"
+# The warning about data without acknowledged commits lasts only a day.
+if [ -z "$(list_needed_copies)" ]; then
+  [ -e "$PWD.diverged" ] && [ $(($(date +%s) - $(stat -c %Y "$PWD.diverged"))) -lt 86400 ] || exit 0
+fi
+echo "STEAD_WARNING=rejoined with a copy of the leader's data; review and delete the diverged data in $PWD.diverged*"

@@ -129,6 +129,25 @@ has_leader_removed_wal() {
     FROM pg_ls_waldir() WHERE name ~ '^[0-9A-F]{24}$'")" = t ]
 }
 
+# Print the diverged data directories that may have the only copy of an acknowledged commit.
+list_needed_copies() {
+  for directory in "$PWD".diverged*; do
+    [ ! -e "$directory" ] || [ -e "$directory/STEAD_DISPOSABLE" ] || echo "$directory"
+  done
+}
+
+# A standby cannot run with less than its primary's value of these five parameters.
+read_primary_limits() {
+  LC_ALL=C pg_controldata . | sed -n 's/xact/transaction/; s/^\(max_[a-z_]*\) setting: */\1 /p'
+}
+raise_limits() {
+  read_primary_limits | tee "$var/primary-limits" | while read -r name needed; do
+    configured=$(postgres -C "$name" -D . -c config_file="$config/postgresql.conf") || continue
+    [ "$configured" -ge "$needed" ] || echo "$name = $needed" >>"$var/limits.conf"
+  done
+}
+identify_lease() { echo "${LEADER_TERM:-none$$} $(cat /proc/sys/kernel/random/boot_id)"; }
+
 # Print why this follower does not replicate. If a new copy of the leader's data would help, stop
 # the server. The init hook makes the copy, because only that hook has no timeout.
 repair_follower() {
@@ -141,9 +160,15 @@ repair_follower() {
     foreign) echo "this follower is not replicating, because the leader has another system identifier; $by_hand" ;;
     newer) echo "this follower is not replicating, because the leader lacks all changes of term $my_term; $by_hand" ;;
     diverged | outdated)
+      if [ "$mismatch" = diverged ] && [ "$(list_needed_copies | wc -l)" -ge 3 ]; then
+        echo "this follower has diverged again; it rejoins after you review and delete $PWD.diverged*"
+        return 0
+      fi
+      is_disposable=$(is_synchronous && ask_leader "SELECT $lossy_term <= $my_term") || true
+      rm -rf ../backup.tmp # Only a leader takes backups.
       size_kb=$(ask_leader "SELECT ($size_query)") || size_kb=$(du -sk . | cut -f 1)
       require_space "$size_kb" || return 0
-      echo "$mismatch $my_system $leader" >"$var/replace-data"
+      echo "$mismatch ${is_disposable:-f} $my_system $leader" >"$var/replace-data"
       echo "this follower's data is $mismatch, so it restarts to copy the leader's"
       pg_ctl stop -s -W -D .
       ;;
@@ -184,16 +209,23 @@ position="$term * 1e20 + (pg_last_wal_replay_lsn() - '0/0')"
 # The last 100 terms in this server's history are stored as a setting of the same role.
 terms="coalesce((SELECT substring(setting FROM '[{].*') FROM pg_roles, unnest(rolconfig) setting
   WHERE rolname = 'replication' AND setting LIKE 'stead.terms=%'), '{}')::bigint[]"
+# So is the last term whose leader may have lacked acknowledged commits when it was promoted.
+lossy_term="(SELECT split_part(setting, '=', 2)::bigint FROM pg_roles, unnest(rolconfig) setting
+  WHERE rolname = 'replication' AND setting LIKE 'stead.lossy_term=%')"
 
 record_term() {
+  is_lossy=false
+  [ "${confirmations:-0}" != 0 ] && [ ! -e "$var/accept-data-loss" ] || is_lossy=true
   sql -v ticks=5000 <<SQL
 SET statement_timeout = 0;
 $await_promotion
 SET synchronous_commit = local;
 SET default_transaction_read_only = off;
 SELECT 'CREATE ROLE replication' WHERE to_regrole('replication') IS NULL \gexec
-SELECT format('COMMENT ON ROLE replication IS ''term %s''; ALTER ROLE replication SET stead.terms = %L',
-    new_term, earlier[cardinality(earlier) - 97:] || $term || new_term)
+SELECT format('COMMENT ON ROLE replication IS ''term %s''; ALTER ROLE replication SET stead.terms = %L;
+    ALTER ROLE replication SET stead.lossy_term = %L',
+    new_term, earlier[cardinality(earlier) - 97:] || $term || new_term,
+    CASE WHEN $is_lossy THEN new_term ELSE coalesce($lossy_term, $term) END)
   FROM (SELECT greatest($term + 1, ${LEADER_TERM:-0}) AS new_term, array_remove($terms, $term) AS earlier) history \gexec
 SQL
 }

@@ -56,7 +56,12 @@ class ServiceMonitor(ServicePart):
         self._port_owner = PortOwnerLookup()
         # The start ID of the process that opened its port while the old instance was serving.
         self._listening_start_id = ""
-        self.warning = ""  # The result of the last health check, if it has passed with a warning.
+        self._warning = ""
+
+    @property
+    def warning(self) -> str:
+        """The result of the last health check, if it has passed with a warning."""
+        return self._warning
 
     def start_readiness_probe(self) -> None:
         self._start_task("readiness probe", self._poll_readiness)
@@ -84,7 +89,7 @@ class ServiceMonitor(ServicePart):
         for task in self._tasks.values():
             task.cancel()
         self._tasks.clear()
-        self.warning = ""
+        self._warning = ""
 
     def list_probe_addresses(self) -> list[tuple[str, int]]:
         """Return the local (host, port) addresses at which the probes expect the service."""
@@ -141,7 +146,7 @@ class ServiceMonitor(ServicePart):
             self._check_requested.clear()
             result = await self.run_probe_once(health_probe)
             check, machine = result.check, self._service.machine
-            self.warning = result.reason if check is Check.WARNING else ""
+            self._warning = result.reason if check is Check.WARNING else ""
             # The start is over once a check passes after the minimum uptime.
             starting = machine.state is ServiceState.STARTING and not (
                 check in PASSING_RESULTS and machine.has_min_uptime(clock.now())
