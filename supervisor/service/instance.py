@@ -491,6 +491,11 @@ class Service:
             self.secret_trial.on_failure(reason)
             self.files.trial.on_failure(reason)
 
+    def forget_rollbacks(self) -> None:
+        """Keep earlier rollbacks from counting against the load or start that follows."""
+        self.state_trial.forget_rollback()
+        self.config_trial.forget_rollback()
+
     # --- Releases
 
     def prepare_package(self, package: InstalledPackage) -> PreparedRelease:
@@ -625,7 +630,7 @@ class Service:
         return [
             process
             for process in self.processes.values()
-            if process.job is None and not process.machine.serving
+            if process.job is None and not process.machine.serving and not process.is_unloading
         ]
 
     @property

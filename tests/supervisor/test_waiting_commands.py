@@ -232,3 +232,19 @@ def test_apply_works_with_an_older_supervisor(fleet, monkeypatch):
     for word in ("good", "new"):
         assert apply(host, word).returncode == 0
         assert host.serves(word=word)
+
+
+@pytest.mark.parametrize("is_applied_first", [False, True])
+def test_start_reports_the_rollback_of_a_stopped_services_configuration(fleet, is_applied_first):
+    host = fleet.add_host()
+    assert apply(host, "good", update_strategy="none").returncode == 0
+    assert run(host, "svc stop web").returncode == 0
+    if is_applied_first:
+        assert run(host, f"config apply {GROUP} word=wrong").returncode == 0
+        result = run(host, "svc start web --json")
+    else:
+        result = apply(host, "wrong", update_strategy="none")
+    assert result.returncode == 11
+    assert get_error_code(result) == "config_rolled_back"
+    assert run(host, "svc stop web").returncode == 0
+    assert apply(host, "good", update_strategy="none").returncode == 0

@@ -385,7 +385,11 @@ def await_outcome(
 ) -> None:
     """Wait for the outcome of an executed plan. `configs` has the meaning of `AwaitOutcome`'s."""
     names = sorted(name for name, spec in desired.services.items() if spec.should_run)
-    loaded = [step.subject for step in host_plan.steps if step.spec is not None]
+    loaded = [
+        step.subject
+        for step in host_plan.steps
+        if step.spec is not None or step.action is HostAction.START
+    ]
     deadline = time.monotonic() + wait_s
     try:
         send(root, AwaitOutcome(services=names, loaded=loaded, configs={**configs}, wait_s=wait_s))

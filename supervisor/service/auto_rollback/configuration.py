@@ -112,6 +112,15 @@ class ConfigTrial(ServicePart):
         self._service = service
         # A command that would have fixed the last version that was rolled back.
         self.suggested_command = ""
+        self._rollback_reason = ""
+
+    @property
+    def rollback_reason(self) -> str:
+        """Why a version was rolled back since the service was last loaded or started, or ""."""
+        return self._rollback_reason
+
+    def forget_rollback(self) -> None:
+        self._rollback_reason = ""
 
     @property
     def _rendered(self) -> ConfigId:
@@ -177,6 +186,7 @@ class ConfigTrial(ServicePart):
         if served_version != proven:
             service.records.save_later(**_to_fields(proven=served_version, steady=served_version))
         if good_document is not None:
+            self._rollback_reason = f"version {documents[0].version} failed: {reason}"
             self.suggested_command = service.port_conflict.suggested_command if starting else ""
             _ = service.error_boundary.spawn(
                 lambda: self._roll_back(documents[0].id, good_document, reason, hook),

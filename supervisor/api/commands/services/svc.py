@@ -171,7 +171,7 @@ def load_admitted(
     """
     refuse_while_stopping(host)
     if (service := host.services.get(spec.name)) is not None:
-        service.state_trial.forget_rollback()
+        service.forget_rollbacks()
     if package is None:
         host.specs.write(spec)
         reconcile_all(host)
@@ -320,6 +320,8 @@ async def start_one(
 ) -> ServiceRow:
     spec = require_spec(host, name)
     refuse_while_stopping(host)
+    if (service := host.services.get(name)) is not None:
+        service.forget_rollbacks()
     host.specs.write(dataclasses.replace(spec, desired=DesiredState.UP))
     await retry_adoption(host)
     reconcile_all(host)

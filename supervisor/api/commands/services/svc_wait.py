@@ -75,6 +75,7 @@ class StartWatch:
         self._host, self._service = host, service
         self._awaits_outcome, self._period_s, self._in_turn = awaits_outcome, period_s, in_turn
         self._earlier_rollback = None if is_loaded else service.state_trial.last_rollback
+        self._earlier_config_failure = "" if is_loaded else service.config_trial.rollback_reason
         self._earlier_overlap_failure = service.overlap.rollback_reason
 
     async def wait(self, wait_s: float, say: ProgressCallback) -> ServiceRow:
@@ -107,12 +108,18 @@ class StartWatch:
         service = self._service
         subject, hint = f"service {service.name}", f"stead why {service.name}"
         state = self._judge()
+        is_over = state in (ChangeState.APPLIED, ChangeState.FAILED)
+        rollback_state = ChangeState.ROLLED_BACK if is_over else ChangeState.FAILING
         rollback = service.state_trial.last_rollback
         if rollback is not None and rollback is not self._earlier_rollback:
-            is_over = state in (ChangeState.APPLIED, ChangeState.FAILED)
-            state = ChangeState.ROLLED_BACK if is_over else ChangeState.FAILING
-            outcome = build_outcome(state, build_rollback_error(service, rollback))
+            outcome = build_outcome(rollback_state, build_rollback_error(service, rollback))
             return replace(outcome, codes=ChangeCodes(failed=ErrorCode.CHANGE_ROLLED_BACK))
+        reason = service.config_trial.rollback_reason
+        if self._awaits_outcome and reason not in ("", self._earlier_config_failure):
+            cause = f"has rolled back its configuration: {reason}"
+            code = ErrorCode.CONFIG_ROLLED_BACK
+            codes = ChangeCodes(failed=code, rolled_back=code)
+            return ChangeOutcome(rollback_state, subject, cause, hint, codes=codes)
         reason = service.overlap.rollback_reason
         is_new_failure = reason and reason != self._earlier_overlap_failure
         if self._awaits_outcome and service.is_idle and is_new_failure:

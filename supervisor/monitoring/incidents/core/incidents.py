@@ -26,7 +26,6 @@ from steadlib.listing import summarize_names
 from supervisor.gossip.messages import MemberHealth
 from supervisor.model.groups.census import Census, GroupMember, ServiceFailure
 from supervisor.model.groups.jobs import JobReport
-from supervisor.model.lifecycle.events import ServiceState
 from supervisor.model.lifecycle.job_runs import INTERRUPTED
 from supervisor.model.verdict import (
     PROCESS_FAILURES,
@@ -238,7 +237,7 @@ def detect_symptoms(
         for member in members:
             # `failing` marks a crash loop, which is a separate kind of incident.
             is_unhealthy_member = member.is_reachable and is_broken(member) and not member.failing
-            if member.is_reachable and member.state == ServiceState.CRASH_LOOPING:
+            if judge_member(member) is Verdict.CRASH_LOOPING:  # This includes its retries.
                 symptoms.append(build_member_symptom(IncidentKind.CRASH_LOOP, member))
             elif is_unhealthy_member and not is_reported_as_group:
                 symptoms.append(

@@ -19,6 +19,7 @@ from supervisor.model.groups.jobs import JobReport
 from supervisor.model.spec.spec import ServiceGroup
 from supervisor.monitoring.incidents.core.incidents import (
     Incident,
+    IncidentKind,
     detect_symptoms,
     update_incidents,
 )
@@ -196,3 +197,9 @@ def test_new_monitor_treats_old_incidents_as_already_reported() -> None:
     """Otherwise, every new or restarted host would repeat the alert."""
     assert replay((1010, UNHEALTHY), is_new_monitor=True) == [[]]
     assert replay((1070, UNHEALTHY), is_new_monitor=True) == [["unhealthy"]]
+
+
+def test_crash_loop_is_a_symptom_while_the_service_is_retried():
+    members = census({"state": "ready", "serving": True}, {"state": "starting", "failing": True})
+    symptoms, _ = detect_symptoms(members, (), {}, now=0)
+    assert [(item.kind, item.host) for item in symptoms] == [(IncidentKind.CRASH_LOOP, "h2")]
