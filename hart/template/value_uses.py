@@ -94,4 +94,6 @@ class _Place(NamedTuple):
             case HelperCall(name="lookup", arguments=(table, key)):
                 if (origin := self.locate(table)) is not None:
                     return (*origin, str(key.value) if isinstance(key, Literal) else ANY)
+            case _:
+                pass
         return None

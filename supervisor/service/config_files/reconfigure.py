@@ -194,7 +194,7 @@ class Reconfiguration(ServicePart):
         timing = choose_timing(change)
         self.is_hook_postponed = timing is Timing.WHEN_READY
         is_member_restart = change.stops_a_process and not change.changes_config
-        if not is_member_restart or change.changes_leader:
+        if not is_member_restart or change.changes_leader or change.changes_bound_leader:
             self.delay.cancel()
         elif self.delay.postpone(verdict.reason, leaderless_groups=leaders):
             self._release_turn_request()
@@ -227,7 +227,8 @@ class Reconfiguration(ServicePart):
         return Change(
             action=action,
             changes_leader=action in (FileAction.RESTART, FileAction.RECONFIGURE)
-            and (any(leaders.values()) or changes_own_leader(service, rendering)),
+            and changes_own_leader(service, rendering),
+            changes_bound_leader=any(leaders.values()),
             changes_config=self._is_new_config(rendering),
             is_applied_at_once=document is not None
             and not document.uses_rollout

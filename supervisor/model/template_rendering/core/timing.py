@@ -25,6 +25,7 @@ class Change(Struct, frozen=True, kw_only=True):
 
     action: FileAction
     changes_leader: bool = False
+    changes_bound_leader: bool = False
     changes_config: bool = False  # False if only other members have changed.
     is_applied_at_once: bool = False  # Whether the operator applied it without a rollout.
     is_rolling: bool = False
@@ -74,7 +75,6 @@ def restore_bound_leader(census: Census, group: str, former_id: str) -> Census:
 def choose_timing(change: Change) -> Timing:
     """Return when to apply a change."""
     # A former leader must stop at once, and a new one may need its followers to become ready.
-    # A client of a former leader does not work, so a turn would protect nothing.
     if change.changes_leader:
         return Timing.NOW
     is_restart = change.action is FileAction.RESTART
@@ -87,6 +87,8 @@ def choose_timing(change: Change) -> Timing:
         and not change.changes_config
     ):
         return Timing.WHEN_BOUND  # The service could not start again.
+    if change.changes_bound_leader:
+        return Timing.NOW  # A client of a former leader does not work, so no turn protects it.
     if change.stops_a_process and change.is_rolling and not change.is_applied_at_once:
         return Timing.IN_TURN
     return Timing.NOW

@@ -227,7 +227,8 @@ def detect_symptoms(
         ]
         is_down = not any(member.serving and member.is_reachable for member in members)
         all_broken = is_down and bool(members) and all(map(is_broken, members))
-        if all_broken:
+        # One member that is starting does not end the outage of a group whose others are broken.
+        if is_down and 2 * sum(map(is_broken, members)) > len(members):
             symptoms.append(
                 build_group_down_symptom(group, members, rollout_statuses.get(group, ""), now)
             )

@@ -203,3 +203,9 @@ def test_crash_loop_is_a_symptom_while_the_service_is_retried():
     members = census({"state": "ready", "serving": True}, {"state": "starting", "failing": True})
     symptoms, _ = detect_symptoms(members, (), {}, now=0)
     assert [(item.kind, item.host) for item in symptoms] == [(IncidentKind.CRASH_LOOP, "h2")]
+
+
+def test_group_stays_down_while_one_of_its_broken_members_starts():
+    members = census({"state": "starting"}, *[{"state": "crash-looping"}] * 2)
+    symptoms, _ = detect_symptoms(members, (), {}, now=0)
+    assert IncidentKind.GROUP_DOWN in [item.kind for item in symptoms]

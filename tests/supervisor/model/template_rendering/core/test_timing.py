@@ -49,3 +49,14 @@ def test_a_leader_whose_address_arrives_after_its_lease_is_new():
     assert has_new_leader(complete, {**complete, "leader_term": 14})
     assert not has_new_leader(complete, complete)
     assert not has_new_leader(complete, lease_only)
+
+
+@pytest.mark.parametrize(("is_unbound", "timing"), [(False, Timing.NOW), (True, Timing.WHEN_BOUND)])
+def test_client_follows_a_new_leader_at_once_if_it_can_start(is_unbound, timing):
+    change = Change(
+        action=FileAction.RESTART,
+        changes_bound_leader=True,
+        is_rolling=True,
+        lacks_strict_bind=is_unbound,
+    )
+    assert choose_timing(change) is timing
