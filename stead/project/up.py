@@ -33,7 +33,6 @@ from stead.project.configuration.project_directory import ProjectDirectory
 from stead.project.configuration.project_file import BACKUPS_DISABLED, PROJECT_FILE, Login
 from stead.project.confirmation import confirm_plan
 from stead.project.data_rules import reject_split_data
-from stead.project.health.confirmation import confirm_deployment
 from stead.project.hosts import Hosts
 from stead.project.restoring import restore, reverted_hosts
 from stead.project.steps import (
@@ -170,6 +169,9 @@ def deploy_once(
         for warning in capabilities.list_host_warnings(hosts):
             warn(warning)
         web.await_domains(hosts)
+        # The status checks would delay the start of every deployment.
+        from stead.project.health.confirmation import confirm_deployment
+
         addresses = confirm_deployment(hosts, deployment.release)
         unsaved = image_data.find_unsaved(hosts) if request.should_build else None
         return build_result(hosts, deployment, addresses), unsaved

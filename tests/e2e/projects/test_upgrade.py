@@ -137,7 +137,7 @@ def test_recorded_backup_of_old_release_restores_on_new_host(
 
     ann.stead("restore", f"--host={host}", f"--from={ann.home / 'backups'}", "--yes")
     assert lab.get(host, DOMAIN) == "two cheerful"
-    assert read_data(ann, host) == ["hunter2", "second picture", "tea", "crème brûlée"]
+    assert read_data(ann, host) == ["hunter2", "second picture", *RECORDINGS[commit].orders]
     database = ann.home / "notes.db"
     database.write_bytes(
         bytes.fromhex(ann.run("run", "basenc", "--base16", "-w0", "uploads/notes.db").stdout)

@@ -16,6 +16,7 @@ class Recording:
     backup_ids: list[str]
     metrics_at: str
     metrics: dict[str, float]
+    orders: tuple[str, ...] = ("tea", "crème brûlée")  # The rows in the last backup.
     before_last_order_s: float = 0.0  # A moment in the log archive, if the recording has one.
 
 
@@ -71,6 +72,7 @@ RECORDINGS = {
             "errors": 0,
             "latency": 0.001317667,
         },
+        orders=("tea", "milk", "sugar"),
         before_last_order_s=1798868515.48,
     ),
 }
