@@ -18,7 +18,6 @@ from stead.project.agent_protocol.replies import Package, StagedBackup
 from stead.project.backups import lineage
 from stead.project.backups.cutover_rules import Outcome
 from stead.project.confirmation import confirm_plan
-from stead.project.health.confirmation import confirm_deployment
 from stead.project.hosts import Hosts
 from stead.project.restoring import moments, plan, releases, restore
 from stead.project.steps import (
@@ -105,6 +104,9 @@ def restore_project(
     if restored:
         result.moments = {kind: moments.format_at(moment) for kind, moment in restored.items()}
     mark_restore_finished(hosts)
+    # `stead up` imports this module, and needs the status checks only at its end.
+    from stead.project.health.confirmation import confirm_deployment
+
     return replace(result, addresses=confirm_deployment(hosts, deployment.release))
 
 

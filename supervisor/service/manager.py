@@ -13,6 +13,7 @@ from __future__ import annotations
 
 from collections.abc import Iterable, Iterator
 from contextlib import contextmanager
+from functools import partial
 
 from msgspec.structs import replace
 
@@ -275,11 +276,20 @@ async def stop_all(
     specs = {name: service.spec for name, service in host.services.items()}
     for wave in stop_order(specs, find_proxy_upstreams(host)):
         stopping = [host.services[name] for name in wave if name in host.services]
+        # Leaders hand over first, because the stop of another service can restart their successors.
+        leaders = [service for service in stopping if service.handover.is_leader]
+        for service in leaders:
+            service.send(Event.WANTED_DOWN, reason)
+        await host.changed.wait_until(partial(_have_begun_to_stop, leaders), deadline - clock.now())
         for service in stopping:
             service.send(Event.WANTED_DOWN, reason)
         # The lambda is safe in this loop, because it is used up before the next wave begins.
         await host.changed.wait_until(lambda: are_down(stopping), deadline - clock.now())  # noqa: B023
     return are_down(host.services.values())
+
+
+def _have_begun_to_stop(services: Iterable[Service]) -> bool:
+    return not any(service.machine.should_run for service in services)
 
 
 def find_proxy_upstreams(host: ServicesHost) -> dict[str, list[str]]:

@@ -74,6 +74,8 @@ def test_fleet_converges_after_every_change(seed: int) -> None:
     [
         pytest.param(3, id="clients follow a new leader"),
         pytest.param(18, id="an upgrade keeps a local rollback"),
+        pytest.param(181, id="an upgrade revives no terminated host"),
+        pytest.param(133, id="a shutdown stops a bound member of the successors"),
     ],
 )
 def test_planned_work_disturbs_no_service(seed: int) -> None:

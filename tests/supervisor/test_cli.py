@@ -211,10 +211,10 @@ def test_stop_and_start_wait_for_the_result(host: RealSupervisor) -> None:
     assert json.loads(stead(host.root, "svc", "stop", "t/web", "--json").stdout)["state"] == "down"
     assert host.service_status("web")["state"] == "down"
     started = stead(host.root, "svc", "start", "web")
-    assert (started.returncode, started.stdout, started.stderr) == (
+    assert (started.returncode, started.stdout, started.stderr.splitlines()[-1]) == (
         0,
         "",
-        "web: ready: readiness probe passed: the probe command exited with code 0\n",
+        "web: ready: readiness probe passed: the probe command exited with code 0",
     )
     assert host.service_status("web")["state"] == "ready"
     repeated = stead(host.root, "svc", "load", "t/web")

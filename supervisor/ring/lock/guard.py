@@ -3,13 +3,16 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Sequence
+from contextlib import suppress
 from pathlib import Path
 from typing import Final
 
-from steadlib.errors import StorageError
+from steadlib.errors import SteadError, StorageError
+from steadlib.messages import from_plain
 from supervisor.gossip.concurrency import tables
 from supervisor.gossip.messages import MemberId, Record
 from supervisor.gossip.record_types import departed_key
+from supervisor.gossip.records import checksummed_file
 from supervisor.gossip.records.records import Records
 from supervisor.model.lock.operator_list import NEVER_LOCKED, OperatorList, find_latest
 from supervisor.model.lock.operators_file import resolve_open_groups
@@ -24,6 +27,7 @@ from supervisor.ring.lock.sessions import Challenges
 # ones wait for the next synchronization.
 REJECTED_BYTES_MAX: Final = 32 << 20
 TERMINATED_MAX: Final = 1024
+TERMINATED_FILE: Final = "confirmed-departures"
 
 
 class RingLock:
@@ -37,7 +41,8 @@ class RingLock:
         self._records, self._log = records, say
         self._rejected: dict[Record, int] = {}
         self._rejected_bytes = 0
-        self._terminated: dict[str, None] = {}  # The keys of the departures that AWS has confirmed.
+        # The keys of the departures that AWS has confirmed.
+        self._terminated = dict.fromkeys(_read_terminated(directory / TERMINATED_FILE))
         operators = files.read_operators(directory)
         self._trust_list(operators, operators)
         self._followed: object = None  # What `follow` has last found.
@@ -92,6 +97,9 @@ class RingLock:
         """Accept a member's departure, because this host knows that the member no longer exists."""
         keys = [*self._terminated, departed_key(member)]
         self._terminated = dict.fromkeys(keys[-TERMINATED_MAX:])
+        # Without the file, the next supervisor takes the member for alive until it asks AWS again.
+        with suppress(StorageError):
+            checksummed_file.write(self.directory / TERMINATED_FILE, list(self._terminated))
 
     def follow(self) -> list[Record] | None:
         """Advance to the latest complete list.
@@ -177,6 +185,13 @@ class RingLock:
             files.write_operators(self.directory, operators)
         except StorageError as error:  # After a restart, the host follows the chain again.
             self._log(f"cannot save the operator list: {error}")
+
+
+def _read_terminated(path: Path) -> list[str]:
+    try:
+        return from_plain(checksummed_file.read(path) or [], list[str], thing=str(path))
+    except (checksummed_file.Damaged, SteadError):
+        return []
 
 
 def _name_operators(operators: OperatorList) -> str:

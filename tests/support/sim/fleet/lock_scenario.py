@@ -71,7 +71,8 @@ class LockSetup:
     def adapt(self, setup: Setup) -> Setup:
         if self.admission in (Admission.STACK, Admission.JOINING_STACK):
             setup = replace(setup, has_snapshot=self.admission is Admission.STACK)
-        return setup
+        # A ring that the template has created permits new hosts to run only `web`.
+        return replace(setup, may_load_clients=self.admission is not Admission.STACK)
 
 
 class LockScenario(Scenario):

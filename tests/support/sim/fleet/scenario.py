@@ -61,6 +61,7 @@ class Setup:
     disk_s: float  # The longest duration of a disk operation.
     strategy: str = "rolling"
     has_leader: bool = False
+    may_load_clients: bool = True
     lists_peers: bool = False
     has_mutual_bind: bool = False
     has_concurrent_changes: bool = False
@@ -219,7 +220,8 @@ class Scenario:
         electors = [host.name for host in self.fleet.hosts[: 3 if self.setup.size >= 3 else 1]]
         result = self.fleet.hosts[0].stead("lease", "electorate", GROUP, *electors)
         assert result.returncode == 0, result.stderr
-        load_clients(self.fleet)
+        if self.setup.may_load_clients:
+            load_clients(self.fleet)
 
     # --- Steps
 
