@@ -6,7 +6,6 @@ from collections.abc import Mapping
 
 from msgspec import Struct
 
-from hart.config.layers import merge
 from stead.project.agent_protocol.replies import Package
 from stead.project.configuration.project_file import Project
 from supervisor.base.text import flatten_table
@@ -30,7 +29,7 @@ def list_port_endpoints(
     project: Project, package: Package, applied: Mapping[str, object]
 ) -> list[Endpoint]:
     """Return the exported port of each host, unless the application listens only on loopback."""
-    config = flatten_table(merge(package.defaults, applied))
+    config = {**flatten_table(package.defaults), **flatten_table(applied)}
     port = choose_web_port({name: config.get(key) for name, key in package.exports.items()})
     if not port or config.get("host") in ("127.0.0.1", "::1", "localhost"):
         return []

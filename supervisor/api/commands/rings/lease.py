@@ -245,7 +245,11 @@ def _get_leader(host: Host, group: ServiceGroup) -> tuple[MemberId | None, int]:
 def check_can_lead(host: Host, group: ServiceGroup, member: MemberId) -> None:
     """Raise ConflictError rather than replace the leader with a member that cannot lead."""
     name = host.leases.get_member_name(member)
-    running_ids = {peer.sys.member_id for peer in host.census.reachable_members(group)}
+    running_ids = {
+        peer.sys.member_id
+        for peer in host.census.reachable_members(group)
+        if peer.is_restarting or not peer.is_stopping
+    }
     if member not in host.ring.get_responsive_member_ids():
         raise ConflictError(
             f"member {name}",
