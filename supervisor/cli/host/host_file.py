@@ -20,6 +20,7 @@ import click
 from msgspec.structs import replace
 
 from hart.toml import dumps, loads
+from steadlib import legacy_text
 from steadlib.cli import declare, questions
 from steadlib.cli.console import format_value, say, show_json, show_lines, show_toml, warn
 from steadlib.cli.file_arguments import read_argument_bytes
@@ -394,7 +395,9 @@ def await_outcome(
     try:
         send(root, AwaitOutcome(services=names, loaded=loaded, configs={**configs}, wait_s=wait_s))
     except SteadError as error:
-        if error.error_code != ErrorCode.UNKNOWN_COMMAND:
+        # The oldest supervisors send no specific error code.
+        is_unknown = legacy_text.is_about_command(error.thing, "outcome")
+        if error.error_code != ErrorCode.UNKNOWN_COMMAND and not is_unknown:
             raise
         warn("the supervisor is too old to report a late failure; next: stead sup upgrade")
         requests: list[ApplyConfig | GetStatus] = [
