@@ -48,3 +48,29 @@ def test_new_change_replaces_a_halted_rollback(fleet, delay_s):
     result = fleet.hosts[0].stead("config", "apply", GROUP, "word=third", "--wait=200")
     assert result.returncode == 0, result.stderr
     fleet.until_serving(word="third")
+
+
+def test_a_change_repairs_broken_members_that_need_each_other(tmp_path):
+    """A member serves only after all have started with its word, like a synchronous database."""
+    ready = " && ".join(f"test -e {tmp_path}/{{{{cfg.word}}}}.h{n}" for n in (1, 2, 3))
+    hooks = {
+        "hooks/run": RUN.replace(
+            "exec",
+            f"test -e {tmp_path}/{{{{cfg.word}}}}.obsolete && exit 1\n"
+            f"touch {tmp_path}/{{{{cfg.word}}}}.{{{{sys.hostname}}}}\nexec",
+        ),
+        "service.toml": f"[ready]\nexec = '{ready}'\ninterval_s = 0.5\ndeadline_s = 300\n",
+    }
+    with simulated_fleet(tmp_path) as fleet:
+        fleet.publish("t/web/1", hooks)
+        fleet.load("t/web", strategy="rolling")
+        hosts = fleet.add_hosts(3)
+        fleet.until_serving()
+        fleet.wait(60)
+        (tmp_path / "first.obsolete").touch()
+        for host in hosts:
+            host.exit("web", code=1)
+        fleet.wait(30)
+        result = hosts[0].stead("config", "apply", GROUP, "word=second", "--wait=200")
+        assert result.returncode == 0, result.stderr
+        assert all(host.serves(word="second") for host in hosts)

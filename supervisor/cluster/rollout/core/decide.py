@@ -19,6 +19,8 @@ Moving forward:
 - In addition, failures must be within the budget, no member may have stopped, and every member k or
   more positions earlier must be at rest. With k = 2, the fifth member waits for the first three.
   All members that are moving forward therefore lie within k positions.
+- While no member serves, those that fail with the base do not wait for earlier positions. That
+  costs no capacity, and the first member may need them for its quorum.
 - The first member runs a new release's init and release hooks alone, because they may migrate a
   database and few migration tools take a lock. If that member leaves or fails, the next one takes
   over.
@@ -108,6 +110,7 @@ from supervisor.cluster.rollout.core.progress import (
     is_initialized,
     is_prepared,
     is_unprepared,
+    reports_serving,
     was_failing,
 )
 from supervisor.cluster.rollout.core.steps import (
@@ -643,7 +646,7 @@ def find_turn_blocker(progress: RolloutProgress, position: int, me: MemberInputs
     entry = progress.first_entry(
         unfinished & positions_before(position - progress.max_unavailable + 1)
     )
-    if entry is not None:
+    if entry is not None and not _is_group_down(progress, me):
         return f"waiting for {entry.name} ({progress.step(entry)})"
     # A member that has withdrawn verifies nothing, so the next one becomes a canary.
     canaries = list(
@@ -661,6 +664,15 @@ def find_turn_blocker(progress: RolloutProgress, position: int, me: MemberInputs
                 f"({progress.step(entry)})"
             )
     return ""
+
+
+def _is_group_down(progress: RolloutProgress, me: MemberInputs) -> bool:
+    """Return whether this member fails with the base while no other member serves."""
+    return (
+        me.is_failing
+        and me.local_state.report.fails_with_base
+        and not progress.where(reports_serving)
+    )
 
 
 def _describe_unprepared(progress: RolloutProgress, entry: RosterEntry) -> str:

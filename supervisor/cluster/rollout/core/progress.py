@@ -444,6 +444,11 @@ def was_failing(progress: RolloutProgress, entry: RosterEntry) -> bool:
     return (report := progress.last_report(entry)) is not None and report.fails_with_base
 
 
+def reports_serving(progress: RolloutProgress, entry: RosterEntry) -> bool:
+    report = progress.report(entry)
+    return report is not None and report.serving and not progress.has_departed(entry)
+
+
 def is_down_after_revert(progress: RolloutProgress, entry: RosterEntry) -> bool:
     """Return whether the rollback, and no failure of its own, has left the member unavailable."""
     return (
