@@ -11,9 +11,7 @@ from msgspec import UNSET
 
 from supervisor.model.messages.service_status import ServiceRow
 from supervisor.model.projects.services import BACKUP_PACKAGE, WEB_SERVER, list_possible_services
-from supervisor.model.verdict import (
-    is_serving,
-)
+from supervisor.model.verdict import PROCESS_FAILURES, is_serving, judge_main_process
 
 # The status of a host's services, by name.
 Services = Mapping[str, ServiceRow]
@@ -65,6 +63,15 @@ def list_unrecovered_services(service: str, before: Services, after: Services) -
         ):
             unrecovered.add(name)
     return sorted(unrecovered)
+
+
+def has_failed(services: Services, names: Sequence[str]) -> bool:
+    """Return whether one of the named services has failed, rather than being slow to start."""
+    return any(
+        judge_main_process(row) in PROCESS_FAILURES or row.degraded or row.spec_error
+        for name, row in _flatten(services)
+        if name in names
+    )
 
 
 def order_hosts(

@@ -20,6 +20,7 @@ from hart.root import Root
 from steadlib.errors import ServiceError
 from steadlib.version import VERSION
 from supervisor.holder.client.connection import HolderClient
+from tests.support import forked
 from tests.support.ports import free_port
 from tests.support.supervisor.other_version import install_other_version
 from tests.support.supervisor.real_supervisor import STEAD, install_package, run_supervisor
@@ -74,7 +75,7 @@ def root(tmp_path: Path) -> Root:
     return Root(tmp_path / "root")
 
 
-def upgrade(program: str, root: Root) -> subprocess.CompletedProcess[str]:
+def upgrade(program: str, root: Root, *options: str) -> subprocess.CompletedProcess[str]:
     return subprocess.run(
         [
             str(Path(sys.executable).with_name("stead")),
@@ -83,6 +84,7 @@ def upgrade(program: str, root: Root) -> subprocess.CompletedProcess[str]:
             "--json",
             f"--root={root.path}",
             f"--python={program}",
+            *options,
         ],
         capture_output=True,
         text=True,
@@ -171,6 +173,14 @@ def test_changed_template_engine_does_not_restart_service(root: Root, tmp_path: 
             assert host.until_state("web", "ready")["pid"] == pid
         host.apply("web.default", 1, 'word = "second"\n')
         host.until_restarted("web", pid)
+
+
+def test_exit_code_of_a_timeout(root: Root, tmp_path: Path) -> None:
+    program = install_other_version(tmp_path, "9.1")
+    with run_supervisor(root, stead=STEAD):
+        result = upgrade(program, root, "--wait=0.001")
+        assert result.returncode == 7, result.stderr
+        assert forked.stead("sup", "status", f"--root={root.path}", "--wait=60").returncode == 0
 
 
 def test_failed_upgrade_is_reported_and_changes_nothing(root: Root, tmp_path: Path) -> None:

@@ -1,14 +1,22 @@
 """Tests that the same situation gives the same exit code in every command that has `--wait`."""
 
+import asyncio
 import json
+from contextlib import asynccontextmanager
+from unittest.mock import Mock
 
 import pytest
 
 from stead.cli import index
-from steadlib.errors import ServiceError
+from stead.project.configuration.project_file import Project
+from stead.project.steps import reboot
+from steadlib.errors import ServiceError, SteadError
 from supervisor.api.commands.handlers import HANDLERS
+from supervisor.cluster.certificates.keeper import CertificateKeeper
+from supervisor.model.messages.service_status import ServiceRow
 from tests.support.sim.fleet.change_outcomes import GROUP, VALIDATING_HOOKS, get_error_code
 from tests.support.sim.fleet.fleet import simulated_fleet
+from tests.support.sim.fleet.tls_ring import CA, Ring
 from tests.support.supervisor.simulated_programs import HANGS, Program, fails
 
 pytestmark = pytest.mark.simulation
@@ -34,7 +42,8 @@ STARTS = [
     (CONFIGURE, "rollout restore --at 35s --yes"),
 ]
 # These commands start nothing that could fail later.
-STOPS = ["svc stop web", "svc unload web"]
+STOPS = ["svc stop web", "svc unload web", "sup term"]
+ORDERS = [f"certificate {verb} {GROUP} www.shop.test" for verb in ("add", "renew")]
 RING_CHANGES = [
     f"lease step-down {GROUP}",
     f"lease promote {GROUP} {{follower}}",
@@ -49,13 +58,8 @@ NOT_IN_TABLE = {
     "sup status": "It changes nothing.",
     "plan test": "It changes only a temporary supervisor, and a timeout fails the test.",
     "down": "It waits for running jobs before its change.",
-    "aws bootstrap": "It needs systemd, and waits with the function of `apply`.",
-    "host reboot": "It needs SSH and a real host.",
-    "sup term": "It watches a real process.",
-    "sup upgrade": "It needs a real holder.",
-    "ring join": "It only waits for a member's response.",
-    "certificate add": "It needs a certificate authority.",
-    "certificate renew": "It needs a certificate authority.",
+    "aws bootstrap": "tests/stead/aws/test_bootstrap.py has its rows, which need real processes.",
+    "sup upgrade": "test_upgrade.py has its rows, which need a real holder.",
 }
 
 
@@ -106,7 +110,8 @@ def test_every_waiting_command_is_accounted_for():
         if not entry.get("hidden")
         and any("--wait" in parameter.opts for parameter in index.load(verb).params)
     }
-    lines = [*(row[-1] for row in STARTS), *STOPS, *RING_CHANGES]
+    lines = [*(row[-1] for row in STARTS), *STOPS, *RING_CHANGES, *ORDERS]
+    lines += ["ring join", "host reboot"]
     assert waiting == {*map(find_verb, lines), *NOT_IN_TABLE}
 
 
@@ -131,7 +136,8 @@ def test_exit_code_of_a_change_to_a_running_service(fleet, lines, situation):
 
 @pytest.mark.parametrize(("situation", "wait_s"), [("success", 120), ("timeout", 1)])
 @pytest.mark.parametrize("line", STOPS)
-def test_exit_code_of_a_stop(fleet, line, situation, wait_s):
+def test_exit_code_of_a_stop(fleet, monkeypatch, line, situation, wait_s):
+    monkeypatch.setattr("supervisor.cli.host.sup.pidfd_open", lambda _: None)
     host = fleet.add_host()
     host.stub_hook("web", "run", HANGS)
     host.load("t/web", wait_s=0)
@@ -155,6 +161,56 @@ def test_exit_code_of_a_change_to_the_ring(fleet, line, situation, wait_s):
     names = {"follower": follower.name, "leader": leader, "new_key": new_key}
     result = run(follower, f"{line} --wait {wait_s}", **names)
     assert result.returncode == EXIT_CODES[situation], result.stderr
+
+
+@pytest.mark.parametrize("situation", ["success", "timeout"])
+def test_exit_code_of_a_join(fleet, situation):
+    host, peer = fleet.add_hosts(2)
+    address = "{}:{}".format(*peer.internals.ring.members.me.address)
+    if situation == "timeout":
+        peer.shut_down()
+    fleet.wait(60)
+    assert run(host, f"ring join {address} --wait 5").returncode == EXIT_CODES[situation]
+
+
+@pytest.mark.parametrize(("situation", "wait_s"), [("success", 120), ("timeout", 20)])
+@pytest.mark.parametrize("line", ORDERS, ids=find_verb)
+def test_exit_code_of_an_order(fleet, monkeypatch, line, situation, wait_s):
+    authority = Ring(fleet)
+
+    @asynccontextmanager
+    async def order_slowly(*arguments):
+        await asyncio.sleep(30)
+        async with authority.begin_order(*arguments) as order:
+            yield order
+
+    monkeypatch.setattr(CertificateKeeper.__init__, "__defaults__", (order_slowly,))
+    fleet.load("t/web")
+    host = fleet.add_host()
+    fleet.until_serving()
+    for step in (f"certificate authority {GROUP} {CA} --agree-tos", *ORDERS[: ORDERS.index(line)]):
+        assert run(host, step).returncode == 0
+        fleet.wait(60)
+    assert run(host, f"{line} --wait {wait_s}").returncode == EXIT_CODES[situation]
+
+
+@pytest.mark.parametrize(
+    ("situation", "state"),
+    [("success", "ready"), ("late failure", "backoff"), ("timeout", "starting")],
+)
+def test_exit_code_of_a_reboot(monkeypatch, situation, state):
+    def connect(state):
+        row = ServiceRow(service="web", state=state, ready=state == "ready", desired="up")
+        return Mock(label="h1", services={"web": row})
+
+    monkeypatch.setattr(reboot, "Host", lambda _: connect(state))
+    monkeypatch.setattr(reboot.private_network, "are_links_up", lambda *_: True)
+    exit_code = 0
+    try:
+        reboot.wait_until_recovered(Mock(project=Project(name="web")), connect("ready"), 0)
+    except SteadError as error:
+        exit_code = error.exit_code
+    assert exit_code == EXIT_CODES[situation]
 
 
 def test_the_health_check_period_does_not_count_toward_the_time_limit(fleet):

@@ -28,7 +28,9 @@ from steadlib.cli.file_arguments import read_argument_text
 from steadlib.cli.options import json_option, root_option
 from steadlib.clouds.aws.client import with_aws
 from steadlib.errors import (
+    ErrorCode,
     NotFoundError,
+    ServiceError,
     SteadError,
     TrustError,
     UnavailableError,
@@ -226,12 +228,17 @@ def retry_step(step: Callable[[BootstrapSettings], str], settings: BootstrapSett
     retryable = SteadError if step is load_services else UnavailableError
     deadline = time.monotonic() + settings.wait_s
     last_message = ""
+    failure: SteadError | None = None
     while True:
         try:
             return step(replace(settings, wait_s=deadline - time.monotonic()))
         except retryable as error:
             if time.monotonic() + RETRY_DELAY_S > deadline:
+                # The last attempt may be too short to see the service fail again.
+                if failure is not None and error.error_code == ErrorCode.CHANGE_UNCONFIRMED:
+                    raise failure from None
                 raise
+            failure = error if error.exit_code == ServiceError.exit_code else None
             if str(error) != last_message:
                 last_message = str(error)
                 say(f"{error}; retrying every {RETRY_DELAY_S:g} s")

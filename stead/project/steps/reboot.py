@@ -148,7 +148,8 @@ def wait_until_recovered(hosts: Hosts, host: Host, deadline: float) -> Host:
         if not pending:
             host.say("is healthy")
             return rebooted
-    raise ServiceError(
+    has_failed = reboot_rules.has_failed(rebooted.services, pending)
+    raise (ServiceError if has_failed else UnavailableError)(
         host.label,
         f"has rebooted, but these did not become healthy in time: {', '.join(pending)}",
         next=hosts.project.format_command("status"),

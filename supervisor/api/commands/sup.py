@@ -12,7 +12,7 @@ from typing import Final
 
 from steadlib.about import build
 from steadlib.background import run_in_thread
-from steadlib.errors import ConflictError
+from steadlib.errors import ConflictError, ErrorCode, UnavailableError
 from supervisor.api.commands.handlers import handler
 from supervisor.api.host import Host
 from supervisor.base import clock
@@ -79,6 +79,13 @@ async def term(host: Host, request: Terminate, say: ProgressCallback) -> Termina
     say("stopping all services")
     host.stop_requests.put_nowait("stead sup term")
     await host.changed.wait_until(lambda: are_down(host.services.values()), request.wait_s)
+    if request.wait_s and not are_down(host.services.values()):
+        raise UnavailableError(
+            "services",
+            f"have not all stopped after {request.wait_s:g} s; the shutdown continues",
+            next="stead svc status",
+            error_code=ErrorCode.CHANGE_UNCONFIRMED,
+        )
     return Terminated(sorted(host.services))
 
 

@@ -24,7 +24,7 @@ from steadlib.cli import declare
 from steadlib.cli.console import say, show_json, warn
 from steadlib.cli.duration import describe_duration
 from steadlib.cli.options import json_option, root_option
-from steadlib.errors import ConflictError, ErrorCode, SteadError, UnavailableError
+from steadlib.errors import ErrorCode, SteadError, UnavailableError
 from steadlib.linux.program import run_program
 from supervisor.base import clock
 from supervisor.base.control import client
@@ -166,11 +166,12 @@ async def _wait_for_new_holder(
                     next="restart it with stead sup run; services keep running",
                 ) from error
         if clock.now() > deadline:
-            raise ConflictError(
+            raise UnavailableError(
                 "holder",
                 "is still running the old version; see its log for the reason (the holder is the "
                 "supervisor's parent process, and its log is the output of stead sup run)",
                 next="stead sup status",
+                error_code=ErrorCode.CHANGE_UNCONFIRMED,
             )
         await asyncio.sleep(POLL_S)
 

@@ -12,14 +12,22 @@ import shutil
 import time
 from functools import cache
 from types import SimpleNamespace
+from unittest.mock import Mock
 
 import pytest
 from msgspec.structs import replace
 
 from hart.keys.cache import generate_ring_key
 from hart.root import Root
-from stead.aws.cli.bootstrap import RETRY_DELAY_S, BootstrapSettings, install_ring_key, write_unit
+from stead.aws.cli.bootstrap import (
+    RETRY_DELAY_S,
+    BootstrapSettings,
+    install_ring_key,
+    retry_step,
+    write_unit,
+)
 from steadlib.clouds.aws.client import with_aws
+from steadlib.errors import ErrorCode, ServiceError, UnavailableError
 from supervisor.cli.host.host_plan import DesiredHost
 from supervisor.cli.systemd.host_setup import SystemPaths
 from supervisor.model.storage.announced_services import read_announced_services
@@ -27,7 +35,7 @@ from tests.support import forked
 from tests.support.aws.fake_aws import json_error, query_error
 from tests.support.aws.fake_programs import SYSTEMCTL
 from tests.support.ports import free_port
-from tests.support.supervisor.real_supervisor import install_package
+from tests.support.supervisor.real_supervisor import RUN, install_package
 
 pytestmark = pytest.mark.slow
 WEB, DB = "t/web/1.0/20260101000000", "t/db/1.0/20260101000000"
@@ -171,6 +179,33 @@ def test_a_package_that_appears_later_is_loaded(host, monkeypatch):
     monkeypatch.setattr("stead.aws.cli.bootstrap.time", fake_time)
     result = bootstrap("--create-ring-key")
     assert (result.returncode, "retrying" in result.stderr) == (0, True), result.stderr
+
+
+@pytest.mark.parametrize(
+    ("hook", "script", "exit_code"),
+    [
+        ("run", RUN.replace("exec", "(sleep 3; kill $$) &\nexec"), 11),
+        ("init", "#!/bin/sh\nsleep 60\n", 7),
+    ],
+    ids=["late failure", "timeout"],
+)
+def test_exit_code_of_a_late_failure_and_a_timeout(host, hook, script, exit_code):
+    install_package(host, WEB, files={f"hooks/{hook}": script})
+    result = bootstrap("--create-ring-key", "--wait=12")
+    assert result.returncode == exit_code, result.stderr
+    assert "failed: services" in result.stderr
+
+
+def test_a_short_last_attempt_does_not_hide_a_failure(host, monkeypatch):
+    timeout = UnavailableError("web", "is starting", error_code=ErrorCode.CHANGE_UNCONFIRMED)
+    step = Mock(side_effect=[ServiceError("web", "has crashed"), timeout])
+    sleep = Mock()
+    fake_time = SimpleNamespace(sleep=sleep, monotonic=lambda: sleep.call_count * RETRY_DELAY_S)
+    monkeypatch.setattr("stead.aws.cli.bootstrap.time", fake_time)
+    monkeypatch.setattr("stead.aws.cli.bootstrap.load_services", step)
+    with pytest.raises(ServiceError):
+        retry_step(step, replace(make_minimal_settings(host), wait_s=RETRY_DELAY_S + 1))
+    assert step.call_count == 2
 
 
 def test_invalid_host_file_is_rejected_before_any_change(host, tmp_path):
