@@ -24,14 +24,14 @@ from pathlib import Path
 
 import aiohttp
 
-from supervisor.monitoring.metrics.sampler import Sampler
+from supervisor.features.metrics.sampler import Sampler
 
 sys.path.insert(0, str(Path(__file__).resolve().parent.parent))
 
 from benchmarks.quick import parse_arguments
 from benchmarks.report.figure import record
-from supervisor.api.gateway.pages.context import COOKIE
-from supervisor.monitoring.metrics.core.spans import SAMPLE_S
+from supervisor.features.metrics.core.spans import SAMPLE_S
+from supervisor.features.web_base.context import COOKIE
 from tests.support.gateway.control_client import create_operator_token
 from tests.support.gateway.fake_host import FakeHost
 from tests.support.gateway.running_gateway import serve_gateway, url

@@ -36,7 +36,6 @@ from steadlib.files import make_dirs
 from steadlib.linux.account import can_switch_user
 from supervisor.api.commands import table
 from supervisor.api.gateway.server import Gateway, create_gateway
-from supervisor.api.habitat import state_import
 from supervisor.api.host import Host
 from supervisor.api.parts import create_parts
 from supervisor.api.successor import hand_over
@@ -50,6 +49,8 @@ from supervisor.cluster.census_sync import CensusSync
 from supervisor.cluster.rollout.driver import RolloutDriver
 from supervisor.cluster.rollout.observed import ObservedRollouts
 from supervisor.cluster.rollout.proposer import Proposer
+from supervisor.features.events.recorder import Recorder
+from supervisor.features.habitat import state_import
 from supervisor.gossip.keys.keyring import ring_id
 from supervisor.gossip.records.disk_store import RingStore, SavedState
 from supervisor.gossip.records.records import Records
@@ -72,7 +73,6 @@ from supervisor.model.settings import Settings, get_own_version
 from supervisor.model.storage.kept_configs import read_kept
 from supervisor.model.storage.spec_store import SpecDir
 from supervisor.model.timeline.core.entry import EntryCode, EntryKind
-from supervisor.monitoring.timeline_recorder import Recorder
 from supervisor.ring.admission.visitors import ConnectionDispatcher
 from supervisor.ring.keyfiles import load_initial_keyring
 from supervisor.ring.member import Ring

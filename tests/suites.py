@@ -62,7 +62,9 @@ SUITES = {
     ),
     "plans": Suite(("plans", "supervisor/api/backing_services"), workers=3, dist="load"),
     "project": Suite(("e2e/projects", "stead/project"), workers=5, dist="load", temporary_gib=16),
-    "aws": Suite(("stead/aws", "steadlib/clouds", "supervisor/clouds", "e2e/test_ec2_example.py")),
+    "aws": Suite(
+        ("stead/aws", "steadlib/clouds", "supervisor/features/clouds", "e2e/test_ec2_example.py")
+    ),
     "released": Suite(("released",), dist="load"),
     # Each guest needs 1 GiB and one core.
     "machines": Suite(("machines", "e2e/projects/test_isolation_in_guest.py"), workers=1),

@@ -28,8 +28,8 @@ PLANTED = {  # forbidden import: how import-linter reports it
     ("depot/routes.py", "steadlib.clouds.aws.client"): "depot.routes -> steadlib.clouds.aws.client",
     (
         "supervisor/api/parts.py",
-        "supervisor.clouds.aws.cloud",
-    ): "supervisor.api.parts -> supervisor.clouds.aws.cloud",
+        "supervisor.features.clouds.aws.cloud",
+    ): "supervisor.api.parts -> supervisor.features.clouds.aws.cloud",
     ("hart/ident.py", "depot.client.api"): "hart.ident -> depot.client.api",
     (
         "builder/plan/model.py",

@@ -15,8 +15,8 @@ from typing import Final
 
 from msgspec import Struct
 
-from supervisor.cluster.certificates.core.documents import DOMAIN_PATTERN
-from supervisor.model.messages.certificate import CertificateRow
+from supervisor.features.certificates.core.documents import DOMAIN_PATTERN
+from supervisor.features.certificates.messages import CertificateRow
 
 # CAs whose certificates browsers reject.
 UNTRUSTED_AUTHORITIES: Final = ("internal", "letsencrypt-staging")

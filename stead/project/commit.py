@@ -8,7 +8,7 @@ from pathlib import Path
 
 from steadlib.linux.program import ProgramResult, run_program
 from supervisor.cli.options import get_login_name
-from supervisor.model.projects.record import Deployment, Relation
+from supervisor.features.projects.record import Deployment, Relation
 
 VERSIONS_MAX = 100  # Reading a version of a file takes one run of git.
 

@@ -18,9 +18,9 @@ from stead.project.agent_protocol.replies import Package
 from stead.project.configuration.project_file import PROJECT_FILE, Login, Project
 from steadlib.errors import ConflictError
 from steadlib.schedules.schedule import read_duration
+from supervisor.features.projects.record import Record
 from supervisor.model.messages.service import LoadOptions
 from supervisor.model.messages.service_status import ServiceRow
-from supervisor.model.projects.record import Record
 from supervisor.model.spec.spec import JobMode
 from supervisor.model.spec.update_policy import DEFAULT_POLICY, TrafficCheck
 

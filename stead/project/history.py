@@ -20,7 +20,7 @@ from stead.project.configuration import variables
 from stead.project.configuration.project_file import PROJECT_FILE, Login, Project
 from stead.project.desired_state import ALLOWED_HOSTS_VARIABLES
 from steadlib.errors import ConflictError, NotFoundError
-from supervisor.model.projects.record import Deployment, Relation, State, replaces_newer_commit
+from supervisor.features.projects.record import Deployment, Relation, State, replaces_newer_commit
 
 STATES_KEPT: Final = 20
 # The configuration keys that Stead derives from the hosts and the project file, as (table, key).

@@ -42,11 +42,11 @@ from steadlib.messages import to_plain
 from supervisor.base import clock
 from supervisor.base.control.client import ProgressCallback, ignore
 from supervisor.base.control.messages import Reply, Request
+from supervisor.features.projects.record import Record, pick_newest_record
 from supervisor.model.messages.config import ChangeSecretReaders, StoredSecret
 from supervisor.model.messages.host_file import GetHostState
 from supervisor.model.messages.ring import GetRingStatus, RingStatus
 from supervisor.model.messages.service_status import GetStatus, ServiceRow
-from supervisor.model.projects.record import Record, pick_newest_record
 from supervisor.model.spec.format import read_spec
 from supervisor.model.spec.spec import ServiceSpec
 

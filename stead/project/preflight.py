@@ -15,7 +15,7 @@ from stead.project.agent_protocol.replies import Artifact
 from stead.project.configuration.project_file import Login
 from steadlib.errors import ConflictError, StorageError, UsageError
 from steadlib.limits import GIB, MIB
-from supervisor.model.projects.services import WEB_SERVER
+from supervisor.features.projects.services import WEB_SERVER
 
 # This prefix distinguishes the survey's output from that of login scripts.
 OUTPUT_PREFIX: Final = "stead-survey "

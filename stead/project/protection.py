@@ -16,7 +16,7 @@ from stead.project.hosts import Host, Hosts, map_concurrently
 from steadlib.cli.console import say, warn
 from steadlib.errors import ConflictError, SteadError
 from steadlib.http.loopback import is_loopback
-from supervisor.model.projects.services import PUBLIC_SOURCES
+from supervisor.features.projects.services import PUBLIC_SOURCES
 
 FIND_SCRIPT: Final = 'PATH="$PATH:/usr/sbin:/sbin"; command -v nft'
 # This fails if the kernel lacks nftables, or if root may not use it, as in some containers.

@@ -11,8 +11,11 @@ from stead.project.agent_protocol import operations
 from stead.project.configuration.project_file import BACKUPS_DISABLED
 from stead.project.hosts import Host, Hosts, Query
 from stead.project.tls_key_rules import list_certificate_names
+from supervisor.features.certificates.messages import ChangeCertificateHosts, ListCertificates
+from supervisor.features.notifications.message import SECRETS_GROUP
+from supervisor.features.projects.messages import CheckProject
+from supervisor.features.projects.services import WEB_SERVER
 from supervisor.model.messages.capabilities import GetCapabilities
-from supervisor.model.messages.certificate import ChangeCertificateHosts, ListCertificates
 from supervisor.model.messages.config import ChangeSecretReaders
 from supervisor.model.messages.deploy import GetRollout
 from supervisor.model.messages.host_file import GetHostState
@@ -21,9 +24,6 @@ from supervisor.model.messages.ring import GetRingStatus, ListMembers
 from supervisor.model.messages.service_status import GetStatus
 from supervisor.model.messages.supervisor import GetSupervisorStatus
 from supervisor.model.private_network import NETWORK_GROUP, NETWORK_SERVICE, STATUS_FILE
-from supervisor.model.projects.messages import CheckProject
-from supervisor.model.projects.services import WEB_SERVER
-from supervisor.monitoring.notifications.message import SECRETS_GROUP
 
 PROXY_GROUP = f"{WEB_SERVER}.default"
 

@@ -57,12 +57,12 @@ from steadlib.cli.console import say, warn
 from steadlib.errors import ConflictError, SteadError
 from steadlib.listing import summarize_names
 from supervisor.base import clock
-from supervisor.model.projects.record import (
+from supervisor.features.projects.record import (
     Deployment,
     Record,
     Restore,
 )
-from supervisor.model.projects.services import select_project_services
+from supervisor.features.projects.services import select_project_services
 
 
 def restore_project(

@@ -13,9 +13,9 @@ from typing import Final, NamedTuple
 from stead.project.hosts import Host, Hosts, map_concurrently
 from steadlib.cli.console import say, warn
 from steadlib.cli.duration import describe_duration
+from supervisor.features.projects.services import list_possible_servers, list_possible_services
 from supervisor.model.lifecycle.job_outcome import JobOutcome
 from supervisor.model.messages.service_status import ProcessRow, ServiceRow
-from supervisor.model.projects.services import list_possible_servers, list_possible_services
 
 # The hosts are locked during the wait, so a job that hangs must not block them for long.
 WAIT_S: Final = 300.0

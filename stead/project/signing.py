@@ -11,9 +11,9 @@ from typing import Any, Final
 from stead.project.agent_protocol import operations
 from stead.project.agent_protocol.protocol import Operation, SignatureRequest
 from supervisor.base.control.signed import NO_KEY, Fields
+from supervisor.features.projects.services import OUTCOMES_GROUP, WEB_SERVER, list_possible_services
 from supervisor.model.lock import scopes
 from supervisor.model.lock.grants import LOCAL_TARGET, hash_request
-from supervisor.model.projects.services import OUTCOMES_GROUP, WEB_SERVER, list_possible_services
 from supervisor.ring.lock.client import sign_request
 
 GROUP_OPERATIONS: Final = (

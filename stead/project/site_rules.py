@@ -12,7 +12,7 @@ from typing import Final
 from stead.project.agent_protocol.replies import SiteResponse
 from stead.project.configuration.project_file import Project
 from stead.project.visitor import Visit
-from supervisor.model.projects.checks import Check, CheckKind
+from supervisor.features.projects.checks import Check, CheckKind
 from supervisor.model.verdict import Level
 
 PASSWORD_KEY: Final = "password-sha256"  # noqa: S105  This is the name of a key.

@@ -61,8 +61,8 @@ from steadlib.cli.console import say, warn
 from steadlib.errors import ConflictError, NotFoundError, ServiceError, UnavailableError
 from steadlib.spelling import did_you_mean
 from supervisor.base import clock
-from supervisor.model.projects.backup_state import BackupState
-from supervisor.model.projects.record import (
+from supervisor.features.projects.backup_state import BackupState
+from supervisor.features.projects.record import (
     Deployment,
     Member,
     Record,

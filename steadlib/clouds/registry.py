@@ -2,7 +2,7 @@
 
 The prefix of an option's value selects the provider, as in `aws-target-group:web`.
 
-To add a provider, add an entry to CLOUDS. Its key is the name of a package in `supervisor/clouds/`,
+To add a provider, add an entry to CLOUDS. Its key is the name of a package in `supervisor/features/clouds/`,
 and also in `steadlib/clouds/` if the depot uses the provider. No other module imports these
 packages. They are loaded when an option refers to the provider.
 """

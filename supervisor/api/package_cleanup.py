@@ -17,10 +17,10 @@ from hart.ident import Ident
 from hart.installed import garbage
 from hart.installed.added_files import summarize_files
 from steadlib.errors import SteadError
-from supervisor.api.restore.recorder import HistoryRecorder
 from supervisor.base import clock
 from supervisor.base.condition import sleep_until_tick
 from supervisor.base.part import HostPart
+from supervisor.features.restore.recorder import HistoryRecorder
 
 if TYPE_CHECKING:
     from supervisor.api.host import Host

@@ -21,6 +21,7 @@ from typing import TYPE_CHECKING, Final
 from steadlib.errors import SteadError, UnavailableError
 from steadlib.linux import procfs
 from supervisor.base import clock
+from supervisor.features.events.recorder import Recorder
 from supervisor.holder.client.connection import HolderClient, HolderInfo
 from supervisor.model.template_rendering.other_version import (
     FIRST_VERSION,
@@ -28,7 +29,6 @@ from supervisor.model.template_rendering.other_version import (
     compute_version_digests,
     digest_inputs,
 )
-from supervisor.monitoring.timeline_recorder import Recorder
 
 if TYPE_CHECKING:
     from supervisor.api.host import Host

@@ -20,13 +20,13 @@ from steadlib.messages import to_plain
 from supervisor.base.journal.history import JournalEntry, JournalLine, collapse_cycles
 from supervisor.model.lifecycle.events import BACKOFF_STATES
 from supervisor.model.messages.service_status import INVALID_SPEC, ServiceRow
+from supervisor.model.service_level import StatusLevel, get_service_level
 from supervisor.model.verdict import (
     Verdict,
     judge_main_process,
     judge_process,
     label_state,
 )
-from supervisor.monitoring.fleet.service_level import StatusLevel, get_service_level
 
 # The columns of piped output, which scripts may parse.
 PIPED_COLUMNS: Final = (

@@ -8,7 +8,7 @@ from hashlib import sha256
 import pytest
 
 from steadlib.clouds.aws.client import with_aws
-from supervisor.clouds.aws.ring_key import get_or_create_key
+from supervisor.features.clouds.aws.ring_key import get_or_create_key
 from tests.support.aws.cloudformation import delete_routes
 from tests.support.aws.fixtures import aws, aws_proxy  # noqa: F401  fixtures
 from tests.support.paths import PROJECT

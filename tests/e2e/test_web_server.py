@@ -38,7 +38,7 @@ from hart.keys.cache import KeyCache, generate_ring_key
 from hart.root import Root
 from steadlib.errors import SteadError
 from supervisor.base import clock
-from supervisor.monitoring.metrics.counters import read_request_counts
+from supervisor.features.metrics.counters import read_request_counts
 from supervisor.service.request_counters import REQUEST_COUNTERS_DIR
 from tests.support.ports import free_port
 from tests.support.release_builds import build_proxy

@@ -26,12 +26,12 @@ from stead.project.backups.log_catalog import choose_recovery
 from stead.project.configuration.project_file import parse
 from stead.project.steps.backups import read_local_keys
 from steadlib.messages import to_plain
-from supervisor.model.projects.backup_state import BackupState
-from supervisor.model.projects.log_state import LogState
-from supervisor.model.projects.record import Record
-from supervisor.monitoring.metrics.core.series import METRICS
-from supervisor.monitoring.metrics.core.spans import HOUR
-from supervisor.monitoring.metrics.store import read_cells
+from supervisor.features.metrics.core.series import METRICS
+from supervisor.features.metrics.core.spans import HOUR
+from supervisor.features.metrics.store import read_cells
+from supervisor.features.projects.backup_state import BackupState
+from supervisor.features.projects.log_state import LogState
+from supervisor.features.projects.record import Record
 from tests.support.projects.archived_server import Server, create_work_dir, find_programs
 from tests.support.released.recordings import RECORDINGS
 from tests.support.released.releases import RECORDINGS_DIR

@@ -9,7 +9,7 @@ import json
 import pytest
 
 from steadlib.errors import ConflictError
-from supervisor.api.snapshot.content import decrypt
+from supervisor.features.snapshots.content import decrypt
 from supervisor.model.secrets import sealed
 from tests.support.sim.fleet.commands import GROUP, configure, list_readers, run, set_password
 from tests.support.sim.fleet.fleet import simulated_fleet

@@ -18,13 +18,13 @@ from stead.project.snapshot import Snapshots
 from stead.project.steps import authority, operators, removal, settings, tls_keys
 from stead.project.steps.authority import PROXY_GROUP
 from steadlib.errors import ConflictError, DeniedError
-from supervisor.cluster.certificates import replacement
-from supervisor.cluster.certificates.keeper import CertificateKeeper
-from supervisor.cluster.certificates.pem import new_key
+from supervisor.features.certificates import replacement
+from supervisor.features.certificates.keeper import CertificateKeeper
+from supervisor.features.certificates.pem import new_key
+from supervisor.features.incidents.finding_watch import check_certificates
+from supervisor.features.projects.record import Member, Record
 from supervisor.model.groups import facts
 from supervisor.model.messages.host_file import GetGroupVersions
-from supervisor.model.projects.record import Member, Record
-from supervisor.monitoring.incidents.finding_watch import check_certificates
 from tests.support.certificates.self_signed import certificate_for
 from tests.support.ring.operator_keys import OperatorAccounts
 from tests.support.sim.fleet.aws import SECRET_RULES

@@ -10,8 +10,8 @@ from types import SimpleNamespace
 
 import pytest
 
-from supervisor.api.gateway.metrics import collect_services
 from supervisor.cli.fleet import all_hosts
+from supervisor.features.metrics.prometheus import collect_services
 from supervisor.model.groups import secret_reports
 from supervisor.model.secrets import sealed
 from tests.support.ring.operator_keys import OperatorAccounts

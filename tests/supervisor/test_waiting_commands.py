@@ -12,7 +12,7 @@ from stead.project.configuration.project_file import Project
 from stead.project.steps import reboot
 from steadlib.errors import ServiceError, SteadError
 from supervisor.api.commands.handlers import HANDLERS
-from supervisor.cluster.certificates.keeper import CertificateKeeper
+from supervisor.features.certificates.keeper import CertificateKeeper
 from supervisor.model.messages.service_status import ServiceRow
 from tests.support.sim.fleet.change_outcomes import GROUP, VALIDATING_HOOKS, get_error_code
 from tests.support.sim.fleet.fleet import simulated_fleet

@@ -50,8 +50,8 @@ from supervisor.cli.host.host_plan import DesiredHost, build_plan, keep_group_co
 from supervisor.cli.options import choose_root, seconds_option, send
 from supervisor.cli.systemd.host_setup import SYSTEM, add_user, run_system_command, set_up_host
 from supervisor.cli.systemd.systemd_unit import render_unit
-from supervisor.clouds.aws.ring_key import get_or_create_key
-from supervisor.clouds.aws.scaling.core.launch import require_healthy
+from supervisor.features.clouds.aws.ring_key import get_or_create_key
+from supervisor.features.clouds.aws.scaling.core.launch import require_healthy
 from supervisor.model.messages.service_status import GetStatus
 from supervisor.model.messages.supervisor import GetSupervisorStatus
 from supervisor.model.storage.announced_services import announce

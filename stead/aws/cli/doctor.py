@@ -12,9 +12,9 @@ from steadlib.cli import declare
 from steadlib.cli.options import json_option, root_option
 from steadlib.clouds.aws.client import with_aws
 from steadlib.errors import UsageError
-from supervisor.cli.monitoring.doctor import show_findings
 from supervisor.cli.options import choose_root
-from supervisor.clouds.aws.permissions import load_permissions
+from supervisor.features.clouds.aws.permissions import load_permissions
+from supervisor.features.doctor.cli import show_findings
 
 
 @declare.command("aws doctor", "Check that an EC2 instance is ready to join a ring")

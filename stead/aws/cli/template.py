@@ -38,7 +38,7 @@ from steadlib.limits import KEY_TEXT_MAX
 from steadlib.text import decode_text
 from supervisor.cli.host.host_plan import DesiredHost, parse
 from supervisor.cli.sections import COMMON_SECTION, OTHER_SECTION, option_spec, with_options
-from supervisor.clouds.aws.permissions import load_permissions
+from supervisor.features.clouds.aws.permissions import load_permissions
 from supervisor.model.lock.operator_list import matches_any
 from supervisor.model.lock.operators_file import FILE_MAX, OPEN_GROUPS_KEYWORD, parse_operators
 

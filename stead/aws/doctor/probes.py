@@ -29,9 +29,13 @@ from stead.aws.template.fleet import RING_TAG
 from steadlib.clouds.aws.client import Aws
 from steadlib.errors import SteadError, UnavailableError
 from supervisor.base import clock
-from supervisor.clouds.aws.join.core.selector import GROUP_TAG
-from supervisor.clouds.aws.permissions import OPTION_BY_SERVICE, OPTIONAL_FEATURES, load_permissions
-from supervisor.clouds.aws.service_role import assume_role
+from supervisor.features.clouds.aws.join.core.selector import GROUP_TAG
+from supervisor.features.clouds.aws.permissions import (
+    OPTION_BY_SERVICE,
+    OPTIONAL_FEATURES,
+    load_permissions,
+)
+from supervisor.features.clouds.aws.service_role import assume_role
 from supervisor.model.aws_role import build_session_name
 
 # The timeout for one call, including retries. It is short because a user is waiting.

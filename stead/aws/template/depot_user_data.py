@@ -21,7 +21,7 @@ from stead.aws.template.user_data import (
     render_cloud_config,
     render_install_script,
 )
-from supervisor.clouds.aws.depot_volume import XEN_DEVICE
+from supervisor.features.clouds.aws.depot_volume import XEN_DEVICE
 
 # This is the StateDirectory of the depot's systemd unit, so the unit waits for the mount.
 DEPOT_DATA: Final = "/var/lib/stead-depot"
@@ -31,7 +31,7 @@ CREATE_USER: Final = (
 )
 # Attach the EBS volume, format it if it is new, and mount it. `owner` is the stack's ID.
 MOUNT_VOLUME: Final = """\
-volume=$({python} -m supervisor.clouds.aws.depot_instance attach '{owner}')
+volume=$({python} -m supervisor.features.clouds.aws.depot_instance attach '{owner}')
 fail_volume() {{ echo "error: depot volume $volume: $1; next: see docs/reference/aws-stacks.md" >&2; exit 1; }}
 # On NVMe, the serial number is the volume ID. On Xen, the disk is named after its attachment.
 find_disk() {{
@@ -67,7 +67,7 @@ systemctl enable --now stead-depot
 # Wait until the depot is ready, then report success to CloudFormation.
 SIGNAL_READY: Final = """\
 retry curl -fsS -m 10 http://127.0.0.1:{port}/ready
-retry {python} -m supervisor.clouds.aws.depot_instance signal '{owner}'
+retry {python} -m supervisor.features.clouds.aws.depot_instance signal '{owner}'
 """
 
 

@@ -1,4 +1,4 @@
-"""Build the hosts' IAM roles from supervisor/clouds/aws/permissions.toml.
+"""Build the hosts' IAM roles from supervisor/features/clouds/aws/permissions.toml.
 
 Where AWS allows it, each permission is restricted to this ring (the hosts' cluster), either by
 resource or by a tag condition. AWS does not support such restrictions for Describe and List calls.
@@ -16,7 +16,7 @@ from stead.aws.template.elements import IamScope, Resource, Statement, Value, re
 from stead.aws.template.fleet import PARAMETER_PREFIX, RING_TAG, S3_WHEEL, Fleet
 from stead.aws.template.launch_report import get_failure_parameter
 from stead.aws.template.service_roles import list_service_role_arns
-from supervisor.clouds.aws.permissions import OPTIONAL_FEATURES
+from supervisor.features.clouds.aws.permissions import OPTIONAL_FEATURES
 
 # Maps each feature to its actions, and each action to the reason it is needed.
 Permissions: TypeAlias = Mapping[str, Mapping[str, str]]

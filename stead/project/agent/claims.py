@@ -19,9 +19,9 @@ from stead.project.agent_protocol.operations import ListClaims
 from stead.project.agent_protocol.protocol import PROJECTS_DIR
 from stead.project.agent_protocol.replies import Claim
 from steadlib.errors import SteadError
+from supervisor.features.projects.services import list_project_groups
 from supervisor.model.groups.web_table import WEB_KEY, WebTable, has_domains, read_web_table
 from supervisor.model.messages.host_file import GetHostState
-from supervisor.model.projects.services import list_project_groups
 from supervisor.model.spec.format import read_spec
 
 

@@ -18,10 +18,14 @@ from stead.project.agent_protocol.operations import (
     ImportKey,
 )
 from supervisor.base import clock
-from supervisor.cli.certificate.authority import AUTHORITIES, TRUST_MAX, create_internal_authority
-from supervisor.cli.certificate.sealing import build_sealed_fields
-from supervisor.cluster.certificates.core.documents import ACCOUNT_SECRET, INTERNAL_CA
-from supervisor.model.messages.certificate import SetAuthority
+from supervisor.features.certificates.cli.authority import (
+    AUTHORITIES,
+    TRUST_MAX,
+    create_internal_authority,
+)
+from supervisor.features.certificates.cli.sealing import build_sealed_fields
+from supervisor.features.certificates.core.documents import ACCOUNT_SECRET, INTERNAL_CA
+from supervisor.features.certificates.messages import SetAuthority
 
 
 def open_key_cache() -> KeyCache:

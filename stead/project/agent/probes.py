@@ -71,8 +71,8 @@ def try_webhook(request: TryWebhook) -> None:
     """Send a test event to a webhook, and raise UnavailableError if it is not accepted."""
     import asyncio  # These imports are slow.
 
-    from supervisor.monitoring.notifications.core.events import Event, EventKind
-    from supervisor.monitoring.notifications.webhook import Webhook
+    from supervisor.features.notifications.core.events import Event, EventKind
+    from supervisor.features.notifications.webhook import Webhook
 
     event = Event(
         kind=EventKind.TEST,
@@ -91,7 +91,7 @@ def check_webhook(request: CheckWebhook) -> None:
     Hosts that predate the chat formats lack this operation, so they respond that they need an
     upgrade.
     """
-    from supervisor.monitoring.notifications.core.chat import detect_format
+    from supervisor.features.notifications.core.chat import detect_format
 
     detect_format(request.address)
 

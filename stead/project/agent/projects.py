@@ -31,10 +31,10 @@ from stead.project.desired_state import ISOLATE_OPTION
 from steadlib.errors import ConflictError, NotFoundError, SteadError
 from steadlib.fields import Fields
 from steadlib.files import make_dirs, write_atomic
+from supervisor.features.projects.record import Record
 from supervisor.model.messages.host_file import GetGroupVersions, GetHostState
 from supervisor.model.messages.ring import ListRecords
 from supervisor.model.messages.service import LoadOptions
-from supervisor.model.projects.record import Record
 
 ROOT: Final = Root(DEFAULT_ROOT)
 # An empty file in this directory marks each archive that a project command sent to this host.

@@ -44,7 +44,7 @@ from stead.project.backups.backup_catalog import ListedBackup
 from stead.project.backups.cutover_rules import Outcome
 from stead.project.backups.lineage import Lineage
 from stead.project.backups.log_catalog import Recovery
-from supervisor.model.projects.record import Restore
+from supervisor.features.projects.record import Restore
 
 # --- Hosts and their supervisors
 

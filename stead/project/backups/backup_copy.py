@@ -29,7 +29,7 @@ from steadlib.files import write_atomic
 from steadlib.listing import summarize_names
 from steadlib.messages import from_plain, to_plain
 from supervisor.base import clock
-from supervisor.model.projects.backup_state import REPAIR_ADVICE, BackupState
+from supervisor.features.projects.backup_state import REPAIR_ADVICE, BackupState
 
 DIGEST: Final = re.compile(r"[0-9a-f]{64}")
 CATALOG_FILE: Final = "catalog.json"

@@ -23,8 +23,8 @@ from msgspec import Struct
 
 from stead.project.backups.backup_catalog import Snapshot, has_competing_writers
 from steadlib.errors import ConflictError, NotFoundError
-from supervisor.model.projects.backup_state import BackupState
-from supervisor.model.projects.record import Record
+from supervisor.features.projects.backup_state import BackupState
+from supervisor.features.projects.record import Record
 
 SHORT_ID_LENGTH: Final = 8  # The length of restic's short snapshot IDs.
 LISTED_BACKUPS_MAX: Final = 10  # The maximum number of backups that an error message lists.

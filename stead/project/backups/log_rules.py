@@ -12,7 +12,7 @@ from msgspec import Struct
 from msgspec.structs import replace
 
 from steadlib.limits import GIB, MIB
-from supervisor.model.projects.backup_state import DAY_S
+from supervisor.features.projects.backup_state import DAY_S
 
 SEGMENT_SIZE: Final = 16 * MIB
 DISK_SHARE: Final = 0.2

@@ -5,7 +5,7 @@ import os
 import click
 
 from steadlib.cli import declare
-from supervisor.model.projects.services import ARCHIVER_SUFFIX
+from supervisor.features.projects.services import ARCHIVER_SUFFIX
 
 
 @declare.command("agent", "Run the host-side agent for project commands", hidden=True)

@@ -38,8 +38,8 @@ from steadlib.limits import KEY_TEXT_MAX
 from steadlib.messages import to_plain
 from steadlib.text import decode_text
 from supervisor.base import clock
+from supervisor.features.projects.backup_state import BackupState
 from supervisor.model.messages.service import StartService, StopService
-from supervisor.model.projects.backup_state import BackupState
 
 DIRECTORY_TYPE = click.Path(path_type=Path, file_okay=False)
 

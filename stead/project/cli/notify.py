@@ -18,8 +18,8 @@ from stead.project.steps import settings
 from steadlib.cli import declare
 from steadlib.cli.console import show_outcome
 from steadlib.cli.options import json_option
-from supervisor.monitoring.notifications.core.chat import PayloadFormat, detect_format, with_format
-from supervisor.monitoring.notifications.message import (
+from supervisor.features.notifications.core.chat import PayloadFormat, detect_format, with_format
+from supervisor.features.notifications.message import (
     SECRET_VARIABLE,
     SECRETS_GROUP,
     SIGNING_SECRET_NAME,

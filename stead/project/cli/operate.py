@@ -45,11 +45,11 @@ from steadlib.spelling import did_you_mean
 from supervisor.base import clock
 from supervisor.base.duration import normalize_time
 from supervisor.cli.options import seconds_option
-from supervisor.model.messages.service import StopService
-from supervisor.model.projects.services import (
+from supervisor.features.projects.services import (
     WEB_SERVER,
     select_project_services,
 )
+from supervisor.model.messages.service import StopService
 
 host_option = click.option("--host", metavar="HOST", help="Use only this host of the project.")
 

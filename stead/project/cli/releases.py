@@ -21,6 +21,7 @@ from steadlib.cli.console import show_outcome, show_rows, warn
 from steadlib.cli.options import json_option
 from steadlib.errors import ConflictError
 from supervisor.base import clock
+from supervisor.features.projects.record import Record, State
 from supervisor.model.messages.deploy import (
     GetRollout,
     RollBack,
@@ -28,7 +29,6 @@ from supervisor.model.messages.deploy import (
     RolloutStatus,
     StartRollout,
 )
-from supervisor.model.projects.record import Record, State
 from supervisor.model.verdict import Level
 
 

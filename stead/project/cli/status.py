@@ -33,19 +33,19 @@ from steadlib.cli.duration import describe_duration
 from steadlib.cli.options import json_option
 from steadlib.errors import EXIT_DIFFERS, NotFoundError
 from supervisor.base import clock
-from supervisor.model.messages.deploy import GetRollout, RolloutState
-from supervisor.model.projects.checks import (
+from supervisor.features.notifications import message
+from supervisor.features.projects.checks import (
     VERDICTS,
     VISITOR_EFFECTS,
     Check,
     CheckKind,
     judge_project,
 )
-from supervisor.model.projects.services import (
+from supervisor.features.projects.services import (
     is_service_healthy,
 )
+from supervisor.model.messages.deploy import GetRollout, RolloutState
 from supervisor.model.verdict import Level
-from supervisor.monitoring.notifications import message
 
 SYMPTOMS_SHOWN = 3
 

@@ -36,8 +36,8 @@ from stead.project.steps.refresh import format_package
 from stead.project.up import RunContext, check_can_deploy, start_generation_if_outdated
 from steadlib.cli.console import say
 from steadlib.errors import ConflictError, ServiceError, SteadError
+from supervisor.features.projects.record import Deployment
 from supervisor.model.messages.service import RestartService, StartService
-from supervisor.model.projects.record import Deployment
 
 
 def apply_settings(context: RunContext, deployment: Deployment) -> None:

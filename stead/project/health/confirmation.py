@@ -14,8 +14,8 @@ from stead.project.steps import application, web
 from steadlib.cli.console import warn
 from steadlib.errors import ServiceError
 from steadlib.polling import poll_until
-from supervisor.model.projects.checks import Check, CheckKind
-from supervisor.model.projects.services import WEB_SERVER
+from supervisor.features.projects.checks import Check, CheckKind
+from supervisor.features.projects.services import WEB_SERVER
 from supervisor.model.spec.spec import Bind
 from supervisor.model.verdict import Level
 

@@ -24,10 +24,9 @@ from stead.project.steps import (
 )
 from supervisor.base import clock
 from supervisor.base.domain_names import can_be_certified
-from supervisor.model.messages.certificate import CertificateRow
-from supervisor.model.private_network import NETWORK_SERVICE
-from supervisor.model.projects.backup_state import BackupState
-from supervisor.model.projects.checks import (
+from supervisor.features.certificates.messages import CertificateRow
+from supervisor.features.projects.backup_state import BackupState
+from supervisor.features.projects.checks import (
     Check,
     CheckKind,
     build_returned_host_check,
@@ -35,12 +34,13 @@ from supervisor.model.projects.checks import (
     classify_service,
     group_by_cause,
 )
-from supervisor.model.projects.copies import DataLoss
-from supervisor.model.projects.services import (
+from supervisor.features.projects.copies import DataLoss
+from supervisor.features.projects.services import (
     WEB_SERVER,
     is_service_healthy,
     select_project_services,
 )
+from supervisor.model.private_network import NETWORK_SERVICE
 from supervisor.model.verdict import Level, is_serving, judge_main_process, label_state
 
 # This machine examines these itself, because it knows stead.toml and older hosts report nothing.

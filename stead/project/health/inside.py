@@ -15,11 +15,11 @@ from stead.project.hosts import Host, Hosts, map_concurrently
 from stead.project.steps import removal
 from steadlib.errors import ErrorCode, SteadError
 from steadlib.polling import poll_until
-from supervisor.model.messages.monitoring import GetProjectProblems
-from supervisor.model.projects.backup_state import BackupState
-from supervisor.model.projects.checks import Check, CheckKind, build_lost_host_check
-from supervisor.model.projects.copies import DataLoss
-from supervisor.model.projects.messages import CheckProject, ProjectReport
+from supervisor.features.incidents.messages import GetProjectProblems
+from supervisor.features.projects.backup_state import BackupState
+from supervisor.features.projects.checks import Check, CheckKind, build_lost_host_check
+from supervisor.features.projects.copies import DataLoss
+from supervisor.features.projects.messages import CheckProject, ProjectReport
 from supervisor.model.verdict import Level
 
 T = TypeVar("T")

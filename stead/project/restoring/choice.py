@@ -18,7 +18,7 @@ from stead.project.backups.backup_catalog import Snapshot
 from stead.project.backups.log_catalog import LogEntry, LogRange, Recovery
 from stead.project.restoring.moments import LATEST, describe_moment
 from steadlib.errors import ConflictError, NotFoundError
-from supervisor.model.projects.record import Restore
+from supervisor.features.projects.record import Restore
 
 # A host receives each commit at once, but the time that it notes can lag by two readings. A remote
 # location only has what was uploaded, so it gets no such credit.

@@ -12,8 +12,8 @@ from typing import Final
 
 from stead.project.configuration.project_file import Project
 from steadlib.errors import ConflictError, NotFoundError
-from supervisor.api.restore.core.moment import parse_exact_moment
-from supervisor.model.projects.record import Deployment, FailedDeployment, Record, State
+from supervisor.features.projects.record import Deployment, FailedDeployment, Record, State
+from supervisor.features.restore.core.moment import parse_exact_moment
 
 LATEST: Final = math.inf
 LAST_FAILED: Final = "failed"  # The name of the last failed deployment, which has no number.

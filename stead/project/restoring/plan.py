@@ -15,7 +15,7 @@ from stead.project.restoring.restore import Backup, RestoreOptions, list_keys
 from stead.project.restoring.sources import Sources, find_data_holder
 from steadlib.cli.console import say, warn
 from steadlib.errors import ConflictError
-from supervisor.model.projects.record import Deployment
+from supervisor.features.projects.record import Deployment
 
 
 def resolve_release(

@@ -22,7 +22,7 @@ from stead.project.steps.build import Builder
 from stead.project.steps.postgresql_releases import choose_for_restore
 from steadlib.cli.console import say, warn
 from steadlib.errors import SteadError
-from supervisor.model.projects.record import Deployment
+from supervisor.features.projects.record import Deployment
 
 
 def provide_release(hosts: Hosts, backup: Backup, release: str) -> bool:

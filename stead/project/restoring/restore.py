@@ -33,7 +33,7 @@ from steadlib.cli.console import say, warn
 from steadlib.cli.duration import format_duration
 from steadlib.errors import ConflictError, NotFoundError, ServiceError, SteadError, UnavailableError
 from supervisor.base import clock
-from supervisor.model.projects.backup_state import is_in_future
+from supervisor.features.projects.backup_state import is_in_future
 
 DIFFERENCES_SHOWN: Final = 20
 

@@ -12,8 +12,8 @@ from msgspec.structs import replace
 
 from stead.project.hosts import Hosts
 from steadlib.errors import UnavailableError
-from supervisor.model.projects.checks import Check, CheckKind
-from supervisor.model.projects.record import Member
+from supervisor.features.projects.checks import Check, CheckKind
+from supervisor.features.projects.record import Member
 
 
 def split_identities(hosts: Hosts) -> tuple[dict[str, Member], list[str]]:

@@ -24,15 +24,15 @@ from stead.project.steps import packages
 from steadlib.cli.console import say, warn
 from steadlib.errors import NotFoundError, SteadError
 from steadlib.polling import poll_until
+from supervisor.features.projects.backup_state import BackupState
+from supervisor.features.projects.copies import COPY_STATE_FILE, PORT_TAKEN_FILE, CopyState
+from supervisor.features.projects.services import (
+    get_archiver_name,
+    has_foreign_archiver,
+)
 from supervisor.model.messages.service import (
     StartService,
     StopService,
-)
-from supervisor.model.projects.backup_state import BackupState
-from supervisor.model.projects.copies import COPY_STATE_FILE, PORT_TAKEN_FILE, CopyState
-from supervisor.model.projects.services import (
-    get_archiver_name,
-    has_foreign_archiver,
 )
 
 COPY_WAIT_S: Final = 120.0

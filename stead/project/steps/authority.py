@@ -26,23 +26,23 @@ from steadlib.cli.console import say, warn
 from steadlib.errors import ConflictError, UnavailableError
 from steadlib.files import read_text
 from steadlib.limits import TOML_MAX
-from supervisor.cli.certificate.authority import AUTHORITIES
-from supervisor.cluster.certificates.core.documents import (
+from supervisor.features.certificates.cli.authority import AUTHORITIES
+from supervisor.features.certificates.core.documents import (
     ACCOUNT_SECRET,
     DNS_SECRET,
     INTERNAL_CA,
     iter_certificate_names,
 )
-from supervisor.model.messages.certificate import (
+from supervisor.features.certificates.messages import (
     AuthorityRow,
     CertificateRow,
     ListCertificates,
     RemoveAuthority,
     RenewCertificates,
 )
+from supervisor.features.projects.services import WEB_SERVER
 from supervisor.model.messages.config import StoredSecret
 from supervisor.model.messages.ring import ListMembers
-from supervisor.model.projects.services import WEB_SERVER
 
 PROXY_GROUP: Final = f"{WEB_SERVER}.default"
 TERMS_URL: Final = "https://letsencrypt.org/repository/"

@@ -32,9 +32,9 @@ from steadlib.errors import DeniedError, SteadError
 from steadlib.files import make_dirs, write_atomic
 from steadlib.schedules.schedule import CRON_SHORTCUTS, Schedule
 from supervisor.base import clock
+from supervisor.features.projects.backup_state import BackupState
+from supervisor.features.projects.services import BACKUP_PACKAGE
 from supervisor.model.messages.service import LoadOptions, LoadService, StartService, UnloadService
-from supervisor.model.projects.backup_state import BackupState
-from supervisor.model.projects.services import BACKUP_PACKAGE
 
 HOURLY_CRON: Final = re.compile(r"\d+ \* \* \* \*")
 JOB_TIMEOUT_S: Final = 12 * 3600

@@ -25,10 +25,10 @@ from stead.project.steps import application, removal, restore_settings, settings
 from steadlib.cli.console import say
 from steadlib.errors import ServiceError, SteadError
 from steadlib.polling import poll_until
+from supervisor.features.projects.record import Restore
+from supervisor.features.projects.services import list_project_groups, select_project_services
 from supervisor.model.messages.deploy import ListRollouts
 from supervisor.model.messages.service import StopService, UnloadService
-from supervisor.model.projects.record import Restore
-from supervisor.model.projects.services import list_project_groups, select_project_services
 
 
 class Cutover:

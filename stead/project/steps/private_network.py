@@ -32,6 +32,7 @@ from steadlib.errors import (
     UnavailableError,
 )
 from steadlib.polling import poll_until
+from supervisor.features.projects.services import list_project_groups
 from supervisor.model.messages.service import UnloadService
 from supervisor.model.private_network import (
     NETWORK_GROUP,
@@ -43,7 +44,6 @@ from supervisor.model.private_network import (
     TunnelStatus,
     describe_link,
 )
-from supervisor.model.projects.services import list_project_groups
 
 # WireGuard repeats a lost handshake after five seconds.
 HANDSHAKE_TIMEOUT_S: Final = 6.0

@@ -45,18 +45,18 @@ from steadlib.errors import (
 )
 from steadlib.listing import summarize_names
 from steadlib.polling import poll_until
+from supervisor.features.notifications import message
+from supervisor.features.projects.record import Member, Record
+from supervisor.features.projects.services import (
+    WEB_SERVER,
+    list_project_groups,
+    select_project_services,
+)
 from supervisor.model.messages.access import ExpelMember
 from supervisor.model.messages.config import ChangeSecretReaders
 from supervisor.model.messages.ring import DepartRing, ListMembers
 from supervisor.model.messages.service import UnloadService
 from supervisor.model.private_network import NETWORK_SERVICE
-from supervisor.model.projects.record import Member, Record
-from supervisor.model.projects.services import (
-    WEB_SERVER,
-    list_project_groups,
-    select_project_services,
-)
-from supervisor.monitoring.notifications import message
 
 # The ring needs a few seconds to notice that a host is lost.
 FAILURE_DETECTION_TIMEOUT_S: Final = 30.0

@@ -30,6 +30,7 @@ from steadlib.errors import ConfigError, ConflictError, LimitError, UnavailableE
 from steadlib.limits import GROUP_CONFIG_MAX
 from steadlib.polling import poll_until
 from supervisor.base import clock
+from supervisor.features.notifications import message
 from supervisor.model.messages.config import (
     ApplyConfig,
     ApplySecret,
@@ -39,7 +40,6 @@ from supervisor.model.messages.config import (
 )
 from supervisor.model.secrets import sealed
 from supervisor.model.secrets.certificate_hosts import is_restricted
-from supervisor.monitoring.notifications import message
 
 T = TypeVar("T")
 GOSSIP_TIMEOUT_S: Final = 60.0

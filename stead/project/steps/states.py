@@ -15,8 +15,8 @@ from stead.project.hosts import Host, Hosts, map_concurrently
 from stead.project.steps import removal, settings
 from steadlib.errors import ConflictError, NotFoundError
 from supervisor.base import clock
+from supervisor.features.projects.record import Deployment, FailedDeployment, Member, State
 from supervisor.model.messages.deploy import GetRollout
-from supervisor.model.projects.record import Deployment, FailedDeployment, Member, State
 
 
 def record_state(hosts: Hosts, command: str, checkout: Deployment | None = None) -> None:

@@ -11,12 +11,12 @@ from stead.project.steps import authority, settings
 from stead.project.steps.authority import PROXY_GROUP
 from steadlib.cli.console import warn
 from steadlib.errors import ConflictError
-from supervisor.cluster.certificates.core.documents import (
+from supervisor.features.certificates.core.documents import (
     iter_certificate_names,
     iter_restricted_names,
     secret_name,
 )
-from supervisor.model.messages.certificate import (
+from supervisor.features.certificates.messages import (
     CertificateHosts,
     CertificateUser,
     ChangeCertificateHosts,

@@ -29,14 +29,14 @@ from steadlib import legacy_text
 from steadlib.cli.console import say, warn
 from steadlib.errors import ConflictError, NotFoundError, ServiceError, UnavailableError
 from steadlib.polling import poll_until
-from supervisor.model.groups.web_table import read_string_list
-from supervisor.model.messages.certificate import (
+from supervisor.features.certificates.messages import (
     CertificateRow,
     ListCertificates,
     RenewCertificates,
 )
-from supervisor.model.projects.checks import Check
-from supervisor.model.projects.services import WEB_SERVER
+from supervisor.features.projects.checks import Check
+from supervisor.features.projects.services import WEB_SERVER
+from supervisor.model.groups.web_table import read_string_list
 
 PROXY_GROUP: Final = authority.PROXY_GROUP
 CERTIFICATE_TIMEOUT_S: Final = 120.0

@@ -18,6 +18,8 @@ from supervisor.api.host import Host
 from supervisor.base import clock
 from supervisor.base.control.client import ProgressCallback
 from supervisor.base.finding import HostFinding
+from supervisor.features.doctor.doctor_probes import collect_facts
+from supervisor.features.doctor.rules import run_checks
 from supervisor.model.lifecycle.events import ServiceState
 from supervisor.model.messages.supervisor import (
     ExamineHost,
@@ -27,8 +29,6 @@ from supervisor.model.messages.supervisor import (
     Terminate,
     Terminated,
 )
-from supervisor.monitoring.doctor.doctor_probes import collect_facts
-from supervisor.monitoring.doctor.rules import run_checks
 from supervisor.service.manager import are_down, refuse_while_stopping
 from supervisor.service.turn import POLL_S
 

@@ -22,11 +22,11 @@ from steadlib.errors import ErrorCode, NotFoundError, one_of
 from steadlib.messages import from_plain, to_plain
 from supervisor.api.commands import name_suggestions
 from supervisor.api.commands.handlers import HANDLERS, Handler, find_handler
-from supervisor.api.commands.monitoring import events
 from supervisor.api.host import Host
 from supervisor.api.permits import granting_permits
 from supervisor.base.control.client import ProgressCallback
 from supervisor.base.control.messages import OperatorRole
+from supervisor.features.events import handlers
 from supervisor.model.lock.grants import LOCAL_TARGET
 from supervisor.model.lock.scopes import get_scope
 from supervisor.ring.lock.sessions import acting_as, build_signature_error
@@ -83,7 +83,7 @@ async def run_command(
     name = str(fields.get("command"))
     is_read_only = REQUIRED_ROLES.get(name) is OperatorRole.VIEW
     try:
-        with nullcontext() if is_read_only else events.record_command(host, fields):
+        with nullcontext() if is_read_only else handlers.record_command(host, fields):
             async with granting_permits(host, say):
                 return await run_handler(handler, host, fields, say)
     except NotFoundError as error:

@@ -18,10 +18,11 @@ from aiohttp import web
 from msgspec import Struct
 
 from steadlib.messages import to_plain
-from supervisor.api.gateway import habitat, views
+from supervisor.api.gateway import views
 from supervisor.api.gateway.counts import GatewayCounts
 from supervisor.api.gateway.responses import build_json_response, respond
 from supervisor.base import clock
+from supervisor.features.habitat import gateway
 from supervisor.model.template_rendering.disclosure import Disclosure
 from supervisor.ring import status
 
@@ -85,7 +86,7 @@ class Route(Struct, frozen=True):
 
 def serve_metrics(request: ApiRequest) -> web.Response:
     # Load the Prometheus library only on first use.
-    from supervisor.api.gateway.metrics import CONTENT_TYPE, scrape
+    from supervisor.features.metrics.prometheus import CONTENT_TYPE, scrape
 
     return respond(200, scrape(request.host, request.counts), {"Content-Type": CONTENT_TYPE})
 
@@ -94,9 +95,9 @@ def serve_habitat_service(
     request: ApiRequest, name: str, group: str, org: str = ""
 ) -> web.Response:
     return request.json_response(
-        habitat.describe_service(
+        gateway.describe_service(
             request.host,
-            habitat.find_service(request.host, name, group, org),
+            gateway.find_service(request.host, name, group, org),
             request.to_wall_time,
             request.disclosure,
         )
@@ -105,15 +106,15 @@ def serve_habitat_service(
 
 def serve_habitat_config(request: ApiRequest, name: str, group: str, org: str = "") -> web.Response:
     return request.json_response(
-        habitat.describe_config(
-            habitat.find_service(request.host, name, group, org), request.disclosure
+        gateway.describe_config(
+            gateway.find_service(request.host, name, group, org), request.disclosure
         )
     )
 
 
 def serve_habitat_health(request: ApiRequest, name: str, group: str, org: str = "") -> web.Response:
     return request.health_response(
-        habitat.describe_health(habitat.find_service(request.host, name, group, org))
+        gateway.describe_health(gateway.find_service(request.host, name, group, org))
     )
 
 
@@ -161,7 +162,7 @@ ROUTES: Final = (
         "habitat services",
         "all services on this host, in Habitat's format",
         lambda request: request.json_response(
-            habitat.describe_services(request.host, request.to_wall_time, request.disclosure)
+            gateway.describe_services(request.host, request.to_wall_time, request.disclosure)
         ),
     ),
     Route("/services/NAME/GROUP", "habitat service", "a single service", serve_habitat_service),
@@ -184,13 +185,13 @@ ROUTES: Final = (
         "/census",
         "habitat census",
         "service groups, in Habitat's format",
-        lambda request: request.json_response(habitat.describe_census(request.host)),
+        lambda request: request.json_response(gateway.describe_census(request.host)),
     ),
     Route(
         "/butterfly",
         "habitat butterfly",
         "ring members, in Habitat's format",
-        lambda request: request.json_response(habitat.describe_gossip(request.host)),
+        lambda request: request.json_response(gateway.describe_gossip(request.host)),
     ),
 )
 INDEX: Final[dict[str, object]] = {

@@ -61,7 +61,7 @@ class Router:
                 return response
             if is_page(request):
                 # Imported lazily because most supervisors never serve a page.
-                from supervisor.api.gateway.pages import pages
+                from supervisor.features.web_ui import pages
 
                 response = await pages.handle_request(self.host, request)
                 route = "page"

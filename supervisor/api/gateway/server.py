@@ -30,9 +30,9 @@ from supervisor.api.gateway.access import (
 from supervisor.api.gateway.counts import GatewayCounts
 from supervisor.api.gateway.port import listen
 from supervisor.base.part import HostPart
+from supervisor.features.notifications.core.expiry import CERTIFICATE
 from supervisor.gossip.messages import Address
 from supervisor.model.settings import format_listen_address
-from supervisor.monitoring.notifications.core.expiry import CERTIFICATE
 
 if TYPE_CHECKING:
     from ssl import SSLContext

@@ -11,6 +11,7 @@ from hart.keys.cache import KeyCache
 from steadlib.cli.declare import Seconds
 from steadlib.errors import UsageError
 from supervisor.cli.sections import COMMON_SECTION, get_parameter_names, option_spec, with_options
+from supervisor.features.notifications.message import SECRET_VARIABLE, validate_webhook_url
 from supervisor.gossip.presets import PRESETS
 from supervisor.model.memory_reserve import parse_reserve, read_total_memory
 from supervisor.model.settings import (
@@ -24,7 +25,6 @@ from supervisor.model.settings import (
     parse_address,
 )
 from supervisor.model.spec.restart_backoff import RestartBackoff
-from supervisor.monitoring.notifications.message import SECRET_VARIABLE, validate_webhook_url
 from supervisor.ring.key_choice import choose_ring
 from supervisor.ring.source_text import check_source
 

@@ -18,8 +18,8 @@ from steadlib.listing import summarize_names
 from supervisor.cli.backing_services.passwords import store_secret
 from supervisor.cli.options import send
 from supervisor.cli.rings.ring_key import wait_option
+from supervisor.features.certificates.messages import RenewCertificates
 from supervisor.model.messages.access import ExpelMember, ExposedSecret
-from supervisor.model.messages.certificate import RenewCertificates
 
 NAMES_SHOWN = 20
 

@@ -33,7 +33,7 @@ from steadlib.limits import RING_KEYS_MAX
 MAGIC = b"SR\x01"
 # Values of the purpose byte. COMMAND is used by supervisor/ring/remote_commands/conversation.py.
 UDP, TCP, COMMAND = 1, 2, 3
-SNAPSHOT_PURPOSE = 4  # The purpose used by supervisor/api/snapshot/content.py.
+SNAPSHOT_PURPOSE = 4  # The purpose used by supervisor/features/snapshots/content.py.
 NONCE = 24  # The nonce size in bytes.
 HEADER_SIZE = len(MAGIC) + 1 + 8 + 8  # The magic, the purpose, the ring ID and the key ID.
 TAG_SIZE = 16

@@ -7,8 +7,8 @@ from __future__ import annotations
 
 from typing import Final
 
+from supervisor.features.projects.services import list_project_groups
 from supervisor.model.groups.census import Census, GroupMember
-from supervisor.model.projects.services import list_project_groups
 from supervisor.model.spec.spec import ServiceSpec
 from supervisor.model.traffic.history import LATEST_REQUESTS, ResponseHistory
 

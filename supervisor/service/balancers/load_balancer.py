@@ -2,7 +2,7 @@
 
 A package's `lb-in` and `lb-out` hooks count as one load balancer (`HookBalancer`), and either hook
 may be omitted. The operator can configure others (see spec/load_balancer.py), which are implemented
-in supervisor/clouds/. All load balancers are contacted concurrently.
+in supervisor/features/clouds/. All load balancers are contacted concurrently.
 
 These rules apply to every type of load balancer:
 

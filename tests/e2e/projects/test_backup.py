@@ -11,7 +11,7 @@ from pathlib import Path
 
 import pytest
 
-from supervisor.monitoring.incidents.core.verdict import CAUSE_WAIT_S
+from supervisor.features.projects.core.verdict import CAUSE_WAIT_S
 from tests.support.lab.databases import UPLOADS_DIR
 from tests.support.lab.deployments import FAST_ROLLOUT
 from tests.support.lab.lab import Lab

@@ -10,11 +10,11 @@ from functools import partial
 
 import pytest
 
-from supervisor.model.verdict import Level
-from supervisor.monitoring.incidents.core.network_problems import (
+from supervisor.features.projects.core.network_problems import (
     ADDRESS_FALLBACK_TOPIC,
     REJECTED_CLIENT_TOPIC,
 )
+from supervisor.model.verdict import Level
 from tests.support import waiting
 from tests.support.lab.deployments import DOMAIN, deploy_greeter, fetch_pages
 from tests.support.lab.lab import Lab

@@ -10,7 +10,7 @@ from stead.project.authority_change import (
     choose_action,
     find_affected_names,
 )
-from supervisor.model.messages.certificate import CertificateRow
+from supervisor.features.certificates.messages import CertificateRow
 
 OWN_DOMAIN, OTHER_PROJECTS_DOMAIN = (
     AffectedNames(existing=("shop.test",)),

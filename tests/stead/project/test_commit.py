@@ -3,7 +3,7 @@
 import pytest
 
 from stead.project.commit import compare_commits, run_git
-from supervisor.model.projects.record import Deployment, replaces_newer_commit
+from supervisor.features.projects.record import Deployment, replaces_newer_commit
 
 
 @pytest.fixture

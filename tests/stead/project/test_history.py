@@ -13,7 +13,7 @@ from stead.project.cli.releases import build_rows
 from stead.project.configuration.project_file import Project
 from steadlib.errors import ConflictError, NotFoundError
 from steadlib.messages import to_plain
-from supervisor.model.projects.record import Deployment, FailedDeployment, Record, State
+from supervisor.features.projects.record import Deployment, FailedDeployment, Record, State
 
 PROJECT = Project(name="shop", database="postgresql")
 FIRST_STATE = State(

@@ -16,8 +16,8 @@ from stead.project.hosts import Hosts
 from stead.project.steps.application import require_supported_settings
 from steadlib.errors import ConflictError, FormatError
 from steadlib.messages import to_plain
+from supervisor.features.projects.record import Record
 from supervisor.model.messages.service_status import ServiceRow
-from supervisor.model.projects.record import Record
 
 ROLE = "arn:aws:iam::123456789012:role/team=shop"
 # These are service statuses. Only an isolated service has an `isolation` list, even if it is empty.

@@ -13,7 +13,7 @@ from stead.project.commit import describe_working_tree, run_git
 from stead.project.configuration.project_directory import find_project
 from stead.project.steps import states
 from steadlib.errors import ConflictError
-from supervisor.model.projects.record import Member, Record, State
+from supervisor.features.projects.record import Member, Record, State
 
 pytestmark = pytest.mark.slow
 

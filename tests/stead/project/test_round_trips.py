@@ -20,7 +20,7 @@ from stead.project.snapshot import Snapshots
 from stead.project.steps import connect
 from steadlib.errors import NotFoundError, UnavailableError
 from supervisor.base.control.client import error_to_wire
-from supervisor.model.projects.record import Record
+from supervisor.features.projects.record import Record
 from tests.support.projects.fake_agent import DOMAIN, FIRST_RELEASE, FakeAgent
 from tests.support.projects.fake_ring import FakeRing
 from tests.support.projects.round_trips import ROLLOUT, trace_round_trips

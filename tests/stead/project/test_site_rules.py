@@ -5,7 +5,7 @@ import pytest
 from stead.project import desired_state, site_rules
 from stead.project.agent_protocol.replies import SiteResponse
 from steadlib.errors import FormatError
-from supervisor.model.projects.record import Member, Record
+from supervisor.features.projects.record import Member, Record
 from tests.support.projects.project_files import parse_project
 
 TWO_HOSTS = {name: Member(login=f"me@{name}", member_id=f"id-{name}") for name in ("web1", "web2")}

@@ -7,8 +7,8 @@ from datetime import UTC, datetime
 import pytest
 
 from steadlib.errors import UsageError
-from supervisor.api.restore.core.moment import parse_moment
 from supervisor.base.duration import normalize_time, parse_period, parse_time
+from supervisor.features.restore.core.moment import parse_moment
 
 NOW = datetime(2026, 11, 27, 12, tzinfo=UTC)
 

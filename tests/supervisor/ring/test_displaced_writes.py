@@ -14,12 +14,12 @@ import pytest
 
 from hart.root import Root
 from steadlib.errors import ConflictError
-from supervisor.api.restore.core import document
+from supervisor.features.notifications.core import incident_rules
+from supervisor.features.restore.core import document
 from supervisor.gossip.concurrency.writes import draft_write
 from supervisor.gossip.keys.identity import MemberKey
 from supervisor.gossip.records.records import Records
 from supervisor.model.groups.config import ConfigDocument
-from supervisor.monitoring.notifications.core import incident_rules
 from supervisor.ring.admission.core import tokens
 from supervisor.ring.remote_commands import operators
 from tests.support.rollouts.restoring_supervisor import restore_harness

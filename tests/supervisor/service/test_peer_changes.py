@@ -12,10 +12,10 @@ from pathlib import Path
 import pytest
 
 from hart.root import Root
+from supervisor.features.doctor.package_checks import build_check_context
 from supervisor.gossip.record_types import fact_prefix
 from supervisor.model.groups import facts
 from supervisor.model.groups.census import UpdateOutcome
-from supervisor.monitoring.doctor.package_checks import build_check_context
 from tests.support.ring.large_ring import add_fake_members
 from tests.support.rollouts.large_group import key_of, publish_peer_facts, without_gossip
 from tests.support.supervisor.real_supervisor import install_package

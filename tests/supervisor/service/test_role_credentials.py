@@ -15,7 +15,7 @@ import pytest
 from hart.root import Root
 from steadlib.errors import DeniedError, FormatError, SteadError, UnavailableError
 from supervisor.base import clock
-from supervisor.clouds.aws.cloud import AwsCloud
+from supervisor.features.clouds.aws.cloud import AwsCloud
 from supervisor.model.aws_role import SESSION_S, RoleSession, build_session_name
 from supervisor.model.spec.format import read_spec, unreadable_reason
 from supervisor.model.spec.spec import ServiceSpec

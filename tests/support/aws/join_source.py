@@ -6,7 +6,7 @@ import asyncio
 import random
 
 from steadlib.clouds.aws.client import Aws
-from supervisor.clouds.aws.join.source import create_ec2_sources
+from supervisor.features.clouds.aws.join.source import create_ec2_sources
 from supervisor.ring.sources import NoRing
 
 

@@ -10,7 +10,7 @@ from pathlib import Path
 import pytest
 
 from hart.root import Root
-from supervisor.clouds.aws.scaling.core.notices import SPOT_ACTION_PATH
+from supervisor.features.clouds.aws.scaling.core.notices import SPOT_ACTION_PATH
 from tests.support.aws.fake_aws import AwsProxy, Call
 from tests.support.aws.instances import Instances, crash
 from tests.support.aws.scaling_group import FakeScalingGroup
@@ -29,9 +29,9 @@ def speed_up_polling(monkeypatch: pytest.MonkeyPatch) -> None:
     The patches reach the supervisors because they are forked from the test process.
     """
     monkeypatch.setattr("supervisor.cluster.census_sync.FIRST_JOIN_WAIT_S", WAIT_S)
-    monkeypatch.setattr("supervisor.clouds.aws.scaling.auto_scaling.NOTICE_POLL_S", 0.5)
+    monkeypatch.setattr("supervisor.features.clouds.aws.scaling.auto_scaling.NOTICE_POLL_S", 0.5)
     monkeypatch.setattr("supervisor.cluster.balancers.stale_target_cleanup.CLEANUP_INTERVAL_S", 2.0)
-    monkeypatch.setattr("supervisor.clouds.aws.scaling.core.launch.LAUNCH_SETTLED_S", 1.0)
+    monkeypatch.setattr("supervisor.features.clouds.aws.scaling.core.launch.LAUNCH_SETTLED_S", 1.0)
 
 
 class WebGroup:

@@ -24,10 +24,12 @@ from supervisor.base import clock
 from supervisor.base.condition import ChangeCondition
 from supervisor.base.journal.writer import Journal
 from supervisor.base.part import HostParts
-from supervisor.clouds.aws.cloud import AwsCloud
 from supervisor.cluster.lease.driver import Leases
 from supervisor.cluster.rollout.observed import ObservedRollouts
 from supervisor.cluster.rollout.proposer import Proposer
+from supervisor.features.clouds.aws.cloud import AwsCloud
+from supervisor.features.events.recorder import Recorder
+from supervisor.features.metrics.sampler import Sampler
 from supervisor.gossip.engine.core.node import Node
 from supervisor.gossip.keys.identity import MemberKey, announce
 from supervisor.gossip.keys.keyring import UDP, Keyring
@@ -52,8 +54,6 @@ from supervisor.model.spec.spec import ServiceGroup, ServiceSpec
 from supervisor.model.storage.spec_store import SpecDir
 from supervisor.model.template_rendering.release import merge_and_validate_config, prepare_release
 from supervisor.model.timeline.core.own_entries import OwnEntries
-from supervisor.monitoring.metrics.sampler import Sampler
-from supervisor.monitoring.timeline_recorder import Recorder
 from supervisor.ring.lock.guard import RingLock
 from supervisor.ring.member import Ring
 from supervisor.ring.remote_commands.control import RemoteControl

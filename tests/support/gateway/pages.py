@@ -5,8 +5,8 @@ from __future__ import annotations
 import aiohttp
 from aiohttp import CookieJar
 
-from supervisor.api.gateway.pages.context import COOKIE
 from supervisor.api.gateway.server import Gateway
+from supervisor.features.web_base.context import COOKIE
 from tests.support.gateway.running_gateway import url
 
 

@@ -6,8 +6,8 @@ import json
 
 from steadlib.messages import to_plain
 from supervisor.base import clock
-from supervisor.model.projects.backup_state import BackupState
-from supervisor.model.projects.record import Deployment, FailedDeployment, Record, State
+from supervisor.features.projects.backup_state import BackupState
+from supervisor.features.projects.record import Deployment, FailedDeployment, Record, State
 
 
 def write_project(root, service, releases):

@@ -17,7 +17,7 @@ from stead.project.backups.log_catalog import LogEntry
 from stead.project.restoring.choice import Choice, Goal, Source
 from stead.project.restoring.moments import LATEST
 from steadlib.errors import ConflictError, NotFoundError
-from supervisor.model.projects.record import Record
+from supervisor.features.projects.record import Record
 from tests.support.projects.recovery_model import (
     HOSTS,
     Host,

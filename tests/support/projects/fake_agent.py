@@ -18,8 +18,9 @@ from stead.project.configuration.project_file import Login
 from stead.project.differences import PROXY_PACKAGE, TUNNEL_PACKAGE
 from steadlib.messages import from_plain, to_plain
 from supervisor.base.control.messages import Request
-from supervisor.cluster.certificates.core.documents import ACCOUNT_SECRET, INTERNAL_CA
-from supervisor.model.messages import certificate, config, deploy, ring, supervisor
+from supervisor.features.certificates import messages
+from supervisor.features.certificates.core.documents import ACCOUNT_SECRET, INTERNAL_CA
+from supervisor.model.messages import config, deploy, ring, supervisor
 from supervisor.model.messages.service_status import GetStatus
 
 DOMAIN, FIRST_RELEASE = "shop.test", "1/20260101000000"
@@ -153,16 +154,16 @@ class FakeAgent:
                 values["rows"] = [
                     build_default(config.StoredSecret, key=ACCOUNT_SECRET, members=members)
                 ]
-            case certificate.ListCertificates():
+            case messages.ListCertificates():
                 row = build_default(
-                    certificate.CertificateRow,
+                    messages.CertificateRow,
                     name=DOMAIN,
                     expires="2030",
                     fingerprint="fingerprint",
                 )
                 values = {
                     "rows": [row],
-                    "authority": build_default(certificate.AuthorityRow, directory=INTERNAL_CA),
+                    "authority": build_default(messages.AuthorityRow, directory=INTERNAL_CA),
                 }
             case _:
                 with suppress(NotImplementedError):

@@ -21,8 +21,14 @@ from stead.project.backups.cutover_rules import Journal, Outcome, decide_as_coor
 from stead.project.backups.lineage import LastDeployment, RestoreAction
 from stead.project.restoring import choice, moments
 from steadlib.errors import ConflictError, NotFoundError, ServiceError, SteadError, UnavailableError
-from supervisor.model.projects.backup_state import DAY_S, BackupState
-from supervisor.model.projects.record import Deployment, Member, Record, Restore, pick_newest_record
+from supervisor.features.projects.backup_state import DAY_S, BackupState
+from supervisor.features.projects.record import (
+    Deployment,
+    Member,
+    Record,
+    Restore,
+    pick_newest_record,
+)
 
 HOSTS = ("a", "b", "c")
 RELEASE = "shop/shop/1/1"

@@ -13,15 +13,15 @@ from random import Random
 from hart.ident import Ident
 from steadlib.limits import GIB, MIB
 from supervisor.base import clock
+from supervisor.features.metrics.core.rows import HOST, RING
+from supervisor.features.metrics.core.spans import SPANS
+from supervisor.features.metrics.store import add_sample
 from supervisor.gossip.keys.identity import MemberKey, announce, sign_record
 from supervisor.gossip.messages import MemberHealth, RecordVersion
 from supervisor.gossip.record_types import fact_prefix
 from supervisor.model.groups.census import GroupMember, Sys
 from supervisor.model.groups.facts import encode_facts
 from supervisor.model.spec.spec import ServiceGroup
-from supervisor.monitoring.metrics.core.rows import HOST, RING
-from supervisor.monitoring.metrics.core.spans import SPANS
-from supervisor.monitoring.metrics.store import add_sample
 from tests.support.gateway.fake_host import FakeHost
 
 CLOSED_PORT = 1  # Requests from the UI to a fake member go to this closed loopback port.

@@ -11,10 +11,10 @@ from types import SimpleNamespace
 from typing import Any
 
 from supervisor.base.condition import ChangeCondition
-from supervisor.clouds.aws.cloud import AwsCloud
 from supervisor.cluster.rollout.alarm_reader import AlarmReader
 from supervisor.cluster.rollout.core.alarms import RolloutAlarmReading
 from supervisor.cluster.rollout.core.document import Rollout
+from supervisor.features.clouds.aws.cloud import AwsCloud
 from supervisor.model.cloud import Clouds
 from supervisor.model.groups.facts import HostVersion
 from tests.support.rollouts.decision_inputs import IDS, NEW, ROLLOUT

@@ -14,10 +14,10 @@ from pathlib import Path
 from typing import Any, NamedTuple
 
 from hart.root import Root
-from supervisor.api.restore.driver import RestoreDriver
-from supervisor.api.restore.recorder import HistoryRecorder
 from supervisor.base import clock
 from supervisor.cluster.rollout.channel_poller import ChannelPoller
+from supervisor.features.restore.driver import RestoreDriver
+from supervisor.features.restore.recorder import HistoryRecorder
 from supervisor.model.groups.web_routes import web_routes
 from tests.support.supervisor.real_supervisor import DEFAULT_TOML, install_package
 from tests.support.supervisor.simulated_depot import SimulatedDepot

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import base64
 
-from supervisor.monitoring.notifications.core.events import Event, EventKind
+from supervisor.features.notifications.core.events import Event, EventKind
 
 DETAIL = {
     "group": "web.default",

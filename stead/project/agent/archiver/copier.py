@@ -33,8 +33,8 @@ from steadlib.files import make_dirs, write_atomic
 from steadlib.http.connection import create_connection
 from steadlib.limits import MIB
 from supervisor.base import clock
-from supervisor.model.projects.backup_state import DAY_S
-from supervisor.model.projects.copies import COPY_STATE_FILE, CopyState
+from supervisor.features.projects.backup_state import DAY_S
+from supervisor.features.projects.copies import COPY_STATE_FILE, CopyState
 
 REQUEST_TIMEOUT_S: Final = 10.0
 PROBE_EVERY_S: Final = 30.0

@@ -34,8 +34,8 @@ from stead.project.backups.log_rules import ServerAddress
 from stead.project.preflight import PROGRAM
 from steadlib.cli.console import warn
 from steadlib.errors import ServiceError, SteadError
-from supervisor.model.projects.copies import HEARTBEAT_FILE, PORT_TAKEN_FILE
-from supervisor.model.projects.messages import ArchiverView, GetArchiverView
+from supervisor.features.projects.copies import HEARTBEAT_FILE, PORT_TAKEN_FILE
+from supervisor.features.projects.messages import ArchiverView, GetArchiverView
 
 POLL_S: Final = 5.0
 # The delay after a failed first backup doubles between these limits.

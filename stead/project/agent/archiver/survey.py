@@ -18,7 +18,7 @@ from stead.project.agent_protocol.protocol import PROJECTS_DIR
 from stead.project.agent_protocol.replies import CopySurvey
 from stead.project.backups.backup_location import DEFAULT_LOCATION, BackupPlace
 from steadlib.errors import ConflictError
-from supervisor.model.projects.services import list_possible_servers
+from supervisor.features.projects.services import list_possible_servers
 
 COPY_PORTS: Final = range(9641, 9900)  # Each project on a data host takes one.
 

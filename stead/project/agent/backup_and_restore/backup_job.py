@@ -75,9 +75,9 @@ from steadlib.linux.account import Account
 from steadlib.listing import summarize_names
 from steadlib.messages import to_plain
 from supervisor.base import clock
+from supervisor.features.projects.backup_state import DUMP_EVERY_S, REPAIR_ADVICE
 from supervisor.model.lifecycle.job_outcome import JobOutcome
 from supervisor.model.messages.service_status import GetStatus
-from supervisor.model.projects.backup_state import DUMP_EVERY_S, REPAIR_ADVICE
 
 # Notes are limited because an application's users can upload any number of corrupt files.
 NOTES_MAX: Final = 10

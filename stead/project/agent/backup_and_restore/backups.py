@@ -32,7 +32,7 @@ from steadlib.errors import SteadError
 from steadlib.files import write_atomic
 from steadlib.linux.program import run_program
 from supervisor.base import clock
-from supervisor.model.projects.backup_state import BackupState
+from supervisor.features.projects.backup_state import BackupState
 
 
 def access_private_file(service: str, name: str, value: str | None = None) -> str:

@@ -52,6 +52,11 @@ from steadlib.polling import poll_until
 from supervisor.base import clock
 from supervisor.cli.systemd.host_setup import run_system_command
 from supervisor.cli.systemd.systemd_unit import SELINUX_LAUNCHER
+from supervisor.features.projects.services import (
+    OUTCOMES_GROUP,
+    list_project_groups,
+    select_project_services,
+)
 from supervisor.model.messages.deploy import IgnoreLostMembers
 from supervisor.model.messages.file import RemoveFile, UploadFile
 from supervisor.model.messages.host_file import GetGroupDocuments, GetHostState
@@ -59,11 +64,6 @@ from supervisor.model.messages.ring import ListMembers
 from supervisor.model.messages.service import LoadService, LoadSpec, StartService, UnloadService
 from supervisor.model.messages.service_status import GetStatus
 from supervisor.model.messages.supervisor import GetSupervisorStatus
-from supervisor.model.projects.services import (
-    OUTCOMES_GROUP,
-    list_project_groups,
-    select_project_services,
-)
 
 SERVICE_TIMEOUT_S: Final = 300  # The timeout for starting or stopping a service.
 # The timeout for resuming a service after a rollback. It is short because an application that has

@@ -22,7 +22,7 @@ from stead.project.backups.backup_catalog import Snapshot, sort_snapshots
 from steadlib.errors import DeniedError, NotFoundError, SteadError, StorageError, UnavailableError
 from steadlib.linux.program import ProgramResult
 from supervisor.base import clock
-from supervisor.model.projects.backup_state import REPAIR_ADVICE
+from supervisor.features.projects.backup_state import REPAIR_ADVICE
 
 EXIT_INCOMPLETE: Final = 3
 EXIT_NO_REPOSITORY: Final = 10  # Added in restic 0.17.

@@ -58,7 +58,7 @@ from steadlib.errors import (
 from steadlib.messages import from_plain
 from supervisor.base import clock
 from supervisor.cli.systemd.host_setup import add_user
-from supervisor.model.projects.backup_state import is_in_future
+from supervisor.features.projects.backup_state import is_in_future
 
 # The version of the backup format. Format 1 backups record no version and contain only the `app`
 # database of each server. Format 3 backups rely on PostgreSQL's log.

@@ -44,8 +44,8 @@ from supervisor.api.waiter import wait_for_change, warn_about_unpermitted
 from supervisor.base import clock
 from supervisor.base.control.client import ProgressCallback
 from supervisor.base.control.progress import reporting_published, warning
-from supervisor.cluster.certificates import account
-from supervisor.cluster.certificates.core.documents import (
+from supervisor.features.certificates import account
+from supervisor.features.certificates.core.documents import (
     ACCOUNT_SECRET,
     DNS_SECRET,
     find_managing_command,

@@ -41,6 +41,7 @@ from supervisor.base.control.client import ProgressCallback
 from supervisor.base.text import flatten_table, to_serializable
 from supervisor.model.groups.config import NO_REVISION, ConfigDocument, ConfigId, find_document
 from supervisor.model.groups.config_diff import diff_configs
+from supervisor.model.groups.config_form import build_form_fields, flatten_leaves
 from supervisor.model.messages.config import ConfigForm, GetConfigForm
 from supervisor.model.messages.config_view import (
     ConfigDiff,
@@ -62,7 +63,6 @@ from supervisor.model.template_rendering.release import (
     merge_and_validate_config,
     prepare_release,
 )
-from supervisor.monitoring.fleet.config_form import build_form_fields, flatten_leaves
 
 DIFF_ROWS_MAX: Final = 2000  # The maximum number of rows in a diff between two versions.
 Layers = list[tuple[str, Mapping[str, object]]]

@@ -29,7 +29,7 @@ from supervisor.base import clock
 from supervisor.base.control import progress
 from supervisor.base.control.client import ProgressCallback
 from supervisor.base.control.progress import reporting_published
-from supervisor.cluster.certificates.core import documents
+from supervisor.features.certificates.core import documents
 from supervisor.gossip.engine.core.record_exchange import has_left
 from supervisor.gossip.keys import expulsion, key_rotation
 from supervisor.gossip.keys.identity import member_id

@@ -22,7 +22,7 @@ from supervisor.holder.processtree import iter_instance_pids
 from supervisor.model.messages.capabilities import GetCapabilities, HostCapabilities
 from supervisor.model.spec.spec import ServiceSpec
 from supervisor.model.template_rendering.release import choose_account
-from supervisor.monitoring.capabilities.probes import find_replaced_library, probe_host
+from supervisor.service.capabilities.probes import find_replaced_library, probe_host
 from supervisor.service.isolation.notices import list_isolation_gaps
 from supervisor.service.status import list_unenforced_settings
 

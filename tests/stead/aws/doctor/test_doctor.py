@@ -17,7 +17,7 @@ from stead.aws.template.stack import build_fleet_template
 from stead.aws.template.yaml_text import render_yaml
 from steadlib.clouds.aws.client import Aws
 from supervisor.base.finding import FindingLevel
-from supervisor.clouds.aws.permissions import OPTIONAL_FEATURES, load_permissions
+from supervisor.features.clouds.aws.permissions import OPTIONAL_FEATURES, load_permissions
 from tests.support import forked
 from tests.support.aws.fake_aws import json_error, query_error
 from tests.support.aws.fleets import FLEETS

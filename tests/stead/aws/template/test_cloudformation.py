@@ -11,7 +11,7 @@ import pytest
 from stead.aws.template.stack import build_fleet_template
 from stead.aws.template.yaml_text import render_yaml
 from steadlib.clouds.aws.client import Aws
-from supervisor.clouds.aws.permissions import load_permissions
+from supervisor.features.clouds.aws.permissions import load_permissions
 from tests.support.aws.cloudformation import adapt_for_moto, delete_routes
 from tests.support.aws.fleets import FLEETS
 

@@ -11,7 +11,7 @@ from dataclasses import replace
 import pytest
 
 from stead.aws.template.stack import build_fleet_template
-from supervisor.clouds.aws.permissions import load_permissions
+from supervisor.features.clouds.aws.permissions import load_permissions
 from tests.support.aws.fleets import FLEETS, RELEASED_FLEET, RELEASED_STACK
 
 

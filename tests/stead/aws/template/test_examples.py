@@ -8,7 +8,7 @@ import pytest
 
 from stead.aws.cli import image, template
 from stead.aws.template.stack import build_fleet_template
-from supervisor.clouds.aws.permissions import load_permissions
+from supervisor.features.clouds.aws.permissions import load_permissions
 from tests.support.aws.fleets import ELB_ARN_PREFIX, FLEETS, SHA256
 from tests.support.aws.stack_group import render_user_data
 from tests.support.paths import PROJECT

@@ -8,7 +8,7 @@ from stead.aws.template.stack import build_fleet_template
 from stead.aws.template.terraform.hcl import Expression
 from stead.aws.template.terraform.module import convert_resources, render_module
 from stead.aws.template.user_data import render_host_script
-from supervisor.clouds.aws.permissions import load_permissions
+from supervisor.features.clouds.aws.permissions import load_permissions
 from tests.support.aws.fleets import FLEETS
 
 

@@ -19,7 +19,7 @@ from stead.aws.template.stack import build_fleet_template
 from stead.aws.template.yaml_text import render_yaml
 from steadlib.clouds.aws.client import Aws, with_aws
 from steadlib.errors import LimitError, UsageError
-from supervisor.clouds.aws.permissions import load_permissions
+from supervisor.features.clouds.aws.permissions import load_permissions
 from tests.support import forked
 from tests.support.aws.fake_aws import AwsProxy
 from tests.support.aws.fake_programs import write_executable

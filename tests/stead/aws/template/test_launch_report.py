@@ -22,7 +22,7 @@ from stead.aws.template.launch_report import INSTALL_TIMEOUT_S, LAUNCH_SCRIPT, S
 from stead.aws.template.stack import build_fleet_template
 from stead.aws.template.user_data import INSTALL_SCRIPT_PATH
 from steadlib.clouds.aws.client import with_aws
-from supervisor.clouds.aws.permissions import load_permissions
+from supervisor.features.clouds.aws.permissions import load_permissions
 from tests.support.aws.fake_aws import json_error, json_response, query_error
 from tests.support.aws.fleets import FLEETS
 from tests.support.aws.stack_group import CREDENTIALS, StackGroup

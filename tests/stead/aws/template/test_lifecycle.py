@@ -19,7 +19,7 @@ import pytest
 
 from stead.aws.template.stack import build_fleet_template
 from steadlib.clouds.aws.client import with_aws
-from supervisor.clouds.aws.permissions import load_permissions
+from supervisor.features.clouds.aws.permissions import load_permissions
 from tests.support.aws.cloudformation import adapt_for_moto, delete_routes
 from tests.support.aws.fleets import RELEASED_FLEET, RELEASED_STACK
 from tests.support.paths import PROJECT

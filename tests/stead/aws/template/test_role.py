@@ -20,13 +20,13 @@ from stead.aws.doctor.probes import Probes, add_reachability
 from stead.aws.template.fleet import Fleet
 from stead.aws.template.roles import build_host_statements
 from steadlib.clouds.aws.client import Aws, CallTarget
-from supervisor.clouds.aws.cloud import AwsCloud
-from supervisor.clouds.aws.permissions import OPTIONAL_FEATURES, load_permissions
-from supervisor.clouds.aws.ring_key import get_or_create_key
-from supervisor.clouds.aws.scaling.auto_scaling import LAUNCHING, AutoScaling
-from supervisor.clouds.aws.scaling.core.launch import LaunchAction
+from supervisor.features.clouds.aws.cloud import AwsCloud
+from supervisor.features.clouds.aws.permissions import OPTIONAL_FEATURES, load_permissions
+from supervisor.features.clouds.aws.ring_key import get_or_create_key
+from supervisor.features.clouds.aws.scaling.auto_scaling import LAUNCHING, AutoScaling
+from supervisor.features.clouds.aws.scaling.core.launch import LaunchAction
+from supervisor.features.notifications.core.events import Event, EventKind
 from supervisor.model.spec.load_balancer import LoadBalancer
-from supervisor.monitoring.notifications.core.events import Event, EventKind
 from supervisor.service.balancers.registrar import Registrar
 from tests.support.aws.fake_aws import AwsProxy, MetadataService
 from tests.support.aws.fleets import WHEEL

@@ -12,7 +12,7 @@ from stead.aws.template.fleet import Fleet
 from stead.aws.template.stack import build_fleet_template
 from stead.aws.template.user_data import USER_DATA_MAX, render_host_user_data
 from steadlib.errors import UsageError
-from supervisor.clouds.aws.permissions import load_permissions
+from supervisor.features.clouds.aws.permissions import load_permissions
 from tests.support import forked
 from tests.support.aws.fleets import ARCHIVE, FLEETS, SHA256, WHEEL
 

@@ -23,7 +23,7 @@ from stead.aws.template.user_data import (
 )
 from stead.aws.template.yaml_text import render_yaml
 from steadlib.errors import LimitError, UsageError
-from supervisor.clouds.aws.permissions import OPTIONAL_FEATURES, load_permissions
+from supervisor.features.clouds.aws.permissions import OPTIONAL_FEATURES, load_permissions
 from tests.support.aws.fleets import (
     ARCHIVE,
     ELB_ARN_PREFIX,

@@ -19,7 +19,7 @@ from stead.aws.template.fleet import Fleet
 from stead.aws.template.stack import build_fleet_template
 from stead.aws.template.terraform.hcl import Block, Call, Expression, Text, render_block
 from stead.aws.template.terraform.module import convert_resources, render_module
-from supervisor.clouds.aws.permissions import load_permissions
+from supervisor.features.clouds.aws.permissions import load_permissions
 from tests.support.aws.fake_aws import AwsProxy
 from tests.support.aws.fleets import FLEETS, HOST_FILE, RELEASED_FLEET, RELEASED_STACK, WHEEL
 from tests.support.aws.stack_group import render_user_data

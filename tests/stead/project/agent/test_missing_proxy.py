@@ -12,7 +12,7 @@ from stead.project.agent_protocol.protocol import Call
 from steadlib.errors import ServiceError
 from steadlib.messages import to_plain
 from supervisor.base.control.client import error_from_wire
-from supervisor.model.projects.record import Record
+from supervisor.features.projects.record import Record
 
 PROXY = "stead/web-server/1/20260101000000"
 

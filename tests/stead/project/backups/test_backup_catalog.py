@@ -17,7 +17,7 @@ from stead.project.backups.backup_catalog import (
     has_competing_writers,
     sort_snapshots,
 )
-from supervisor.model.projects.backup_state import DAY_S, BackupState
+from supervisor.features.projects.backup_state import DAY_S, BackupState
 
 NOW = 20_000 * DAY_S
 

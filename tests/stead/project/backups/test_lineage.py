@@ -21,8 +21,14 @@ from stead.project.backups.lineage import (
     list_hosts_to_consult,
 )
 from steadlib.errors import ConflictError, NotFoundError
-from supervisor.model.projects.backup_state import DAY_S, BackupState
-from supervisor.model.projects.record import Deployment, Member, Record, Restore, pick_newest_record
+from supervisor.features.projects.backup_state import DAY_S, BackupState
+from supervisor.features.projects.record import (
+    Deployment,
+    Member,
+    Record,
+    Restore,
+    pick_newest_record,
+)
 
 NOW = 20_000 * DAY_S
 RESTORE = Restore(id="shop-1", backup="1", release="shop/shop/1/1")

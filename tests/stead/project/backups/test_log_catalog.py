@@ -19,7 +19,7 @@ from stead.project.backups.log_catalog import (
 )
 from stead.project.backups.log_rules import Chain, Mark, Reading, ServerAddress, is_too_large
 from steadlib.limits import GIB
-from supervisor.model.projects.backup_state import DAY_S
+from supervisor.features.projects.backup_state import DAY_S
 
 
 def make_piece(first, last, at, chain="a", **fields):

@@ -6,7 +6,7 @@ from stead.project.cli.backup import parse_target
 from stead.project.configuration.project_file import Project
 from stead.project.restoring import moments
 from steadlib.errors import ConflictError, NotFoundError, UsageError
-from supervisor.model.projects.record import Deployment, FailedDeployment, Record, State
+from supervisor.features.projects.record import Deployment, FailedDeployment, Record, State
 
 NOW = 1_800_000_000.5
 

@@ -23,8 +23,8 @@ from steadlib.clouds.aws.describe_instances import (
     sign,
 )
 from steadlib.clouds.aws.metadata import Metadata
-from supervisor.clouds.aws.join.core.candidates import get_address
-from supervisor.clouds.aws.join.core.selector import AddressKind
+from supervisor.features.clouds.aws.join.core.candidates import get_address
+from supervisor.features.clouds.aws.join.core.selector import AddressKind
 from tests.support.aws.fake_aws import AwsProxy, query_error, serving
 from tests.support.forward_proxy import forward_proxy
 

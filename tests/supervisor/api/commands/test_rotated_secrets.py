@@ -7,7 +7,7 @@ lines entirely.
 from __future__ import annotations
 
 from hart.root import Root
-from supervisor.api.commands.monitoring.reading import WITHHELD_NOTICE, make_line_redactor
+from supervisor.api.commands.services.reading import WITHHELD_NOTICE, make_line_redactor
 from supervisor.base import clock
 from supervisor.holder.log_writer import format_timestamp
 from supervisor.service.logs.line import parse_log_lines

@@ -30,8 +30,8 @@ from supervisor.base.control.not_running import (
     describe_start_problem,
     find_running_roots,
 )
-from supervisor.cli.monitoring.why import why
 from supervisor.cli.services.logs import logs
+from supervisor.cli.services.why import why
 from supervisor.holder.main import acquire_lock
 from tests.support.ports import free_port
 from tests.support.supervisor.real_command import STEAD, stead

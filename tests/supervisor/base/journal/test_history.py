@@ -17,7 +17,7 @@ from supervisor.base.journal.history import (
     find_last_release,
     parse,
 )
-from supervisor.cli.monitoring.why import parse_since, why
+from supervisor.cli.services.why import parse_since, why
 from supervisor.model.settings import Settings
 
 NOON = 1_767_268_800.0  # 2026-01-01T12:00:00Z

@@ -13,9 +13,9 @@ import pytest
 from hart.root import Root
 from supervisor.base.part import FunctionPart
 from supervisor.cluster.rollout import traffic_gate
+from supervisor.features.incidents.finding_watch import SymptomWatch
 from supervisor.model.traffic.error_counter import Increase
 from supervisor.model.traffic.responses import GroupCounters, SplitResponses
-from supervisor.monitoring.incidents.finding_watch import SymptomWatch
 from supervisor.service import request_counters
 from supervisor.service.host import HostResources
 from tests.support.sim.traffic import Counter

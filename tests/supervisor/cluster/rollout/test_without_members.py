@@ -11,10 +11,10 @@ import pytest
 from hart.ident import Ident
 from hart.root import Root
 from steadlib.errors import ConflictError, UnavailableError
-from supervisor.api.snapshot.rules import build_initial_rollout
 from supervisor.base import clock
 from supervisor.cluster.rollout.channel_poller import ChannelPoller
 from supervisor.cluster.rollout.core.steps import RolloutStep
+from supervisor.features.snapshots.rules import build_initial_rollout
 from supervisor.gossip.messages import MemberHealth
 from supervisor.model.spec.spec import ServiceGroup
 from tests.support.rollouts.decision_inputs import NEW, ROLLOUT, report, view

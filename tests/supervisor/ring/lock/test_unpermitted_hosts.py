@@ -11,10 +11,10 @@ import pytest
 
 from stead.project.steps.settings import is_behind
 from supervisor.cluster.rollout import proposer
+from supervisor.features.events.core.document_entries import build_rollout_entries
 from supervisor.model.groups import release_hooks
 from supervisor.model.groups.release_hooks import HookReport, HookState
 from supervisor.model.spec.spec import ServiceGroup
-from supervisor.monitoring.core.document_entries import build_rollout_entries
 from tests.support.ring.operator_keys import OperatorAccounts
 from tests.support.sim.fleet.aws import SECRET_RULES
 from tests.support.sim.fleet.commands import GROUP, run, set_password, start_web

@@ -15,11 +15,11 @@ from typing import Any, Final, Self, cast
 from steadlib.clouds.aws.client import Aws
 from steadlib.clouds.aws.metadata import InstanceIdentity
 from steadlib.errors import ConflictError, DeniedError, NotFoundError, SteadError, UnavailableError
-from supervisor.clouds.aws.cloud import AwsCloud
-from supervisor.clouds.aws.identity import admit
-from supervisor.clouds.aws.join.core.selector import GROUP_TAG
-from supervisor.clouds.aws.scaling.auto_scaling import LAUNCHING, TERMINATING
-from supervisor.clouds.aws.scaling.core.notices import TARGET_STATE_PATH
+from supervisor.features.clouds.aws.cloud import AwsCloud
+from supervisor.features.clouds.aws.identity import admit
+from supervisor.features.clouds.aws.join.core.selector import GROUP_TAG
+from supervisor.features.clouds.aws.scaling.auto_scaling import LAUNCHING, TERMINATING
+from supervisor.features.clouds.aws.scaling.core.notices import TARGET_STATE_PATH
 from supervisor.ring.admission.core.rules import HostIdentity, JoinRules, ProofKind
 from tests.support.sim.fleet import balancer
 from tests.support.sim.fleet.balancer import Balancer

@@ -15,8 +15,8 @@ from typing import Any, Final
 
 from hart.ident import Ident
 from supervisor.base.clock import format_timestamp
-from supervisor.clouds.aws.scaling.refresh_freeze import REFRESH_FREEZE_S
 from supervisor.cluster.rollout.core.steps import RolloutStep
+from supervisor.features.clouds.aws.scaling.refresh_freeze import REFRESH_FREEZE_S
 from supervisor.model.messages.deploy import RolloutState
 from supervisor.model.secrets import sealed
 from supervisor.model.spec.spec import ServiceGroup

@@ -25,12 +25,12 @@ from supervisor.api.host import Host
 from supervisor.base import clock, exit_watchdog
 from supervisor.base.journal.writer import Journal
 from supervisor.base.part import HostPart
-from supervisor.clouds.aws import cloud
+from supervisor.features.clouds.aws import cloud
+from supervisor.features.incidents.host_watch import HostWatch
+from supervisor.features.metrics.sampler import Sampler
 from supervisor.gossip.keys import identity
 from supervisor.gossip.presets import PRESETS
 from supervisor.holder.client.connection import HolderClient
-from supervisor.monitoring.incidents.host_watch import HostWatch
-from supervisor.monitoring.metrics.sampler import Sampler
 from supervisor.ring import own_address
 from supervisor.ring.addresses import Network
 from supervisor.service.depot.depot_access import Depots

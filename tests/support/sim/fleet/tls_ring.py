@@ -10,9 +10,9 @@ from stead.project.steps.authority import PROXY_GROUP
 from steadlib.errors import DeniedError
 from steadlib.messages import from_plain
 from supervisor.base import clock
-from supervisor.cluster.certificates.core.order_messages import OrderEvent
+from supervisor.features.certificates.core.order_messages import OrderEvent
+from supervisor.features.incidents.finding_watch import check_certificates
 from supervisor.model.secrets import sealed
-from supervisor.monitoring.incidents.finding_watch import check_certificates
 
 CA = "https://ca.test/directory"
 TOKEN = "abcdefghijklmnopqrstuvwxyz"

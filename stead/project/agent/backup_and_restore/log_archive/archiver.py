@@ -27,7 +27,7 @@ from steadlib.cli.console import say, warn
 from steadlib.errors import ServiceError, SteadError, StorageError, UnavailableError, with_next
 from steadlib.files import write_atomic
 from supervisor.base import clock
-from supervisor.model.projects.log_state import LOG_STATE_FILE, LogState
+from supervisor.features.projects.log_state import LOG_STATE_FILE, LogState
 
 POLL_S: Final = 1.0
 CONNECT_S: Final = 15.0

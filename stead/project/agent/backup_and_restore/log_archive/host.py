@@ -24,7 +24,7 @@ from stead.project.backups.backup_location import DEFAULT_LOCATION, BackupPlace
 from stead.project.backups.log_rules import ServerAddress
 from steadlib.errors import FormatError, NotFoundError
 from steadlib.linux.account import get_current_account
-from supervisor.model.projects.log_state import LOG_STATE_FILE, LogState
+from supervisor.features.projects.log_state import LOG_STATE_FILE, LogState
 
 
 @dataclass

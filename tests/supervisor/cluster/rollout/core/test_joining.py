@@ -25,10 +25,10 @@ from supervisor.cluster.rollout.core.document import QuarantinedRelease, Result,
 from supervisor.cluster.rollout.core.joining import choose_first_state
 from supervisor.cluster.rollout.core.proposal import RolloutCandidate
 from supervisor.cluster.rollout.core.target import ANY_STATE, RolloutTarget
+from supervisor.features.incidents.finding_watch import SymptomWatch
 from supervisor.model.messages.service import LoadOptions
 from supervisor.model.spec.spec import ServiceGroup, ServiceSpec, Strategy
 from supervisor.model.storage.announced_services import announce
-from supervisor.monitoring.incidents.finding_watch import SymptomWatch
 from tests.support.supervisor.real_supervisor import install_package
 from tests.support.supervisor.simulated_depot import SimulatedDepot
 from tests.support.supervisor.simulated_supervisor import SimulatedSupervisor, simulated

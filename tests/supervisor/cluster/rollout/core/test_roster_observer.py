@@ -18,13 +18,13 @@ from supervisor.base import clock
 from supervisor.cluster.rollout.core.roster_observer import RosterObserver
 from supervisor.cluster.rollout.core.steps import MemberReport, RolloutStep, RunningState
 from supervisor.cluster.rollout.observed import REPORT_FACT_PREFIX
+from supervisor.features.doctor import doctor_probes
+from supervisor.features.doctor.rules import Facts
 from supervisor.gossip.messages import MemberHealth
 from supervisor.gossip.record_types import fact_prefix
 from supervisor.gossip.records.fact_authors import FactAuthors
 from supervisor.model.groups import at_risk
 from supervisor.model.spec.spec import ServiceGroup
-from supervisor.monitoring.doctor import doctor_probes
-from supervisor.monitoring.doctor.rules import Facts
 from tests.support.ring.large_ring import add_fake_members
 from tests.support.rollouts.large_group import key_of, publish_peer_facts, without_gossip
 from tests.support.supervisor.real_supervisor import install_package

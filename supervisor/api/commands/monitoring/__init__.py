@@ -1,1 +1,0 @@
-"""Handlers for events, incidents, metrics, logs and drift checks."""

@@ -1,1 +1,0 @@
-"""The commands that show events, incidents and metrics, and that diagnose problems."""

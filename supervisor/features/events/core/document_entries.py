@@ -1,0 +1,83 @@
+"""Convert rollouts and configuration versions into event history entries."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Iterator
+
+from steadlib import legacy_text
+from steadlib.limits import FACT_REASON_MAX
+from supervisor.base.text import one_line
+from supervisor.cluster.rollout.core.document import Mode, Rollout
+from supervisor.cluster.rollout.core.progress import View
+from supervisor.cluster.rollout.core.status import assess_rollout
+from supervisor.features.fleet_summary.groups import shorten_release
+from supervisor.model.groups.config import ConfigDocument
+from supervisor.model.messages.deploy import RolloutState
+from supervisor.model.timeline.core.entry import Entry, EntryCode, EntryKind
+
+
+def build_rollout_entries(rollout: Rollout) -> Iterator[Entry]:
+    """Yield an entry for the start of a rollout, and one for its result if it has finished."""
+    group = str(rollout.group)
+    kind = str(EntryKind.ROLLOUT)
+    target = shorten_release(str(rollout.target), group)
+    entry_id = f"{group} {rollout.id}"
+    direction = "back from" if rollout.mode is Mode.UNDO else "to"
+    reason = (
+        ""
+        if legacy_text.is_default_rollout_reason(rollout.proposal_reason)
+        else rollout.proposal_reason
+    )
+    yield Entry(
+        at=rollout.proposed_at,
+        kind=kind,
+        group=group,
+        text=with_reason(f"{direction} {target} began", reason),
+        by=rollout.author,
+        id=entry_id,
+        rollout=rollout.id,
+    )
+    if not rollout.open:
+        # A finished rollout is assessed from its document alone, without member progress.
+        result_reason = assess_rollout(rollout, View(), stalled_s=0.0).reason
+        text = with_reason(f"{direction} {target}: {rollout.result}", result_reason)
+        end_id = f"{entry_id} {rollout.attempt} {rollout.result}"
+        code = (
+            EntryCode.PROBLEM
+            if str(rollout.result) in (RolloutState.ROLLED_BACK, RolloutState.ABORTED)
+            else EntryCode.INFO
+        )
+        yield Entry(
+            at=rollout.ended_at or rollout.proposed_at,
+            kind=kind,
+            code=code,
+            group=group,
+            text=text,
+            id=end_id,
+            rollout=rollout.id,
+        )
+
+
+def build_config_entries(group: str, documents: Iterable[ConfigDocument]) -> Iterator[Entry]:
+    """Yield an entry for each version of a service group's configuration."""
+    for document in documents:
+        if document.reverted_version:
+            action = "rolls back"
+        elif document.uses_rollout:
+            action = "stored for a rollout"
+        else:
+            action = "applied"
+        summary = f"version {document.version} {action}"
+        entry_id = f"{group} {document.version} {document.applied_at}"
+        yield Entry(
+            at=document.applied_at,
+            kind=str(EntryKind.CONFIGURATION),
+            group=group,
+            text=with_reason(summary, document.reason),
+            by=document.author,
+            id=entry_id,
+        )
+
+
+def with_reason(text: str, reason: str) -> str:
+    return f"{text}: {one_line(reason, 2 * FACT_REASON_MAX)}" if reason else text

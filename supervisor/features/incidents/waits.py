@@ -1,0 +1,104 @@
+"""Report every wait that lasts longer than WAIT_DEADLINE_S as a `degraded` incident.
+
+Most waits are short, so a host publishes a wait only once it is overdue. To cover a new wait, add
+it to `describe_service_wait` or `WaitWatch._list_waits`, and to "Waits" in
+docs/reference/monitoring.md together with the command that ends it.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from typing import TYPE_CHECKING
+
+from msgspec import Struct
+
+from supervisor.base import clock
+from supervisor.features.incidents.core.incidents import (
+    RING_GROUP,
+    WAIT_DEADLINE_S,
+    IncidentKind,
+    Symptom,
+)
+from supervisor.model.groups.census import ServiceFailure
+from supervisor.model.lifecycle.events import ServiceState
+from supervisor.model.template_rendering.secret_values import redact_secrets
+from supervisor.model.template_rendering.secrets import list_secret_texts
+from supervisor.service.status import describe_status
+
+if TYPE_CHECKING:
+    from supervisor.model.cloud import InstanceLifecycle
+    from supervisor.service.host import ServicesHost
+    from supervisor.service.instance import Service
+
+
+class Wait(Struct, frozen=True, kw_only=True):
+    """Something that this host is waiting for. `group` and `topic` identify it."""
+
+    group: str
+    topic: str
+    reason: str
+    next_step: str
+
+
+def describe_service_wait(service: Service) -> str:
+    """Return what a service is waiting for, or "" if it is not waiting."""
+    machine = service.machine
+    if not service.spec.should_run or machine.outage is not None:
+        return ""  # A failure is an incident of its own.
+    if machine.state is ServiceState.WAITING:
+        return service.preparation.blocked_reason or "its release is still being installed"
+    if machine.state is ServiceState.INITIALIZING or service.preparation.is_fetching:
+        return describe_status(service, brief=True)
+    if service.job is not None:
+        return service.job.last_error
+    if machine.state is not ServiceState.READY:
+        return ""  # Starting, draining and stopping have their own timeouts.
+    return service.registration.wait_reason or service.configuration.degraded_reason
+
+
+def redact_reason(service: Service, reason: str) -> str:
+    """Redact a reason. Before the first rendering, it cannot quote any output of the service."""
+    if service.run.cfg is None:
+        return str(redact_secrets(reason, list_secret_texts(service.run)))
+    return service.secrets.redact(reason)
+
+
+class WaitWatch:
+    """The tracker of how long each of this host's waits has lasted."""
+
+    def __init__(self, host: ServicesHost, lifecycle: InstanceLifecycle) -> None:
+        self._host, self._lifecycle = host, lifecycle
+        self._began_at: dict[tuple[str, str], float] = {}  # By group and topic.
+
+    def list_overdue(self) -> list[Symptom]:
+        """Return a symptom for each overdue wait. Call this method periodically."""
+        now = clock.now()
+        waits = {(wait.group, wait.topic): wait for wait in self._list_waits()}
+        self._began_at = {key: self._began_at.get(key, now) for key in waits}
+        return [
+            Symptom(
+                kind=IncidentKind.DEGRADED,
+                group=wait.group,
+                host=self._host.sys.hostname,
+                topic=wait.topic,
+                failure=ServiceFailure(reason=wait.reason, since=round(clock.wall() - waited_s)),
+                next_step=wait.next_step,
+            )
+            for key, wait in waits.items()
+            if (waited_s := now - self._began_at[key]) >= WAIT_DEADLINE_S
+        ]
+
+    def _list_waits(self) -> Iterator[Wait]:
+        command = f"stead --on {self._host.sys.hostname}"
+        for name, service in self._host.services.items():
+            if reason := describe_service_wait(service):
+                yield Wait(
+                    group=str(service.spec.service_group),
+                    topic=name,
+                    reason=redact_reason(service, reason),
+                    next_step=f"{command} why {name}",
+                )
+        if reason := self._lifecycle.wait_reason:
+            yield Wait(
+                group=RING_GROUP, topic="launch", reason=reason, next_step=f"{command} svc status"
+            )

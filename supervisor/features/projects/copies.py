@@ -1,0 +1,157 @@
+"""Track the copies that outlive a project's data host, and estimate what would be lost with it.
+
+Times are Unix times, and 0 means never. This module performs no I/O.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Sequence
+from datetime import UTC, datetime
+from typing import Final
+
+from msgspec import Struct
+from msgspec.structs import replace
+
+from hart.runtime.backing_services import BACKING_SERVICES
+from steadlib.cli.duration import describe_duration
+from supervisor.features.projects.backup_state import BackupState
+from supervisor.features.projects.log_state import LogState
+from supervisor.features.projects.record import Record, Restore
+
+COPY_STATE_FILE: Final = "copy.json"
+# A working archiver touches this file in the project's directory every few seconds.
+HEARTBEAT_FILE: Final = "archiver.alive"
+PORT_TAKEN_FILE: Final = "archiver.port-taken"  # This exists while the copy server cannot listen.
+FILES: Final = "files"  # The kind of data that includes SQLite databases and the settings.
+# How far a working log archive lags behind, on the copy host and at a remote location.
+STREAM_LAG_S: Final = 2
+UPLOAD_LAG_S: Final = 60
+RECORDING_DELAY_S: Final = 30  # An archiver records its progress within this time.
+
+
+class CopyState(Struct, frozen=True, kw_only=True):
+    """The state of the backups on the copy host.
+
+    `saved` is the time of the newest complete backup of `generation`, and `dumped` that of the
+    newest one that does not need the log. `checked` is when the repository last passed a check.
+    """
+
+    generation: int = 0
+    saved: float = 0.0
+    dumped: float = 0.0
+    checked: float = 0.0
+    sequence: int = 0  # The number of the newest backup.
+    backup_ids: tuple[str, ...] = ()  # These include the earlier generations.
+    is_damaged: bool = False
+    problem: str = ""
+    advice: str = ""
+
+
+class Copy(Struct, frozen=True, kw_only=True, omit_defaults=True):
+    """What the copy host or a remote location holds of one generation."""
+
+    place: str
+    generation: int = 0
+    saved: float = 0.0
+    dumped: float = 0.0
+    log_until: float = 0.0
+    log_lag_s: int = 0  # This is only set while the log is arriving.
+
+    def without_progress(self) -> Copy:
+        """Return a value that stays the same while the log is arriving, for gossip."""
+        return replace(self, log_until=0.0) if self.log_lag_s else self
+
+
+class DataLoss(Struct, frozen=True, kw_only=True):
+    """How much of one kind of data would be lost with the data host.
+
+    `loss_s` is the length of the period whose writes would be lost, or None if there is no copy.
+    `saved_until` is None in that case too, and while the copy is continuous.
+    """
+
+    data: str
+    copy: str | None = None
+    saved_until: float | None = None
+    loss_s: int | None = None
+
+    @property
+    def title(self) -> str:
+        server = BACKING_SERVICES.get(self.data)
+        return server.title if server else self.data
+
+    @property
+    def extent(self) -> str:
+        if self.loss_s is None:
+            return "everything"
+        if self.saved_until is None:
+            return f"the last {describe_duration(self.loss_s)} at most"
+        return f"changes since {datetime.fromtimestamp(self.saved_until, UTC):%Y-%m-%dT%H:%M:%SZ}"
+
+    @property
+    def summary(self) -> str:
+        if self.loss_s is None:
+            return f"{self.title}: {self.extent} (no copy)"
+        age = f"{describe_duration(self.loss_s)} ago, " if self.saved_until else ""
+        return f"{self.title}: {self.extent} ({age}copy at {self.copy})"
+
+
+def build_copy(
+    place: str, generation: int, backups: BackupState | CopyState, log: LogState, now_s: float
+) -> Copy:
+    """Combine a host's states, leaving out what belongs to another generation."""
+    copy = Copy(place=place, generation=generation)
+    is_damaged = isinstance(backups, CopyState) and backups.is_damaged
+    if backups.generation == generation and not is_damaged:
+        copy = replace(copy, saved=backups.saved, dumped=backups.dumped)
+    if log.generation == generation and log.until:
+        lag_s = STREAM_LAG_S if isinstance(backups, CopyState) else UPLOAD_LAG_S
+        is_arriving = abs(now_s - log.until) <= lag_s + RECORDING_DELAY_S
+        copy = replace(copy, log_until=log.until, log_lag_s=lag_s if is_arriving else 0)
+    return copy
+
+
+def count_restored_backup(copy: Copy, backups: CopyState, restore: Restore | None) -> Copy:
+    """Count the backup with which a generation began, until the generation has one of its own."""
+    if (
+        copy.saved
+        or backups.is_damaged
+        or restore is None
+        or restore.backup not in backups.backup_ids
+    ):
+        return copy
+    # This host may lack the log that the restore has replayed.
+    return replace(copy, saved=restore.at, dumped=0.0 if restore.moment else restore.at)
+
+
+def estimate_losses(record: Record, copies: Iterable[Copy], now_s: float) -> list[DataLoss]:
+    """Return the loss for each kind of data, or nothing if the hosts do not track their copies."""
+    if not record.backup_host:
+        return []
+    current = [copy for copy in copies if copy.generation == record.generation]
+    if not any(copy.saved for copy in current):
+        current = []  # The log cannot be restored without the settings in a backup.
+    return [
+        choose_smallest([DataLoss(data=kind), *(_estimate(kind, copy, now_s) for copy in current)])
+        for kind in (*sorted(record.servers), FILES)
+        if kind != "memcached"  # No backup contains this cache.
+    ]
+
+
+def _estimate(kind: str, copy: Copy, now_s: float) -> DataLoss:
+    saved_until = copy.saved
+    if kind == "postgresql":
+        if copy.log_lag_s:
+            return DataLoss(data=kind, copy=copy.place, loss_s=copy.log_lag_s)
+        saved_until = max(copy.dumped, copy.log_until)
+    if not saved_until:
+        return DataLoss(data=kind)
+    loss_s = max(0, round(now_s - saved_until))
+    return DataLoss(data=kind, copy=copy.place, saved_until=saved_until, loss_s=loss_s)
+
+
+def choose_smallest(losses: Iterable[DataLoss]) -> DataLoss:
+    return min(losses, key=lambda loss: (loss.loss_s is None, loss.loss_s or 0))
+
+
+def has_copy(losses: Sequence[DataLoss]) -> bool:
+    return any(loss.copy for loss in losses)

@@ -1,0 +1,292 @@
+"""Check the projects on this host for problems that operators should be notified about.
+
+A project is an application deployed with `stead up`. Its `Record` stores its hosts and settings.
+Each problem is returned as a `Symptom`, which becomes an incident if it lasts.
+
+These are the problems for which `stead status` exits with 12. Crashes, failed jobs, failed
+certificate requests and lost hosts are separate incidents and are not repeated here. A project that
+was stopped with `stead down` is ignored.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import json
+from collections.abc import Iterable, Iterator
+from contextlib import suppress
+from pathlib import Path
+from typing import TYPE_CHECKING, Final
+
+from msgspec.structs import replace
+
+from hart.runtime.backing_services import BACKING_SERVICES
+from steadlib.errors import FormatError
+from supervisor.base import clock
+from supervisor.features.certificates.core import documents
+from supervisor.features.incidents.core.incidents import IncidentKind, Symptom, is_broken
+from supervisor.features.incidents.waits import describe_service_wait, redact_reason
+from supervisor.features.projects.backup_state import BackupState
+from supervisor.features.projects.checks import build_returned_host_check
+from supervisor.features.projects.core.verdict import RETURNED_TOPIC
+from supervisor.features.projects.network_checks import check_network
+from supervisor.features.projects.protection_checks import check_protection
+from supervisor.features.projects.record import Record
+from supervisor.features.projects.services import WEB_SERVER, is_service_healthy
+from supervisor.gossip.messages import MemberHealth
+from supervisor.model.groups.census import ServiceFailure
+from supervisor.model.groups.jobs import all_jobs, read_host_jobs
+from supervisor.model.lifecycle.events import ServiceState
+from supervisor.model.private_network import NETWORK_SERVICE
+from supervisor.model.spec.spec import ServiceGroup
+from supervisor.model.verdict import is_serving
+from supervisor.service.status import build_service_row, list_problems
+
+if TYPE_CHECKING:
+    from supervisor.service.host import ServicesHost
+    from supervisor.service.host_interfaces import HostPort
+    from supervisor.service.instance import Service
+
+# The grace period for problems that a deployment or restore may cause temporarily.
+CHANGE_GRACE_S: Final = 600.0
+# A backup job records a problem shortly before it exits, and its failure is an incident of its own.
+# The recorded problem is reported only after this time, so that it is not reported twice.
+BACKUP_GRACE_S: Final = 30.0
+# All other states are transient.
+STABLE_STATES: Final = (ServiceState.DOWN, ServiceState.WAITING, ServiceState.READY)
+StoredProject = tuple[str, Record, BackupState]  # The first item is the application's service.
+
+
+def check_projects(host: ServicesHost, projects: Iterable[StoredProject]) -> list[Symptom]:
+    """Return the problems of all projects that this host belongs to."""
+    symptoms: dict[str, Symptom] = {}
+    for service, record, backup in projects:
+        if service in host.services or host.census.reachable_members(f"{service}.default"):
+            for symptom in ProjectCheck(host, service, record).run(backup):
+                symptoms[symptom.key] = symptom
+    return list(symptoms.values())
+
+
+async def load_projects(host: HostPort) -> list[StoredProject]:
+    return await asyncio.to_thread(read_projects, host.root.path / "projects")
+
+
+def read_projects(directory: Path) -> list[StoredProject]:
+    """Read each project's record and backup state. A corrupt backup state is treated as empty."""
+    projects = []
+    for path in sorted(directory.glob("*/record.json")):
+        backup = BackupState()
+        with suppress(OSError, ValueError, FormatError):
+            backup = BackupState.from_wire(json.loads(path.with_name("backup.json").read_bytes()))
+        with suppress(OSError, ValueError, FormatError):
+            record = Record.from_wire(json.loads(path.read_bytes()))
+            projects.append((path.parent.name, record, backup))
+    return projects
+
+
+class ProjectCheck:
+    """A single run of the checks for one project on this host."""
+
+    def __init__(self, host: ServicesHost, service: str, record: Record) -> None:
+        self._host, self._service_name, self._record = host, service, record
+        self._group = f"{service}.default"
+        self._backup_job_name = f"{service}-backup"
+        self._command_prefix = f"on {host.sys.hostname}: sudo stead"
+
+    def run(self, backup: BackupState) -> Iterator[Symptom]:
+        yield from self._check_backups(backup)
+        yield from self._check_services()
+        yield from check_protection(self._host, self._service_name, self._record)
+        yield from self._check_hosts()
+        yield from self._check_database_url()
+        yield from self._check_domains()
+        yield from check_network(self._host, self._service_name, self._record)
+
+    def _check_backups(self, backup: BackupState) -> Iterator[Symptom]:
+        """Report a backup job that is missing, or whose recorded state has a warning."""
+        job = self._host.services.get(self._backup_job_name)
+        # `backup_at` is the backup schedule, and `place` is where backups have been stored.
+        if (
+            job is None
+            and self._record.backup_at
+            and (backup.place or self._record.is_data_host(self._host.sys.member_id))
+            and not self._has_job_elsewhere()
+        ):
+            yield self._build_symptom(
+                f"{self._backup_job_name} is not loaded",
+                self._format_command("up"),
+                kind=IncidentKind.BACKUP,
+            )
+        if job is None or job.spec.schedule is None or not job.spec.should_run:
+            return
+        reports = read_host_jobs(self._host.records, bytes.fromhex(self._host.sys.member_id))
+        if any(
+            report.group == job.spec.service_group and report.failure is not None
+            for report in reports
+        ):
+            return  # The failed job is already an incident.
+        if warning := backup.get_warning(job.spec.schedule, clock.wall()):
+            yield self._build_symptom(
+                warning,
+                self._format_command("backup --test"),
+                kind=IncidentKind.BACKUP,
+                is_local=True,
+                report_after_s=BACKUP_GRACE_S,
+            )
+
+    def _has_job_elsewhere(self) -> bool:
+        return any(
+            report.group.service == self._backup_job_name
+            for _, report in all_jobs(self._host.records, self._host.ring.members)
+        )
+
+    def _check_services(self) -> Iterator[Symptom]:
+        if self._service_name not in self._host.services:
+            yield self._build_symptom(
+                f"{self._service_name} is not loaded",
+                self._format_command("up"),
+                topic=self._service_name,
+                is_local=True,
+            )
+        for name in (
+            self._service_name,
+            self._backup_job_name,
+            *(f"{self._service_name}-{kind}" for kind in BACKING_SERVICES),
+            WEB_SERVER,
+            *([NETWORK_SERVICE] if self._group in self._host.census.network.users else []),
+        ):
+            service = self._host.services.get(name)
+            if service is None or self._should_skip(service):
+                continue
+            # The lambda converts monotonic times to Unix times.
+            row = build_service_row(service, lambda at: at + clock.wall() - clock.now())
+            if not is_service_healthy(row):
+                if service.spec.should_run:
+                    is_degraded = is_serving(row)
+                    state = "degraded" if is_degraded else row.state
+                    detail = list_problems(service)[0] if is_degraded else row.because
+                    # A wait quotes no output, so it can be shown although secrets are unread.
+                    wait = (
+                        describe_service_wait(service) if row.state == ServiceState.WAITING else ""
+                    )
+                    cause = redact_reason(service, wait) if wait else service.secrets.redact(detail)
+                    next_step = self._format_command(f"--on {self._host.sys.hostname} why {name}")
+                else:
+                    state, cause = row.state, "it was stopped"
+                    next_step = self._format_command("up")
+                reason = f"{name} is {state}: {cause}"
+                yield self._build_symptom(
+                    reason,
+                    next_step,
+                    group=str(service.spec.service_group),
+                    topic=name,
+                    is_local=True,
+                )
+
+    def _should_skip(self, service: Service) -> bool:
+        """Return whether a service is in a brief transition, or already has another incident."""
+        if (
+            service.machine.state not in STABLE_STATES
+            and clock.now() - service.machine.state_since < CHANGE_GRACE_S
+        ):
+            return True
+        members = self._host.census.members(str(service.spec.service_group))
+        return any(
+            member.sys.member_id == self._host.sys.member_id and is_broken(member)
+            for member in members
+        )
+
+    def _check_hosts(self) -> Iterator[Symptom]:
+        members = {member.id.hex(): member for member in self._host.ring.members}
+        for project_host in self._record.hosts.values():
+            member = members.get(project_host.member_id)
+            if project_host.departed and member and member.health <= MemberHealth.SUSPECT:
+                check = build_returned_host_check(
+                    self._service_name, self._record, project_host.login
+                )
+                symptom = self._build_symptom(
+                    check.saw, check.command, topic=RETURNED_TOPIC, report_after_s=0.0
+                )
+                yield replace(symptom, host=member.announcement.name)
+                continue
+            if project_host.departed:
+                reason = "was removed, but could not be stopped"
+                next_step = self._format_command(f"host remove --forget {project_host.login}")
+            elif member is None or member.health is MemberHealth.DEPARTED:
+                reason = "belongs to the project, but its supervisor is stopped"
+                next_step = self._format_command("up")
+            else:
+                continue
+            yield self._build_symptom(
+                f"{project_host.login} {reason}", next_step, topic=project_host.login
+            )
+
+    def _check_database_url(self) -> Iterator[Symptom]:
+        """Report an application that has neither a bind nor a URL for its PostgreSQL database."""
+        application = self._host.services.get(self._service_name)
+        database = f"{self._service_name}-postgresql"
+        if not self._record.database or application is None or database not in self._host.services:
+            return
+        group = ServiceGroup.parse(self._group)
+        document = self._host.group_configs.current(group)
+        if document is None or document.read_error:  # The configuration is missing or unreadable.
+            return
+        if any(bind.group == f"{database}.default" for bind in application.spec.binds):
+            return
+        if "DATABASE_URL" not in document.parse_table(group).get("env", {}):
+            next_step = (
+                f"{self._format_command('up')}; or, if the database is no longer needed, "
+                f"{self._command_prefix} svc unload {database}"
+            )
+            yield self._build_symptom(
+                f"{self._service_name} has no DATABASE_URL, so it is not using its PostgreSQL "
+                "database",
+                next_step,
+                topic="DATABASE_URL",
+            )
+
+    def _check_domains(self) -> Iterator[Symptom]:
+        """Report the domains for which no host has requested a certificate."""
+        if self._record.certificates in ("", "none"):
+            return
+        proxy = f"{WEB_SERVER}.default"
+        requested = documents.list_requests(self._host.records, proxy)
+        domains = {
+            domain
+            for member in self._host.census.reachable_members(self._group)
+            if member.web
+            for domain in member.web.domains
+        }
+        for domain in sorted(
+            filter(documents.DOMAIN_PATTERN.fullmatch, domains - requested.keys())
+        ):
+            reason = f"no certificate was requested for {domain}"
+            next_step = f"{self._command_prefix} certificate add {proxy} '{domain}'"
+            yield self._build_symptom(
+                reason, next_step, kind=IncidentKind.CERTIFICATE, group=proxy, topic=domain
+            )
+
+    def _format_command(self, arguments: str) -> str:
+        return self._record.format_command(self._service_name, arguments)
+
+    def _build_symptom(
+        self,
+        reason: str,
+        next_step: str,
+        *,
+        kind: IncidentKind = IncidentKind.DEGRADED,
+        group: str = "",
+        topic: str = "",
+        is_local: bool = False,
+        report_after_s: float = CHANGE_GRACE_S,
+    ) -> Symptom:
+        host = self._host.sys.hostname if is_local else ""
+        failure = ServiceFailure(reason=reason, since=round(clock.wall()))
+        return Symptom(
+            kind=kind,
+            group=group or self._group,
+            host=host,
+            topic=topic,
+            failure=failure,
+            next_step=next_step,
+            report_after_s=report_after_s,
+        )

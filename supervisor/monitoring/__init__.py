@@ -1,1 +1,0 @@
-"""Report this host's logs, metrics and events to monitoring systems."""

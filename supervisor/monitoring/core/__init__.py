@@ -1,1 +1,0 @@
-"""The decision logic for monitoring. This package performs no I/O."""

@@ -1,0 +1,139 @@
+"""Tests that a rollout and an Auto Scaling instance refresh wait for each other.
+
+During a refresh the service group is frozen, which means that no host starts an update.
+"""
+
+import asyncio
+from contextlib import suppress
+from types import SimpleNamespace
+
+import pytest
+
+from steadlib.errors import DeniedError
+from supervisor.base import clock
+from supervisor.cluster.rollout import freeze
+from supervisor.cluster.rollout.core.steps import RolloutStep
+from supervisor.features.clouds.aws.scaling.refresh_freeze import RefreshFreeze
+from supervisor.model.spec.spec import ServiceGroup
+
+WEB = ServiceGroup.parse("web.default")
+ME, OTHER = bytes([1]) * 16, bytes([2]) * 16
+
+
+class FakeHost:
+    """One of two hosts in a rollout.
+
+    `refresh` describes the active refresh; None makes the AWS call fail. `step` is the other host's
+    rollout step.
+    """
+
+    def __init__(
+        self, refresh="instance refresh 1", *, has_rollout=True, step=RolloutStep.PREPARED
+    ):
+        self.documents, self.query_count, self.refresh = {}, 0, refresh
+        self.sys = SimpleNamespace(member_id=ME.hex())
+        self.services = {"web": SimpleNamespace(spec=SimpleNamespace(service_group=WEB))}
+        self.records = self.ring = self
+        self.is_locked = False
+        self.rollout_wakeup = asyncio.Event()
+        rollout = SimpleNamespace(
+            open=has_rollout,
+            roster=[SimpleNamespace(id=ME, name="me"), SimpleNamespace(id=OTHER, name="other")],
+        )
+        view = SimpleNamespace(
+            reports={
+                ME: SimpleNamespace(step=RolloutStep.SWITCHING),
+                OTHER: SimpleNamespace(step=step),
+            }
+        )
+        self.refreshes = RefreshFreeze(
+            self,
+            SimpleNamespace(get_rollout=lambda _: rollout, view=lambda _: view),
+            self.describe_refresh,
+        )
+
+    def get(self, key):
+        return self.documents.get(key)
+
+    async def put(self, key, body, *, expect):
+        assert expect == (self.documents[key].version.major if key in self.documents else 0)
+        self.documents[key] = SimpleNamespace(body=body, version=SimpleNamespace(major=expect + 1))
+
+    async def describe_refresh(self):
+        self.query_count += 1
+        if self.refresh is None:
+            raise DeniedError("AWS", "this host's role may not call it")
+        return self.refresh
+
+    def try_update(self):
+        """Return the wait reasons before and after querying AWS, and the freeze description."""
+        reasons = [self.refreshes.get_rollout_wait_reason(WEB)]
+        with suppress(DeniedError):
+            asyncio.run(self.refreshes.handle_check_request())
+        return [
+            *reasons,
+            self.refreshes.get_rollout_wait_reason(WEB),
+            freeze.describe_freeze(self, WEB, clock.wall()),
+        ]
+
+
+CHECKING = "it is checking whether an Auto Scaling instance refresh is in progress"
+
+
+def test_update_starts_only_after_aws_reports_no_active_refresh():
+    """Otherwise a refresh and a rollout that start together could both take hosts out of
+    service.
+    """
+    host = FakeHost(refresh="")
+    reason_before, reason_after, freeze_reason = host.try_update()
+    assert reason_before == CHECKING
+    assert reason_after == freeze_reason == ""
+    assert host.query_count == 1
+
+
+def test_a_refresh_freezes_the_rollout():
+    reason_before, reason_after, freeze_reason = FakeHost().try_update()
+    assert (reason_before, reason_after) == (CHECKING, CHECKING)
+    assert freeze_reason.startswith(
+        "web.default is frozen by Auto Scaling (instance refresh 1) until 2"  # A year follows.
+    )
+
+
+def test_update_starts_if_the_aws_query_fails():
+    reason_before, reason_after, freeze_reason = FakeHost(refresh=None).try_update()
+    assert reason_before == CHECKING
+    assert reason_after == freeze_reason == ""
+
+
+def test_operator_freeze_is_not_overwritten():
+    host = FakeHost()
+    body = freeze.Freeze(author="ana").body()
+    host.documents[freeze.key_of(WEB)] = SimpleNamespace(
+        body=body, version=SimpleNamespace(major=4)
+    )
+    assert host.try_update()[2].startswith("web.default is frozen by ana")
+
+
+def test_refresh_shutdown_waits_until_the_other_host_has_updated():
+    host = FakeHost(step=RolloutStep.SWITCHING)
+    assert (
+        asyncio.run(host.refreshes.get_shutdown_delay_reason())
+        == "instance refresh 1 is waiting for a rollout to finish updating other"
+    )
+    assert asyncio.run(host.refreshes.get_shutdown_delay_reason())
+    assert host.query_count == 1
+
+
+@pytest.mark.parametrize("refresh", ["", None])
+def test_a_host_that_is_scaled_in_stops_at_once(refresh):
+    assert (
+        asyncio.run(
+            FakeHost(refresh, step=RolloutStep.SWITCHING).refreshes.get_shutdown_delay_reason()
+        )
+        == ""
+    )
+
+
+def test_aws_is_not_queried_without_a_rollout():
+    host = FakeHost(has_rollout=False)
+    assert (asyncio.run(host.refreshes.get_shutdown_delay_reason()), host.query_count) == ("", 0)

@@ -1,1 +1,0 @@
-"""Tests for the event timeline that `stead events` displays."""
