@@ -1,6 +1,6 @@
 """Generate the command index and the command reference from the command declarations.
 
-Commands are discovered in every directory named `cli`. Run this module with `make fix`.
+Commands are discovered in every directory or module named `cli`. Run this module with `make fix`.
 """
 
 import inspect
@@ -36,7 +36,10 @@ def find_commands() -> dict[str, Command]:
     """Import all commands, and return them by `module:function`."""
     commands = {}
     files = [
-        file for package in PACKAGE_DIRS for file in CHECKOUT.glob(f"{package}/**/cli/**/[a-z]*.py")
+        file
+        for package in PACKAGE_DIRS
+        for pattern in ("cli.py", "cli/**/[a-z]*.py")
+        for file in CHECKOUT.glob(f"{package}/**/{pattern}")
     ]
     for file in sorted(files):
         module = ".".join(file.relative_to(CHECKOUT).with_suffix("").parts)

@@ -2,9 +2,9 @@
 
 The prefix of an option's value selects the provider, as in `aws-target-group:web`.
 
-To add a provider, add an entry to CLOUDS. Its key is the name of a package in `supervisor/features/clouds/`,
-and also in `steadlib/clouds/` if the depot uses the provider. No other module imports these
-packages. They are loaded when an option refers to the provider.
+To add a provider, add an entry to CLOUDS. Its key is the name of a package in
+`supervisor/features/clouds/`, and also in `steadlib/clouds/` if the depot uses the provider. No
+other module imports these packages. They are loaded when an option refers to the provider.
 """
 
 from __future__ import annotations
@@ -67,6 +67,6 @@ def find_cloud(feature: Feature, prefix: str) -> str:
     return ""
 
 
-def load_cloud(top_level_package: str, cloud: str, module_name: str) -> ModuleType:
-    """Import a module from a provider's package in `supervisor` or `steadlib`."""
-    return import_module(f"{top_level_package}.clouds.{cloud}.{module_name}")
+def load_cloud(parent: str, cloud: str, module_name: str) -> ModuleType:
+    """Import a module from a provider's package in `supervisor.features` or `steadlib`."""
+    return import_module(f"{parent}.clouds.{cloud}.{module_name}")

@@ -107,15 +107,14 @@ class Pages:
 
     def __init__(
         self,
-        template_dir: Path,
-        *,
+        *template_dirs: Path,
         base: str,
         site: str,
         helpers: Mapping[str, Callable[..., Any]] | None = None,
         text: Callable[[Any], Any] | None = None,
     ) -> None:
         self._environment = Environment(
-            loader=FileSystemLoader([template_dir, HERE / "templates"]),
+            loader=FileSystemLoader([*template_dirs, HERE / "templates"]),
             autoescape=True,
             finalize=in_order if text is None else lambda value: in_order(text(value)),
             undefined=StrictUndefined,

@@ -11,6 +11,7 @@ from typing import TYPE_CHECKING
 
 from supervisor.api import file_watch
 from supervisor.api.conflicts.settler import ConflictSettler
+from supervisor.api.feature_hooks import load_features
 from supervisor.api.lock.keeper import LockKeeper
 from supervisor.api.lock.state_marker import mark_locked_state
 from supervisor.api.package_cleanup import PackageCleaner
@@ -116,3 +117,5 @@ def create_parts(host: Host, gateway: Gateway | None) -> Iterator[HostPart]:
         yield ReleaseReporter(host)
     if settings.cloudwatch:
         yield CloudWatch(host, settings.cloudwatch)
+    for feature in load_features():
+        yield from feature.create_parts(host)

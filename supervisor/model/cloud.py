@@ -370,7 +370,9 @@ class Clouds:
         assert cloud, f"{keyword} was not checked"
         if cloud not in self._opened:
             # Import clouds/<provider>/cloud.py from the `supervisor` package.
-            self._opened[cloud] = load_cloud("supervisor", cloud, "cloud").open_cloud(self._environ)
+            self._opened[cloud] = load_cloud("supervisor.features", cloud, "cloud").open_cloud(
+                self._environ
+            )
         return self._opened[cloud]
 
     def get_balancer_provider(self, balancer: LoadBalancer) -> Cloud:

@@ -19,7 +19,7 @@ def check_source(text: str) -> None:
     """Raise UsageError if the text is not a valid `--join` value."""
     scheme, colon, target = text.partition(":")
     if colon and (cloud := find_cloud(Feature.DISCOVERY, scheme)):
-        load_cloud("supervisor", cloud, "source_text").check(target)
+        load_cloud("supervisor.features", cloud, "source_text").check(target)
     elif scheme not in BUILTIN_SCHEMES or not target:
         raise UsageError(
             f"--join {text}",

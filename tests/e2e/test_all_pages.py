@@ -16,8 +16,8 @@ from playwright.async_api import Page, expect
 
 from hart.ident import Ident
 from hart.keys.cache import generate_ring_key
+from supervisor import features
 from supervisor.base import clock
-from supervisor.features import web_ui
 from tests.support.browser import browser_page, needs_chromium
 from tests.support.fleet.dashboard import TIMEOUT_MS, empty_depot
 from tests.support.fleet.fleet import GROUP, Fleet, fleet
@@ -54,7 +54,7 @@ PAGE_URLS = {  # The keys are template names. A suffix marks another view of the
 
 
 def test_every_page_template_has_a_url_to_check() -> None:
-    templates = (Path(web_ui.__file__).parent / "templates").glob("*.html")
+    templates = Path(features.__file__).parent.glob("*/templates/*.html")
     page_templates = {
         template.stem
         for template in templates

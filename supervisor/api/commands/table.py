@@ -26,12 +26,13 @@ from supervisor.api.host import Host
 from supervisor.api.permits import granting_permits
 from supervisor.base.control.client import ProgressCallback
 from supervisor.base.control.messages import OperatorRole
+from supervisor.feature_list import import_from_features
 from supervisor.features.events import handlers
 from supervisor.model.lock.grants import LOCAL_TARGET
 from supervisor.model.lock.scopes import get_scope
 from supervisor.ring.lock.sessions import acting_as, build_signature_error
 
-HANDLER_PACKAGES: Final = ("commands", "conflicts", "lock", "restore", "snapshot")
+HANDLER_PACKAGES: Final = ("commands", "conflicts", "lock")
 
 
 def import_handlers() -> None:
@@ -40,6 +41,7 @@ def import_handlers() -> None:
         package = import_module(f"supervisor.api.{name}")
         for module in pkgutil.walk_packages(package.__path__, f"{package.__name__}."):
             import_module(module.name)
+    import_from_features("handlers")
 
 
 import_handlers()

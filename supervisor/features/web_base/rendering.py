@@ -57,7 +57,7 @@ def _load_templates() -> Pages:
         "random_id": lambda: secrets.token_hex(16),
     }
     return Pages(
-        Path(__file__).parent / "templates",
+        *sorted(Path(__file__).parents[1].glob("*/templates")),
         base="",
         site="Stead",
         helpers=functions,

@@ -1,6 +1,6 @@
 """Search a service's log by text and time range, for display or download.
 
-Lines are redacted before they are searched (see commands/monitoring/reading.py), so a search cannot
+Lines are redacted before they are searched (see commands/services/reading.py), so a search cannot
 be used to confirm a hidden value.
 """
 

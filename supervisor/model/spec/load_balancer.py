@@ -52,7 +52,9 @@ def get_balancer_kind(kind_name: str) -> BalancerKind | None:
     """Return the kind with this name, or None if no provider defines it."""
     if not (cloud := find_cloud(Feature.BALANCERS, kind_name)):
         return None
-    kinds: Mapping[str, BalancerKind] = load_cloud("supervisor", cloud, "balancer_kinds").KINDS
+    kinds: Mapping[str, BalancerKind] = load_cloud(
+        "supervisor.features", cloud, "balancer_kinds"
+    ).KINDS
     return kinds[kind_name]
 
 

@@ -1,0 +1,39 @@
+"""The optional features of the supervisor. Each is a directory in features/.
+
+The core never imports a feature by name. It loads these modules of each listed feature:
+
+- `handlers.py` registers the feature's request handlers.
+- `hooks.py` has a class `Hooks`, which attaches everything else (see api/feature_hooks.py).
+"""
+
+from importlib import import_module
+from importlib.util import find_spec
+from types import ModuleType
+from typing import Final
+
+# The background parts start in this order and stop in reverse, so logs are shipped first.
+FEATURES: Final[tuple[str, ...]] = (
+    "clouds",
+    "restore",
+    "doctor",
+    "drift",
+    "metrics",
+    "habitat",
+    "snapshots",
+    "projects",
+    "certificates",
+    "notifications",
+    "incidents",
+    "events",
+    "pipeline",
+    "fleet_summary",
+    "web_base",
+    "web_ui",
+    "log_forwarding",
+)
+
+
+def import_from_features(module_name: str) -> list[ModuleType]:
+    """Import the module with this name from each feature that has one."""
+    paths = (f"supervisor.features.{feature}.{module_name}" for feature in FEATURES)
+    return [import_module(path) for path in paths if find_spec(path) is not None]
