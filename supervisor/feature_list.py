@@ -2,7 +2,7 @@
 
 The core never imports a feature by name. It loads these modules of each listed feature:
 
-- `handlers.py` registers the feature's request handlers.
+- `handlers.py` or `handlers/` registers the feature's request handlers.
 - `hooks.py` has a class `Hooks`, which attaches everything else (see api/feature_hooks.py).
 """
 

@@ -37,11 +37,10 @@ HANDLER_PACKAGES: Final = ("commands", "conflicts", "lock")
 
 def import_handlers() -> None:
     """Import the modules whose `@handler` decorators fill HANDLERS."""
-    for name in HANDLER_PACKAGES:
-        package = import_module(f"supervisor.api.{name}")
-        for module in pkgutil.walk_packages(package.__path__, f"{package.__name__}."):
+    core = [import_module(f"supervisor.api.{name}") for name in HANDLER_PACKAGES]
+    for parent in (*core, *import_from_features("handlers")):
+        for module in pkgutil.walk_packages(getattr(parent, "__path__", ()), f"{parent.__name__}."):
             import_module(module.name)
-    import_from_features("handlers")
 
 
 import_handlers()

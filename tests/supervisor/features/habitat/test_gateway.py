@@ -16,8 +16,7 @@ from hart.config.redacted import REDACTED
 from steadlib.wire import encode
 from supervisor.base.control.messages import OperatorRole
 from supervisor.cluster.lease.core import documents
-from supervisor.features.habitat import gateway
-from supervisor.features.habitat.gateway import RESPONSE_MAX_BYTES
+from supervisor.features.habitat.gateway import RESPONSE_MAX_BYTES, serialize_duration
 from supervisor.gossip.messages import MemberHealth
 from supervisor.model.lifecycle.events import Check, ServiceState
 from supervisor.model.spec.spec import ServiceGroup
@@ -340,4 +339,4 @@ async def test_remote_host_decides_which_of_its_exports_are_public(
 
 
 async def test_duration_is_serialized_as_seconds_and_nanoseconds() -> None:
-    assert gateway.serialize_duration(1.5) == {"secs": 1, "nanos": 500_000_000}
+    assert serialize_duration(1.5) == {"secs": 1, "nanos": 500_000_000}
