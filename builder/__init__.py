@@ -1,5 +1,5 @@
 """The builder, which turns a plan into a signed package."""
 
-from steadlib import former_paths
+from steadlib.compat import former_paths
 
 former_paths.install()

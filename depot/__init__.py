@@ -1,5 +1,5 @@
 """The depot: an HTTP server for packages, and its client."""
 
-from steadlib import former_paths
+from steadlib.compat import former_paths
 
 former_paths.install()

@@ -3,6 +3,6 @@
 This package imports no other component of Stead except the shared library.
 """
 
-from steadlib import former_paths
+from steadlib.compat import former_paths
 
 former_paths.install()

@@ -26,9 +26,9 @@ from hart.closure import environment, merge_tdeps, runtime_environment, runtime_
 from hart.ident import Ident
 from hart.root import DEFAULT_ROOT, Root
 from hart.target import Target
+from steadlib.compat.former_paths import make_forwarding_getattr
 from steadlib.errors import FormatError, LimitError, NotFoundError
 from steadlib.files import get_mode, translate_os_errors
-from steadlib.former_paths import make_forwarding_getattr
 from steadlib.limits import METAFILE_MAX, METAFILES_MAX
 
 __all__ = [  # noqa: RUF022

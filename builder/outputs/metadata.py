@@ -26,9 +26,9 @@ from hart.metafiles import Metadata
 from hart.root import DEFAULT_ROOT
 from hart.runtime.probes import PROBES
 from hart.toml import dumps, loads
+from steadlib.compat.former_paths import make_forwarding_getattr
 from steadlib.errors import BuildError
 from steadlib.files import translate_os_errors
-from steadlib.former_paths import make_forwarding_getattr
 from steadlib.text import decode_text
 
 DEFAULT_DIRS = {

@@ -20,7 +20,7 @@ from builder.plan.conda_dependency import CondaDependency
 from builder.plan.source import FolderSource, LockSource, Source
 from hart.ident import Ident
 from hart.runtime.probes import ProbeKind
-from steadlib.former_paths import make_forwarding_getattr
+from steadlib.compat.former_paths import make_forwarding_getattr
 
 # Part of the build cache key. Increase it whenever the same plan would produce a different result.
 BUILDER_FORMAT = 4

@@ -32,8 +32,8 @@ from hart.ident import NAME, ORIGIN, VERSION
 from hart.runtime.host_paths import HOST_PATH_KEYS
 from hart.runtime.resource_limits import LIMITS, LOG_SETTINGS
 from hart.toml import loads
+from steadlib.compat.former_paths import make_forwarding_getattr
 from steadlib.errors import FormatError, LimitError, PlanError
-from steadlib.former_paths import make_forwarding_getattr
 from steadlib.limits import PLAN_MAX
 
 T = TypeVar("T")

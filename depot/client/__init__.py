@@ -1,5 +1,5 @@
 """The depot client, which queries, downloads, installs and publishes packages."""
 
-from steadlib.former_paths import make_forwarding_getattr
+from steadlib.compat.former_paths import make_forwarding_getattr
 
 __getattr__ = make_forwarding_getattr("depot.client.api")

@@ -2,7 +2,7 @@
 
 from typing import Any
 
-from steadlib.former_paths import make_forwarding_getattr
+from steadlib.compat.former_paths import make_forwarding_getattr
 
 
 def __getattr__(name: str) -> Any:

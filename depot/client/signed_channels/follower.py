@@ -31,8 +31,8 @@ from depot.client.signed_channels.seen_states import ChannelStateStore, StateKey
 from hart.ident import Ident
 from hart.keys.format import KeyName, PublicSigningKey
 from steadlib.cli.console import warn
+from steadlib.compat.former_paths import make_forwarding_getattr
 from steadlib.errors import NotFoundError, TrustError
-from steadlib.former_paths import make_forwarding_getattr
 
 # Keep the names that moved to signer.py importable from this module.
 __getattr__ = make_forwarding_getattr("depot.client.signed_channels.signer")

@@ -54,7 +54,7 @@ mountpoint -q {data} || mount {data}
 """  # noqa: E501
 # Fetch the key that encrypts the depot's secrets from Parameter Store.
 FETCH_KEY: Final = """\
-retry {python} -m supervisor.aws.depot_key {parameter} {data}/secrets
+retry {python} -m supervisor.features.clouds.aws.depot_key {parameter} {data}/secrets
 chown -R stead-depot: {data}
 """
 # Generate the systemd unit, make it listen on all addresses with the storage options, and start it.

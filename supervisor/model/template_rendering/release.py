@@ -43,10 +43,10 @@ from hart.runtime.resource_limits import Containment, build_containment
 from hart.runtime.view import View
 from hart.template.engine import compile_template
 from hart.toml import loads
+from steadlib.compat.former_paths import make_forwarding_getattr
 from steadlib.errors import ConfigError, FormatError, InputError, ServiceError
 from steadlib.fields import Fields
 from steadlib.files import read_optional
-from steadlib.former_paths import make_forwarding_getattr
 from steadlib.limits import DRAIN_MAX_S, SHUTDOWN_TIMEOUT_S, TEMPLATES_MAX, TOML_MAX
 from steadlib.linux.account import Account, clean_environment
 from steadlib.linux.service_user import resolve_service_account

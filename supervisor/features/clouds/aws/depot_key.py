@@ -4,7 +4,7 @@ This allows a replacement depot host to decrypt the stored secrets. The user dat
 `stead aws template` runs this module before the depot starts, using a path that is the same in all
 releases:
 
-    python -m supervisor.aws.depot_key PARAMETER DIRECTORY
+    python -m supervisor.features.clouds.aws.depot_key PARAMETER DIRECTORY
 """
 
 from __future__ import annotations

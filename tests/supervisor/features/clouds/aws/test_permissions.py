@@ -58,10 +58,10 @@ def test_depot_permissions_match_its_calls() -> None:
     called |= {
         f"ssm:{call}"
         for call in find_operations(
-            (PROJECT / "supervisor" / "clouds" / "aws" / "ring_key.py").read_text()
+            (PROJECT / "supervisor/features/clouds" / "aws" / "ring_key.py").read_text()
         )
     }  # depot_key.py calls ring_key.py.
-    source = (PROJECT / "supervisor" / "clouds" / "aws" / "depot_instance.py").read_text()
+    source = (PROJECT / "supervisor/features/clouds" / "aws" / "depot_instance.py").read_text()
     called |= {
         f"{service}:{call}"
         for service, call in re.findall(r'"(ec2|cloudformation)",\s+"(\w+)"', source)

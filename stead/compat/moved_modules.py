@@ -1,0 +1,17 @@
+"""The released modules that have moved, in the format of steadlib/compat/former_paths.py."""
+
+MOVED = """
+stead.project -> stead.project: consent=confirmation places=local_state survey=preflight
+    wishes=desired_state
+stead.project -> stead.project.agent_protocol: operations protocol replies
+stead.project -> stead.project.backups: backup_catalog backup_copy backup_place=backup_location
+    cutover_rules
+stead.project -> stead.project.configuration: folder=project_directory project_file variables
+stead.project -> stead.project.ssh_transport: connection old_agent ssh ssh_arguments
+stead.project.agent -> stead.project.agent: old_laptops=legacy_clients
+stead.project.agent -> stead.project.agent.backup_and_restore: backup_job backups cutover restic
+    staging
+stead.project.steps -> stead.project.health: health=inside
+stead.project.steps -> stead.project.restoring: restore
+stead.project.steps -> stead.project.steps: needs=backing_services
+"""

@@ -1,0 +1,1 @@
+"""Support for earlier releases of Stead."""
