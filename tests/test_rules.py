@@ -12,6 +12,7 @@ from dataclasses import dataclass
 from functools import cache
 from pathlib import Path
 
+import grimp
 import pytest
 
 from tests.support.paths import PROJECT
@@ -80,6 +81,15 @@ def test_every_contract_finds_planted_imports(tmp_path: Path) -> None:
     assert done.returncode == 1, done.stdout + done.stderr
     assert " KEPT" not in done.stdout
     assert [text for text in PLANTED.values() if text not in done.stdout] == []
+
+
+def test_the_parts_of_a_service_form_no_import_cycle_at_run_time() -> None:
+    """The exceptions in the contract against cycles are only for type checking."""
+    graph = grimp.build_graph("supervisor", exclude_type_checking_imports=True, cache_dir=None)
+    assert not graph.nominate_cycle_breakers("supervisor.service")
+    assert not graph.nominate_cycle_breakers("supervisor.service.jobs")
+    graph.add_import(importer="supervisor.service.turn", imported="supervisor.service.instance")
+    assert graph.nominate_cycle_breakers("supervisor.service")
 
 
 def test_locks_pin_by_hash_and_name_no_address() -> None:
@@ -308,48 +318,3 @@ def test_components_assign_no_field_of_another_one() -> None:
         )
         == []
     )
-
-
-COMPONENT = re.compile("(Host|Service)Part")
-INTERFACES = ("supervisor/service/host_interfaces.py", "supervisor/service/interfaces.py")
-
-
-def undeclared_fields(text: str, declared: set[str]) -> list[str]:
-    """Fields of components that change after they were made, and that others could read without an
-    interface.
-    """
-    found = []
-    for made in ast.walk(ast.parse(text)) if COMPONENT.search(text) else ():
-        if not isinstance(made, ast.ClassDef) or not any(
-            COMPONENT.fullmatch(ast.unparse(base)) for base in made.bases
-        ):
-            continue
-        for method in made.body:
-            if (
-                isinstance(method, ast.FunctionDef | ast.AsyncFunctionDef)
-                and method.name != "__init__"
-            ):
-                stored = [
-                    node
-                    for node in ast.walk(method)
-                    if isinstance(node, ast.Attribute) and isinstance(node.ctx, ast.Store)
-                ]
-                changed = {
-                    node.attr for node in stored if ast.unparse(node.value) == "self"
-                } - declared
-                found += [
-                    f"{made.name}.{name}" for name in sorted(changed) if not name.startswith("_")
-                ]
-    return found
-
-
-def test_what_changes_in_a_component_is_private_or_in_an_interface() -> None:
-    """Others then read only what an interface promises: the linter refuses private fields."""
-    made = "class Electors(HostPart):\n    def run(self):\n        self.count = 1\n"
-    assert undeclared_fields(made, set()) == ["Electors.count"]
-    declared = set[str]().union(*(fields((PROJECT / name).read_text()).own for name in INTERFACES))
-    assert [
-        each
-        for file in (PROJECT / "supervisor").rglob("*.py")
-        for each in undeclared_fields(file.read_text(), declared)
-    ] == []

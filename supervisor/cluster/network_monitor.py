@@ -26,7 +26,7 @@ from supervisor.model.storage.spec_store import get_file_stamp
 from supervisor.ring import netlink
 
 if TYPE_CHECKING:
-    from supervisor.service.host import ServicesHost
+    from supervisor.service.host_interfaces import HostPort
 
 INTERVAL_S: Final = 1.0
 # A new link can need a second handshake, which follows the first after five seconds.
@@ -38,7 +38,7 @@ class NetworkMonitor(HostPart):
 
     name = "private network"
 
-    def __init__(self, host: ServicesHost) -> None:
+    def __init__(self, host: HostPort) -> None:
         self._host = host
         self._faults: tuple[LinkFault, ...] = ()  # The faults that have outlasted the grace period.
         self._fault_times: dict[tuple[str, bool], float] = {}  # By member ID and `is_broken`.

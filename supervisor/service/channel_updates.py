@@ -36,7 +36,7 @@ from supervisor.model.template_rendering.core.binds import NotFedError
 from supervisor.model.template_rendering.release import prepare_release
 from supervisor.service.data.image import prepare_update
 from supervisor.service.error_isolation import LoopErrorBoundary
-from supervisor.service.host import ServicesHost
+from supervisor.service.host_interfaces import HostPort
 from supervisor.service.instance import Service
 
 CHECK_INTERVAL_S: Final = 1.0  # The minimum interval between checks for polls that are due.
@@ -55,7 +55,7 @@ class ChannelPoll(Struct):
     def set_task(self, task: asyncio.Task[None]) -> None:
         self.task = task
 
-    def schedule_next(self, host: ServicesHost, period_s: float, *, depot_responded: bool) -> None:
+    def schedule_next(self, host: HostPort, period_s: float, *, depot_responded: bool) -> None:
         self.failed_polls = 0 if depot_responded else self.failed_polls + 1
         self.due_at = clock.now() + release_choice.next_poll_s(
             period_s, self.failed_polls, host.random_source.random()
@@ -63,7 +63,7 @@ class ChannelPoll(Struct):
 
 
 async def keep_polling(
-    host: ServicesHost,
+    host: HostPort,
     get_services: Callable[[], Mapping[Hashable, Service]],
     start_poll: Callable[[Service, ChannelPoll], None],
     *,
@@ -107,7 +107,7 @@ async def keep_polling(
         )
 
 
-async def follow_channels(host: ServicesHost) -> None:
+async def follow_channels(host: HostPort) -> None:
     """Poll the channels of all services on this host until cancelled."""
     await keep_polling(
         host,
@@ -116,7 +116,7 @@ async def follow_channels(host: ServicesHost) -> None:
     )
 
 
-def start_poll_if_useful(host: ServicesHost, service: Service, poll: ChannelPoll) -> None:
+def start_poll_if_useful(host: HostPort, service: Service, poll: ChannelPoll) -> None:
     """Start a poll for the service, unless the result would be of no use."""
     # The record's `choice` is the selected release. It is None until the first start.
     if service.is_unloading or service.records.current.choice is None:
@@ -136,7 +136,7 @@ def build_poll_key(service: Service) -> tuple[object, ...]:
     return service.name, spec.ident, spec.channel, spec.url, spec.strategy
 
 
-async def poll_channel(host: ServicesHost, service: Service, poll: ChannelPoll) -> None:
+async def poll_channel(host: HostPort, service: Service, poll: ChannelPoll) -> None:
     if release_choice.updates_automatically(service.spec):
         depot_responded = await update_service(host, service)
     else:
@@ -148,7 +148,7 @@ async def poll_channel(host: ServicesHost, service: Service, poll: ChannelPoll) 
     )
 
 
-def record_group_head(host: ServicesHost, service: Service) -> None:
+def record_group_head(host: HostPort, service: Service) -> None:
     """Record the channel's latest release as published by the group's polling member."""
     heads = [
         service.published.channel_head,
@@ -163,7 +163,7 @@ def record_group_head(host: ServicesHost, service: Service) -> None:
         )
 
 
-async def fetch_latest_for_status(host: ServicesHost, service: Service) -> bool:
+async def fetch_latest_for_status(host: HostPort, service: Service) -> bool:
     """Fetch the channel's latest release for display in the service's status.
 
     Return whether the depot responded. Errors are not reported.
@@ -196,7 +196,7 @@ def is_ready_to_update(service: Service) -> bool:
     return release_choice.updates_automatically(spec) and is_stable
 
 
-async def update_service(host: ServicesHost, service: Service) -> bool:
+async def update_service(host: HostPort, service: Service) -> bool:
     """Poll the depot and update the service if necessary.
 
     Return False after a depot or disk error.
@@ -222,7 +222,7 @@ async def update_service(host: ServicesHost, service: Service) -> bool:
     return True
 
 
-async def switch_release(host: ServicesHost, service: Service, target: Ident, reason: str) -> None:
+async def switch_release(host: HostPort, service: Service, target: Ident, reason: str) -> None:
     """Switch to the target release if a dry run succeeds, or quarantine it otherwise."""
     try:
         package = host.installed_packages.get(target)
@@ -246,9 +246,7 @@ async def switch_release(host: ServicesHost, service: Service, target: Ident, re
     service.switch_to(target, f"update to {target}: {reason}")
 
 
-def report_poll(
-    host: ServicesHost, service: Service, text: str, release: Ident | None = None
-) -> None:
+def report_poll(host: HostPort, service: Service, text: str, release: Ident | None = None) -> None:
     """Record the result of a poll, and write it to the journal if it has changed."""
     if service.records.set_update_message(text, release):
         host.changed.notify_all()

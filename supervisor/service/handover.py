@@ -9,14 +9,16 @@ from __future__ import annotations
 
 import asyncio
 from math import inf
-from typing import Final
+from typing import TYPE_CHECKING, Final
 
 from msgspec.structs import replace
 
 from supervisor.base import clock
 from supervisor.model.lifecycle.events import Event, ServiceEvent
 from supervisor.model.spec.spec import Topology
-from supervisor.service.interfaces import ServiceForTurn
+
+if TYPE_CHECKING:
+    from supervisor.service.instance import Service
 
 POLL_S: Final = 0.1
 
@@ -24,7 +26,7 @@ POLL_S: Final = 0.1
 class Handover:
     """The handover of one service's lease, and the stop or restart that waits for it."""
 
-    def __init__(self, service: ServiceForTurn) -> None:
+    def __init__(self, service: Service) -> None:
         self._service = service
         self._deadline = -inf
         self._postponed: ServiceEvent | None = None

@@ -1,8 +1,4 @@
-"""Define the objects and the state that the supervisor's components on one host share.
-
-`HostResources` holds them. `ServicesHost` extends the basic host interface in host_interfaces.py
-with full access to the `Service` objects.
-"""
+"""Define the objects and the state that the supervisor's components on one host share."""
 
 from __future__ import annotations
 
@@ -10,7 +6,6 @@ import asyncio
 from collections.abc import Mapping
 from dataclasses import dataclass, field
 from random import Random
-from typing import Protocol
 
 from msgspec import Struct
 
@@ -27,14 +22,11 @@ from supervisor.model.groups.files import RingFiles
 from supervisor.model.lifecycle.traffic import Traffic
 from supervisor.model.private_network import NETWORK_SERVICE, LinkFault
 from supervisor.model.settings import Settings
-from supervisor.model.spec.spec import ServiceGroup
 from supervisor.model.storage.spec_store import SpecDir
 from supervisor.model.timeline.core.own_entries import OwnEntries
 from supervisor.ring.member import Ring
 from supervisor.service.depot.depot_access import Depots
-from supervisor.service.host_interfaces import HostPort
 from supervisor.service.instance import Service
-from supervisor.service.lifecycle_hooks.running_init_hooks import InitHookRegistry
 from supervisor.service.request_counters import REQUEST_COUNTERS_DIR, RequestCounters
 
 
@@ -130,22 +122,3 @@ class HostResources:
 
     def set_traffic(self, traffic: Traffic) -> None:
         self.state.traffic = traffic
-
-
-class ServicesHost(HostPort, Protocol):
-    """The host interface for code that needs full access to every service."""
-
-    @property
-    def services(self) -> dict[str, Service]: ...
-    # The init and release hooks that are running.
-    @property
-    def init_hooks(self) -> InitHookRegistry: ...
-    # The reason for each service that could not be loaded.
-    @property
-    def load_errors(self) -> dict[ServiceGroup, str]: ...
-    @property
-    def request_counters(self) -> RequestCounters: ...
-    async def refresh_request_counters(self) -> None: ...
-    @property
-    def link_faults(self) -> tuple[LinkFault, ...]: ...
-    def set_network_problem(self, problem: str, faults: tuple[LinkFault, ...] = ()) -> None: ...

@@ -1,47 +1,44 @@
-"""Protocols that define the interfaces between the supervisor's components.
+"""The interfaces through which services call the layers above them, which they cannot import.
 
-`Host` implements `HostPort`, where "port" means an interface and not a network port. To avoid
-circular imports, components import this module instead of host.py, which imports every component.
-
-The census lists the members of all service groups in the ring. The holder is the parent process of
-the supervisor and all services.
+`Host` in api/host.py implements `HostPort`, where "port" means an interface.
 """
 
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Collection, Iterable, Mapping
+from collections.abc import Mapping
 from random import Random
-from typing import TYPE_CHECKING, Any, Protocol
+from typing import TYPE_CHECKING, Protocol
 
 from hart.ident import Ident
 
 if TYPE_CHECKING:
-    from hart.config.secret_reference import SecretReference
     from hart.installed.tree import InstalledTree
     from hart.root import Root
     from supervisor.base.condition import ChangeCondition
     from supervisor.base.journal.writer import Journal
     from supervisor.gossip.messages import MemberId
     from supervisor.gossip.records.records import Records
-    from supervisor.holder.client.connection import Exited, HolderClient
-    from supervisor.holder.protocol import HeldProcess
+    from supervisor.holder.client.connection import HolderClient
     from supervisor.model.cloud import Clouds
     from supervisor.model.groups.census import Census, Sys
     from supervisor.model.groups.config import GroupConfigs
     from supervisor.model.groups.exposure import Exposure, Rejection
     from supervisor.model.groups.files import RingFiles
     from supervisor.model.groups.turns import RolloutRole
-    from supervisor.model.lifecycle.order import DependencyState
     from supervisor.model.lifecycle.traffic import Traffic
     from supervisor.model.messages.service_status import IsolationNotice
+    from supervisor.model.private_network import LinkFault
+    from supervisor.model.secrets.reader import Secrets
     from supervisor.model.settings import Settings
     from supervisor.model.spec.spec import ServiceGroup, ServiceSpec
     from supervisor.model.storage.spec_store import SpecDir
-    from supervisor.model.template_rendering.secret_values import SecretValues
     from supervisor.model.timeline.core.own_entries import OwnEntries
     from supervisor.ring.member import Ring
     from supervisor.service.depot.depot_access import Depots
+    from supervisor.service.instance import Service
+    from supervisor.service.lifecycle_hooks.running_init_hooks import InitHookRegistry
+    from supervisor.service.request_counters import RequestCounters
 
 
 class LeasesPort(Protocol):
@@ -69,8 +66,8 @@ class RolloutDriverPort(Protocol):
     def get_role(self, group: ServiceGroup, /) -> RolloutRole: ...
     def list_quarantined(self, group: ServiceGroup, /) -> list[tuple[Ident, str, bool]]: ...
     def describe_outdated(self, group: ServiceGroup, /) -> str: ...
-    def before_start(self, service: Any, /) -> None: ...
-    def on_failure(self, service: Any, reason: str, /) -> None: ...
+    def before_start(self, service: Service, /) -> None: ...
+    def on_failure(self, service: Service, reason: str, /) -> None: ...
 
 
 class CensusSyncPort(Protocol):
@@ -106,32 +103,6 @@ class CensusSyncPort(Protocol):
     async def wait_for_initial_sync(self, timeout_s: float) -> None: ...
 
 
-class SecretsPort(Protocol):
-    """The secrets used by this host's services.
-
-    `values` holds the current values for rendering, and `texts_to_redact` the strings to hide.
-    """
-
-    values: SecretValues
-    texts_to_redact: frozenset[str]
-
-    def set_references(self, service: str, references: Collection[SecretReference], /) -> None: ...
-    def set_credentials(self, service: str, credentials: Collection[str], /) -> None: ...
-    async def read(self, references: Iterable[SecretReference], /) -> None: ...
-
-
-class InitHookRegistryPort(Protocol):
-    """The init and release hooks that run in the holder. See `InitHookRegistry`.
-
-    A hook that a previous supervisor started is unclaimed until its service takes it over.
-    """
-
-    def claim(self, service: str, hook: str | None = None) -> list[HeldProcess]: ...
-    def has_unclaimed(self, service: str, hook: str | None = None) -> bool: ...
-    def abandon(self, service: str) -> None: ...
-    async def wait_for_exit(self, start_id: str, timeout_s: float | None) -> Exited | None: ...
-
-
 class FirewallPort(Protocol):
     """The component that closes the ports of isolated services. See `Firewall`."""
 
@@ -142,29 +113,6 @@ class FirewallPort(Protocol):
     def get_exposure(self, name: str) -> Exposure | None: ...
     def list_notices(self, spec: ServiceSpec) -> list[IsolationNotice]: ...
     async def prepare_start(self) -> None: ...
-
-
-class ServiceProcessPort(Protocol):
-    @property
-    def pid(self) -> int | None: ...
-
-
-class ServiceRunPort(Protocol):
-    @property
-    def process(self) -> ServiceProcessPort: ...
-
-
-class SiblingServicePort(Protocol):
-    """Another service on this host. `processes` excludes its main process."""
-
-    @property
-    def spec(self) -> ServiceSpec: ...
-    @property
-    def start_status(self) -> DependencyState: ...
-    @property
-    def run(self) -> ServiceRunPort: ...
-    @property
-    def processes(self) -> Mapping[str, SiblingServicePort]: ...
 
 
 class HostPort(Protocol):
@@ -179,6 +127,7 @@ class HostPort(Protocol):
         reported_unhealthy_targets: The (load balancer, target) pairs that another host reports as
             unhealthy.
         spec_errors: The error for each spec file that cannot be used.
+        load_errors: The reason for each service that could not be loaded.
         init_hooks: The init and release hooks that are running.
     """
 
@@ -200,6 +149,8 @@ class HostPort(Protocol):
     reported_unhealthy_targets: frozenset[tuple[str, str]]
     changed: ChangeCondition
     spec_errors: dict[str, str]
+    load_errors: dict[ServiceGroup, str]
+    request_counters: RequestCounters
     rollout_wakeup: asyncio.Event
     ring: Ring
 
@@ -214,15 +165,15 @@ class HostPort(Protocol):
     @property
     def network_problem(self) -> str: ...
     @property
-    def secrets(self) -> SecretsPort: ...
+    def secrets(self) -> Secrets: ...
     @property
-    def services(self) -> Mapping[str, SiblingServicePort]: ...
+    def services(self) -> dict[str, Service]: ...
     @property
     def leases(self) -> LeasesPort: ...
     @property
     def rollout_driver(self) -> RolloutDriverPort: ...
     @property
-    def init_hooks(self) -> InitHookRegistryPort: ...
+    def init_hooks(self) -> InitHookRegistry: ...
     @property
     def census(self) -> Census: ...
     @property
@@ -232,3 +183,7 @@ class HostPort(Protocol):
     def stop_services(self, reason: str) -> None: ...
     def set_unhealthy_targets(self, targets: frozenset[tuple[str, str]]) -> bool: ...
     def set_spec_errors(self, errors: dict[str, str]) -> None: ...
+    async def refresh_request_counters(self) -> None: ...
+    @property
+    def link_faults(self) -> tuple[LinkFault, ...]: ...
+    def set_network_problem(self, problem: str, faults: tuple[LinkFault, ...] = ()) -> None: ...

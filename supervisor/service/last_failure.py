@@ -13,7 +13,7 @@ import os
 import re
 from contextlib import suppress
 from pathlib import Path
-from typing import Final
+from typing import TYPE_CHECKING, Final
 
 from msgspec.structs import replace
 
@@ -28,13 +28,16 @@ from supervisor.model.groups.census import ServiceFailure
 from supervisor.model.lifecycle.events import ServiceState
 from supervisor.model.lifecycle.job_outcome import JobOutcome
 from supervisor.model.lifecycle.job_runs import Run, describe_exit
-from supervisor.service.interfaces import ServiceForReports, ServicePart
+from supervisor.service.interfaces import ServicePart
 from supervisor.service.logs.reader import (
     FAILED_LOG_NAME,
     TIMESTAMP_LENGTH,
     has_timestamp,
     read_last_output,
 )
+
+if TYPE_CHECKING:
+    from supervisor.service.instance import Service
 
 # The maximum output kept from a failed start. This is enough for a long stack trace, but not for a
 # full configuration dump.
@@ -55,7 +58,7 @@ ERROR_LINE_PATTERN: Final = re.compile(
 class StartLog(ServicePart):
     """The output of a service's current start attempt, from its process or its init hook."""
 
-    def __init__(self, service: ServiceForReports) -> None:
+    def __init__(self, service: Service) -> None:
         self._service = service
         self._log_name = ""  # The name of the log, such as "run" or "init".
         self._started_at = 0.0  # The Unix time of the start.
@@ -164,7 +167,7 @@ def append_failure_cause(
 class FailureReporter:
     """The current failure of a service or of a job's last run, as published to other hosts."""
 
-    def __init__(self, service: ServiceForReports) -> None:
+    def __init__(self, service: Service) -> None:
         self._service = service
         # The state machine's failure and its report, cached to keep the report's timestamps stable.
         self._cached: tuple[object, ServiceFailure] | None = None

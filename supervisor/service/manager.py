@@ -34,12 +34,12 @@ from supervisor.service.damaged_records import (
     recover_lost_release,
 )
 from supervisor.service.driver import run_until_unloaded
-from supervisor.service.host import ServicesHost
+from supervisor.service.host_interfaces import HostPort
 from supervisor.service.instance import Service
 
 
 @contextmanager
-def isolate_errors(host: ServicesHost, name: str, operation: str) -> Iterator[None]:
+def isolate_errors(host: HostPort, name: str, operation: str) -> Iterator[None]:
     """Isolate an unexpected error in one service from the others."""
     try:
         yield
@@ -47,7 +47,7 @@ def isolate_errors(host: ServicesHost, name: str, operation: str) -> Iterator[No
         error_isolation.report(host, name, operation, error)
 
 
-def find_service(host: ServicesHost, name: str) -> Service | None:
+def find_service(host: HostPort, name: str) -> Service | None:
     """Return the service or additional process that a name in the holder belongs to.
 
     The name of an old instance during an update resolves to its service (see
@@ -61,14 +61,14 @@ def find_service(host: ServicesHost, name: str) -> Service | None:
     return service.processes.get(process)
 
 
-async def wait_until_idle(host: ServicesHost, timeout_s: float) -> None:
+async def wait_until_idle(host: HostPort, timeout_s: float) -> None:
     """Wait until every service has handled its events."""
     await host.changed.wait_until(
         lambda: all(service.is_idle for service in host.services.values()), timeout_s
     )
 
 
-def add_service(host: ServicesHost, name: str, spec: ServiceSpec | None) -> Service:
+def add_service(host: HostPort, name: str, spec: ServiceSpec | None) -> Service:
     """Create a service and start its event loop.
 
     If `spec` is None, no process is started and the service's record is left unchanged.
@@ -117,7 +117,7 @@ def start_if_allowed(service: Service, reason: str) -> None:
         )
 
 
-def reconcile_all(host: ServicesHost) -> SeenSpec | None:
+def reconcile_all(host: HostPort) -> SeenSpec | None:
     """Reconcile the services with the spec files.
 
     Return the specs that were read, or None if the host is shutting down.
@@ -172,7 +172,7 @@ def _is_reconciled(service: Service, spec: ServiceSpec | None) -> bool:
     )
 
 
-def reconcile_one(host: ServicesHost, name: str, spec: ServiceSpec | None) -> bool:
+def reconcile_one(host: HostPort, name: str, spec: ServiceSpec | None) -> bool:
     """Reconcile one service with its spec and return whether any action was needed."""
     service = host.services.get(name)
     current_spec = None
@@ -188,7 +188,7 @@ def reconcile_one(host: ServicesHost, name: str, spec: ServiceSpec | None) -> bo
 
 
 def apply_step(
-    host: ServicesHost, service: Service | None, spec: ServiceSpec | None, step: ReconcileStep
+    host: HostPort, service: Service | None, spec: ServiceSpec | None, step: ReconcileStep
 ) -> None:
     """Execute a reconciliation step for one service."""
     if spec is None:
@@ -236,7 +236,7 @@ def with_stop_settings(plan: ServicePlan, spec: ServiceSpec) -> ServicePlan:
     )
 
 
-async def on_exit(host: ServicesHost, event: Exited) -> None:
+async def on_exit(host: HostPort, event: Exited) -> None:
     """Pass the holder's exit notification to the hook or the service that owns the process."""
     if host.init_hooks.record_exit(event):
         return
@@ -253,7 +253,7 @@ async def on_exit(host: ServicesHost, event: Exited) -> None:
         host.journal.write("service", event.service, error.cause)
 
 
-def on_notification(host: ServicesHost, event: SaidReady | SaidStatus) -> None:
+def on_notification(host: HostPort, event: SaidReady | SaidStatus) -> None:
     """Pass a process's readiness or status notification to its service."""
     service = find_service(host, event.service)
     if service is None:
@@ -264,9 +264,7 @@ def on_notification(host: ServicesHost, event: SaidReady | SaidStatus) -> None:
         service.on_status(event.start_id, event.text)
 
 
-async def stop_all(
-    host: ServicesHost, reason: str, *, within_s: float = STOP_ALL_TIMEOUT_S
-) -> bool:
+async def stop_all(host: HostPort, reason: str, *, within_s: float = STOP_ALL_TIMEOUT_S) -> bool:
     """Stop all services, dependents first, and return whether they stopped in time.
 
     The specs are left unchanged.
@@ -292,7 +290,7 @@ def _have_begun_to_stop(services: Iterable[Service]) -> bool:
     return not any(service.machine.should_run for service in services)
 
 
-def find_proxy_upstreams(host: ServicesHost) -> dict[str, list[str]]:
+def find_proxy_upstreams(host: HostPort) -> dict[str, list[str]]:
     """Map each reverse proxy of this host to the local services that receive its requests."""
     services = host.services.items()
     upstreams = [
@@ -311,6 +309,6 @@ def are_down(services: Iterable[Service]) -> bool:
     return all(service.is_down for service in services)
 
 
-def refuse_while_stopping(host: ServicesHost) -> None:
+def refuse_while_stopping(host: HostPort) -> None:
     if host.shutdown_reason:
         raise ConflictError("supervisor", f"is stopping all services: {host.shutdown_reason}")

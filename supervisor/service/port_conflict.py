@@ -13,10 +13,13 @@ import asyncio
 import re
 from collections.abc import Iterator, Mapping
 from copy import deepcopy
-from typing import Any, Final
+from typing import TYPE_CHECKING, Any, Final
 
-from supervisor.service.interfaces import ServiceForHealthChecks, ServicePart
+from supervisor.service.interfaces import ServicePart
 from supervisor.service.run.port_owner_lookup import SEARCH_S, describe_listener, is_free
+
+if TYPE_CHECKING:
+    from supervisor.service.instance import Service
 
 BARE_KEY: Final = re.compile(r"[A-Za-z0-9_-]+")  # A TOML key that needs no quotes.
 PRIVILEGED_PORT_LIMIT: Final = 1024  # Only root may bind ports below this number.
@@ -30,7 +33,7 @@ class PortConflict(ServicePart):
     `reason` is a message for the user, or empty if there is no conflict.
     """
 
-    def __init__(self, service: ServiceForHealthChecks) -> None:
+    def __init__(self, service: Service) -> None:
         self._service = service
         self.reason = ""
         self._port = 0

@@ -17,7 +17,7 @@ from collections.abc import AsyncIterator, Callable
 from contextlib import asynccontextmanager
 from functools import partial
 from pathlib import Path
-from typing import Final
+from typing import TYPE_CHECKING, Final
 
 from hart.ident import Ident
 from hart.image.settings import ImageSettings, read_image_settings
@@ -48,7 +48,10 @@ from supervisor.model.template_rendering.secret_values import SecretsUnreadError
 from supervisor.ring import permits
 from supervisor.service.data.image import plan_start
 from supervisor.service.depot.release_check import check_release
-from supervisor.service.interfaces import ServiceForPreparation, ServicePart
+from supervisor.service.interfaces import ServicePart
+
+if TYPE_CHECKING:
+    from supervisor.service.instance import Service
 
 
 def _format_hint(error: Exception) -> str:
@@ -65,7 +68,7 @@ HABITAT_ELECTION_MIN: Final = 3  # The number of members with which Habitat elec
 class Preparation(ServicePart):
     """The component that prepares a start and posts a PREPARED or BLOCKED event."""
 
-    def __init__(self, service: ServiceForPreparation) -> None:
+    def __init__(self, service: Service) -> None:
         self._service = service
         self._retry_requested = asyncio.Event()  # Set when a blocked start should be retried.
         self.blocked_reason = ""  # The reason why the start is blocked.

@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import asyncio
 import dataclasses
+from typing import TYPE_CHECKING
 from zlib import crc32
 
 from msgspec.structs import replace
@@ -23,7 +24,9 @@ from supervisor.model.lifecycle.events import UP_STATES, ServiceHealth, ServiceS
 from supervisor.model.template_rendering.core.context import collect_exports
 from supervisor.model.template_rendering.disclosure import public_exports
 from supervisor.model.template_rendering.rendering import build_own_member, read_exports
-from supervisor.service.interfaces import ServiceForReports
+
+if TYPE_CHECKING:
+    from supervisor.service.instance import Service
 
 
 class PublishedState:
@@ -33,7 +36,7 @@ class PublishedState:
     reason why that release is not being rolled out.
     """
 
-    def __init__(self, service: ServiceForReports) -> None:
+    def __init__(self, service: Service) -> None:
         self._service = service
         self.last_member: GroupMember | None = None  # The entry that was last published.
         self.inactive_member: GroupMember | None = None  # What is published in its absence.

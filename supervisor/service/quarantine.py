@@ -2,12 +2,16 @@
 
 from __future__ import annotations
 
+from typing import TYPE_CHECKING
+
 from msgspec import Struct
 
 from hart.ident import Ident
 from hart.version import ident_key
 from supervisor.model.lifecycle.release_choice import find_available_update
-from supervisor.service.interfaces import ServicePort
+
+if TYPE_CHECKING:
+    from supervisor.service.instance import Service
 
 
 class Quarantine(Struct, frozen=True):
@@ -16,7 +20,7 @@ class Quarantine(Struct, frozen=True):
     has_failed: bool = True  # False if an operator has chosen to leave the release.
 
 
-def list_quarantines(service: ServicePort) -> list[Quarantine]:
+def list_quarantines(service: Service) -> list[Quarantine]:
     """Return the releases that the service must not update to, starting with the latest failure."""
     group_entries = service.host.rollout_driver.list_quarantined(service.spec.service_group)
     quarantines = {
@@ -30,7 +34,7 @@ def list_quarantines(service: ServicePort) -> list[Quarantine]:
     return list(quarantines.values())
 
 
-def find_current_quarantine(service: ServicePort) -> Quarantine | None:
+def find_current_quarantine(service: Service) -> Quarantine | None:
     """Return the quarantine that needs attention, because no newer release has succeeded."""
     choice, head = service.records.current.choice, service.records.channel_head
     if choice is None:

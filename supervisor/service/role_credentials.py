@@ -16,7 +16,7 @@ import asyncio
 from contextlib import suppress
 from dataclasses import replace
 from pathlib import Path
-from typing import Final
+from typing import TYPE_CHECKING, Final
 
 from msgspec import DecodeError, json, structs
 
@@ -40,7 +40,9 @@ from supervisor.model.aws_role import (
 )
 from supervisor.model.spec.spec import ServiceSpec
 from supervisor.service.host_interfaces import HostPort
-from supervisor.service.interfaces import ServiceForPreparation
+
+if TYPE_CHECKING:
+    from supervisor.service.instance import Service
 
 # The expiry is polled, because a timer does not count the time for which a host is hibernated.
 POLL_S: Final = 60.0
@@ -59,7 +61,7 @@ async def assume_service_role(host: HostPort, spec: ServiceSpec) -> RoleSession:
 class RoleCredentials:
     """The credentials of one service's role. Its additional processes use the same files."""
 
-    def __init__(self, service: ServiceForPreparation) -> None:
+    def __init__(self, service: Service) -> None:
         self._service = service
         self._role: str | None = None  # This is None until a spec has been applied.
         self._state: RoleState | None = None

@@ -30,7 +30,7 @@ from supervisor.service.damaged_records import (
     recover_lost_release,
 )
 from supervisor.service.driver import run_until_unloaded
-from supervisor.service.host import ServicesHost
+from supervisor.service.host_interfaces import HostPort
 from supervisor.service.instance import Service
 from supervisor.service.jobs import job
 from supervisor.service.manager import add_service, apply_spec, isolate_errors, start_if_allowed
@@ -40,7 +40,7 @@ from supervisor.service.workers.sync import add_process
 from supervisor.service.zero_downtime.overlap import FORMER_SUFFIX, NEXT_SUFFIX
 
 
-async def take_over(host: ServicesHost, held_processes: Sequence[HeldProcess]) -> None:
+async def take_over(host: HostPort, held_processes: Sequence[HeldProcess]) -> None:
     """Adopt all the processes in the holder.
 
     A process that should no longer run is stopped normally, and an unknown process is killed.
@@ -78,7 +78,7 @@ async def take_over(host: ServicesHost, held_processes: Sequence[HeldProcess]) -
 
 
 async def _take_over_process(
-    host: ServicesHost,
+    host: HostPort,
     held_process: HeldProcess,
     scan: SeenSpec,
     recorded_names: Collection[str],
@@ -108,7 +108,7 @@ async def _take_over_process(
 
 
 async def close_orphaned_sockets(
-    host: ServicesHost, services: Iterable[str], holder_names: set[str]
+    host: HostPort, services: Iterable[str], holder_names: set[str]
 ) -> None:
     """Close the orphaned sockets of second instances, for services with no process to adopt."""
     names = {
@@ -121,7 +121,7 @@ async def close_orphaned_sockets(
         await asyncio.to_thread(sockets.close, host.settings.holder_socket, name)
 
 
-async def retry_adoption(host: ServicesHost) -> None:
+async def retry_adoption(host: HostPort) -> None:
     """Retry adopting the processes whose packages were unreadable.
 
     If a package is still unreadable, its process is left alone unless a stop has been requested.
@@ -176,7 +176,7 @@ def has_outdated_isolation(service: Service) -> bool:
 
 
 async def register_unadopted_process(
-    host: ServicesHost, name: str, process: str, held_process: HeldProcess, spec: ServiceSpec | None
+    host: HostPort, name: str, process: str, held_process: HeldProcess, spec: ServiceSpec | None
 ) -> None:
     """Register an additional process for adoption, even if the main process has exited."""
     service = host.services.get(name)
@@ -193,7 +193,7 @@ async def register_unadopted_process(
 
 
 async def stop_extra_instance(
-    host: ServicesHost, name: str, held_process: HeldProcess, spec: ServiceSpec | None
+    host: HostPort, name: str, held_process: HeldProcess, spec: ServiceSpec | None
 ) -> None:
     """Stop the non-serving one of two instances that the previous supervisor left."""
     service = host.services.get(name)
@@ -205,7 +205,7 @@ async def stop_extra_instance(
     await service.overlap.stop_leftover_instance(held_process)
 
 
-async def adopt_extra_processes(host: ServicesHost) -> None:
+async def adopt_extra_processes(host: HostPort) -> None:
     """Adopt the additional processes of services whose main process has been handled.
 
     A process with an unreadable package is left alone unless it must stop.
@@ -304,7 +304,7 @@ def adopt_without_package(service: Service, held_process: HeldProcess, reason: s
     service.post(ServiceEvent(event=Event.ATTACHED, reason=reason, plan=plan))
 
 
-async def is_job_leftover(host: ServicesHost, held_process: HeldProcess) -> bool:
+async def is_job_leftover(host: HostPort, held_process: HeldProcess) -> bool:
     """Return whether only the background processes of a finished job run remain."""
     if held_process.running:
         return False
@@ -317,7 +317,7 @@ async def is_job_leftover(host: ServicesHost, held_process: HeldProcess) -> bool
     return await host.holder.signal(held_process.service, held_process.start_id, 0)
 
 
-async def kill_stray(host: ServicesHost, held_process: HeldProcess, reason: str) -> None:
+async def kill_stray(host: HostPort, held_process: HeldProcess, reason: str) -> None:
     """Kill a process that cannot be supervised. `on_exit` then removes it from the holder."""
     host.journal.write(
         "service", held_process.service, f"killing process {held_process.pid}: {reason}"

@@ -8,7 +8,7 @@ from __future__ import annotations
 
 import asyncio
 from math import inf
-from typing import Final
+from typing import TYPE_CHECKING, Final
 
 from steadlib.limits import STOP_ALL_TIMEOUT_S
 from supervisor.base import clock
@@ -18,7 +18,10 @@ from supervisor.model.groups.turns import HELD_STEPS, RolloutRole, TurnInputs, T
 from supervisor.model.lifecycle.events import ServiceState
 from supervisor.model.spec.spec import Strategy
 from supervisor.ring import permits
-from supervisor.service.interfaces import ServiceForTurn, ServicePart
+from supervisor.service.interfaces import ServicePart
+
+if TYPE_CHECKING:
+    from supervisor.service.instance import Service
 
 POLL_S: Final = 0.5  # The interval between decisions while this member wants or holds a turn.
 # A reservation must last until the shutdown reaches the service. It expires if no reboot follows.
@@ -29,7 +32,7 @@ REBOOT_CAUSE: Final = "the host is about to reboot"
 class Turn(ServicePart):
     """The component that keeps a service's restarts within its group's `max-unavailable`."""
 
-    def __init__(self, service: ServiceForTurn) -> None:
+    def __init__(self, service: Service) -> None:
         self._service = service
         record = service.records.current
         step = TurnStep.ACTIVE if record.holds_turn else TurnStep.IDLE

@@ -26,7 +26,7 @@ from supervisor.service.balancers.core.stale_targets import (
 )
 
 if TYPE_CHECKING:
-    from supervisor.service.host import ServicesHost
+    from supervisor.service.host_interfaces import HostPort
 
 # The interval between checks for the targets of crashed hosts. One member makes one API call for
 # each such host.
@@ -51,7 +51,7 @@ class StaleTargetCleaner(HostPart):
 
     name = "targets of crashed hosts"
 
-    def __init__(self, host: ServicesHost) -> None:
+    def __init__(self, host: HostPort) -> None:
         self._host = host
         # The (member, load balancer, target) tuples that this host has already deregistered.
         self._removed: set[tuple[MemberId, str, str]] = set()

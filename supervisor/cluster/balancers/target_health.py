@@ -21,7 +21,7 @@ from supervisor.service.balancers.core import unhealthy_targets
 
 if TYPE_CHECKING:
     from supervisor.cluster.balancers.stale_target_cleanup import StaleTargetCleaner
-    from supervisor.service.host import ServicesHost
+    from supervisor.service.host_interfaces import HostPort
 
 # The interval at which one member polls a whole target group. It matches the default health check
 # interval of AWS.
@@ -37,7 +37,7 @@ class TargetHealth(HostPart):
 
     name = "health of targets"
 
-    def __init__(self, host: ServicesHost, cleaner: StaleTargetCleaner) -> None:
+    def __init__(self, host: HostPort, cleaner: StaleTargetCleaner) -> None:
         self._host = host
         self._cleaner = cleaner
         self._unhealthy: frozenset[unhealthy_targets.BalancerTarget] = frozenset()

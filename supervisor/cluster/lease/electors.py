@@ -29,7 +29,7 @@ from supervisor.service.error_isolation import LoopErrorBoundary
 
 if TYPE_CHECKING:
     from supervisor.cluster.lease.driver import Leases
-    from supervisor.service.host import ServicesHost
+    from supervisor.service.host_interfaces import HostPort
 
 CHECK_INTERVAL_S: Final = 2.0  # The interval at which a leader checks for electors to replace.
 # An electorate's revision number holds its record's version above this many low bits (see
@@ -42,7 +42,7 @@ class Electors(HostPart):
 
     name = "electors"
 
-    def __init__(self, host: ServicesHost, leases: Leases) -> None:
+    def __init__(self, host: HostPort, leases: Leases) -> None:
         self._host = host
         self._leases = leases
         # For each group that this host leads, the lease's fencing token and when the term began.

@@ -28,7 +28,7 @@ from supervisor.model.spec.spec import ServiceGroup
 from supervisor.service.error_isolation import LoopErrorBoundary
 
 if TYPE_CHECKING:
-    from supervisor.service.host import ServicesHost
+    from supervisor.service.host_interfaces import HostPort
 
 # The polling interval. CloudWatch evaluates most alarms once a minute.
 ALARM_POLL_S: Final = 30.0
@@ -41,7 +41,7 @@ class AlarmReader(HostPart):
 
     name = "alarms"
 
-    def __init__(self, host: ServicesHost, observed: ObservedRollouts) -> None:
+    def __init__(self, host: HostPort, observed: ObservedRollouts) -> None:
         self._host = host
         self._observed = observed
         self._readings: dict[ServiceGroup, RolloutAlarmReading] = {}

@@ -55,7 +55,7 @@ from supervisor.ring.lock_notices import describe_missing_delegation
 from supervisor.service.channel_updates import ChannelPoll, build_poll_key, keep_polling
 
 if TYPE_CHECKING:
-    from supervisor.service.host import ServicesHost
+    from supervisor.service.host_interfaces import HostPort
     from supervisor.service.instance import Service
 
 # The number of update periods without a response before another host takes over. This is longer
@@ -82,7 +82,7 @@ def can_follow_channel(service: Service) -> bool:
     return spec.strategy is Strategy.ROLLING and not spec.ident.is_full and service.job is None
 
 
-def has_depot(host: ServicesHost, service: Service) -> bool:
+def has_depot(host: HostPort, service: Service) -> bool:
     """Return whether a depot is configured or the default one has offered the package."""
     is_known = service.published.channel_head or service.records.channel_head is not None
     return bool(service.spec.url or host.depots.configured_url or is_known)
@@ -93,7 +93,7 @@ class ChannelPoller(HostPart):
 
     name = "channels"
 
-    def __init__(self, host: ServicesHost, observed: ObservedRollouts, proposer: Proposer) -> None:
+    def __init__(self, host: HostPort, observed: ObservedRollouts, proposer: Proposer) -> None:
         self.host = host
         self._observed = observed
         self._proposer = proposer

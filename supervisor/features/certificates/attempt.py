@@ -45,7 +45,7 @@ from supervisor.gossip.messages import Record
 from supervisor.model.secrets import sealed
 
 if TYPE_CHECKING:
-    from supervisor.service.host import ServicesHost
+    from supervisor.service.host_interfaces import HostPort
 
 # The number of gossip rounds that a claim needs to reach the other hosts.
 CLAIM_ROUNDS: Final = 2.0
@@ -79,7 +79,7 @@ class Attempt:
 
     def __init__(
         self,
-        host: ServicesHost,
+        host: HostPort,
         group: str,
         domain: str,
         record: Record,

@@ -44,7 +44,7 @@ from supervisor.service.error_isolation import LoopErrorBoundary
 
 if TYPE_CHECKING:
     from supervisor.gossip.messages import Record
-    from supervisor.service.host import ServicesHost
+    from supervisor.service.host_interfaces import HostPort
     from supervisor.service.instance import Service
 
 POLL_S: Final = 2.0  # The interval between checks after a change, and while work remains.
@@ -60,7 +60,7 @@ class CertificateKeeper(HostPart):
 
     name = "certificates"
 
-    def __init__(self, host: ServicesHost, begin: BeginOrder = begin_order) -> None:
+    def __init__(self, host: HostPort, begin: BeginOrder = begin_order) -> None:
         self._host = host
         self._begin_order = begin
         # Each request's record and the time at which this host first saw it.

@@ -21,7 +21,7 @@ from supervisor.features.certificates.core.schedule import DomainState, Stage
 from supervisor.gossip.messages import Record
 
 if TYPE_CHECKING:
-    from supervisor.service.host import ServicesHost
+    from supervisor.service.host_interfaces import HostPort
 
 # The polling interval. Younger certificates are not polled, which limits repeated renewals.
 POLL_S: Final = 6 * 3600.0
@@ -32,7 +32,7 @@ POLL_MAX_S: Final = 86_400.0
 class RenewalInfo:
     """The local host's poller for renewal information."""
 
-    def __init__(self, host: ServicesHost, begin: BeginOrder) -> None:
+    def __init__(self, host: HostPort, begin: BeginOrder) -> None:
         self._host = host
         self._begin_order = begin
         # Maps (group, domain) to the earliest time of the next poll.

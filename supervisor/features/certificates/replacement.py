@@ -29,14 +29,14 @@ from supervisor.model.secrets import sealed
 from supervisor.model.secrets.removed_readers import build_undo_rows, make_table_key
 
 if TYPE_CHECKING:
-    from supervisor.service.host import ServicesHost
+    from supervisor.service.host_interfaces import HostPort
 
 
 class Replacement:
     """A switch to a new CA. This host must be able to read `secret`, the new account."""
 
     def __init__(
-        self, host: ServicesHost, group: str, authority: Authority, secret: sealed.SealedSecret
+        self, host: HostPort, group: str, authority: Authority, secret: sealed.SealedSecret
     ) -> None:
         self._host = host
         self._group = group

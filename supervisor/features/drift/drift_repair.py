@@ -45,7 +45,7 @@ from supervisor.model.lifecycle.release_choice import next_poll_s
 from supervisor.service.instance import Service
 
 if TYPE_CHECKING:
-    from supervisor.service.host import ServicesHost
+    from supervisor.service.host_interfaces import HostPort
 
 # The number of package bytes hashed per check. The current package is always finished, and the next
 # check continues with the remaining ones.
@@ -69,7 +69,7 @@ class DriftRepair(HostPart):
 
     name = "drift repair"
 
-    def __init__(self, host: ServicesHost) -> None:
+    def __init__(self, host: HostPort) -> None:
         self._host = host
         self._lock = asyncio.Lock()
         self._repair_counts = RepairCounter()

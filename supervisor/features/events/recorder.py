@@ -39,7 +39,7 @@ from supervisor.model.timeline.core import own_entries
 from supervisor.model.timeline.core.entry import Entry, EntryCode, EntryFilter, EntryKind
 
 if TYPE_CHECKING:
-    from supervisor.service.host import ServicesHost
+    from supervisor.service.host_interfaces import HostPort
 
 BUFFERED_ENTRIES_MAX: Final = 2000  # The maximum number of buffered entries. The newest are kept.
 MIN_CHECK_INTERVAL_S: Final = 1.0  # This limits the checks while the ring keeps changing.
@@ -61,7 +61,7 @@ class Recorder(HostPart):
 
     name = "events"
 
-    def __init__(self, host: ServicesHost, observed: ObservedRollouts) -> None:
+    def __init__(self, host: HostPort, observed: ObservedRollouts) -> None:
         self._host, self._rollouts = host, observed
         self._record_changes, self._member_changes = ChangeReader[str](), ChangeReader[MemberId]()
         self._service_changes: ServiceChanges | None = None  # None until recording has started.

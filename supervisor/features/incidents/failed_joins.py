@@ -17,10 +17,10 @@ from supervisor.model.template_rendering.secrets import list_secret_texts
 
 if TYPE_CHECKING:
     from supervisor.model.spec.spec import ServiceGroup
-    from supervisor.service.host import ServicesHost
+    from supervisor.service.host_interfaces import HostPort
 
 
-def check_joins(host: ServicesHost, bootstrap_services: Collection[str]) -> Iterator[Symptom]:
+def check_joins(host: HostPort, bootstrap_services: Collection[str]) -> Iterator[Symptom]:
     """Yield a `Symptom` for each service that is blocked before its first start or failed to load.
 
     A failed load counts only for the services in `bootstrap_services`, which a host bootstrap loads

@@ -39,7 +39,6 @@ from supervisor.model.storage.announced_services import read_announced_services
 from supervisor.service.capabilities.probes import find_firewall
 
 if TYPE_CHECKING:
-    from supervisor.service.host import ServicesHost
     from supervisor.service.host_interfaces import HostPort
 
 # The delay before reporting a problem that may be transient. It allows for several retries.
@@ -54,7 +53,7 @@ class SymptomWatch(HostPart):
     name = "certificate and project monitoring"
 
     def __init__(
-        self, host: ServicesHost, other_checks: Sequence[Callable[[], Iterable[Symptom]]] = ()
+        self, host: HostPort, other_checks: Sequence[Callable[[], Iterable[Symptom]]] = ()
     ) -> None:
         self._host, self._other_checks = host, other_checks
         self._symptoms: dict[str, Symptom] = {}

@@ -23,7 +23,7 @@ from supervisor.model.traffic.outage import OutageDetector
 from supervisor.model.traffic.responses import Responses
 
 if TYPE_CHECKING:
-    from supervisor.service.host import ServicesHost
+    from supervisor.service.host_interfaces import HostPort
 
 # A service that gets no requests cannot show that it has recovered, so its errors expire.
 ERRORS_EXPIRE_S: Final = 900.0
@@ -49,7 +49,7 @@ class Observation(Struct, kw_only=True):
 class ServiceWatch:
     """The periodic check of the services' responses and crashes."""
 
-    def __init__(self, host: ServicesHost) -> None:
+    def __init__(self, host: HostPort) -> None:
         self._host = host
         self._observations: dict[str, Observation] = {}  # By group.
 

@@ -18,10 +18,10 @@ from supervisor.ring import lock_notices
 from supervisor.ring.conflict_notices import NEXT_STEP, describe_conflict
 
 if TYPE_CHECKING:
-    from supervisor.service.host import ServicesHost
+    from supervisor.service.host_interfaces import HostPort
 
 
-def check_conflicts(host: ServicesHost) -> Iterator[Symptom]:
+def check_conflicts(host: HostPort) -> Iterator[Symptom]:
     """Yield a `Symptom` for each change that lost to a concurrent one."""
     for conflict in list_open_conflicts(host.records):
         yield Symptom(
@@ -34,7 +34,7 @@ def check_conflicts(host: ServicesHost) -> Iterator[Symptom]:
         )
 
 
-def check_lock(host: ServicesHost) -> Iterator[Symptom]:
+def check_lock(host: HostPort) -> Iterator[Symptom]:
     """Yield a `Symptom` for each thing that the ring lock keeps from being in effect."""
     notices_by_group = {RING_GROUP: lock_notices.list_ring_notices(host.ring)}
     for service in host.services.values():
@@ -53,7 +53,7 @@ def check_lock(host: ServicesHost) -> Iterator[Symptom]:
             )
 
 
-def check_unapplied_changes(host: ServicesHost) -> Iterator[Symptom]:
+def check_unapplied_changes(host: HostPort) -> Iterator[Symptom]:
     """Yield a `Symptom` for each problem with a configuration, rollout, restart or health check.
 
     The symptoms name no host, so that the members of a group share one incident.

@@ -27,7 +27,7 @@ from supervisor.service.status import describe_status
 
 if TYPE_CHECKING:
     from supervisor.model.cloud import InstanceLifecycle
-    from supervisor.service.host import ServicesHost
+    from supervisor.service.host_interfaces import HostPort
     from supervisor.service.instance import Service
 
 
@@ -66,7 +66,7 @@ def redact_reason(service: Service, reason: str) -> str:
 class WaitWatch:
     """The tracker of how long each of this host's waits has lasted."""
 
-    def __init__(self, host: ServicesHost, lifecycle: InstanceLifecycle) -> None:
+    def __init__(self, host: HostPort, lifecycle: InstanceLifecycle) -> None:
         self._host, self._lifecycle = host, lifecycle
         self._began_at: dict[tuple[str, str], float] = {}  # By group and topic.
 

@@ -28,7 +28,7 @@ from supervisor.features.log_forwarding.forwarding import ForwardedLogs, list_se
 from supervisor.model.lifecycle.events import UP_STATES, ServiceHealth, ServiceState
 
 if TYPE_CHECKING:
-    from supervisor.service.host import ServicesHost
+    from supervisor.service.host_interfaces import HostPort
     from supervisor.service.instance import Service
 
 # The polling interval, which results in at most 720 API calls per hour for each log.
@@ -49,7 +49,7 @@ class CloudWatch(HostPart):
 
     name = "cloudwatch"
 
-    def __init__(self, host: ServicesHost, log_group: str) -> None:
+    def __init__(self, host: HostPort, log_group: str) -> None:
         self._host = host
         cloud = host.clouds.get_provider(Feature.LOGS, "cloudwatch")
         self._sink = cloud.log_sink(log_group)

@@ -28,7 +28,7 @@ from supervisor.gossip.messages import MemberHealth
 from supervisor.service.request_counters import REQUEST_COUNTERS_DIR
 
 if TYPE_CHECKING:
-    from supervisor.service.host import ServicesHost
+    from supervisor.service.host_interfaces import HostPort
     from supervisor.service.instance import Service
 
 
@@ -52,7 +52,7 @@ class Sampler(HostPart):
 
     name = "metrics"
 
-    def __init__(self, host: ServicesHost) -> None:
+    def __init__(self, host: HostPort) -> None:
         self._host = host
         self._usage = UsageReader()
         self._previous_reading: Reading | None = None

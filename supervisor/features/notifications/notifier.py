@@ -64,7 +64,7 @@ from supervisor.ring.remote_commands import operators
 from supervisor.service.error_isolation import LoopErrorBoundary
 
 if TYPE_CHECKING:
-    from supervisor.service.host import ServicesHost
+    from supervisor.service.host_interfaces import HostPort
 
 NOTIFY_RETRY_S: Final = 30.0  # The retry interval after a failed delivery.
 SYNC_TIMEOUT_S: Final = 60.0  # The maximum wait for the ring's state before the first check.
@@ -94,7 +94,7 @@ class Notifier(HostPart):
 
     def __init__(
         self,
-        host: ServicesHost,
+        host: HostPort,
         observed: ObservedRollouts,
         target: str,
         send: Send,

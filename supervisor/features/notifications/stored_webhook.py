@@ -27,7 +27,7 @@ from supervisor.features.notifications.webhook import Webhook, send_each
 from supervisor.model.secrets import sealed
 
 if TYPE_CHECKING:
-    from supervisor.service.host import ServicesHost
+    from supervisor.service.host_interfaces import HostPort
 
 # The destination's name in the journal. It is the same on all hosts.
 DESTINATION_NAME = "the webhook of the ring"
@@ -39,7 +39,7 @@ class StoredWebhook(HostPart):
 
     name = "stored webhook"
 
-    def __init__(self, host: ServicesHost, observed: ObservedRollouts) -> None:
+    def __init__(self, host: HostPort, observed: ObservedRollouts) -> None:
         self._host, self._observed = host, observed
         self._notifier: Notifier | None = None
         self._webhook: Webhook | None = None

@@ -28,7 +28,7 @@ from supervisor.model.groups.census import Census
 from supervisor.service.error_isolation import LoopErrorBoundary
 
 if TYPE_CHECKING:
-    from supervisor.service.host import ServicesHost
+    from supervisor.service.host_interfaces import HostPort
 
 RELEASES_POLL_S: Final = 5.0  # The interval between checks for changes to the running releases.
 RELEASES_RETRY_S: Final = 60.0  # The retry interval after a failed report.
@@ -40,7 +40,7 @@ class ReleaseReporter(HostPart):
 
     name = "release reporting"
 
-    def __init__(self, host: ServicesHost) -> None:
+    def __init__(self, host: HostPort) -> None:
         self._host = host
         self._sender_state: SenderReport | None = None  # None until monitoring has started.
         self._retry_at = 0.0

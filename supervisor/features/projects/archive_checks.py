@@ -29,7 +29,6 @@ from supervisor.features.projects.services import get_archiver_name
 from supervisor.model.groups.census import ServiceFailure
 
 if TYPE_CHECKING:
-    from supervisor.service.host import ServicesHost
     from supervisor.service.host_interfaces import HostPort
 
 GRACE_S: Final = 90.0  # This allows for a restart of the database and for several retries.
@@ -86,7 +85,7 @@ def describe_own_copy(
 
 
 def check_archivers(
-    host: ServicesHost, projects: Sequence[StoredProject], archives: Archives
+    host: HostPort, projects: Sequence[StoredProject], archives: Archives
 ) -> Iterator[Symptom]:
     """Yield at most one symptom for each running project whose archiver belongs on this host."""
     for service, record, _ in projects:
@@ -106,7 +105,7 @@ def check_archivers(
 
 
 def _find_problem(
-    host: ServicesHost, service: str, record: Record, archive: Archive
+    host: HostPort, service: str, record: Record, archive: Archive
 ) -> tuple[str, str] | None:
     """Return the first cause that keeps the archiver from working, and its remedy."""
     name, now_s = get_archiver_name(service), clock.wall()

@@ -12,10 +12,10 @@ from supervisor.features.projects.core.network_problems import NetworkCheck
 from supervisor.features.projects.record import Record
 
 if TYPE_CHECKING:
-    from supervisor.service.host import ServicesHost
+    from supervisor.service.host_interfaces import HostPort
 
 
-def check_network(host: ServicesHost, service: str, record: Record) -> Iterator[Symptom]:
+def check_network(host: HostPort, service: str, record: Record) -> Iterator[Symptom]:
     check = NetworkCheck(
         service=service,
         record=record,

@@ -42,7 +42,6 @@ from supervisor.model.verdict import is_serving
 from supervisor.service.status import build_service_row, list_problems
 
 if TYPE_CHECKING:
-    from supervisor.service.host import ServicesHost
     from supervisor.service.host_interfaces import HostPort
     from supervisor.service.instance import Service
 
@@ -56,7 +55,7 @@ STABLE_STATES: Final = (ServiceState.DOWN, ServiceState.WAITING, ServiceState.RE
 StoredProject = tuple[str, Record, BackupState]  # The first item is the application's service.
 
 
-def check_projects(host: ServicesHost, projects: Iterable[StoredProject]) -> list[Symptom]:
+def check_projects(host: HostPort, projects: Iterable[StoredProject]) -> list[Symptom]:
     """Return the problems of all projects that this host belongs to."""
     symptoms: dict[str, Symptom] = {}
     for service, record, backup in projects:
@@ -86,7 +85,7 @@ def read_projects(directory: Path) -> list[StoredProject]:
 class ProjectCheck:
     """A single run of the checks for one project on this host."""
 
-    def __init__(self, host: ServicesHost, service: str, record: Record) -> None:
+    def __init__(self, host: HostPort, service: str, record: Record) -> None:
         self._host, self._service_name, self._record = host, service, record
         self._group = f"{service}.default"
         self._backup_job_name = f"{service}-backup"

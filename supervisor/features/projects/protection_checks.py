@@ -24,7 +24,7 @@ from supervisor.service.firewall.table import NO_NFT
 from supervisor.service.isolation.notices import list_isolation_gaps
 
 if TYPE_CHECKING:
-    from supervisor.service.host import ServicesHost
+    from supervisor.service.host_interfaces import HostPort
 
 FIREWALL_TOPIC: Final = "firewall"
 ISOLATION_TOPIC: Final = "isolation"
@@ -33,7 +33,7 @@ RESTRICTIONS: Final = {"password-sha256": "password", "allow-from": "address lis
 REPORT_AFTER_S: Final = 60.0
 
 
-def check_protection(host: ServicesHost, name: str, record: Record) -> Iterator[Symptom]:
+def check_protection(host: HostPort, name: str, record: Record) -> Iterator[Symptom]:
     service = host.services.get(name)
     if service is None or not service.spec.should_run:
         return
@@ -81,7 +81,7 @@ def check_protection(host: ServicesHost, name: str, record: Record) -> Iterator[
             yield build_symptom(ISOLATION_TOPIC, reason, gap.fix)
 
 
-def read_restrictions(host: ServicesHost, name: str) -> list[str]:
+def read_restrictions(host: HostPort, name: str) -> list[str]:
     """Return the names of the access restrictions that the reverse proxy has for a service."""
     group = ServiceGroup.parse(f"{WEB_SERVER}.default")
     document = host.group_configs.current(group)
@@ -91,7 +91,7 @@ def read_restrictions(host: ServicesHost, name: str) -> list[str]:
     return [title for key, title in RESTRICTIONS.items() if rules.get(key)]
 
 
-def find_public_port(host: ServicesHost, group: str) -> int | None:
+def find_public_port(host: HostPort, group: str) -> int | None:
     """Return the port that receives the site's requests here, unless it is only on loopback."""
     for member in host.census.members(group):
         if member.sys.member_id == host.sys.member_id and member.web and member.web.domains:

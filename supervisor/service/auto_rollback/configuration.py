@@ -12,7 +12,7 @@ A version that was rolled out in batches is rolled back by its rollout instead.
 from __future__ import annotations
 
 from collections.abc import Sequence
-from typing import Final
+from typing import TYPE_CHECKING, Final
 
 from steadlib.errors import ConflictError, SteadError
 from supervisor.base import clock
@@ -26,7 +26,10 @@ from supervisor.model.groups.config import (
 from supervisor.model.groups.turns import RolloutRole
 from supervisor.model.lifecycle.events import BACKOFF_STATES, Event
 from supervisor.model.spec.spec import Strategy
-from supervisor.service.interfaces import ServiceForRollback, ServicePart
+from supervisor.service.interfaces import ServicePart
+
+if TYPE_CHECKING:
+    from supervisor.service.instance import Service
 
 DEFAULTS: Final = ConfigDocument(NO_REVISION, "")
 
@@ -108,7 +111,7 @@ class ConfigTrial(ServicePart):
     - `run.revision` is the version that the current process received.
     """
 
-    def __init__(self, service: ServiceForRollback) -> None:
+    def __init__(self, service: Service) -> None:
         self._service = service
         # A command that would have fixed the last version that was rolled back.
         self.suggested_command = ""

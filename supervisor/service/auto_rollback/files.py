@@ -29,7 +29,7 @@ from supervisor.model.groups.files import RingFile, make_file_key
 from supervisor.model.lifecycle.events import TRIAL_S
 
 if TYPE_CHECKING:
-    from supervisor.service.interfaces import ServicePort
+    from supervisor.service.instance import Service
 
 # How long after an upload a service can reject a file for the whole group. This allows for seconds
 # of gossip delay and for clock skew.
@@ -83,7 +83,7 @@ class FileTrial:
     started.
     """
 
-    def __init__(self, service: ServicePort) -> None:
+    def __init__(self, service: Service) -> None:
         self._service = service
         # The files from the ring that are currently on disk.
         self._on_disk: dict[str, RingFile] | None = None

@@ -20,7 +20,7 @@ from collections.abc import Mapping
 from functools import partial
 from hashlib import blake2b
 from heapq import nlargest
-from typing import Final
+from typing import TYPE_CHECKING, Final
 
 from msgspec.structs import replace
 
@@ -35,7 +35,9 @@ from supervisor.model.lifecycle.events import ServiceState
 from supervisor.model.secrets import sealed
 from supervisor.ring.admission.secret_permits import keeps_readers_in_rollback
 from supervisor.ring.write_retry import retry_on_stale_write
-from supervisor.service.interfaces import ServiceForRollback
+
+if TYPE_CHECKING:
+    from supervisor.service.instance import Service
 
 NO_GOOD_VALUE: Final = -1.0  # The good stamp of a service that has failed with its good value.
 # How long after a value was stored any member can reject it. This allows for clock skew.
@@ -45,7 +47,7 @@ RECENT_S: Final = 600.0
 class SecretTrial:
     """The trials of one service's secrets."""
 
-    def __init__(self, service: ServiceForRollback) -> None:
+    def __init__(self, service: Service) -> None:
         self._service = service
         self._failures: dict[str, tuple[float, str]] = {}  # A stamp and a reason, by location.
         # The latest stamps when something other than their values last blocked a start.

@@ -19,6 +19,7 @@ lifecycle/last_good.py decides which state counts as good.
 from __future__ import annotations
 
 import dataclasses
+from typing import TYPE_CHECKING
 
 from msgspec.structs import replace
 
@@ -29,7 +30,10 @@ from supervisor.model.lifecycle.events import BACKOFF_STATES
 from supervisor.model.lifecycle.last_good import GoodState, LocalRollback, restore_spec
 from supervisor.model.lifecycle.release_choice import ReleaseChoice
 from supervisor.model.spec.spec import ServiceSpec
-from supervisor.service.interfaces import ServiceForRollback, ServicePart
+from supervisor.service.interfaces import ServicePart
+
+if TYPE_CHECKING:
+    from supervisor.service.instance import Service
 
 
 class StateTrial(ServicePart):
@@ -38,7 +42,7 @@ class StateTrial(ServicePart):
     `last_rollback` describes the last rollback by this supervisor process since the last load.
     """
 
-    def __init__(self, service: ServiceForRollback) -> None:
+    def __init__(self, service: Service) -> None:
         self._service = service
         record = service.records.current
         release = record.run.release

@@ -22,7 +22,7 @@ from __future__ import annotations
 import asyncio
 from collections.abc import Awaitable, Mapping
 from functools import partial
-from typing import Final, Protocol
+from typing import TYPE_CHECKING, Final, Protocol
 
 from msgspec.structs import replace
 
@@ -39,8 +39,11 @@ from supervisor.model.template_rendering.core.context import collect_exports
 from supervisor.model.template_rendering.hook_names import LB_IN, LB_OUT, balancer_kind
 from supervisor.service.balancers.core.stale_targets import strip_balancer_options
 from supervisor.service.balancers.registrar import Registrar
-from supervisor.service.interfaces import ServiceForBalancers, ServicePart
+from supervisor.service.interfaces import ServicePart
 from supervisor.service.run.hook_runner import HookOutcome
+
+if TYPE_CHECKING:
+    from supervisor.service.instance import Service
 
 
 class BalancerHooks(Protocol):
@@ -103,7 +106,7 @@ class StoredTarget:
     It is stored in the service's record, which is the service's persistent state on this host.
     """
 
-    def __init__(self, service: ServiceForBalancers, name: str) -> None:
+    def __init__(self, service: Service, name: str) -> None:
         self._service, self._name = service, name
 
     def get(self) -> str:
@@ -126,7 +129,7 @@ class Registration(ServicePart):
     Each load balancer has a background task, which the service's `monitor` runs and cancels.
     """
 
-    def __init__(self, service: ServiceForBalancers) -> None:
+    def __init__(self, service: Service) -> None:
         self._service = service
         # The latest result from each load balancer.
         self._results: dict[str, LoadBalancerResult] = {}

@@ -10,7 +10,7 @@ from __future__ import annotations
 
 from collections.abc import Mapping, Sequence
 from contextlib import suppress
-from typing import Final
+from typing import TYPE_CHECKING, Final
 
 from msgspec import Struct
 from msgspec.structs import replace
@@ -47,7 +47,9 @@ from supervisor.model.template_rendering.secret_values import (
 )
 from supervisor.model.template_rendering.secrets import list_secret_texts
 from supervisor.model.template_rendering.templates import template_paths
-from supervisor.service.interfaces import ServiceForConfiguration
+
+if TYPE_CHECKING:
+    from supervisor.service.instance import Service
 
 SELECTED_KEPT: Final = 3  # This covers the desired state, the target and the state before them.
 FALLBACK_REASON_MAX: Final = 2000  # The reason quotes a log, and is kept in the service's record.
@@ -82,7 +84,7 @@ class ServiceConfiguration:
     binds that have lost their members.
     """
 
-    def __init__(self, service: ServiceForConfiguration) -> None:
+    def __init__(self, service: Service) -> None:
         self._service = service
         self.state = ConfigState()
         self.degraded_reason = ""

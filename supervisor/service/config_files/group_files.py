@@ -19,6 +19,7 @@ from __future__ import annotations
 
 import asyncio
 import hashlib
+from typing import TYPE_CHECKING
 
 from hart.runtime import service_dir
 from steadlib.errors import SteadError
@@ -26,7 +27,10 @@ from supervisor.model.groups.census import FileReport
 from supervisor.model.spec.spec import Strategy
 from supervisor.model.template_rendering.release import PreparedRelease
 from supervisor.service.auto_rollback.files import FileTrial
-from supervisor.service.interfaces import ServiceForConfiguration, ServicePart
+from supervisor.service.interfaces import ServicePart
+
+if TYPE_CHECKING:
+    from supervisor.service.instance import Service
 
 HOOK = "file-updated"
 DIRECTORY = "files"
@@ -39,7 +43,7 @@ def compute_digest(data: bytes) -> str:
 class GroupFileWriter(ServicePart):
     """The component that keeps a service's `files/` directory up to date."""
 
-    def __init__(self, service: ServiceForConfiguration) -> None:
+    def __init__(self, service: Service) -> None:
         self._service = service
         self._task: asyncio.Task[None] | None = None
         self._is_hook_due = False

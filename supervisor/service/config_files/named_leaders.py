@@ -7,6 +7,7 @@ from __future__ import annotations
 
 from collections.abc import Mapping
 from functools import partial
+from typing import TYPE_CHECKING
 
 from steadlib.errors import SteadError
 from supervisor.model.groups.census import Census
@@ -16,10 +17,12 @@ from supervisor.model.template_rendering.core.timing import (
     restore_leader,
 )
 from supervisor.model.template_rendering.release import PreparedRelease, Rendering
-from supervisor.service.interfaces import ServiceForConfiguration
+
+if TYPE_CHECKING:
+    from supervisor.service.instance import Service
 
 
-def changes_own_leader(service: ServiceForConfiguration, rendering: Rendering) -> bool:
+def changes_own_leader(service: Service, rendering: Rendering) -> bool:
     """Return whether the group has another leader than before, and the files depend on it."""
     prepared, previous = service.run.prepared, service.run.rendering
     term = service.records.current.run.term
@@ -35,7 +38,7 @@ def changes_own_leader(service: ServiceForConfiguration, rendering: Rendering) -
 
 
 def find_changed_bound_leaders(
-    service: ServiceForConfiguration, prepared: PreparedRelease, rendering: Rendering
+    service: Service, prepared: PreparedRelease, rendering: Rendering
 ) -> Mapping[str, str]:
     """Map each bound group whose change of leader affects the files to its new leader, or to ""."""
     before, after = service.records.current.run.bound_leaders, rendering.bound_leaders
@@ -51,9 +54,7 @@ def find_changed_bound_leaders(
     }
 
 
-def _renders_differently(
-    service: ServiceForConfiguration, prepared: PreparedRelease, other: Census
-) -> bool:
+def _renders_differently(service: Service, prepared: PreparedRelease, other: Census) -> bool:
     configuration = service.configuration
     render = partial(configuration.render_dry_run, prepared, configuration.state.document)
     try:

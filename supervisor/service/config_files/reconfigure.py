@@ -19,7 +19,7 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Mapping
-from typing import assert_never
+from typing import TYPE_CHECKING, assert_never
 
 from steadlib.errors import SteadError
 from supervisor.model.groups.census import TurnStep
@@ -46,7 +46,10 @@ from supervisor.service.config_files.named_leaders import (
     find_changed_bound_leaders,
 )
 from supervisor.service.config_files.restart_delay import RestartDelay
-from supervisor.service.interfaces import ServiceForConfiguration, ServicePart
+from supervisor.service.interfaces import ServicePart
+
+if TYPE_CHECKING:
+    from supervisor.service.instance import Service
 
 
 class Reconfiguration(ServicePart):
@@ -56,7 +59,7 @@ class Reconfiguration(ServicePart):
     describes the failure of the hook's last run for the current process.
     """
 
-    def __init__(self, service: ServiceForConfiguration) -> None:
+    def __init__(self, service: Service) -> None:
         self._service = service
         self.delay = RestartDelay(service)
         self._hook_task: asyncio.Task[None] | None = None

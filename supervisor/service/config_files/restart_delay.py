@@ -4,14 +4,16 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Collection
-from typing import Final
+from typing import TYPE_CHECKING, Final
 
 from steadlib.errors import SteadError
 from supervisor.base import clock
 from supervisor.model.groups import member_restarts
 from supervisor.model.groups.census import GroupMember
 from supervisor.model.template_rendering.core.membership import list_member_keys
-from supervisor.service.interfaces import ServiceForConfiguration
+
+if TYPE_CHECKING:
+    from supervisor.service.instance import Service
 
 POLL_S: Final = 5.0
 
@@ -19,7 +21,7 @@ POLL_S: Final = 5.0
 class RestartDelay:
     """The recent restarts of one service, and the reason why the next one waits, if it does."""
 
-    def __init__(self, service: ServiceForConfiguration) -> None:
+    def __init__(self, service: Service) -> None:
         self._service = service
         self.wait_reason = ""
         self._restart_times: list[float] = []

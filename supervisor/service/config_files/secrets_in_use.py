@@ -22,13 +22,13 @@ from supervisor.model.template_rendering.secret_values import SecretsUnreadError
 from supervisor.model.template_rendering.secrets import make_redactor
 
 if TYPE_CHECKING:
-    from supervisor.service.interfaces import ServiceForConfiguration
+    from supervisor.service.instance import Service
 
 
 class SecretsInUse:
     """The secret values with which one service's files were rendered."""
 
-    def __init__(self, service: ServiceForConfiguration) -> None:
+    def __init__(self, service: Service) -> None:
         self._service = service
         self._values_in_use: Mapping[SecretReference, SecretValue] = {}
         # When each value in use was stored, by GROUP/KEY. Only secrets in the ring have a stamp.

@@ -15,7 +15,7 @@ import os
 from collections.abc import Iterator
 from contextlib import suppress
 from pathlib import Path
-from typing import TYPE_CHECKING, Final, Protocol
+from typing import TYPE_CHECKING, Final
 
 from hart.image.rules import UnsavedData
 from hart.image.settings import ImageSettings
@@ -32,27 +32,16 @@ from supervisor.service.data.foreign_data import build_shared_data_error, find_f
 if TYPE_CHECKING:
     from hart.ident import Ident
     from supervisor.model.spec.spec import ServiceSpec
-    from supervisor.model.storage.record_store import RecordStore
     from supervisor.service.data.foreign_data import ForeignData
-    from supervisor.service.host_interfaces import HostPort
+    from supervisor.service.instance import Service
 
 SEARCH_PAUSE_FACTOR: Final = 10  # Repeated searches use at most a tenth of a core.
-
-
-class ServiceForDataNotices(Protocol):
-    """The attributes of a service that `DataNotices` needs."""
-
-    spec: ServiceSpec
-    records: RecordStore
-
-    @property
-    def host(self) -> HostPort: ...
 
 
 class DataNotices:
     """An iterable of a service's notices, each phrased to follow the service's name."""
 
-    def __init__(self, service: ServiceForDataNotices) -> None:
+    def __init__(self, service: Service) -> None:
         self._service = service
         self._sharing_notice = ""
         self._unsaved: UnsavedData | None = None

@@ -11,6 +11,7 @@ import asyncio
 from collections.abc import Callable, Coroutine
 from contextlib import suppress
 from functools import lru_cache
+from typing import TYPE_CHECKING
 
 from msgspec.structs import replace
 
@@ -34,11 +35,14 @@ from supervisor.model.template_rendering.core.context import reads_peers
 from supervisor.model.template_rendering.release import build_web_table, configure_newest
 from supervisor.model.template_rendering.rendering import build_context, refresh_context
 from supervisor.model.template_rendering.secret_values import SecretsUnreadError
-from supervisor.service.interfaces import ServiceForHealthChecks, ServicePart
+from supervisor.service.interfaces import ServicePart
 from supervisor.service.run import probe
 from supervisor.service.run.port_owner_lookup import PortOwnerLookup
 from supervisor.service.run.probe import ProbeResult
 from supervisor.service.run.reuseport_filter import PROBE_SOURCE_ADDRESS
+
+if TYPE_CHECKING:
+    from supervisor.service.instance import Service
 
 Work = Callable[[], Coroutine[None, None, None]]
 # Compiling a template took as long as an HTTP probe. The cache is large enough for two templates
@@ -49,7 +53,7 @@ _compile_cached = lru_cache(maxsize=512)(compile_template)
 class ServiceMonitor(ServicePart):
     """The periodic tasks of one service, each started at most once until the service stops."""
 
-    def __init__(self, service: ServiceForHealthChecks) -> None:
+    def __init__(self, service: Service) -> None:
         self._service = service
         self._tasks: dict[str, asyncio.Task[None]] = {}
         self._check_requested = asyncio.Event()

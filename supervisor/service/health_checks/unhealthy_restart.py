@@ -5,16 +5,21 @@ The decision is made in groups/unhealthy_restart.py.
 
 from __future__ import annotations
 
+from typing import TYPE_CHECKING
+
 from supervisor.base import clock
 from supervisor.model.groups import unhealthy_restart
 from supervisor.model.lifecycle.events import Event, ServiceEvent, ServiceHealth, ServiceState
-from supervisor.service.interfaces import ServicePart, ServicePort
+from supervisor.service.interfaces import ServicePart
+
+if TYPE_CHECKING:
+    from supervisor.service.instance import Service
 
 
 class UnhealthyRestarter(ServicePart):
     """The component that restarts an unhealthy service when its group allows it."""
 
-    def __init__(self, service: ServicePort) -> None:
+    def __init__(self, service: Service) -> None:
         self._service = service
         self._due_since: float | None = None
         self._wait_reason = ""  # The reason why a due restart has to wait.

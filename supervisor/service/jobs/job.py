@@ -33,7 +33,7 @@ from supervisor.service.jobs.job_scheduler import Scheduler
 from supervisor.service.run import hook_runner
 
 if TYPE_CHECKING:
-    from supervisor.service.interfaces import ServiceForJobs
+    from supervisor.service.instance import Service
 
 # The number of run histories of unloaded jobs to keep for `run-once`.
 JOB_HISTORIES_KEPT: Final = 256
@@ -44,7 +44,7 @@ RUN_PUBLISH_PERIOD_S: Final = 240.0
 class Job:
     """The runs of a service that is a job. `history` is its run history."""
 
-    def __init__(self, service: ServiceForJobs) -> None:
+    def __init__(self, service: Service) -> None:
         self._service, self._host = service, service.host
         self._directory = service.host.settings.jobs_dir
         self._save_error = ""  # The error that prevented the last change from being saved.

@@ -12,7 +12,7 @@ from __future__ import annotations
 import asyncio
 import os
 from contextlib import suppress
-from typing import TYPE_CHECKING, Final, Protocol
+from typing import TYPE_CHECKING, Final
 
 from hart.runtime.processes import get_process_name
 from steadlib.errors import ConflictError, FormatError, SteadError
@@ -27,7 +27,6 @@ from supervisor.model.lifecycle.job_claim import JobClaim
 from supervisor.model.lifecycle.job_outcome import JobOutcome
 from supervisor.model.lifecycle.job_runs import (
     JobAction,
-    JobHistory,
     JobLeadership,
     JobVerdict,
     Run,
@@ -36,21 +35,11 @@ from supervisor.model.spec.spec import JobMode, Topology
 from supervisor.ring import permits
 
 if TYPE_CHECKING:
-    from supervisor.service.interfaces import ServicePort
+    from supervisor.service.instance import Service
+    from supervisor.service.jobs.job import Job
 
 # The maximum interval between schedule checks, since the system clock may be adjusted.
 SCHEDULE_POLL_S: Final = 30.0
-
-
-class JobPort(Protocol):
-    """The part of `Job` (see job.py) that the scheduler uses."""
-
-    history: JobHistory
-    is_recovered: bool
-
-    @property
-    def is_busy(self) -> bool: ...
-    def save_or_raise(self, history: JobHistory) -> None: ...
 
 
 class Scheduler:
@@ -59,7 +48,7 @@ class Scheduler:
     `blocked_reason` explains why no runs are starting even though the job is enabled.
     """
 
-    def __init__(self, service: ServicePort, job: JobPort) -> None:
+    def __init__(self, service: Service, job: Job) -> None:
         self._service, self._host, self._job = service, service.host, job
         self.blocked_reason = ""
         self._wakeup = asyncio.Event()

@@ -7,6 +7,7 @@ from __future__ import annotations
 
 import asyncio
 from dataclasses import replace
+from typing import TYPE_CHECKING
 
 from hart.runtime.hook_timeouts import resolve_timeout_s
 from hart.runtime.image_view import ImageView
@@ -17,8 +18,11 @@ from supervisor.model.spec.restart_backoff import get_restart_delay
 from supervisor.model.spec.spec import Topology
 from supervisor.model.template_rendering.release import hook_environment
 from supervisor.model.template_rendering.templates import GROUP_FOUNDER, LEADER_TERM
-from supervisor.service.interfaces import ServiceForHooks, ServicePart
+from supervisor.service.interfaces import ServicePart
 from supervisor.service.run import hook_runner
+
+if TYPE_CHECKING:
+    from supervisor.service.instance import Service
 
 # The (success, failure) events of each hook that the state machine waits for. Success means exit
 # code 0.
@@ -36,7 +40,7 @@ class ServiceHooks(ServicePart):
     `results` holds the latest result of each hook, and `outputs` holds the tail of its output.
     """
 
-    def __init__(self, service: ServiceForHooks) -> None:
+    def __init__(self, service: Service) -> None:
         self._service = service
         self.results: dict[str, str] = {}
         self.outputs: dict[str, str] = {}

@@ -47,7 +47,7 @@ from supervisor.service.run.process import (
 )
 
 if TYPE_CHECKING:
-    from supervisor.service.interfaces import ServiceForHooks
+    from supervisor.service.instance import Service
 
 HOOK: Final = "init"
 
@@ -62,7 +62,7 @@ def build_holder_name(service: str, release: str, script: bytes, hook: str = HOO
 class InitHook:
     """The runner for a service's init hook or, depending on `hook`, its release hook."""
 
-    def __init__(self, service: ServiceForHooks, hook: str = HOOK) -> None:
+    def __init__(self, service: Service, hook: str = HOOK) -> None:
         self._service, self._hook = service, hook
         self._running: HeldProcess | None = None
         # A signal that was requested before the hook started.

@@ -34,7 +34,7 @@ from supervisor.service.run.hook_runner import HookOutcome
 
 if TYPE_CHECKING:
     from supervisor.gossip.messages import MemberId
-    from supervisor.service.interfaces import ServiceForHooks
+    from supervisor.service.instance import Service
 
 HOOK: Final = "release"
 DONE_RELEASES_KEPT: Final = 50  # The number of releases whose hook is remembered as done.
@@ -62,7 +62,7 @@ def is_done(
 class ReleaseHook(InitHook):
     """The release hook of one service."""
 
-    def __init__(self, service: ServiceForHooks) -> None:
+    def __init__(self, service: Service) -> None:
         super().__init__(service, HOOK)
         self._step: HookState | None = None
         self._awaited_host = ""  # The name of the host whose hook must run first.

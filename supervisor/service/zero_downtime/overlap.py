@@ -22,7 +22,7 @@ from __future__ import annotations
 import asyncio
 from contextlib import suppress
 from pathlib import Path
-from typing import Final, assert_never
+from typing import TYPE_CHECKING, Final, assert_never
 
 from msgspec.structs import replace
 
@@ -44,13 +44,16 @@ from supervisor.model.lifecycle.overlap import (
 )
 from supervisor.model.storage.record import RunRecord
 from supervisor.model.template_rendering.release import PreparedRelease, Rendering
-from supervisor.service.interfaces import ServiceForOverlap, ServicePart
+from supervisor.service.interfaces import ServicePart
 from supervisor.service.port_conflict import PORT_IN_USE
 from supervisor.service.run import connections, reuseport_filter, sockets
 from supervisor.service.run.process import KILL, TERM
 from supervisor.service.run.reuseport_filter import NEW_INSTANCE, OLD_INSTANCE
 from supervisor.service.run.run import ServiceRun
 from supervisor.service.zero_downtime import memory
+
+if TYPE_CHECKING:
+    from supervisor.service.instance import Service
 
 # How long the new instance of a service with domains stays ready before it receives requests. Many
 # crashes happen this early.
@@ -73,7 +76,7 @@ class Overlap(ServicePart):
     `rollback_reason` is the reason why the last new instance was abandoned in favor of the old one.
     """
 
-    def __init__(self, service: ServiceForOverlap) -> None:
+    def __init__(self, service: Service) -> None:
         self._service = service
         self._old_run: ServiceRun | None = None
         self._old_machine = OldInstance(stop_timeout_s=0.0)

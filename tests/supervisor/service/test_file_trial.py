@@ -19,7 +19,7 @@ from supervisor.model.groups.census import FileReport
 from supervisor.model.groups.file_reports import from_wire, tally_file_reports, to_wire
 from supervisor.model.groups.files import RingFile
 from supervisor.service.auto_rollback.files import FileOnTrial, FileTrial, select_files_on_trial
-from supervisor.service.interfaces import ServicePort
+from supervisor.service.instance import Service
 from tests.support.ring.records import member
 
 
@@ -160,7 +160,7 @@ def test_reconnected_host_does_not_revert_file_that_peers_accepted_long_ago(
         error_boundary=SimpleNamespace(spawn=lambda _, description: spawned.append(description)),
         published=SimpleNamespace(update=lambda: None),
     )
-    trial = FileTrial(cast(ServicePort, service))
+    trial = FileTrial(cast(Service, service))
     trial.begin([FIRST], hook_will_run=True)
     trial.begin([replace(SECOND, at=clock.wall() - age_s)], hook_will_run=True)
     trial.finish("exited with code 1")
