@@ -9,7 +9,7 @@ from collections.abc import Awaitable, Iterator, Mapping
 from contextlib import contextmanager
 
 from depot import routes
-from steadlib import legacy_text
+from steadlib.compat import legacy_text
 from steadlib.errors import ConflictError, ErrorCode, SteadError
 
 DEPOT_ERROR_CODES = (

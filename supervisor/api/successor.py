@@ -21,14 +21,14 @@ from typing import TYPE_CHECKING, Final
 from steadlib.errors import SteadError, UnavailableError
 from steadlib.linux import procfs
 from supervisor.base import clock
-from supervisor.features.events.recorder import Recorder
-from supervisor.holder.client.connection import HolderClient, HolderInfo
-from supervisor.model.template_rendering.other_version import (
+from supervisor.compat.other_version import (
     FIRST_VERSION,
     compute_first_release_digests,
     compute_version_digests,
     digest_inputs,
 )
+from supervisor.features.events.recorder import Recorder
+from supervisor.holder.client.connection import HolderClient, HolderInfo
 
 if TYPE_CHECKING:
     from supervisor.api.host import Host

@@ -12,10 +12,10 @@ from typing import Any, Final
 
 from msgspec import UNSET, structs
 
-from steadlib import legacy_text
 from steadlib.cli.console import BOLD, DIM, RED, YELLOW
 from steadlib.cli.duration import format_duration
 from steadlib.cli.text_layout import display_width, format_value, measure_columns, wrap
+from steadlib.compat import legacy_text
 from steadlib.messages import to_plain
 from supervisor.base.journal.history import JournalEntry, JournalLine, collapse_cycles
 from supervisor.model.lifecycle.events import BACKOFF_STATES

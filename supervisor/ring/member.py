@@ -39,6 +39,7 @@ from steadlib.wire import encode
 from supervisor.base import clock
 from supervisor.base.condition import ChangeCondition, sleep_until_tick
 from supervisor.base.critical_section import CriticalSection
+from supervisor.compat.older_members import has_older_reader, remove_verifier
 from supervisor.gossip.concurrency import tables
 from supervisor.gossip.concurrency.writes import draft_write
 from supervisor.gossip.discovery.follow import DiscoveryRunner
@@ -89,7 +90,6 @@ from supervisor.ring.keyfiles import is_being_replaced_manually, read_key_docume
 from supervisor.ring.lock.core import list_documents
 from supervisor.ring.lock.guard import RingLock
 from supervisor.ring.lock.prover import Prover
-from supervisor.ring.older_members import has_older_reader, remove_verifier
 from supervisor.ring.own_address import HostAddress, bind_gossip_sockets
 from supervisor.ring.revocations import build_confirmation
 from supervisor.ring.sources import NO_RING, create_sources

@@ -24,6 +24,7 @@ from hart.ident import Ident
 from hart.installed.tree import InstalledPackage
 from steadlib.linux.leftover_processes import Program, may_keep_running
 from supervisor.base import clock
+from supervisor.compat.other_version import get_stead_version
 from supervisor.holder.client.connection import Exited
 from supervisor.holder.protocol import CauseCode
 from supervisor.model.aws_role import ROLE_VARIABLE
@@ -46,7 +47,6 @@ from supervisor.model.lifecycle.traffic import Traffic
 from supervisor.model.private_network import NETWORK_SERVICE
 from supervisor.model.spec.spec import UNLOADED_REASON, ServiceSpec
 from supervisor.model.storage.record_store import RecordStore
-from supervisor.model.template_rendering.other_version import get_stead_version
 from supervisor.model.template_rendering.release import (
     PreparedRelease,
     Rendering,

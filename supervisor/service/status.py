@@ -12,7 +12,7 @@ from msgspec import UNSET, structs
 
 from hart.runtime.processes import SECOND_RUN_LOG, get_log_name, get_process_name
 from hart.runtime.resource_limits import DEFAULTS, format_amount
-from steadlib import legacy_text
+from steadlib.compat import legacy_text
 from supervisor.base import clock
 from supervisor.base.text import quote_log_lines
 from supervisor.model.lifecycle import release_choice

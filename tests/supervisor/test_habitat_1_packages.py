@@ -3,7 +3,8 @@
 import pytest
 
 from hart.root import Root
-from supervisor.model.template_rendering import other_version, templates
+from supervisor.compat import other_version
+from supervisor.model.template_rendering import templates
 from tests.support.supervisor.real_supervisor import DEFAULT_TOML, install_package
 from tests.support.supervisor.simulated_supervisor import simulated
 

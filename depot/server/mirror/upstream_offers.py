@@ -19,7 +19,7 @@ from depot.server.lifecycle import notices
 from depot.server.request import UpstreamQuery
 from hart.artifact import FORMAT
 from hart.ident import Ident
-from steadlib.legacy_text import YANKED_BY_MIRROR
+from steadlib.compat.legacy_text import YANKED_BY_MIRROR
 
 
 def find_local(reader: SqliteReader, query: UpstreamQuery) -> Ident | None:

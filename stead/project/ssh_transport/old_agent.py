@@ -11,7 +11,7 @@ from typing import Any, Final, Protocol
 from stead.project.agent_protocol import operations
 from stead.project.agent_protocol.protocol import PROJECTS_DIR, Operation
 from stead.project.local_state import build_environment
-from steadlib import legacy_text
+from steadlib.compat import legacy_text
 from steadlib.errors import ConflictError, ErrorCode, ServiceError
 from steadlib.messages import to_plain
 from supervisor.base.control.client import ignore

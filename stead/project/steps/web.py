@@ -25,8 +25,8 @@ from stead.project.endpoints import Endpoint, list_port_endpoints
 from stead.project.hosts import Host, Hosts, map_concurrently
 from stead.project.outside_check import OutsideCheck
 from stead.project.steps import authority, settings, tls_keys
-from steadlib import legacy_text
 from steadlib.cli.console import say, warn
+from steadlib.compat import legacy_text
 from steadlib.errors import ConflictError, NotFoundError, ServiceError, UnavailableError
 from steadlib.polling import poll_until
 from supervisor.features.certificates.messages import (

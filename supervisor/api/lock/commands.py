@@ -27,6 +27,7 @@ from supervisor.base.control import progress
 from supervisor.base.control.client import ProgressCallback
 from supervisor.base.control.progress import reporting_published
 from supervisor.cluster.rollout import queued_request
+from supervisor.compat.older_members import read_features
 from supervisor.gossip.engine.core.record_exchange import has_left
 from supervisor.gossip.keys.identity import member_id
 from supervisor.gossip.membership.members import RingMember
@@ -58,7 +59,6 @@ from supervisor.ring import lock_notices
 from supervisor.ring.lock.core import handover, list_documents
 from supervisor.ring.lock.core.membership import iter_service_facts, list_claimed_groups
 from supervisor.ring.lock.core.trust import Trust
-from supervisor.ring.older_members import read_features
 
 LOCK_ID_SIZE: Final = 16
 FORKS_MAX: Final = 16  # The number of other members' lists that a new list can replace.

@@ -12,7 +12,7 @@ from typing import Self
 
 from msgspec import Struct, ValidationError, convert, field
 
-from steadlib import legacy_text
+from steadlib.compat import legacy_text
 from steadlib.errors import SteadError
 from steadlib.messages import to_plain
 

@@ -24,8 +24,8 @@ from typing import Final
 from msgspec import Struct, structs
 
 from hart.root import Root
-from steadlib import legacy_text
 from steadlib.cli.console import get_output_width, say, show_error, show_json, show_lines, warn
+from steadlib.compat import legacy_text
 from steadlib.errors import (
     EXIT_DIFFERS,
     ConflictError,

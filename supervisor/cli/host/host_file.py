@@ -20,11 +20,11 @@ import click
 from msgspec.structs import replace
 
 from hart.toml import dumps, loads
-from steadlib import legacy_text
 from steadlib.cli import declare, questions
 from steadlib.cli.console import format_value, say, show_json, show_lines, show_toml, warn
 from steadlib.cli.file_arguments import read_argument_bytes
 from steadlib.cli.options import json_option, root_option
+from steadlib.compat import legacy_text
 from steadlib.errors import EXIT_DIFFERS, ConflictError, ErrorCode, SteadError, UnavailableError
 from steadlib.files import write_atomic
 from steadlib.limits import HOST_FILE_MAX

@@ -28,7 +28,7 @@ from msgspec.structs import replace
 
 from hart.keys.cache import KeyCache, KeyKind
 from hart.root import DEFAULT_ROOT, Root
-from steadlib import legacy_text
+from steadlib.compat import legacy_text
 from steadlib.errors import ErrorCode, FormatError, SteadError, UnavailableError
 from steadlib.files import has_acl, is_visible_path
 from steadlib.http.network_error import describe_network_error

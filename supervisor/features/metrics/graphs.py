@@ -14,7 +14,7 @@ from typing import Final
 
 from msgspec import Struct
 
-from steadlib import legacy_text
+from steadlib.compat import legacy_text
 from steadlib.errors import DeniedError, ErrorCode, NotFoundError, SteadError
 from supervisor.base import clock
 from supervisor.features.incidents.messages import GetMetrics

@@ -20,8 +20,8 @@ from urllib.parse import urlsplit
 
 from msgspec.structs import replace
 
-from steadlib import legacy_text
 from steadlib.cli.duration import format_duration
+from steadlib.compat import legacy_text
 from steadlib.errors import InputError, SteadError, with_next
 from steadlib.limits import NOTIFY_KEPT_S, NOTIFY_POLL_S
 from steadlib.recovery import Recovery, classify_error

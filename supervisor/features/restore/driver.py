@@ -19,8 +19,8 @@ from typing import TYPE_CHECKING, Final
 from msgspec.structs import replace
 
 from hart.version import ident_key
-from steadlib import legacy_text
 from steadlib.cli.duration import describe_duration
+from steadlib.compat import legacy_text
 from steadlib.errors import ConflictError, NotFoundError, SteadError, with_next
 from steadlib.limits import (
     HISTORY_POLL_S,

@@ -15,6 +15,7 @@ from steadlib.listing import summarize_names
 from supervisor.base import clock
 from supervisor.cluster.rollout.core import document
 from supervisor.cluster.rollout.core.handover import vacate_if_orphaned
+from supervisor.compat.older_members import read_features
 from supervisor.features.snapshots import rules
 from supervisor.features.snapshots.content import FORMAT, LOCKED_FORMAT, Snapshot, select_records
 from supervisor.gossip.keys.identity import member_id
@@ -25,7 +26,6 @@ from supervisor.model.secrets.removed_readers import get_removed_readers
 from supervisor.model.spec.spec import ServiceGroup, Strategy
 from supervisor.ring.admission.secret_permits import rules_key
 from supervisor.ring.lock.core.trust import PERMIT_SECRET
-from supervisor.ring.older_members import read_features
 
 if TYPE_CHECKING:
     from supervisor.api.host import Host

@@ -15,8 +15,8 @@ from typing import Final
 
 from aiohttp import web
 
-from steadlib import legacy_text
 from steadlib.cli.text_layout import SafeOutputDecoder
+from steadlib.compat import legacy_text
 from steadlib.errors import ErrorCode, NotFoundError, SteadError
 from supervisor.api.gateway.streaming_response import StreamingResponse
 from supervisor.base import clock

@@ -24,7 +24,7 @@ from typing import Final, Unpack
 
 from msgspec import Struct, ValidationError, convert, field
 
-from steadlib import legacy_text
+from steadlib.compat import legacy_text
 from steadlib.errors import FormatError, ServiceError, UnavailableError
 from steadlib.limits import HOLDER_REPLY_S
 from steadlib.linux import procfs

@@ -31,7 +31,7 @@ import msgspec
 from msgspec import Struct
 
 from hart.ident import Ident
-from steadlib import legacy_text
+from steadlib.compat import legacy_text
 from steadlib.errors import FormatError, InputError
 from steadlib.fields import Fields, shallow_dict
 from steadlib.limits import (

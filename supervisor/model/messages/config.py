@@ -10,7 +10,7 @@ from typing import Any
 
 from msgspec import UNSET, Struct, UnsetType, field
 
-from steadlib import legacy_text
+from steadlib.compat import legacy_text
 from steadlib.limits import COMMAND_WAIT_S
 from supervisor.base.control.messages import Duration, GroupRequest, OperatorRole, Revision
 from supervisor.model.messages.config_view import KeyChange

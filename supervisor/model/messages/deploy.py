@@ -12,7 +12,7 @@ from typing import Annotated
 
 from msgspec import UNSET, Meta, Struct, UnsetType, field
 
-from steadlib import legacy_text
+from steadlib.compat import legacy_text
 from supervisor.base.control.messages import (
     Duration,
     GroupRequest,

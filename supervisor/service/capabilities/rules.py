@@ -11,7 +11,7 @@ from typing import Final
 
 from msgspec import Struct
 
-from steadlib import legacy_text
+from steadlib.compat import legacy_text
 from supervisor.base.finding import FindingLevel, HostFinding
 from supervisor.model.messages.capabilities import HostCapabilities
 from supervisor.model.messages.service_status import ServiceRow

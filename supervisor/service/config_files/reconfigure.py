@@ -22,6 +22,13 @@ from collections.abc import Mapping
 from typing import TYPE_CHECKING, assert_never
 
 from steadlib.errors import SteadError
+from supervisor.compat.other_version import (
+    digest_inputs,
+    find_added_legacy_hooks,
+    find_differing_files,
+    get_stead_version,
+    is_caused_by_upgrade,
+)
 from supervisor.model.groups.census import TurnStep
 from supervisor.model.lifecycle.events import UP_STATES, Event, ServiceEvent
 from supervisor.model.spec.spec import Strategy, Topology
@@ -32,13 +39,6 @@ from supervisor.model.template_rendering.core.timing import (
     Change,
     Timing,
     choose_timing,
-)
-from supervisor.model.template_rendering.other_version import (
-    digest_inputs,
-    find_added_legacy_hooks,
-    find_differing_files,
-    get_stead_version,
-    is_caused_by_upgrade,
 )
 from supervisor.model.template_rendering.release import PreparedRelease, Rendering
 from supervisor.service.config_files.named_leaders import (

@@ -14,6 +14,7 @@ from dataclasses import replace
 
 from hart.installed.tree import InstalledPackage
 from steadlib.errors import ServiceError
+from supervisor.compat.other_version import get_stead_version
 from supervisor.model.aws_role import ROLE_VARIABLE
 from supervisor.model.lifecycle.events import BACKOFF_STATES, UP_STATES, Event, ServiceState
 from supervisor.model.lifecycle.order import NotYetError
@@ -24,7 +25,6 @@ from supervisor.model.lifecycle.processes import (
     select_process_files,
 )
 from supervisor.model.spec.spec import DesiredState, ServiceSpec, Strategy
-from supervisor.model.template_rendering.other_version import get_stead_version
 from supervisor.model.template_rendering.release import (
     PreparedRelease,
     Rendering,

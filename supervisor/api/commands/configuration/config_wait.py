@@ -8,7 +8,7 @@ from typing import Final
 
 from msgspec import structs
 
-from steadlib import legacy_text
+from steadlib.compat import legacy_text
 from steadlib.errors import (
     ConflictError,
     ErrorCode,

@@ -10,10 +10,10 @@ from supervisor.api.host import Host
 from supervisor.base import clock
 from supervisor.base.control import progress
 from supervisor.base.control.client import ProgressCallback
+from supervisor.compat.older_members import is_older_member
 from supervisor.gossip.concurrency import tables
 from supervisor.gossip.membership.members import RingMember
 from supervisor.gossip.messages import MemberHealth, MemberId
-from supervisor.ring.older_members import is_older_member
 from supervisor.ring.revocations import list_unconfirmed_members
 
 CONFIRMATION_WAIT_S: Final = 10.0  # Two rounds of gossip normally take less than a second.

@@ -29,6 +29,7 @@ from supervisor.base import clock
 from supervisor.base.control import progress
 from supervisor.base.control.client import ProgressCallback
 from supervisor.base.control.progress import reporting_published
+from supervisor.compat.older_members import is_older_member
 from supervisor.features.certificates.core import documents
 from supervisor.gossip.engine.core.record_exchange import has_left
 from supervisor.gossip.keys import expulsion, key_rotation
@@ -41,7 +42,6 @@ from supervisor.model.secrets import removed_readers, sealed
 from supervisor.model.spec.spec import ServiceGroup
 from supervisor.ring.lock.core.trust import PERMIT_SECRET
 from supervisor.ring.lookup import find_member
-from supervisor.ring.older_members import is_older_member
 from supervisor.ring.write_retry import retry_on_stale_write
 
 MEMBER_ID_PATTERN: Final = re.compile(r"[0-9a-f]{32}")

@@ -24,7 +24,7 @@ from typing import Any, Final
 from msgspec import UNSET, structs
 
 from hart.ident import Ident
-from steadlib import legacy_text
+from steadlib.compat import legacy_text
 from steadlib.errors import ConflictError, ErrorCode, FormatError, NotFoundError, ServiceError
 from steadlib.limits import ROLLOUT_MEMBERS_SHOWN
 from supervisor.api.commands.configuration.config import format_author, resolve_policy

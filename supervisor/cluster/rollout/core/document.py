@@ -31,7 +31,7 @@ from typing import Any, Final
 from msgspec import Struct
 
 from hart.ident import Ident
-from steadlib import legacy_text
+from steadlib.compat import legacy_text
 from steadlib.errors import FormatError, InputError
 from steadlib.limits import (
     GROUP_AUTHOR_MAX,

@@ -29,7 +29,7 @@ from typing import NamedTuple
 from msgspec import Struct
 
 from hart.ident import Ident
-from steadlib import legacy_text
+from steadlib.compat import legacy_text
 from steadlib.errors import FormatError
 from steadlib.limits import RING_FACT_MAX, ROLLOUT_ID_MAX, ROLLOUT_REASON_MAX
 from steadlib.wire import decode_map, encode

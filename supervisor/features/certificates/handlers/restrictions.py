@@ -14,6 +14,7 @@ from supervisor.api.commands.handlers import handler
 from supervisor.api.host import Host
 from supervisor.base import clock
 from supervisor.base.control.client import ProgressCallback
+from supervisor.compat.older_members import read_features
 from supervisor.features.certificates import account
 from supervisor.features.certificates.core import documents
 from supervisor.features.certificates.messages import (
@@ -29,7 +30,6 @@ from supervisor.model.groups.web_routes import get_memberless_tables
 from supervisor.model.secrets import sealed
 from supervisor.model.secrets.certificate_hosts import get_allowed_readers, get_restriction_name
 from supervisor.model.secrets.removed_readers import get_removed_readers
-from supervisor.ring.older_members import read_features
 
 
 @handler()

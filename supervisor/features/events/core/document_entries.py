@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Iterable, Iterator
 
-from steadlib import legacy_text
+from steadlib.compat import legacy_text
 from steadlib.limits import FACT_REASON_MAX
 from supervisor.base.text import one_line
 from supervisor.cluster.rollout.core.document import Mode, Rollout

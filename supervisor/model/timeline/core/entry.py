@@ -14,7 +14,7 @@ from typing import Final, TypedDict
 
 from msgspec import Struct
 
-from steadlib import legacy_text
+from steadlib.compat import legacy_text
 from steadlib.fields import shallow_dict
 from supervisor.base.text import coerce_timestamp
 

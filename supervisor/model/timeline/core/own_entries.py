@@ -12,7 +12,7 @@ from collections import deque
 from hashlib import blake2b
 from typing import Final
 
-from steadlib import legacy_text
+from steadlib.compat import legacy_text
 from steadlib.errors import InputError
 from steadlib.limits import (
     FACT_NAME_MAX,

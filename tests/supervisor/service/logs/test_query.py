@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from steadlib import legacy_text
+from steadlib.compat import legacy_text
 from supervisor.service.logs.query import suggest_log_command
 from supervisor.service.run.hook_runner import HOOK_LINE_MAX, shorten_line
 

@@ -17,7 +17,7 @@ from collections.abc import Awaitable, Callable
 from contextlib import suppress
 from typing import TYPE_CHECKING, Final
 
-from steadlib import legacy_text
+from steadlib.compat import legacy_text
 from steadlib.errors import ConflictError, SteadError
 from supervisor.base import clock
 from supervisor.cluster.rollout import freeze

@@ -9,7 +9,7 @@ from typing import Final
 from stead.project.agent.channel import Channel
 from stead.project.agent.commands import PYTHON_MODULE_COMMAND, run_streaming
 from stead.project.agent_protocol.operations import FetchSnapshot, RunCommand
-from steadlib import legacy_text
+from steadlib.compat import legacy_text
 from steadlib.errors import EXIT_DIFFERS, ConflictError, SteadError
 from steadlib.local_socket import decode_error
 

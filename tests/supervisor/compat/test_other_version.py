@@ -4,12 +4,12 @@ from __future__ import annotations
 
 import pytest
 
-from supervisor.model.storage.record import RunRecord
-from supervisor.model.template_rendering.core.inputs import FIRST_STEAD_RELEASE
-from supervisor.model.template_rendering.other_version import (
+from supervisor.compat.other_version import (
     find_differing_files,
     find_differing_inputs,
 )
+from supervisor.model.storage.record import RunRecord
+from supervisor.model.template_rendering.core.inputs import FIRST_STEAD_RELEASE
 
 INPUTS = {"configuration": "c", "address": "a", "members": "m"}
 
