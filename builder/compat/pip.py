@@ -7,9 +7,9 @@ from pathlib import Path
 from typing import Final
 
 from builder.plan.model import StepTexts
-from builder.runtimes.included.versions import QUERY_TIMEOUT_S
 from steadlib.linux.program import run_program
 
+QUERY_TIMEOUT_S: Final = 30.0  # The timeout allows for a cold start on a busy machine.
 # Matches `python -m pip` or `python3.12 -m pip`, unless it is in a comment or ends a longer path.
 PIP_CALL: Final = re.compile(r"(?m)^[^#\n]*(?<![\w/.-])python(?:3(?:\.\d+)?)? +-m *pip\b")
 

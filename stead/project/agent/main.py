@@ -36,13 +36,14 @@ MODULES: Final = (
     *("images", "keys", "secret_store", "services", "addresses", "group_state", "cleanup"),
     *("database_access.servers", "database_access.importing", "included_packages"),
     *("backup_and_restore.sources", "backup_and_restore.staging", "backup_and_restore.cutover"),
-    "legacy_clients",
+    "stead.compat.legacy_clients",
 )
 
 
 @cache
 def load_handlers(module: str) -> Mapping[str, Handler]:
-    return index_handlers(import_module(f"stead.project.agent.{module}").OPERATIONS)
+    path = module if module.startswith("stead.") else f"stead.project.agent.{module}"
+    return index_handlers(import_module(path).OPERATIONS)
 
 
 def dispatch(call: Call, channel: Channel, modules: Sequence[str] = MODULES) -> Response:
@@ -85,7 +86,7 @@ def serve(channel: Channel, host_id: str) -> None:
     while True:
         call = channel.receive()
         if saves_older_record(call):
-            modules = ("missing_proxy", *MODULES)
+            modules = ("stead.compat.missing_proxy", *MODULES)
         channel.send(dispatch(call, channel, modules))
 
 
