@@ -64,6 +64,7 @@ builder.plan -> builder.plan: first_content=initial_data mark=marker
 builder.plan_test -> builder.plan_test: ports=run
 builder.private -> builder.steps.secret_removal: public_copies=redact_copies public_part
     withdrawn=private_files
+builder.runtimes.included -> builder.compat: pip
 builder.runtimes.native -> builder.runtimes.shared_libraries: bundle intermediate missing
     needed_c_library programs
 builder.sandbox -> builder.execution.sandbox: bubblewrap devices gate host isolation meter

@@ -8,7 +8,7 @@ stead.project -> stead.project.backups: backup_catalog backup_copy backup_place=
     cutover_rules
 stead.project -> stead.project.configuration: folder=project_directory project_file variables
 stead.project -> stead.project.ssh_transport: connection old_agent ssh ssh_arguments
-stead.project.agent -> stead.project.agent: old_laptops=legacy_clients
+stead.project.agent -> stead.compat: legacy_clients missing_proxy old_laptops=legacy_clients
 stead.project.agent -> stead.project.agent.backup_and_restore: backup_job backups cutover restic
     staging
 stead.project.steps -> stead.project.health: health=inside

@@ -272,10 +272,12 @@ supervisor.model.messages -> supervisor.features.incidents: monitoring=messages
 supervisor.model.messages -> supervisor.features.restore: restore=messages
 supervisor.model.projects -> supervisor.features.projects: backup_state checks copies log_state
     messages record services
+supervisor.model.render -> supervisor.compat: other_version
 supervisor.model.render -> supervisor.model.template_rendering: config_fallback config_state
-    disclosure hook_names other_version release rendering secret_values secrets templates
+    disclosure hook_names release rendering secret_values secrets templates
 supervisor.model.render.core -> supervisor.model.template_rendering.core: binds context inputs
     restart_or_reload
+supervisor.model.template_rendering -> supervisor.compat: other_version
 supervisor.model.timeline -> supervisor.features.events: entry_file
 supervisor.model.timeline.core -> supervisor.features.events.core: cli_commands service_changes
     typed_commands=cli_commands
@@ -338,12 +340,14 @@ supervisor.project.steps -> stead.project.steps: application backups build insta
     needs=backing_services packages removal ring settings web
 supervisor.remote -> supervisor.ring.remote_commands: calls client control conversation
     member_stream operators permissions
+supervisor.render -> supervisor.compat: other_version
 supervisor.render -> supervisor.model.template_rendering: config_fallback config_state disclosure
-    hook_names other_version release rendering secret_values secrets templates
+    hook_names release rendering secret_values secrets templates
 supervisor.render -> supervisor.model.template_rendering.core: binds context inputs
     restart_or_reload
 supervisor.restore -> supervisor.features.restore: commands=handlers difference driver recorder
 supervisor.restore -> supervisor.features.restore.core: document history moment plan
+supervisor.ring -> supervisor.compat: older_members
 supervisor.ring -> supervisor.features.clouds.aws.join: instances=member_instances
 supervisor.ring -> supervisor.ring: lasting=write_retry repeatable=write_retry
 supervisor.ring.identity -> supervisor.ring: frames
