@@ -40,6 +40,19 @@ PLANTED = {  # forbidden import: how import-linter reports it
         "supervisor/model/template_rendering/core/context.py",
         "depot.server.app",
     ): "supervisor.model.template_rendering.core.context -> depot.server.app",
+    ("builder/build.py", "builder.outputs.export"): "builder.build -> builder.outputs.export",
+    (
+        "builder/workspace/run.py",
+        "builder.image.registry",
+    ): "builder.workspace.run -> builder.image.registry",
+    (
+        "depot/server/admin_socket.py",
+        "depot.server.mirror",
+    ): "depot.server.admin_socket -> depot.server.mirror",
+    (
+        "depot/server/web/pages.py",
+        "depot.server.secrets.vault",
+    ): "depot.server.web.pages -> depot.server.secrets.vault",
     ("hart/ident.py", "hart.metafiles"): ".ident -> .metafiles",
     (
         "supervisor/model/lifecycle/state.py",
