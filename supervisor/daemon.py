@@ -50,6 +50,7 @@ from supervisor.cluster.rollout.driver import RolloutDriver
 from supervisor.cluster.rollout.observed import ObservedRollouts
 from supervisor.cluster.rollout.proposer import Proposer
 from supervisor.features.events.recorder import Recorder
+from supervisor.features.firewall.driver import Firewall
 from supervisor.features.habitat import state_import
 from supervisor.gossip.keys.keyring import ring_id
 from supervisor.gossip.records.disk_store import RingStore, SavedState
@@ -81,7 +82,6 @@ from supervisor.ring.remote_commands.control import SHUTDOWN_GRACE_S, RemoteCont
 from supervisor.service import manager, takeover
 from supervisor.service.depot.depot_access import Depots
 from supervisor.service.error_isolation import ErrorBoundary, LoopErrorBoundary
-from supervisor.service.firewall.driver import Firewall
 from supervisor.service.host import HostResources, HostState
 from supervisor.service.lifecycle_hooks.running_init_hooks import InitHookRegistry
 

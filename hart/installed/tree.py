@@ -45,7 +45,6 @@ from hart.installed.c_library import (
     require_glibc,
     require_glibcxx,
 )
-from hart.installed.database_data import select_releases_for_data
 from hart.installed.garbage import Kept, dependants
 from hart.installed.payload import unpack
 from hart.installed.pins import find_running_releases, restorable_releases, supervisor_pins
@@ -54,6 +53,7 @@ from hart.installed.rename import rename_directory
 from hart.installed.staging import Staging, new_name, prune, remove, sweep
 from hart.metafiles import Metadata
 from hart.root import DEFAULT_ROOT, Root
+from hart.runtime.database_data import select_releases_for_data
 from hart.target import Target, host_target
 from hart.version import ident_key
 from steadlib.errors import (

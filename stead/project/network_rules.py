@@ -14,7 +14,12 @@ from zlib import crc32
 from msgspec import to_builtins
 from msgspec.structs import replace
 
-from supervisor.model.private_network import Network, NetworkConfig, TunnelHost, TunnelStatus
+from supervisor.features.private_network.rules import (
+    Network,
+    NetworkConfig,
+    TunnelHost,
+    TunnelStatus,
+)
 
 # The last range is reserved for benchmarks, so it is free even if hosts route all private ranges.
 RANGES: Final = ("10.213.0.0/20", "10.157.0.0/20", "192.168.208.0/20", "198.19.240.0/20")

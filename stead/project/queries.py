@@ -13,6 +13,7 @@ from stead.project.hosts import Host, Hosts, Query
 from stead.project.tls_key_rules import list_certificate_names
 from supervisor.features.certificates.messages import ChangeCertificateHosts, ListCertificates
 from supervisor.features.notifications.message import SECRETS_GROUP
+from supervisor.features.private_network.rules import NETWORK_GROUP, NETWORK_SERVICE, STATUS_FILE
 from supervisor.features.projects.messages import CheckProject
 from supervisor.features.projects.services import WEB_SERVER
 from supervisor.model.messages.capabilities import GetCapabilities
@@ -23,7 +24,6 @@ from supervisor.model.messages.lock import GetLock
 from supervisor.model.messages.ring import GetRingStatus, ListMembers
 from supervisor.model.messages.service_status import GetStatus
 from supervisor.model.messages.supervisor import GetSupervisorStatus
-from supervisor.model.private_network import NETWORK_GROUP, NETWORK_SERVICE, STATUS_FILE
 
 PROXY_GROUP = f"{WEB_SERVER}.default"
 

@@ -14,12 +14,12 @@ from supervisor.cluster.lease.driver import Leases
 from supervisor.cluster.rollout.driver import RolloutDriver
 from supervisor.cluster.rollout.observed import ObservedRollouts
 from supervisor.cluster.rollout.proposer import Proposer
+from supervisor.features.firewall.driver import Firewall
 from supervisor.model.cloud import InstanceLifecycle
 from supervisor.model.groups.census import Census
 from supervisor.model.secrets.reader import Secrets
 from supervisor.model.spec.spec import ServiceGroup
 from supervisor.ring.remote_commands.control import RemoteControl
-from supervisor.service.firewall.driver import Firewall
 from supervisor.service.host import HostResources
 from supervisor.service.lifecycle_hooks.running_init_hooks import InitHookRegistry
 

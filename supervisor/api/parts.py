@@ -19,7 +19,6 @@ from supervisor.base.part import FunctionPart, HostPart
 from supervisor.cluster.balancers.stale_target_cleanup import StaleTargetCleaner
 from supervisor.cluster.balancers.target_health import TargetHealth
 from supervisor.cluster.lease.electors import Electors
-from supervisor.cluster.network_monitor import NetworkMonitor
 from supervisor.cluster.rollout.alarm_reader import AlarmReader
 from supervisor.cluster.rollout.channel_poller import ChannelPoller
 from supervisor.features.certificates.keeper import CertificateKeeper
@@ -35,6 +34,7 @@ from supervisor.features.notifications.notifier import Notifier
 from supervisor.features.notifications.stored_webhook import StoredWebhook
 from supervisor.features.notifications.targets import create_sender
 from supervisor.features.pipeline.release_reporter import ReleaseReporter
+from supervisor.features.private_network.monitor import NetworkMonitor
 from supervisor.features.restore.driver import RestoreDriver
 from supervisor.features.restore.recorder import HistoryRecorder
 from supervisor.features.snapshots.keeper import SnapshotKeeper

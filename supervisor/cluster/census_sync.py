@@ -22,12 +22,12 @@ from supervisor.base import clock
 from supervisor.base.condition import ChangeCondition, Debouncer
 from supervisor.base.part import HostPart
 from supervisor.cluster.lease.driver import Leases
+from supervisor.features.private_network.tunnel import NetworkCache
 from supervisor.model.groups import facts, jobs, release_hooks
 from supervisor.model.groups.census import Census, GroupMember, LeaderCache
 from supervisor.model.groups.census_cache import CensusCache
 from supervisor.model.groups.facts import encode_facts
 from supervisor.model.groups.first_sync import is_sync_complete
-from supervisor.model.groups.network_cache import NetworkCache
 from supervisor.model.storage.new_ring import consume_new_ring_marker
 from supervisor.ring import netlink
 from supervisor.ring.lock_notices import explain_hold

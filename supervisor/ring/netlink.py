@@ -21,7 +21,7 @@ from steadlib.linux.netlink import (
     parse_attributes,
     query_kernel,
 )
-from supervisor.model.private_network import INTERFACE
+from supervisor.features.private_network.rules import INTERFACE
 from supervisor.ring.addresses import InterfaceAddress, Network
 
 # Destinations for looking up the default route. They are reserved for documentation, so no host has

@@ -13,6 +13,7 @@ from hart.installed.tree import InstalledTree
 from hart.root import Root
 from supervisor.base.condition import ChangeCondition
 from supervisor.base.journal.writer import Journal
+from supervisor.features.private_network.rules import NETWORK_SERVICE, LinkFault
 from supervisor.gossip.records.records import Records
 from supervisor.holder.client.connection import HolderClient
 from supervisor.model.cloud import Clouds
@@ -20,7 +21,6 @@ from supervisor.model.groups.census import Sys
 from supervisor.model.groups.config import GroupConfigs
 from supervisor.model.groups.files import RingFiles
 from supervisor.model.lifecycle.traffic import Traffic
-from supervisor.model.private_network import NETWORK_SERVICE, LinkFault
 from supervisor.model.settings import Settings
 from supervisor.model.storage.spec_store import SpecDir
 from supervisor.model.timeline.core.own_entries import OwnEntries

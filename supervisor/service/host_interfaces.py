@@ -17,6 +17,7 @@ if TYPE_CHECKING:
     from hart.root import Root
     from supervisor.base.condition import ChangeCondition
     from supervisor.base.journal.writer import Journal
+    from supervisor.features.private_network.rules import LinkFault
     from supervisor.gossip.messages import MemberId
     from supervisor.gossip.records.records import Records
     from supervisor.holder.client.connection import HolderClient
@@ -28,7 +29,6 @@ if TYPE_CHECKING:
     from supervisor.model.groups.turns import RolloutRole
     from supervisor.model.lifecycle.traffic import Traffic
     from supervisor.model.messages.service_status import IsolationNotice
-    from supervisor.model.private_network import LinkFault
     from supervisor.model.secrets.reader import Secrets
     from supervisor.model.settings import Settings
     from supervisor.model.spec.spec import ServiceGroup, ServiceSpec

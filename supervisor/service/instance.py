@@ -25,6 +25,7 @@ from hart.installed.tree import InstalledPackage
 from steadlib.linux.leftover_processes import Program, may_keep_running
 from supervisor.base import clock
 from supervisor.compat.other_version import get_stead_version
+from supervisor.features.private_network.rules import NETWORK_SERVICE
 from supervisor.holder.client.connection import Exited
 from supervisor.holder.protocol import CauseCode
 from supervisor.model.aws_role import ROLE_VARIABLE
@@ -44,7 +45,6 @@ from supervisor.model.lifecycle.last_good import NO_GOOD_STATES
 from supervisor.model.lifecycle.release_choice import ReleaseChoice
 from supervisor.model.lifecycle.state import StateMachine
 from supervisor.model.lifecycle.traffic import Traffic
-from supervisor.model.private_network import NETWORK_SERVICE
 from supervisor.model.spec.spec import UNLOADED_REASON, ServiceSpec
 from supervisor.model.storage.record_store import RecordStore
 from supervisor.model.template_rendering.release import (
@@ -67,12 +67,12 @@ from supervisor.service.error_isolation import ErrorBoundary
 from supervisor.service.handover import Handover
 from supervisor.service.health_checks.health_monitor import ServiceMonitor
 from supervisor.service.health_checks.unhealthy_restart import UnhealthyRestarter
-from supervisor.service.interfaces import ServicePart
 from supervisor.service.jobs.job import Job
 from supervisor.service.last_failure import FailureReporter, StartLog
 from supervisor.service.lifecycle_hooks.hooks import ServiceHooks
 from supervisor.service.lifecycle_hooks.init_hook import InitHook
 from supervisor.service.lifecycle_hooks.release_hook import ReleaseHook
+from supervisor.service.part import ServicePart
 from supervisor.service.port_conflict import PortConflict
 from supervisor.service.preparation import Preparation
 from supervisor.service.published_state import PublishedState

@@ -28,13 +28,13 @@ from supervisor.model.groups.census import ServiceFailure
 from supervisor.model.lifecycle.events import ServiceState
 from supervisor.model.lifecycle.job_outcome import JobOutcome
 from supervisor.model.lifecycle.job_runs import Run, describe_exit
-from supervisor.service.interfaces import ServicePart
 from supervisor.service.logs.reader import (
     FAILED_LOG_NAME,
     TIMESTAMP_LENGTH,
     has_timestamp,
     read_last_output,
 )
+from supervisor.service.part import ServicePart
 
 if TYPE_CHECKING:
     from supervisor.service.instance import Service

@@ -15,7 +15,7 @@ from collections.abc import Iterator, Mapping
 from copy import deepcopy
 from typing import TYPE_CHECKING, Any, Final
 
-from supervisor.service.interfaces import ServicePart
+from supervisor.service.part import ServicePart
 from supervisor.service.run.port_owner_lookup import SEARCH_S, describe_listener, is_free
 
 if TYPE_CHECKING:

@@ -21,7 +21,6 @@ from typing import TYPE_CHECKING, Final
 
 from hart.ident import Ident
 from hart.image.settings import ImageSettings, read_image_settings
-from hart.installed.database_releases import find_release_for_data
 from hart.installed.tree import InstalledPackage
 from hart.runtime.file_ownership import change_owner, is_ownership_current, read_recorded_owners
 from hart.runtime.service_dir import is_directory, make_directories
@@ -46,9 +45,10 @@ from supervisor.model.template_rendering.release import (
 )
 from supervisor.model.template_rendering.secret_values import SecretsUnreadError
 from supervisor.ring import permits
+from supervisor.service.data.database_releases import find_release_for_data
 from supervisor.service.data.image import plan_start
 from supervisor.service.depot.release_check import check_release
-from supervisor.service.interfaces import ServicePart
+from supervisor.service.part import ServicePart
 
 if TYPE_CHECKING:
     from supervisor.service.instance import Service

@@ -18,7 +18,7 @@ from supervisor.model.groups.turns import HELD_STEPS, RolloutRole, TurnInputs, T
 from supervisor.model.lifecycle.events import ServiceState
 from supervisor.model.spec.spec import Strategy
 from supervisor.ring import permits
-from supervisor.service.interfaces import ServicePart
+from supervisor.service.part import ServicePart
 
 if TYPE_CHECKING:
     from supervisor.service.instance import Service

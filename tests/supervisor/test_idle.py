@@ -23,20 +23,20 @@ from steadlib.limits import HISTORY_POLL_S
 from supervisor.api.file_watch import WATCH_S
 from supervisor.base.condition import IDLE_POLL_S
 from supervisor.cluster.lease.electors import Electors
-from supervisor.cluster.network_monitor import GRACE_S
 from supervisor.cluster.rollout.alarm_reader import AlarmReader
 from supervisor.cluster.rollout.channel_poller import ChannelPoller
 from supervisor.features.certificates.keeper import CertificateKeeper
 from supervisor.features.events.recorder import Recorder
+from supervisor.features.firewall import driver
 from supervisor.features.notifications.stored_webhook import StoredWebhook
+from supervisor.features.private_network.monitor import GRACE_S
+from supervisor.features.private_network.rules import NETWORK_GROUP, NETWORK_SERVICE, STATUS_FILE
 from supervisor.features.restore.core import history
 from supervisor.features.restore.recorder import HistoryRecorder
 from supervisor.holder import sock_diag
-from supervisor.model.private_network import NETWORK_GROUP, NETWORK_SERVICE, STATUS_FILE
 from supervisor.model.spec.spec import ServiceGroup
 from supervisor.ring import netlink
 from supervisor.ring.admission.secret_permits import SecretPermits
-from supervisor.service.firewall import driver
 from tests.support.sim.fleet.commands import run
 from tests.support.sim.fleet.fleet import simulated_fleet
 from tests.support.sim.fleet.host import FleetHost

@@ -21,7 +21,7 @@ from steadlib.errors import ConfigError, ServiceError
 from steadlib.linux import procfs
 from steadlib.linux.service_user import derive_user_name, has_service_user
 from supervisor.cli.backup.this_host import build_account_commands, read_users
-from supervisor.service.firewall.table import Table, find_nft
+from supervisor.features.firewall.table import Table, find_nft
 from tests.support.supervisor.isolation import BANK, BLOG, RUN, get_owner, install_service, root
 from tests.support.supervisor.real_supervisor import STEAD, run_supervisor
 from tests.support.waiting import until

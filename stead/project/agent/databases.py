@@ -10,7 +10,6 @@ from typing import Final, Protocol
 
 from hart.ident import Ident
 from hart.image.settings import read_image_settings
-from hart.installed.database_releases import find_release_for_data
 from hart.installed.pins import ident_of, read_table
 from hart.installed.tree import InstalledPackage, InstalledTree
 from stead.project.agent.control import send
@@ -21,6 +20,7 @@ from steadlib.linux.account import Account, can_switch_user, clean_environment
 from steadlib.linux.service_user import create_service_user, resolve_service_account
 from supervisor.model.messages.service import StartService, StopService
 from supervisor.model.messages.service_status import GetStatus
+from supervisor.service.data.database_releases import find_release_for_data
 
 
 class DatabaseServer(Protocol):

@@ -38,10 +38,10 @@ from supervisor.cli.systemd.host_setup import (
     run_system_command,
 )
 from supervisor.cli.systemd.systemd_unit import find_unit_root
+from supervisor.features.firewall.table import Table
+from supervisor.features.private_network.rules import NETWORK_SERVICE
 from supervisor.model.messages.supervisor import GetSupervisorStatus
-from supervisor.model.private_network import NETWORK_SERVICE
 from supervisor.ring import netlink
-from supervisor.service.firewall.table import Table
 
 # The restore unit comes first, because it would start services.
 METADATA_UNIT: Final = "stead-metadata.service"

@@ -8,7 +8,7 @@ from pathlib import Path
 from msgspec.structs import replace
 
 from hart.ident import Ident
-from hart.installed.database_data import get_major_version
+from hart.runtime.database_data import get_major_version
 from hart.version import ident_key
 from stead.project import commit, desired_state
 from stead.project.agent_protocol.operations import GetInventory, InstallKeptRelease

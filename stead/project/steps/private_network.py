@@ -32,9 +32,7 @@ from steadlib.errors import (
     UnavailableError,
 )
 from steadlib.polling import poll_until
-from supervisor.features.projects.services import list_project_groups
-from supervisor.model.messages.service import UnloadService
-from supervisor.model.private_network import (
+from supervisor.features.private_network.rules import (
     NETWORK_GROUP,
     NETWORK_SERVICE,
     STATUS_FILE,
@@ -44,6 +42,8 @@ from supervisor.model.private_network import (
     TunnelStatus,
     describe_link,
 )
+from supervisor.features.projects.services import list_project_groups
+from supervisor.model.messages.service import UnloadService
 
 # WireGuard repeats a lost handshake after five seconds.
 HANDSHAKE_TIMEOUT_S: Final = 6.0

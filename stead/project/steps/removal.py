@@ -46,6 +46,7 @@ from steadlib.errors import (
 from steadlib.listing import summarize_names
 from steadlib.polling import poll_until
 from supervisor.features.notifications import message
+from supervisor.features.private_network.rules import NETWORK_SERVICE
 from supervisor.features.projects.record import Member, Record
 from supervisor.features.projects.services import (
     WEB_SERVER,
@@ -56,7 +57,6 @@ from supervisor.model.messages.access import ExpelMember
 from supervisor.model.messages.config import ChangeSecretReaders
 from supervisor.model.messages.ring import DepartRing, ListMembers
 from supervisor.model.messages.service import UnloadService
-from supervisor.model.private_network import NETWORK_SERVICE
 
 # The ring needs a few seconds to notice that a host is lost.
 FAILURE_DETECTION_TIMEOUT_S: Final = 30.0

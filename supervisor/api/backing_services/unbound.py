@@ -25,9 +25,9 @@ from hart.config.schema_messages import name
 from hart.config.secret_names import is_internal_secret
 from hart.config.secret_reference import references
 from hart.ident import Ident
-from hart.installed.database_data import read_release_variant
 from hart.installed.tree import InstalledPackage
 from hart.runtime.backing_services import BACKING_SERVICES, BackingService
+from hart.runtime.database_data import read_release_variant
 from hart.runtime.postgresql_variant import POSTGRESQL, Variant, read_declared_variant
 from hart.toml import loads
 from steadlib.fields import Fields

@@ -12,6 +12,7 @@ from typing import TYPE_CHECKING, Final
 
 from steadlib.http.loopback import is_loopback
 from supervisor.base import clock
+from supervisor.features.firewall.table import NO_NFT
 from supervisor.features.incidents.core.incidents import IncidentKind, Symptom
 from supervisor.features.projects.core.verdict import ACCESS_TOPIC
 from supervisor.features.projects.record import Record
@@ -20,7 +21,6 @@ from supervisor.holder import sock_diag
 from supervisor.model.groups.census import ServiceFailure
 from supervisor.model.spec.spec import ServiceGroup
 from supervisor.model.verdict import Level
-from supervisor.service.firewall.table import NO_NFT
 from supervisor.service.isolation.notices import list_isolation_gaps
 
 if TYPE_CHECKING:

@@ -24,6 +24,10 @@ from operator import is_
 from typing import NamedTuple, Protocol
 
 from steadlib.errors import InputError
+from supervisor.features.private_network.rules import (
+    NO_NETWORK,
+    PrivateNetwork,
+)
 from supervisor.gossip.change_log import ChangeLog, ChangeReader
 from supervisor.gossip.engine.core.record_exchange import has_left
 from supervisor.gossip.messages import MemberHealth, MemberId, Record
@@ -36,10 +40,6 @@ from supervisor.model.groups.census import (
     index_members,
     update_census,
     with_service_address,
-)
-from supervisor.model.private_network import (
-    NO_NETWORK,
-    PrivateNetwork,
 )
 
 HealthLookup = Callable[[MemberId], MemberHealth | None]

@@ -26,7 +26,7 @@ from supervisor.model.groups.config import (
 from supervisor.model.groups.turns import RolloutRole
 from supervisor.model.lifecycle.events import BACKOFF_STATES, Event
 from supervisor.model.spec.spec import Strategy
-from supervisor.service.interfaces import ServicePart
+from supervisor.service.part import ServicePart
 
 if TYPE_CHECKING:
     from supervisor.service.instance import Service

@@ -30,7 +30,7 @@ from supervisor.model.lifecycle.events import BACKOFF_STATES
 from supervisor.model.lifecycle.last_good import GoodState, LocalRollback, restore_spec
 from supervisor.model.lifecycle.release_choice import ReleaseChoice
 from supervisor.model.spec.spec import ServiceSpec
-from supervisor.service.interfaces import ServicePart
+from supervisor.service.part import ServicePart
 
 if TYPE_CHECKING:
     from supervisor.service.instance import Service

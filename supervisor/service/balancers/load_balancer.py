@@ -39,7 +39,7 @@ from supervisor.model.template_rendering.core.context import collect_exports
 from supervisor.model.template_rendering.hook_names import LB_IN, LB_OUT, balancer_kind
 from supervisor.service.balancers.core.stale_targets import strip_balancer_options
 from supervisor.service.balancers.registrar import Registrar
-from supervisor.service.interfaces import ServicePart
+from supervisor.service.part import ServicePart
 from supervisor.service.run.hook_runner import HookOutcome
 
 if TYPE_CHECKING:

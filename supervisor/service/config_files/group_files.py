@@ -27,7 +27,7 @@ from supervisor.model.groups.census import FileReport
 from supervisor.model.spec.spec import Strategy
 from supervisor.model.template_rendering.release import PreparedRelease
 from supervisor.service.auto_rollback.files import FileTrial
-from supervisor.service.interfaces import ServicePart
+from supervisor.service.part import ServicePart
 
 if TYPE_CHECKING:
     from supervisor.service.instance import Service

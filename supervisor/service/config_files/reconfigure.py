@@ -46,7 +46,7 @@ from supervisor.service.config_files.named_leaders import (
     find_changed_bound_leaders,
 )
 from supervisor.service.config_files.restart_delay import RestartDelay
-from supervisor.service.interfaces import ServicePart
+from supervisor.service.part import ServicePart
 
 if TYPE_CHECKING:
     from supervisor.service.instance import Service

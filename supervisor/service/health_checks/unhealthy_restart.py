@@ -10,7 +10,7 @@ from typing import TYPE_CHECKING
 from supervisor.base import clock
 from supervisor.model.groups import unhealthy_restart
 from supervisor.model.lifecycle.events import Event, ServiceEvent, ServiceHealth, ServiceState
-from supervisor.service.interfaces import ServicePart
+from supervisor.service.part import ServicePart
 
 if TYPE_CHECKING:
     from supervisor.service.instance import Service

@@ -18,7 +18,7 @@ from supervisor.model.spec.restart_backoff import get_restart_delay
 from supervisor.model.spec.spec import Topology
 from supervisor.model.template_rendering.release import hook_environment
 from supervisor.model.template_rendering.templates import GROUP_FOUNDER, LEADER_TERM
-from supervisor.service.interfaces import ServicePart
+from supervisor.service.part import ServicePart
 from supervisor.service.run import hook_runner
 
 if TYPE_CHECKING:

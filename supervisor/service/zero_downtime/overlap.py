@@ -44,7 +44,7 @@ from supervisor.model.lifecycle.overlap import (
 )
 from supervisor.model.storage.record import RunRecord
 from supervisor.model.template_rendering.release import PreparedRelease, Rendering
-from supervisor.service.interfaces import ServicePart
+from supervisor.service.part import ServicePart
 from supervisor.service.port_conflict import PORT_IN_USE
 from supervisor.service.run import connections, reuseport_filter, sockets
 from supervisor.service.run.process import KILL, TERM

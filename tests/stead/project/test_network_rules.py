@@ -9,7 +9,7 @@ from ipaddress import IPv4Address, IPv4Network
 from msgspec.structs import replace
 
 from stead.project import network_rules
-from supervisor.model.private_network import Link, NetworkConfig, TunnelStatus
+from supervisor.features.private_network.rules import Link, NetworkConfig, TunnelStatus
 
 EMPTY_CONFIG = NetworkConfig()
 

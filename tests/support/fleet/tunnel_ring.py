@@ -19,7 +19,7 @@ from hart.installed.tree import InstalledTree
 from hart.keys.cache import KeyCache, generate_ring_key
 from hart.root import Root
 from hart.toml import dumps
-from supervisor.model.private_network import NETWORK_GROUP, NETWORK_SERVICE, STATUS_FILE
+from supervisor.features.private_network.rules import NETWORK_GROUP, NETWORK_SERVICE, STATUS_FILE
 from tests.support.fleet.namespaces import Network, ip, network
 from tests.support.network_isolation import capture, entered, loopback_only
 from tests.support.release_builds import build_included

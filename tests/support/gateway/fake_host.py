@@ -29,6 +29,7 @@ from supervisor.cluster.rollout.observed import ObservedRollouts
 from supervisor.cluster.rollout.proposer import Proposer
 from supervisor.features.clouds.aws.cloud import AwsCloud
 from supervisor.features.events.recorder import Recorder
+from supervisor.features.firewall.driver import Firewall
 from supervisor.features.metrics.sampler import Sampler
 from supervisor.gossip.engine.core.node import Node
 from supervisor.gossip.keys.identity import MemberKey, announce
@@ -57,7 +58,6 @@ from supervisor.model.timeline.core.own_entries import OwnEntries
 from supervisor.ring.lock.guard import RingLock
 from supervisor.ring.member import Ring
 from supervisor.ring.remote_commands.control import RemoteControl
-from supervisor.service.firewall.driver import Firewall
 from supervisor.service.instance import Service
 from tests.support.supervisor.real_supervisor import install_package
 

@@ -53,7 +53,7 @@ import pytest
 
 from hart.runtime.private_view import find_view_obstacle
 from steadlib.linux.service_user import list_service_users
-from supervisor.service.firewall.table import find_nft
+from supervisor.features.firewall.table import find_nft
 from tests.support.network_isolation import loopback_only
 from tests.support.ports import free_port
 from tests.support.released.observe import ForkedScenario

@@ -19,9 +19,9 @@ from pathlib import Path
 from typing import Final
 
 from hart.ident import Ident
-from hart.installed.database_data import get_major_version, opens_data
 from hart.installed.tree import InstalledPackage, InstalledTree
 from hart.runtime.backing_services import BACKING_SERVICES
+from hart.runtime.database_data import get_major_version, opens_data
 from stead.project.agent import databases
 from stead.project.agent.backup_and_restore import kept_packages, sources
 from stead.project.agent.backup_and_restore.backups import (

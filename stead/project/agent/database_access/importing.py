@@ -14,8 +14,8 @@ from functools import partial
 from pathlib import Path
 from typing import Final
 
-from hart.installed.database_data import read_extensions
 from hart.runtime.backing_services import BACKING_SERVICES
+from hart.runtime.database_data import read_extensions
 from hart.runtime.postgresql_variant import POSTGRESQL
 from stead.project.agent.backup_and_restore.backups import lock_backups
 from stead.project.agent.channel import Channel

@@ -3,10 +3,9 @@
 from __future__ import annotations
 
 from hart.ident import Ident
-from hart.installed.database_data import opens_data, read_collation, read_release_variant
-from hart.installed.database_releases import find_release_for_data
 from hart.installed.tree import InstalledTree
 from hart.runtime.backing_services import BACKING_SERVICES
+from hart.runtime.database_data import opens_data, read_collation, read_release_variant
 from stead.project.agent import databases, group_state
 from stead.project.agent.channel import Channel
 from stead.project.agent.data_directory import DataDirectory
@@ -24,6 +23,7 @@ from stead.project.agent_protocol.database_operations import (
 )
 from stead.project.agent_protocol.protocol import CHUNK_SIZE
 from steadlib.errors import ConflictError
+from supervisor.service.data.database_releases import find_release_for_data
 
 
 def describe_postgresql(request: DescribePostgresql) -> PostgresqlRelease:

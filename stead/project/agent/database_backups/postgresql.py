@@ -21,7 +21,7 @@ from contextlib import AbstractContextManager, contextmanager
 from pathlib import Path
 from typing import Final
 
-from hart.installed.database_data import COLLATION_FILE, EXTENSIONS_FILE
+from hart.runtime.database_data import COLLATION_FILE, EXTENSIONS_FILE
 from stead.project.agent.database_backups.contents import (
     ColumnOrders,
     find_differences,

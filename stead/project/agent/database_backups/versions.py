@@ -6,15 +6,15 @@ import re
 from pathlib import Path
 from typing import Final
 
-from hart.installed.database_data import (
+from hart.installed.tree import InstalledPackage
+from hart.runtime.backing_services import BACKING_SERVICES
+from hart.runtime.database_data import (
     COLLATION_FILE,
     EXTENSIONS_FILE,
     REDIS_CONSENT_PREFIX,
     get_major_version,
     read_redis_version,
 )
-from hart.installed.tree import InstalledPackage
-from hart.runtime.backing_services import BACKING_SERVICES
 from stead.project.agent.database_backups import postgresql, redis
 from stead.project.agent.programs import ProgramRunner
 

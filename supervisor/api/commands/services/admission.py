@@ -22,7 +22,6 @@ from enum import StrEnum
 from typing import Final, Protocol, TypeVar
 
 from hart.ident import Ident
-from hart.installed.database_releases import find_release_for_data
 from hart.installed.pins import ident_of, read_table
 from hart.installed.tree import InstalledPackage
 from hart.runtime.hook_timeouts import update_timeouts
@@ -74,6 +73,7 @@ from supervisor.model.template_rendering.release import (
     merge_and_validate_config,
     prepare_release,
 )
+from supervisor.service.data.database_releases import find_release_for_data
 from supervisor.service.data.foreign_data import build_shared_data_error, find_foreign_data
 from supervisor.service.data.image import prepare_update
 from supervisor.service.depot.depot_access import Depots

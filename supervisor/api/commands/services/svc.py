@@ -17,7 +17,6 @@ from collections.abc import Awaitable, Callable
 from msgspec.structs import replace
 
 from hart.ident import Ident
-from hart.installed.database_releases import find_release_for_data
 from hart.installed.tree import InstalledPackage
 from hart.version import ident_key
 from steadlib.errors import (
@@ -76,6 +75,7 @@ from supervisor.model.spec.spec import DesiredState, ServiceSpec, Strategy
 from supervisor.model.template_rendering.core.context import list_members_with_self
 from supervisor.model.template_rendering.release import choose_account
 from supervisor.model.template_rendering.templates import list_joined_line_warnings
+from supervisor.service.data.database_releases import find_release_for_data
 from supervisor.service.instance import Service
 from supervisor.service.manager import reconcile_all, refuse_while_stopping
 from supervisor.service.quarantine import list_quarantines

@@ -5,10 +5,10 @@ import dataclasses
 import pytest
 from msgspec.structs import replace
 
+from supervisor.features.private_network.rules import Link, LinkFault
 from supervisor.features.projects.core import network_problems
 from supervisor.features.projects.record import Member, Record
 from supervisor.model.groups.exposure import Rejection
-from supervisor.model.private_network import Link, LinkFault
 from supervisor.model.spec.format import read_spec
 from supervisor.model.verdict import Level
 

@@ -24,7 +24,7 @@ import (
 
 const interval = 500 * time.Millisecond
 
-// status is read by supervisor/model/private_network.py.
+// status is read by supervisor/features/private_network/rules.py.
 type status struct {
 	PublicKey      string                `json:"public_key"`
 	Implementation string                `json:"implementation"`

@@ -10,18 +10,18 @@ from dataclasses import replace
 import pytest
 
 from hart.toml import dumps
-from supervisor.model.groups.census import build_census
-from supervisor.model.groups.network_cache import GROUP, NetworkCache
-from supervisor.model.lifecycle.events import ServiceState
-from supervisor.model.lifecycle.order import describe_unmet_dependency, stop_order, uses_tunnel
-from supervisor.model.private_network import (
+from supervisor.features.firewall.core.peers import PeerIndex
+from supervisor.features.private_network.rules import (
     NETWORK_SERVICE,
     Link,
     TunnelStatus,
     list_broken_links,
     read_private_network,
 )
-from supervisor.service.firewall.core.peers import PeerIndex
+from supervisor.features.private_network.tunnel import GROUP, NetworkCache
+from supervisor.model.groups.census import build_census
+from supervisor.model.lifecycle.events import ServiceState
+from supervisor.model.lifecycle.order import describe_unmet_dependency, stop_order, uses_tunnel
 from tests.support.ring.census_cache import CensusHarness, make_service_fact
 from tests.support.ring.records import ME, PEER, THIRD, config, member
 from tests.support.supervisor.start_order import make_dependency_state, make_spec

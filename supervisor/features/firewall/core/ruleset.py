@@ -23,16 +23,16 @@ from typing import Final, NamedTuple
 
 from msgspec import Struct
 
-from supervisor.model.groups.exposure import Exposure, Port
-from supervisor.model.spec.publication import ALL_PORTS, ANY_SOURCE, Publication
-from supervisor.service.firewall.core.peers import Peer
-from supervisor.service.firewall.core.ports import LocalService
-from supervisor.service.firewall.core.rejections import (
+from supervisor.features.firewall.core.peers import Peer
+from supervisor.features.firewall.core.ports import LocalService
+from supervisor.features.firewall.core.rejections import (
     INBOUND,
     METADATA,
     build_recording_rules,
     declare_sets,
 )
+from supervisor.model.groups.exposure import Exposure, Port
+from supervisor.model.spec.publication import ALL_PORTS, ANY_SOURCE, Publication
 
 METADATA_ADDRESSES: Final = ("169.254.169.254", "fd00:ec2::254")
 ALL_NETWORKS: Final = ("0.0.0.0/0", "::/0")

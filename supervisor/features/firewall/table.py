@@ -17,9 +17,9 @@ from typing import Final
 
 from hart.root import Root
 from steadlib.linux.program import run_program
+from supervisor.features.firewall.core.ruleset import Ruleset
 from supervisor.holder.sock_diag import ATTRIBUTE, DONE, DUMP, ERROR, HEADER, REQUEST, STATUS
 from supervisor.model.messages.service_status import IsolationNotice
-from supervisor.service.firewall.core.ruleset import Ruleset
 
 NETLINK_NETFILTER: Final = 12
 GET_RULE: Final = 10 << 8 | 7  # NFNL_SUBSYS_NFTABLES and NFT_MSG_GETRULE.

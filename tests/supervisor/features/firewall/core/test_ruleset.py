@@ -10,6 +10,20 @@ import pytest
 from msgspec.structs import replace
 
 from hart.ident import Ident
+from supervisor.features.firewall.core.peers import (
+    Peer,
+    PeerIndex,
+    describe_peer,
+    drop_reused_addresses,
+)
+from supervisor.features.firewall.core.ports import LocalService
+from supervisor.features.firewall.core.ruleset import (
+    Inputs,
+    build_exposure,
+    build_ruleset,
+    list_clients,
+)
+from supervisor.features.private_network.rules import NO_NETWORK
 from supervisor.gossip.messages import MemberHealth
 from supervisor.model.groups.census import (
     GroupMember,
@@ -20,22 +34,8 @@ from supervisor.model.groups.census import (
     with_service_address,
 )
 from supervisor.model.groups.exposure import TCP, UDP, Exposure, Port
-from supervisor.model.private_network import NO_NETWORK
 from supervisor.model.spec.publication import Publication
 from supervisor.model.spec.spec import ServiceGroup
-from supervisor.service.firewall.core.peers import (
-    Peer,
-    PeerIndex,
-    describe_peer,
-    drop_reused_addresses,
-)
-from supervisor.service.firewall.core.ports import LocalService
-from supervisor.service.firewall.core.ruleset import (
-    Inputs,
-    build_exposure,
-    build_ruleset,
-    list_clients,
-)
 
 DB = LocalService(name="db", group="db.default", uids=(901,), is_isolated=True, own_uid=901)
 APP = LocalService(name="app", group="app.default", uids=(902,))

@@ -7,13 +7,13 @@ list of listening sockets at one point in time.
 import pytest
 from msgspec.structs import replace
 
-from supervisor.model.groups.exposure import TCP, UDP, Port
-from supervisor.service.firewall.core.ports import (
+from supervisor.features.firewall.core.ports import (
     OTHER_PROGRAM,
     Listener,
     LocalService,
     assign_ports,
 )
+from supervisor.model.groups.exposure import TCP, UDP, Port
 
 EPHEMERAL = range(32768, 61000)
 

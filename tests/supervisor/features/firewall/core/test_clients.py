@@ -9,9 +9,9 @@ import pytest
 from msgspec.structs import replace
 
 from steadlib.wire import encode
+from supervisor.features.firewall.core.clients import CLIENTS_FACT, encode_clients, read_clients
+from supervisor.features.firewall.core.ports import LocalService
 from supervisor.gossip.messages import MemberHealth
-from supervisor.service.firewall.core.clients import CLIENTS_FACT, encode_clients, read_clients
-from supervisor.service.firewall.core.ports import LocalService
 from tests.support.ring.records import ME, PEER, fact, make_record_store
 
 APP = LocalService(name="app", group="app.default", uids=(), binds=("db.default",), is_stopped=True)

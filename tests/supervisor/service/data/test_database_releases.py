@@ -5,11 +5,11 @@ from types import SimpleNamespace
 import pytest
 
 from hart.ident import Ident
-from hart.installed.database_releases import find_release_for_data
 from hart.installed.tree import InstalledTree
 from hart.root import Root
 from stead.project.steps.backing_services import switch_release
 from steadlib.errors import ServiceError
+from supervisor.service.data.database_releases import find_release_for_data
 from tests.support.supervisor.real_supervisor import install_package
 from tests.support.supervisor.simulated_programs import Program
 from tests.support.supervisor.simulated_supervisor import simulated

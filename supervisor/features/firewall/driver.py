@@ -26,6 +26,30 @@ from steadlib.files import write_atomic
 from supervisor.base import clock
 from supervisor.base.condition import IDLE_POLL_S, ChangeWatch, seconds_until_tick
 from supervisor.base.part import HostPart
+from supervisor.features.firewall.core.clients import CLIENTS_FACT, encode_clients, read_clients
+from supervisor.features.firewall.core.peers import (
+    Peer,
+    PeerIndex,
+    drop_reused_addresses,
+    list_addresses,
+    normalize_address,
+)
+from supervisor.features.firewall.core.ports import assign_ports
+from supervisor.features.firewall.core.rejections import list_sets, parse_key
+from supervisor.features.firewall.core.ruleset import (
+    Inputs,
+    Ruleset,
+    build_exposure,
+    build_ruleset,
+    list_clients,
+)
+from supervisor.features.firewall.observation import (
+    SocketScanner,
+    describe_services,
+    is_behind_nat,
+    read_ephemeral_ports,
+)
+from supervisor.features.firewall.table import Table, report_open_ports
 from supervisor.holder import sock_diag
 from supervisor.model.groups.census import REACHABLE
 from supervisor.model.groups.exposure import FACT_ENTRIES_MAX, TCP, UDP, Exposure, Port, Rejection
@@ -33,30 +57,6 @@ from supervisor.model.groups.fact_view import read_host_fact
 from supervisor.model.groups.facts import HOST_FACT_NAME
 from supervisor.model.messages.service_status import IsolationNotice
 from supervisor.model.spec.spec import ServiceSpec
-from supervisor.service.firewall.core.clients import CLIENTS_FACT, encode_clients, read_clients
-from supervisor.service.firewall.core.peers import (
-    Peer,
-    PeerIndex,
-    drop_reused_addresses,
-    list_addresses,
-    normalize_address,
-)
-from supervisor.service.firewall.core.ports import assign_ports
-from supervisor.service.firewall.core.rejections import list_sets, parse_key
-from supervisor.service.firewall.core.ruleset import (
-    Inputs,
-    Ruleset,
-    build_exposure,
-    build_ruleset,
-    list_clients,
-)
-from supervisor.service.firewall.observation import (
-    SocketScanner,
-    describe_services,
-    is_behind_nat,
-    read_ephemeral_ports,
-)
-from supervisor.service.firewall.table import Table, report_open_ports
 from supervisor.service.host import HostResources
 from supervisor.service.host_interfaces import CensusSyncPort
 

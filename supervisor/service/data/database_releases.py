@@ -8,8 +8,8 @@ packages refuse such data by the same rules.
 from __future__ import annotations
 
 from hart.ident import Ident
-from hart.installed.database_data import SERVER_NAMES, opens_data
 from hart.installed.tree import InstalledPackage, InstalledTree
+from hart.runtime.database_data import SERVER_NAMES, opens_data
 
 
 def find_release_for_data(

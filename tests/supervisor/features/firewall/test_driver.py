@@ -20,9 +20,9 @@ import pytest
 from hart.keys.cache import KeyCache, generate_ring_key
 from hart.root import Root
 from steadlib.linux.service_user import list_service_users
+from supervisor.features.firewall.core.rejections import ENTRIES_MAX, list_sets, parse_key
+from supervisor.features.firewall.table import Table, find_nft
 from supervisor.model.groups.exposure import Rejection
-from supervisor.service.firewall.core.rejections import ENTRIES_MAX, list_sets, parse_key
-from supervisor.service.firewall.table import Table, find_nft
 from tests.support.fleet.namespaces import Network, find_namespace_obstacle, ip, network
 from tests.support.network_isolation import CLONE_NEWNET, LIBC
 from tests.support.supervisor.real_supervisor import (

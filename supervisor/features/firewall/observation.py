@@ -19,6 +19,8 @@ from hart.runtime.listen import UDP_PREFIX, parse_listen_address
 from steadlib.errors import SteadError
 from steadlib.limits import HOLDER_SERVICES_MAX
 from steadlib.linux.service_user import NOBODY
+from supervisor.features.firewall.core.peers import list_addresses, normalize_address
+from supervisor.features.firewall.core.ports import OTHER_PROGRAM, Listener, LocalService
 from supervisor.holder import sock_diag
 from supervisor.holder.client.holder_sockets import fetch_sockets
 from supervisor.model.groups.census import Sys
@@ -28,8 +30,6 @@ from supervisor.model.template_rendering.core.context import collect_exports
 from supervisor.model.template_rendering.disclosure import is_port, parse_port
 from supervisor.model.template_rendering.release import build_web_table, choose_account
 from supervisor.ring.netlink import read_network
-from supervisor.service.firewall.core.peers import list_addresses, normalize_address
-from supervisor.service.firewall.core.ports import OTHER_PROGRAM, Listener, LocalService
 from supervisor.service.host import HostResources
 from supervisor.service.instance import Service
 from supervisor.service.run.run import ServiceRun

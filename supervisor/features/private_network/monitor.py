@@ -11,8 +11,7 @@ import msgspec
 from supervisor.base import clock
 from supervisor.base.condition import ChangeWatch, sleep_until_tick
 from supervisor.base.part import HostPart
-from supervisor.gossip.messages import MemberHealth
-from supervisor.model.private_network import (
+from supervisor.features.private_network.rules import (
     NETWORK_GROUP,
     NETWORK_SERVICE,
     STATUS_FILE,
@@ -22,6 +21,7 @@ from supervisor.model.private_network import (
     describe_link,
     list_broken_links,
 )
+from supervisor.gossip.messages import MemberHealth
 from supervisor.model.storage.spec_store import get_file_stamp
 from supervisor.ring import netlink
 

@@ -6,15 +6,15 @@ from contextlib import suppress
 from typing import Final
 
 from steadlib.errors import InputError
-from supervisor.gossip.messages import Record
-from supervisor.model.groups import config
-from supervisor.model.groups.census_cache import RecordReader
-from supervisor.model.private_network import (
+from supervisor.features.private_network.rules import (
     NETWORK_GROUP,
     NO_NETWORK,
     PrivateNetwork,
     read_private_network,
 )
+from supervisor.gossip.messages import Record
+from supervisor.model.groups import config
+from supervisor.model.groups.census_cache import RecordReader
 from supervisor.model.spec.spec import ServiceGroup
 
 GROUP: Final = ServiceGroup.parse(NETWORK_GROUP)

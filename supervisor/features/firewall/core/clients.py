@@ -15,12 +15,12 @@ import msgspec
 from steadlib.errors import InputError
 from steadlib.limits import RING_FACT_MAX
 from steadlib.wire import decode, encode
+from supervisor.features.firewall.core.peers import Peer, list_addresses
+from supervisor.features.firewall.core.ports import LocalService
 from supervisor.gossip.messages import MemberHealth, Record
 from supervisor.gossip.records.records import Records
 from supervisor.model.groups.census_cache import HealthLookup
 from supervisor.model.groups.fact_view import read_group_rows
-from supervisor.service.firewall.core.peers import Peer, list_addresses
-from supervisor.service.firewall.core.ports import LocalService
 
 CLIENTS_FACT: Final = "clients"
 FACTS_CACHED: Final = 8192
