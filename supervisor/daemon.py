@@ -35,6 +35,7 @@ from steadlib.errors import SteadError
 from steadlib.files import make_dirs
 from steadlib.linux.account import can_switch_user
 from supervisor.api.commands import table
+from supervisor.api.feature_hooks import load_features
 from supervisor.api.gateway.server import Gateway, create_gateway
 from supervisor.api.host import Host
 from supervisor.api.parts import create_parts
@@ -50,7 +51,6 @@ from supervisor.cluster.rollout.driver import RolloutDriver
 from supervisor.cluster.rollout.observed import ObservedRollouts
 from supervisor.cluster.rollout.proposer import Proposer
 from supervisor.features.events.recorder import Recorder
-from supervisor.features.firewall.driver import Firewall
 from supervisor.features.habitat import state_import
 from supervisor.gossip.keys.keyring import ring_id
 from supervisor.gossip.records.disk_store import RingStore, SavedState
@@ -84,6 +84,10 @@ from supervisor.service.depot.depot_access import Depots
 from supervisor.service.error_isolation import ErrorBoundary, LoopErrorBoundary
 from supervisor.service.host import HostResources, HostState
 from supervisor.service.lifecycle_hooks.running_init_hooks import InitHookRegistry
+from supervisor.service.protection import (
+    BaseFirewall,
+    BaseTunnel,
+)
 
 SETTLE_TIMEOUT_S = 1.0  # How long to wait at startup for adopted services to update their state.
 
@@ -368,7 +372,10 @@ def _add_ring_identity(attributes: Sys, ring: Ring) -> Sys:
 def make_host(resources: HostResources) -> Host:
     """Build each component from the resources and the components before it."""
     ring, journal = resources.ring, resources.journal
-    sync = CensusSync(resources)
+    tunnels = (feature.create_tunnel(resources) for feature in load_features())
+    tunnel = next(filter(None, tunnels), BaseTunnel(resources.records))
+    sync = CensusSync(resources, tunnel)
+    firewalls = (feature.create_firewall(resources, sync) for feature in load_features())
     rollouts = ObservedRollouts(resources, sync.leases)
     proposer = Proposer(resources, sync, rollouts)
     lifecycle = create_lifecycle(resources, sync, rollouts)
@@ -377,7 +384,8 @@ def make_host(resources: HostResources) -> Host:
         secrets=create_secrets(resources),
         init_hooks=InitHookRegistry(resources.holder, resources.specs, resources.tasks),
         sync=sync,
-        firewall=Firewall(resources, sync),
+        firewall=next(filter(None, firewalls), BaseFirewall(lambda: sync.census)),
+        tunnel=tunnel,
         leases=sync.leases,
         rollouts=rollouts,
         proposer=proposer,

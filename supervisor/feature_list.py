@@ -14,6 +14,8 @@ from typing import Final
 # The background parts start in this order and stop in reverse, so logs are shipped first.
 FEATURES: Final[tuple[str, ...]] = (
     "clouds",
+    "firewall",
+    "private_network",
     "restore",
     "doctor",
     "drift",

@@ -1,4 +1,8 @@
-"""Read which version of a database server has written a service's data."""
+"""Read which version of a database server has written a service's data.
+
+The package layer needs this, because every automatic removal, including the builder's, must keep
+the release that opens existing data.
+"""
 
 from __future__ import annotations
 

@@ -10,8 +10,8 @@ from collections.abc import Iterable, Iterator
 from typing import Any, Final, NamedTuple
 
 from supervisor.base.control.messages import Request
-from supervisor.features.private_network.rules import NETWORK_SERVICE
 from supervisor.features.projects.services import BACKUP_PACKAGE, WEB_SERVER
+from supervisor.model.groups.network import NETWORK_SERVICE
 from supervisor.model.messages.service import LoadOptions, LoadService, StartService, UnloadService
 from supervisor.model.messages.service_status import ServiceRow
 

@@ -13,9 +13,10 @@ from stead.project.hosts import Host, Hosts, Query
 from stead.project.tls_key_rules import list_certificate_names
 from supervisor.features.certificates.messages import ChangeCertificateHosts, ListCertificates
 from supervisor.features.notifications.message import SECRETS_GROUP
-from supervisor.features.private_network.rules import NETWORK_GROUP, NETWORK_SERVICE, STATUS_FILE
+from supervisor.features.private_network.rules import STATUS_FILE
 from supervisor.features.projects.messages import CheckProject
 from supervisor.features.projects.services import WEB_SERVER
+from supervisor.model.groups.network import NETWORK_GROUP, NETWORK_SERVICE
 from supervisor.model.messages.capabilities import GetCapabilities
 from supervisor.model.messages.config import ChangeSecretReaders
 from supervisor.model.messages.deploy import GetRollout

@@ -14,7 +14,6 @@ from supervisor.cluster.lease.driver import Leases
 from supervisor.cluster.rollout.driver import RolloutDriver
 from supervisor.cluster.rollout.observed import ObservedRollouts
 from supervisor.cluster.rollout.proposer import Proposer
-from supervisor.features.firewall.driver import Firewall
 from supervisor.model.cloud import InstanceLifecycle
 from supervisor.model.groups.census import Census
 from supervisor.model.secrets.reader import Secrets
@@ -22,6 +21,10 @@ from supervisor.model.spec.spec import ServiceGroup
 from supervisor.ring.remote_commands.control import RemoteControl
 from supervisor.service.host import HostResources
 from supervisor.service.lifecycle_hooks.running_init_hooks import InitHookRegistry
+from supervisor.service.protection import (
+    BaseFirewall,
+    BaseTunnel,
+)
 
 
 @dataclass(kw_only=True)
@@ -35,7 +38,8 @@ class Host(HostResources):
     secrets: Secrets  # Reads the secrets that configurations refer to.
     init_hooks: InitHookRegistry  # Tracks the init hooks that are running.
     sync: CensusSync  # Publishes the local services to the ring, and builds the census.
-    firewall: Firewall  # Closes the ports of isolated services.
+    firewall: BaseFirewall  # Closes the ports of isolated services.
+    tunnel: BaseTunnel  # Provides the addresses of the private network.
     leases: Leases  # Runs the leader elections.
     rollouts: ObservedRollouts  # The groups' rollouts, as this host sees them.
     proposer: Proposer  # Starts and revises rollouts.

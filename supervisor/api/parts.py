@@ -34,7 +34,6 @@ from supervisor.features.notifications.notifier import Notifier
 from supervisor.features.notifications.stored_webhook import StoredWebhook
 from supervisor.features.notifications.targets import create_sender
 from supervisor.features.pipeline.release_reporter import ReleaseReporter
-from supervisor.features.private_network.monitor import NetworkMonitor
 from supervisor.features.restore.driver import RestoreDriver
 from supervisor.features.restore.recorder import HistoryRecorder
 from supervisor.features.snapshots.keeper import SnapshotKeeper
@@ -77,7 +76,6 @@ def create_parts(host: Host, gateway: Gateway | None) -> Iterator[HostPart]:
     yield RestoreDriver(host)
     yield Electors(host, host.leases)
     yield DriftRepair(host)
-    yield NetworkMonitor(host)
     stale_target_cleaner = StaleTargetCleaner(host)
     yield stale_target_cleaner
     yield TargetHealth(host, stale_target_cleaner)

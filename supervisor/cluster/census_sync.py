@@ -12,7 +12,6 @@ from __future__ import annotations
 import asyncio
 from collections.abc import Awaitable, Callable
 from contextlib import suppress
-from ipaddress import IPv4Network
 from typing import TYPE_CHECKING, Final
 
 from steadlib.about import build
@@ -22,15 +21,16 @@ from supervisor.base import clock
 from supervisor.base.condition import ChangeCondition, Debouncer
 from supervisor.base.part import HostPart
 from supervisor.cluster.lease.driver import Leases
-from supervisor.features.private_network.tunnel import NetworkCache
 from supervisor.model.groups import facts, jobs, release_hooks
 from supervisor.model.groups.census import Census, GroupMember, LeaderCache
 from supervisor.model.groups.census_cache import CensusCache
 from supervisor.model.groups.facts import encode_facts
 from supervisor.model.groups.first_sync import is_sync_complete
 from supervisor.model.storage.new_ring import consume_new_ring_marker
-from supervisor.ring import netlink
 from supervisor.ring.lock_notices import explain_hold
+from supervisor.service.protection import (
+    BaseTunnel,
+)
 
 if TYPE_CHECKING:
     from supervisor.service.host import HostResources
@@ -57,7 +57,7 @@ class CensusSync(HostPart):
 
     name = "initial sync"
 
-    def __init__(self, host: HostResources) -> None:
+    def __init__(self, host: HostResources, tunnel: BaseTunnel) -> None:
         self._host = host
         self.is_initial_sync_complete = False
         self._found_ring = False  # Also set when the wait for the ring times out.
@@ -76,8 +76,7 @@ class CensusSync(HostPart):
         self._publish_pending = False
         self._import_documents: Callable[[], Awaitable[None]] | None = None
         self._cache = CensusCache()
-        self._network_cache = NetworkCache()
-        self._tunnel_range: IPv4Network | None = None
+        self._tunnel = tunnel
         self._leader_cache = LeaderCache()
         self._render_census: Census | None = None
         # The census and the leases depend on each other, because the census lists the leaders and
@@ -91,9 +90,6 @@ class CensusSync(HostPart):
         """The census of all known members. The same object is returned until it changes."""
         ring = self._host.ring
         this_member = bytes.fromhex(self._host.sys.member_id)
-        network = self._network_cache.refresh(self._host.records, self._host.sys.member_id)
-        if network.range != self._tunnel_range:
-            self._replace_guard_route(network.range)
         census = self._cache.refresh(
             self._own_members,
             this_member,
@@ -101,18 +97,9 @@ class CensusSync(HostPart):
             ring.get_member_health,
             ring.members.changes,
             ring.lock.membership if ring.lock.is_locked else None,
-            network=network,
+            network=self._tunnel.read_network(),
         )
         return self._leader_cache.with_leaders(census, self.leases.leaders)
-
-    def _replace_guard_route(self, tunnel_range: IPv4Network | None) -> None:
-        """Keep packets for a range inside the tunnel, before any service learns its addresses."""
-        previous_range, self._tunnel_range = self._tunnel_range, tunnel_range
-        with suppress(OSError):  # NetworkMonitor tries again, and reports a failure.
-            if previous_range is not None:
-                netlink.remove_private_network()
-            if tunnel_range is not None:
-                netlink.add_guard_route(tunnel_range)
 
     @property
     def render_census(self) -> Census:

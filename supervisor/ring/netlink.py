@@ -1,6 +1,6 @@
 """Query the kernel for this host's addresses and default routes through rtnetlink(7).
 
-This module also adds and removes the guard route of the private network. It sends no packets.
+This module sends no packets.
 """
 
 from __future__ import annotations
@@ -8,20 +8,16 @@ from __future__ import annotations
 import socket
 import struct
 from collections.abc import Iterator
-from contextlib import suppress
-from ipaddress import IPv4Network
 from typing import Final
 
 from steadlib.linux.netlink import (
-    CREATE_EXCLUSIVE,
     DUMP,
     REQUEST,
-    change_kernel,
     pack_attributes,
     parse_attributes,
     query_kernel,
 )
-from supervisor.features.private_network.rules import INTERFACE
+from supervisor.model.groups.network import INTERFACE
 from supervisor.ring.addresses import InterfaceAddress, Network
 
 # Destinations for looking up the default route. They are reserved for documentation, so no host has
@@ -29,35 +25,26 @@ from supervisor.ring.addresses import InterfaceAddress, Network
 _PROBE_DESTINATIONS: Final = {socket.AF_INET: "192.0.2.1", socket.AF_INET6: "2001:db8::1"}
 _ADDRESS = struct.Struct("=BBBBI")  # Family, prefix length, flags, scope and interface.
 # Family, destination length, source length, TOS, table, protocol, scope, type and flags.
-_ROUTE = struct.Struct("=BBBBBBBBI")
-_LINK = struct.Struct("=BxHiII")  # Family, type, index, flags and changed flags.
+ROUTE = struct.Struct("=BBBBBBBBI")
 _NUMBER = struct.Struct("=I")
 
 # Message types (RTM_*).
 _GET_ADDRESSES = 22
 _NEW_ADDRESS = 20
-_GET_ROUTE = 26
-_NEW_ROUTE = 24
-_DELETE_ROUTE = 25
-_DELETE_LINK = 17
+GET_ROUTE = 26
+NEW_ROUTE = 24
 # Attribute types of addresses and routes.
 _IFA_ADDRESS = 1
 _IFA_LOCAL = 2
 _IFA_LABEL = 3
 _IFA_FLAGS = 8
-_RTA_DST = 1
+RTA_DST = 1
 _RTA_OIF = 4
-_RTA_PRIORITY = 6
 _RTA_PREFSRC = 7
 # Address flags (IFA_F_*).
 _TEMPORARY = 0x01
 _DEPRECATED = 0x20
 _UNUSABLE = 0x08 | 0x40  # Duplicate address detection has failed or is still running.
-
-# The main table, the protocol "static", the scope "universe" and the type "unreachable".
-_GUARD_ROUTE_FIELDS = (254, 4, 0, 7)
-# This metric identifies guard routes, and ranks them below the route of the tunnel's interface.
-_GUARD_METRIC = _NUMBER.pack(9639)
 
 _DISCARD_PORT = 9
 
@@ -126,40 +113,13 @@ def _find_default_source(family: socket.AddressFamily) -> tuple[str, int] | None
     """Return the source address and interface of the default route, or None without one."""
     destination = socket.inet_pton(family, _PROBE_DESTINATIONS[family])
     prefix_bits = 8 * len(destination)
-    request = _ROUTE.pack(family, prefix_bits, 0, 0, 0, 0, 0, 0, 0) + pack_attributes(
-        {_RTA_DST: destination}
+    request = ROUTE.pack(family, prefix_bits, 0, 0, 0, 0, 0, 0, 0) + pack_attributes(
+        {RTA_DST: destination}
     )
-    for kind, body in query_kernel(_GET_ROUTE, REQUEST, request):
-        if kind == _NEW_ROUTE:
-            attributes = parse_attributes(body[_ROUTE.size :])
+    for kind, body in query_kernel(GET_ROUTE, REQUEST, request):
+        if kind == NEW_ROUTE:
+            attributes = parse_attributes(body[ROUTE.size :])
             if _RTA_PREFSRC in attributes:
                 interface = _NUMBER.unpack(attributes[_RTA_OIF])[0] if _RTA_OIF in attributes else 0
                 return socket.inet_ntop(family, attributes[_RTA_PREFSRC]), interface
     return None
-
-
-def add_guard_route(tunnel_range: IPv4Network) -> None:
-    """Make a range unreachable while the tunnel's interface is missing or down.
-
-    Its packets would otherwise follow the default route, unencrypted.
-    """
-    request = _ROUTE.pack(socket.AF_INET, tunnel_range.prefixlen, 0, 0, *_GUARD_ROUTE_FIELDS, 0)
-    request += pack_attributes(
-        {_RTA_DST: tunnel_range.network_address.packed, _RTA_PRIORITY: _GUARD_METRIC}
-    )
-    with suppress(FileExistsError):
-        change_kernel(_NEW_ROUTE, CREATE_EXCLUSIVE, request)
-
-
-def remove_private_network() -> None:
-    """Delete the tunnel's interface and the guard routes, as far as they exist."""
-    if index := {name: index for index, name in socket.if_nameindex()}.get(INTERFACE):
-        change_kernel(_DELETE_LINK, 0, _LINK.pack(socket.AF_UNSPEC, 0, index, 0, 0))
-    request = _ROUTE.pack(socket.AF_INET, 0, 0, 0, 0, 0, 0, 0, 0)
-    for kind, body in list(query_kernel(_GET_ROUTE, REQUEST | DUMP, request)):
-        if (
-            kind == _NEW_ROUTE
-            and _ROUTE.unpack_from(body)[4:8] == _GUARD_ROUTE_FIELDS
-            and parse_attributes(body[_ROUTE.size :]).get(_RTA_PRIORITY) == _GUARD_METRIC
-        ):
-            change_kernel(_DELETE_ROUTE, 0, body)

@@ -13,7 +13,6 @@ from hart.installed.tree import InstalledTree
 from hart.root import Root
 from supervisor.base.condition import ChangeCondition
 from supervisor.base.journal.writer import Journal
-from supervisor.features.private_network.rules import NETWORK_SERVICE, LinkFault
 from supervisor.gossip.records.records import Records
 from supervisor.holder.client.connection import HolderClient
 from supervisor.model.cloud import Clouds
@@ -36,8 +35,6 @@ class HostState(Struct):
     sys: Sys  # This host's name, address and version, which templates see as `sys`.
     traffic: Traffic = Traffic.ALL  # The requests that this host's services should receive.
     shutdown_reason: str = ""  # The reason why all services are being stopped, or "".
-    network_problem: str = ""  # The reason why traffic cannot pass the private network, or "".
-    link_faults: tuple[LinkFault, ...] = ()
 
 
 @dataclass(kw_only=True)
@@ -91,20 +88,6 @@ class HostResources:
     def shutdown_reason(self) -> str:
         """The reason why all services are being stopped, or an empty string."""
         return self.state.shutdown_reason
-
-    @property
-    def network_problem(self) -> str:
-        return self.state.network_problem
-
-    @property
-    def link_faults(self) -> tuple[LinkFault, ...]:
-        return self.state.link_faults
-
-    def set_network_problem(self, problem: str, faults: tuple[LinkFault, ...] = ()) -> None:
-        self.state.link_faults = faults
-        if problem and not self.state.network_problem:
-            self.journal.write("service", NETWORK_SERVICE, problem, level="warning")
-        self.state.network_problem = problem
 
     async def refresh_request_counters(self) -> None:
         """Read the response counters of this host's reverse proxies."""

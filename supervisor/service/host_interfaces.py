@@ -17,27 +17,28 @@ if TYPE_CHECKING:
     from hart.root import Root
     from supervisor.base.condition import ChangeCondition
     from supervisor.base.journal.writer import Journal
-    from supervisor.features.private_network.rules import LinkFault
     from supervisor.gossip.messages import MemberId
     from supervisor.gossip.records.records import Records
     from supervisor.holder.client.connection import HolderClient
     from supervisor.model.cloud import Clouds
     from supervisor.model.groups.census import Census, Sys
     from supervisor.model.groups.config import GroupConfigs
-    from supervisor.model.groups.exposure import Exposure, Rejection
     from supervisor.model.groups.files import RingFiles
     from supervisor.model.groups.turns import RolloutRole
     from supervisor.model.lifecycle.traffic import Traffic
-    from supervisor.model.messages.service_status import IsolationNotice
     from supervisor.model.secrets.reader import Secrets
     from supervisor.model.settings import Settings
-    from supervisor.model.spec.spec import ServiceGroup, ServiceSpec
+    from supervisor.model.spec.spec import ServiceGroup
     from supervisor.model.storage.spec_store import SpecDir
     from supervisor.model.timeline.core.own_entries import OwnEntries
     from supervisor.ring.member import Ring
     from supervisor.service.depot.depot_access import Depots
     from supervisor.service.instance import Service
     from supervisor.service.lifecycle_hooks.running_init_hooks import InitHookRegistry
+    from supervisor.service.protection import (
+        BaseFirewall,
+        BaseTunnel,
+    )
     from supervisor.service.request_counters import RequestCounters
 
 
@@ -103,18 +104,6 @@ class CensusSyncPort(Protocol):
     async def wait_for_initial_sync(self, timeout_s: float) -> None: ...
 
 
-class FirewallPort(Protocol):
-    """The component that closes the ports of isolated services. See `Firewall`."""
-
-    @property
-    def problem(self) -> IsolationNotice | None: ...
-    def list_rejections(self, name: str) -> list[Rejection]: ...
-
-    def get_exposure(self, name: str) -> Exposure | None: ...
-    def list_notices(self, spec: ServiceSpec) -> list[IsolationNotice]: ...
-    async def prepare_start(self) -> None: ...
-
-
 class HostPort(Protocol):
     """The interface that the host offers to its components.
 
@@ -153,6 +142,8 @@ class HostPort(Protocol):
     request_counters: RequestCounters
     rollout_wakeup: asyncio.Event
     ring: Ring
+    firewall: BaseFirewall
+    tunnel: BaseTunnel
 
     @property
     def root(self) -> Root: ...
@@ -162,8 +153,6 @@ class HostPort(Protocol):
     def traffic(self) -> Traffic: ...
     @property
     def shutdown_reason(self) -> str: ...
-    @property
-    def network_problem(self) -> str: ...
     @property
     def secrets(self) -> Secrets: ...
     @property
@@ -178,12 +167,7 @@ class HostPort(Protocol):
     def census(self) -> Census: ...
     @property
     def sync(self) -> CensusSyncPort: ...
-    @property
-    def firewall(self) -> FirewallPort: ...
     def stop_services(self, reason: str) -> None: ...
     def set_unhealthy_targets(self, targets: frozenset[tuple[str, str]]) -> bool: ...
     def set_spec_errors(self, errors: dict[str, str]) -> None: ...
     async def refresh_request_counters(self) -> None: ...
-    @property
-    def link_faults(self) -> tuple[LinkFault, ...]: ...
-    def set_network_problem(self, problem: str, faults: tuple[LinkFault, ...] = ()) -> None: ...

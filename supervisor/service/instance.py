@@ -25,11 +25,11 @@ from hart.installed.tree import InstalledPackage
 from steadlib.linux.leftover_processes import Program, may_keep_running
 from supervisor.base import clock
 from supervisor.compat.other_version import get_stead_version
-from supervisor.features.private_network.rules import NETWORK_SERVICE
 from supervisor.holder.client.connection import Exited
 from supervisor.holder.protocol import CauseCode
 from supervisor.model.aws_role import ROLE_VARIABLE
 from supervisor.model.groups.census import Census
+from supervisor.model.groups.network import NETWORK_SERVICE
 from supervisor.model.lifecycle import order
 from supervisor.model.lifecycle.events import (
     BACKOFF_STATES,

@@ -15,7 +15,7 @@ from hart.runtime.resource_limits import DEFAULTS, format_amount
 from steadlib.compat import legacy_text
 from supervisor.base import clock
 from supervisor.base.text import quote_log_lines
-from supervisor.features.private_network.rules import NETWORK_SERVICE
+from supervisor.model.groups.network import NETWORK_SERVICE
 from supervisor.model.lifecycle import release_choice
 from supervisor.model.lifecycle.events import BACKOFF_STATES, ServiceHealth, ServiceState
 from supervisor.model.lifecycle.overlap import STATE_DESCRIPTIONS
@@ -184,6 +184,7 @@ def list_unenforced_settings(service: Service) -> list[str]:
         warnings.append(service.role.unenforced_reason)
     if not service.spec.isolate:  # An isolated service has these in `describe_isolation`.
         warnings += map(str, service.host.firewall.list_notices(service.spec))
+    warnings += map(str, service.host.tunnel.list_notices())
     return list(dict.fromkeys(warnings))
 
 
@@ -306,7 +307,7 @@ def list_problems(service: Service) -> list[str]:
         service.records.write_error,
         service.error_boundary.recent_error,
         publish_error,
-        service.host.network_problem if service.name == NETWORK_SERVICE else "",
+        service.host.tunnel.problem if service.name == NETWORK_SERVICE else "",
     )
     return [problem for problem in problems if problem]
 

@@ -29,13 +29,14 @@ from supervisor.features.certificates.keeper import CertificateKeeper
 from supervisor.features.events.recorder import Recorder
 from supervisor.features.firewall import driver
 from supervisor.features.notifications.stored_webhook import StoredWebhook
+from supervisor.features.private_network import routes
 from supervisor.features.private_network.monitor import GRACE_S
-from supervisor.features.private_network.rules import NETWORK_GROUP, NETWORK_SERVICE, STATUS_FILE
+from supervisor.features.private_network.rules import STATUS_FILE
 from supervisor.features.restore.core import history
 from supervisor.features.restore.recorder import HistoryRecorder
 from supervisor.holder import sock_diag
+from supervisor.model.groups.network import NETWORK_GROUP, NETWORK_SERVICE
 from supervisor.model.spec.spec import ServiceGroup
-from supervisor.ring import netlink
 from supervisor.ring.admission.secret_permits import SecretPermits
 from tests.support.sim.fleet.commands import run
 from tests.support.sim.fleet.fleet import simulated_fleet
@@ -199,8 +200,8 @@ class FakeKernel:
                 "iter_sockets",
                 lambda kind, _: self.sockets.get(kind, []),
             ),
-            (netlink, "add_guard_route", self.add_guard_route),
-            (netlink, "remove_private_network", Mock()),
+            (routes, "add_guard_route", self.add_guard_route),
+            (routes, "remove_private_network", Mock()),
         ):
             monkeypatch.setattr(target, name, value)
 
@@ -279,9 +280,9 @@ def test_idle_project_host_reacts_to_kernel_changes_within_a_second(
         # A tunnel error is reported after the grace period, and cleared within a second.
         write_tunnel_status(host, "broken")
         host.wait(GRACE_S - 2)
-        assert not host.internals.network_problem
+        assert not host.internals.tunnel.problem
         host.wait(3.1)
-        assert host.internals.network_problem == "broken"
+        assert host.internals.tunnel.problem == "broken"
         write_tunnel_status(host)
         host.wait(1.1)
-        assert not host.internals.network_problem
+        assert not host.internals.tunnel.problem

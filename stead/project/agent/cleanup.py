@@ -20,12 +20,13 @@ from stead.project.agent_protocol.operations import DeleteSecrets, PurgeProject,
 from stead.project.agent_protocol.protocol import PROJECTS_DIR
 from steadlib.errors import ConflictError
 from supervisor.cli.systemd.host_setup import SYSTEM
-from supervisor.features.private_network.rules import NETWORK_SERVICE, STATUS_FILE
+from supervisor.features.private_network.rules import STATUS_FILE
 from supervisor.features.projects.services import (
     WEB_SERVER,
     get_archiver_name,
     list_possible_services,
 )
+from supervisor.model.groups.network import NETWORK_SERVICE
 
 # Everything else in a service's directory can contain its secrets.
 KEPT_DIRECTORIES: Final = ("data", "logs")

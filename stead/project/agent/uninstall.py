@@ -39,9 +39,9 @@ from supervisor.cli.systemd.host_setup import (
 )
 from supervisor.cli.systemd.systemd_unit import find_unit_root
 from supervisor.features.firewall.table import Table
-from supervisor.features.private_network.rules import NETWORK_SERVICE
+from supervisor.features.private_network import routes
+from supervisor.model.groups.network import NETWORK_SERVICE
 from supervisor.model.messages.supervisor import GetSupervisorStatus
-from supervisor.ring import netlink
 
 # The restore unit comes first, because it would start services.
 METADATA_UNIT: Final = "stead-metadata.service"
@@ -227,7 +227,7 @@ def remove_stead(installation: Installation, *, purge: bool) -> list[str]:
         )
     if root.service(NETWORK_SERVICE).exists():
         with suppress(OSError):  # The next reboot removes the interface and the route as well.
-            netlink.remove_private_network()
+            routes.remove_private_network()
     remaining = delete(*units, system.needrestart)
     run_program(["systemctl", "daemon-reload"])
     if purge:

@@ -29,7 +29,7 @@ from steadlib.errors import FormatError, NotFoundError
 from steadlib.fields import Fields
 from steadlib.schedules import schedule
 from steadlib.spelling import did_you_mean
-from supervisor.features.private_network.rules import NETWORK_SERVICE
+from supervisor.model.groups.network import NETWORK_SERVICE
 from supervisor.model.groups.web_table import parse_domain
 from supervisor.model.lock.operator_list import NEVER_LOCKED, OperatorList
 from supervisor.model.lock.operators_file import parse_operators

@@ -25,7 +25,6 @@ from stead.project.steps import (
 from supervisor.base import clock
 from supervisor.base.domain_names import can_be_certified
 from supervisor.features.certificates.messages import CertificateRow
-from supervisor.features.private_network.rules import NETWORK_SERVICE
 from supervisor.features.projects.backup_state import BackupState
 from supervisor.features.projects.checks import (
     Check,
@@ -41,6 +40,7 @@ from supervisor.features.projects.services import (
     is_service_healthy,
     select_project_services,
 )
+from supervisor.model.groups.network import NETWORK_SERVICE
 from supervisor.model.verdict import Level, is_serving, judge_main_process, label_state
 
 # This machine examines these itself, because it knows stead.toml and older hosts report nothing.

@@ -20,9 +20,9 @@ from stead.project.hosts import Host, Hosts
 from stead.project.steps import removal, ring
 from steadlib.cli.console import say
 from steadlib.errors import NotFoundError, SteadError, UnavailableError
-from supervisor.features.private_network.rules import NETWORK_SERVICE
 from supervisor.features.projects.record import Record
 from supervisor.features.projects.services import WEB_SERVER, select_project_services
+from supervisor.model.groups.network import NETWORK_SERVICE
 from supervisor.model.messages.ring import DepartRing
 from supervisor.model.messages.service import UnloadService
 

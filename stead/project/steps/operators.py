@@ -16,8 +16,8 @@ from stead.project.steps.authority import PROXY_GROUP
 from steadlib.cli.console import say, warn
 from steadlib.errors import ConflictError, DeniedError, NotFoundError, SteadError, UnavailableError
 from supervisor.base.control.messages import OperatorRole
-from supervisor.features.private_network.rules import NETWORK_GROUP
 from supervisor.features.projects.record import Deployment
+from supervisor.model.groups.network import NETWORK_GROUP
 from supervisor.model.lock.operator_list import OperatorList, matches_any
 from supervisor.model.lock.operators_file import resolve_open_groups
 from supervisor.model.lock.ssh_keys import compute_fingerprint

@@ -33,8 +33,6 @@ from steadlib.errors import (
 )
 from steadlib.polling import poll_until
 from supervisor.features.private_network.rules import (
-    NETWORK_GROUP,
-    NETWORK_SERVICE,
     STATUS_FILE,
     Link,
     Network,
@@ -43,6 +41,7 @@ from supervisor.features.private_network.rules import (
     describe_link,
 )
 from supervisor.features.projects.services import list_project_groups
+from supervisor.model.groups.network import NETWORK_GROUP, NETWORK_SERVICE
 from supervisor.model.messages.service import UnloadService
 
 # WireGuard repeats a lost handshake after five seconds.

@@ -46,13 +46,13 @@ from steadlib.errors import (
 from steadlib.listing import summarize_names
 from steadlib.polling import poll_until
 from supervisor.features.notifications import message
-from supervisor.features.private_network.rules import NETWORK_SERVICE
 from supervisor.features.projects.record import Member, Record
 from supervisor.features.projects.services import (
     WEB_SERVER,
     list_project_groups,
     select_project_services,
 )
+from supervisor.model.groups.network import NETWORK_SERVICE
 from supervisor.model.messages.access import ExpelMember
 from supervisor.model.messages.config import ChangeSecretReaders
 from supervisor.model.messages.ring import DepartRing, ListMembers

@@ -75,7 +75,7 @@ class OtherCauses:
                 continue
             if await accepts_connections(member):
                 self._reached.add(str(member.group))
-            elif str(member.group) in self._reached or host.network_problem:
+            elif str(member.group) in self._reached or self._service.host.tunnel.problem:
                 return True
             elif has_new_errors and str(member.group) not in self._doubted:
                 self._doubted.add(str(member.group))

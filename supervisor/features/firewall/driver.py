@@ -25,7 +25,6 @@ from steadlib.errors import SteadError
 from steadlib.files import write_atomic
 from supervisor.base import clock
 from supervisor.base.condition import IDLE_POLL_S, ChangeWatch, seconds_until_tick
-from supervisor.base.part import HostPart
 from supervisor.features.firewall.core.clients import CLIENTS_FACT, encode_clients, read_clients
 from supervisor.features.firewall.core.peers import (
     Peer,
@@ -59,6 +58,10 @@ from supervisor.model.messages.service_status import IsolationNotice
 from supervisor.model.spec.spec import ServiceSpec
 from supervisor.service.host import HostResources
 from supervisor.service.host_interfaces import CensusSyncPort
+from supervisor.service.protection import (
+    UNFILTERED_USERS,
+    BaseFirewall,
+)
 
 CHECK_PERIOD_S: Final = 1.0  # The longest time for which a new port or a flushed table is open.
 UPDATE_PAUSE_S: Final = 0.1  # Changes in the census within this time share one update.
@@ -81,7 +84,6 @@ NO_UDP_DIAG: Final = IsolationNotice(
     "its undeclared UDP ports are not closed",
     "modprobe udp_diag",
 )
-UNFILTERED_USERS: Final = "the isolated services that it uses may be open to all users of this host"
 UNPUBLISHED_BALANCER: Final = IsolationNotice(
     "none of its ports is published",
     "its load balancer cannot reach it",
@@ -96,12 +98,11 @@ class StoredState(msgspec.Struct):
     last_owners: list[tuple[Port, str]]
 
 
-class Firewall(HostPart):
+class Firewall(BaseFirewall):
     """The component that closes the ports of isolated services."""
 
-    name = "firewall"
-
     def __init__(self, host: HostResources, sync: CensusSyncPort) -> None:
+        super().__init__(lambda: sync.census)
         self._host, self._sync = host, sync
         self._table = Table(host.root)
         self._scanner = SocketScanner(host)
@@ -132,15 +133,12 @@ class Firewall(HostPart):
 
     @property
     def problem(self) -> IsolationNotice | None:
-        """The reason why the kernel does not have the desired rules, if it does not."""
         return self._problem
 
     def hide_gateway(self, get_address: Callable[[], tuple[str, int]]) -> None:
-        """Keep isolated services away from an HTTP gateway that needs no authentication."""
         self._get_gateway_address = get_address
 
     def get_exposure(self, name: str) -> Exposure | None:
-        """Return what other hosts need to know about a service's closed ports, if it has any."""
         inputs = self._inputs
         addresses = ("", "0.0.0.0", "::", *inputs.own_addresses)  # noqa: S104  Nothing binds here.
         ports = [port for port in inputs.ports.get(name, ()) if port.address in addresses]
@@ -150,7 +148,6 @@ class Firewall(HostPart):
         return build_exposure(service, ports)
 
     def list_rejections(self, name: str) -> list[Rejection]:
-        """Return the connections of an isolated service that the current rules have rejected."""
         names = [service.name for service in self._inputs.services if service.is_isolated]
         ruleset = self._ruleset
         if name not in names or ruleset is None or not self._table.contains(ruleset.version):
@@ -162,7 +159,6 @@ class Firewall(HostPart):
         )
 
     def list_notices(self, spec: ServiceSpec) -> list[IsolationNotice]:
-        """Describe the ports of a service that are open, or closed, against the user's intent."""
         if not spec.isolate:
             if self._problem and any(client.name == spec.name for client in self._clients):
                 return [IsolationNotice(self._problem.problem, UNFILTERED_USERS, self._problem.fix)]
@@ -228,7 +224,6 @@ class Firewall(HostPart):
         return self._table.contains(self._ruleset.version)
 
     async def prepare_start(self) -> None:
-        """Put the rules in place for a service whose release has just been prepared."""
         await self._update(is_starting=True)
 
     async def close(self) -> None:

@@ -20,6 +20,9 @@ from steadlib.linux.program import run_program
 from supervisor.features.firewall.core.ruleset import Ruleset
 from supervisor.holder.sock_diag import ATTRIBUTE, DONE, DUMP, ERROR, HEADER, REQUEST, STATUS
 from supervisor.model.messages.service_status import IsolationNotice
+from supervisor.service.protection import (
+    OPEN_PORTS,
+)
 
 NETLINK_NETFILTER: Final = 12
 GET_RULE: Final = 10 << 8 | 7  # NFNL_SUBSYS_NFTABLES and NFT_MSG_GETRULE.
@@ -101,7 +104,7 @@ class Table:
 
 
 def report_open_ports(problem: str, fix: str) -> IsolationNotice:
-    return IsolationNotice(problem, "the service's ports are not closed", fix)
+    return IsolationNotice(problem, OPEN_PORTS, fix)
 
 
 NO_NFT: Final = report_open_ports("`nft` is not installed", "install the package nftables")

@@ -11,19 +11,18 @@ import msgspec
 from supervisor.base import clock
 from supervisor.base.condition import ChangeWatch, sleep_until_tick
 from supervisor.base.part import HostPart
+from supervisor.features.private_network import routes
 from supervisor.features.private_network.rules import (
-    NETWORK_GROUP,
-    NETWORK_SERVICE,
     STATUS_FILE,
     LinkFault,
-    PrivateNetwork,
     TunnelStatus,
     describe_link,
     list_broken_links,
 )
+from supervisor.features.private_network.tunnel import get_tunnel
 from supervisor.gossip.messages import MemberHealth
+from supervisor.model.groups.network import NETWORK_GROUP, NETWORK_SERVICE, PrivateNetwork
 from supervisor.model.storage.spec_store import get_file_stamp
-from supervisor.ring import netlink
 
 if TYPE_CHECKING:
     from supervisor.service.host_interfaces import HostPort
@@ -40,6 +39,7 @@ class NetworkMonitor(HostPart):
 
     def __init__(self, host: HostPort) -> None:
         self._host = host
+        self._tunnel = get_tunnel(host)
         self._faults: tuple[LinkFault, ...] = ()  # The faults that have outlasted the grace period.
         self._fault_times: dict[tuple[str, bool], float] = {}  # By member ID and `is_broken`.
 
@@ -52,13 +52,13 @@ class NetworkMonitor(HostPart):
             network = host.census.network
             if network.range is None:
                 self._track_faults([])
-                host.set_network_problem("")
+                self._tunnel.set_problem("")
                 await host.sync.services_notified.wait()
                 worked_at = clock.now()
                 continue
             stamp = get_file_stamp(path)
             problem = await self._find_problem(network)
-            host.set_network_problem(
+            self._tunnel.set_problem(
                 problem if clock.now() - worked_at > GRACE_S else "", self._faults
             )
             await sleep_until_tick(INTERVAL_S)
@@ -70,7 +70,7 @@ class NetworkMonitor(HostPart):
                     and host.census.network is network
                     and get_file_stamp(path) == stamp
                 ):
-                    netlink.add_guard_route(network.range)
+                    routes.add_guard_route(network.range)
                     await sleep_until_tick(INTERVAL_S)
             worked_at = clock.now() - INTERVAL_S
 
@@ -87,7 +87,7 @@ class NetworkMonitor(HostPart):
         assert network.range is not None
         path = host.root.service(NETWORK_SERVICE) / STATUS_FILE
         try:
-            netlink.add_guard_route(network.range)
+            routes.add_guard_route(network.range)
         except OSError as error:
             return f"cannot add the route that keeps {network.range} inside the tunnel: {error}"
         try:

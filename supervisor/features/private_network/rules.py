@@ -16,13 +16,18 @@ from ipaddress import IPv4Address, IPv4Network
 from typing import Final
 
 import msgspec
-from msgspec import Struct, field
+from msgspec import Struct
 
-NETWORK_SERVICE: Final = "private-network"
-NETWORK_GROUP: Final = f"{NETWORK_SERVICE}.default"
-INTERFACE: Final = "stead0"
+from supervisor.model.groups.network import (
+    DEFAULT_PORT,
+    INTERFACE,
+    NETWORK_GROUP,
+    NETWORK_SERVICE,
+    NO_NETWORK,
+    PrivateNetwork,
+)
+
 STATUS_FILE: Final = "var/status.json"  # This path is relative to the service's directory.
-DEFAULT_PORT: Final = 9639
 
 
 class TunnelHost(Struct, frozen=True, rename="kebab"):
@@ -88,26 +93,6 @@ class TunnelStatus(Struct, frozen=True):
     routes: tuple[str, ...] = ()
     links: dict[str, Link] = {}
     has_fallbacks: bool = False  # The tunnel of 0.2.0 rejects a configuration with that key.
-
-
-class PrivateNetwork(Struct, frozen=True, kw_only=True):
-    """The private network as one host sees it. `range` is None if that host has no tunnel.
-
-    `addresses` holds the tunnel addresses of the host and its peers by member ID, and `users` the
-    hosts whose members of each group are reached at those addresses.
-    """
-
-    range: IPv4Network | None = None
-    port: int = DEFAULT_PORT
-    addresses: Mapping[str, str] = field(default_factory=dict)
-    users: Mapping[str, frozenset[str]] = field(default_factory=dict)
-
-    def get_address(self, group: str, member_id: str) -> str:
-        """Return a member's tunnel address, or "" if it is reached at its ring address."""
-        return self.addresses.get(member_id, "") if member_id in self.users.get(group, ()) else ""
-
-
-NO_NETWORK: Final = PrivateNetwork()
 
 
 def read_private_network(table: Mapping[str, object], member_id: str) -> PrivateNetwork:

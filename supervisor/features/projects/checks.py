@@ -14,11 +14,11 @@ from typing import Final
 from msgspec import Struct
 from msgspec.structs import replace
 
-from supervisor.features.private_network.rules import NETWORK_SERVICE
 from supervisor.features.projects.backup_state import BACKUP_GRACE_S, BackupState
 from supervisor.features.projects.copies import FILES, DataLoss, has_copy
 from supervisor.features.projects.record import Record
 from supervisor.features.projects.services import WEB_SERVER, get_archiver_name
+from supervisor.model.groups.network import NETWORK_SERVICE
 from supervisor.model.verdict import Level
 
 

@@ -8,6 +8,7 @@ from typing import TYPE_CHECKING
 from hart.runtime.backing_services import BACKING_SERVICES
 from supervisor.base import clock
 from supervisor.features.incidents.core.incidents import Symptom
+from supervisor.features.private_network.tunnel import get_tunnel
 from supervisor.features.projects.core.network_problems import NetworkCheck
 from supervisor.features.projects.record import Record
 
@@ -26,7 +27,7 @@ def check_network(host: HostPort, service: str, record: Record) -> Iterator[Symp
     yield from check.check_address(host.sys.ip)
     network = host.census.network
     users = network.users.get(f"{service}.default", frozenset())
-    faults = [fault for fault in host.link_faults if fault.member_id in users]
+    faults = [fault for fault in get_tunnel(host).link_faults if fault.member_id in users]
     yield from check.check_links(faults, network.port)
     for name in (service, *(f"{service}-{kind}" for kind in BACKING_SERVICES)):
         if (loaded := host.services.get(name)) is not None:

@@ -25,7 +25,6 @@ from supervisor.base import clock
 from supervisor.features.certificates.core import documents
 from supervisor.features.incidents.core.incidents import IncidentKind, Symptom, is_broken
 from supervisor.features.incidents.waits import describe_service_wait, redact_reason
-from supervisor.features.private_network.rules import NETWORK_SERVICE
 from supervisor.features.projects.backup_state import BackupState
 from supervisor.features.projects.checks import build_returned_host_check
 from supervisor.features.projects.core.verdict import RETURNED_TOPIC
@@ -36,6 +35,7 @@ from supervisor.features.projects.services import WEB_SERVER, is_service_healthy
 from supervisor.gossip.messages import MemberHealth
 from supervisor.model.groups.census import ServiceFailure
 from supervisor.model.groups.jobs import all_jobs, read_host_jobs
+from supervisor.model.groups.network import NETWORK_SERVICE
 from supervisor.model.lifecycle.events import ServiceState
 from supervisor.model.spec.spec import ServiceGroup
 from supervisor.model.verdict import is_serving

@@ -31,9 +31,9 @@ import msgspec
 from msgspec import Struct
 
 from hart.ident import Ident
-from supervisor.features.private_network.rules import NO_NETWORK, PrivateNetwork
 from supervisor.gossip.messages import MemberHealth
 from supervisor.model.groups.exposure import Exposure
+from supervisor.model.groups.network import NO_NETWORK, PrivateNetwork
 from supervisor.model.groups.web_table import WebTable
 from supervisor.model.spec.spec import Bind, ServiceGroup
 from supervisor.model.spec.update_policy import Policy

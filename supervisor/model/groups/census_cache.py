@@ -24,10 +24,6 @@ from operator import is_
 from typing import NamedTuple, Protocol
 
 from steadlib.errors import InputError
-from supervisor.features.private_network.rules import (
-    NO_NETWORK,
-    PrivateNetwork,
-)
 from supervisor.gossip.change_log import ChangeLog, ChangeReader
 from supervisor.gossip.engine.core.record_exchange import has_left
 from supervisor.gossip.messages import MemberHealth, MemberId, Record
@@ -41,6 +37,7 @@ from supervisor.model.groups.census import (
     update_census,
     with_service_address,
 )
+from supervisor.model.groups.network import NO_NETWORK, PrivateNetwork
 
 HealthLookup = Callable[[MemberId], MemberHealth | None]
 

@@ -26,7 +26,7 @@ from msgspec import Struct
 
 from hart import bundle
 from steadlib.errors import ConflictError, ServiceError
-from supervisor.features.private_network.rules import NETWORK_SERVICE, PrivateNetwork
+from supervisor.model.groups.network import NETWORK_SERVICE, PrivateNetwork
 from supervisor.model.lifecycle.events import ServiceState
 
 if TYPE_CHECKING:

@@ -16,6 +16,9 @@ import pytest
 from supervisor.base.condition import ChangeCondition
 from supervisor.cluster.census_sync import CensusSync
 from supervisor.model.groups.census import Census
+from supervisor.service.protection import (
+    BaseTunnel,
+)
 from tests.support.supervisor.manual_clock import ManualLoop, loop
 
 __all__ = ["loop"]
@@ -39,7 +42,7 @@ class SyncHarness:
             records={},
             rollout_wakeup=asyncio.Event(),
         )
-        self.sync = CensusSync(host)
+        self.sync = CensusSync(host, BaseTunnel(host.records))
         self.set_census(Census)
         service: Any = SimpleNamespace(
             published=SimpleNamespace(last_member=None, inactive_member=None),

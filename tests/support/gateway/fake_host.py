@@ -31,6 +31,7 @@ from supervisor.features.clouds.aws.cloud import AwsCloud
 from supervisor.features.events.recorder import Recorder
 from supervisor.features.firewall.driver import Firewall
 from supervisor.features.metrics.sampler import Sampler
+from supervisor.features.private_network.tunnel import Tunnel
 from supervisor.gossip.engine.core.node import Node
 from supervisor.gossip.keys.identity import MemberKey, announce
 from supervisor.gossip.keys.keyring import UDP, Keyring
@@ -113,6 +114,7 @@ class FakeHost:
         self.records = records = self.ring.node.records
         self.specs = SpecDir(self.settings.specs_dir)
         self.sync = FakeSync(self)
+        self.tunnel = Tunnel(self.host)
         self.firewall = Firewall(self.host, self.host.sync)
         self.rollout_wakeup = asyncio.Event()
         self.group_configs, self.group_files, self.leases = (

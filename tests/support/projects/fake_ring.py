@@ -19,16 +19,10 @@ from stead.project.differences import TUNNEL_PACKAGE
 from stead.project.hosts import Host, Hosts
 from stead.project.snapshot import Snapshots
 from steadlib.errors import ServiceError
-from supervisor.features.private_network.rules import (
-    NETWORK_GROUP,
-    NETWORK_SERVICE,
-    Link,
-    PrivateNetwork,
-    TunnelStatus,
-    read_private_network,
-)
+from supervisor.features.private_network.rules import Link, TunnelStatus, read_private_network
 from supervisor.features.projects.record import Member, Record
 from supervisor.gossip.keys.identity import MemberKey
+from supervisor.model.groups.network import NETWORK_GROUP, NETWORK_SERVICE, PrivateNetwork
 from supervisor.model.messages import config, service
 from supervisor.model.messages.lock import GetLock, LockStatus
 from supervisor.model.messages.service_status import GetStatus, ServiceRow

@@ -12,10 +12,10 @@ from ipaddress import IPv6Address, ip_address
 from msgspec import Struct
 from msgspec.structs import replace
 
-from supervisor.features.private_network.rules import PrivateNetwork
 from supervisor.gossip.messages import MemberHealth
 from supervisor.model.groups.census import Census, GroupMember
 from supervisor.model.groups.exposure import Exposure
+from supervisor.model.groups.network import PrivateNetwork
 
 
 class Peer(Struct, frozen=True, kw_only=True):

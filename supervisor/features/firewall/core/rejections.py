@@ -10,8 +10,8 @@ from collections.abc import Iterator
 from ipaddress import ip_address
 from typing import Final
 
-from supervisor.features.private_network.rules import INTERFACE
 from supervisor.model.groups.exposure import Rejection
+from supervisor.model.groups.network import INTERFACE
 
 # Public sources are not recorded, because port scans from the internet never cease.
 PRIVATE_SOURCES: Final = {

@@ -18,7 +18,6 @@ from supervisor.features.incidents.core.service_problems import (
     RELEASE_TOPIC,
     RESPONSES_TOPIC,
 )
-from supervisor.features.private_network.rules import NETWORK_SERVICE
 from supervisor.features.projects import checks
 from supervisor.features.projects.backup_state import BackupState
 from supervisor.features.projects.checks import Check, CheckKind, adapt_command
@@ -26,6 +25,7 @@ from supervisor.features.projects.copies import DataLoss
 from supervisor.features.projects.core.network_problems import BROKEN_TUNNEL_TOPIC
 from supervisor.features.projects.record import Record
 from supervisor.features.projects.services import WEB_SERVER, list_possible_services
+from supervisor.model.groups.network import NETWORK_SERVICE
 from supervisor.model.verdict import Level
 
 RETURNED_TOPIC: Final = "returned host"

@@ -12,7 +12,6 @@ import pytest
 from hart.toml import dumps
 from supervisor.features.firewall.core.peers import PeerIndex
 from supervisor.features.private_network.rules import (
-    NETWORK_SERVICE,
     Link,
     TunnelStatus,
     list_broken_links,
@@ -20,6 +19,7 @@ from supervisor.features.private_network.rules import (
 )
 from supervisor.features.private_network.tunnel import GROUP, NetworkCache
 from supervisor.model.groups.census import build_census
+from supervisor.model.groups.network import NETWORK_SERVICE
 from supervisor.model.lifecycle.events import ServiceState
 from supervisor.model.lifecycle.order import describe_unmet_dependency, stop_order, uses_tunnel
 from tests.support.ring.census_cache import CensusHarness, make_service_fact

@@ -23,7 +23,6 @@ from supervisor.features.firewall.core.ruleset import (
     build_ruleset,
     list_clients,
 )
-from supervisor.features.private_network.rules import NO_NETWORK
 from supervisor.gossip.messages import MemberHealth
 from supervisor.model.groups.census import (
     GroupMember,
@@ -34,6 +33,7 @@ from supervisor.model.groups.census import (
     with_service_address,
 )
 from supervisor.model.groups.exposure import TCP, UDP, Exposure, Port
+from supervisor.model.groups.network import NO_NETWORK
 from supervisor.model.spec.publication import Publication
 from supervisor.model.spec.spec import ServiceGroup
 
