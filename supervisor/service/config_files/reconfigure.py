@@ -19,6 +19,7 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Mapping
+from functools import partial
 from typing import TYPE_CHECKING, assert_never
 
 from steadlib.errors import SteadError
@@ -29,7 +30,7 @@ from supervisor.compat.other_version import (
     get_stead_version,
     is_caused_by_upgrade,
 )
-from supervisor.model.groups.census import TurnStep
+from supervisor.model.groups.census import Census, TurnStep
 from supervisor.model.lifecycle.events import UP_STATES, Event, ServiceEvent
 from supervisor.model.spec.spec import Strategy, Topology
 from supervisor.model.template_rendering.core import restart_or_reload
@@ -39,12 +40,11 @@ from supervisor.model.template_rendering.core.timing import (
     Change,
     Timing,
     choose_timing,
+    has_new_leader,
+    restore_bound_leader,
+    restore_leader,
 )
 from supervisor.model.template_rendering.release import PreparedRelease, Rendering
-from supervisor.service.config_files.named_leaders import (
-    changes_own_leader,
-    find_changed_bound_leaders,
-)
 from supervisor.service.config_files.restart_delay import RestartDelay
 from supervisor.service.part import ServicePart
 
@@ -190,7 +190,7 @@ class Reconfiguration(ServicePart):
     ) -> bool:
         """Return whether the verdict may be carried out now, and request a turn if it needs one.
 
-        `leaders` holds the changed leaders of the bound groups (see named_leaders.py).
+        `leaders` holds the changed leaders of the bound groups.
         """
         service = self._service
         change = self._describe_change(verdict.action, rendering, leaders)
@@ -431,3 +431,48 @@ class Reconfiguration(ServicePart):
             self._hook_task.cancel()
             self._hook_task = None
             self.is_hook_running = False
+
+
+def changes_own_leader(service: Service, rendering: Rendering) -> bool:
+    """Return whether the group has another leader than before, and the files depend on it.
+
+    A template can use a leader in many ways, so the files are rendered with both leaders.
+    """
+    prepared, previous = service.run.prepared, service.run.rendering
+    term = service.records.current.run.term
+    if prepared is None or previous is None:
+        return rendering.term != term
+    if not has_new_leader(previous.context["svc"], rendering.context["svc"]):
+        return rendering.term != term
+    if previous.context["svc"]["leader"] and prepared.templates.may_read("svc", "leader"):
+        return True  # The former leader may have left the census.
+    census = service.host.sync.render_census
+    former = restore_leader(census, str(service.spec.service_group), previous.context["svc"])
+    return _renders_differently(service, prepared, former)
+
+
+def find_changed_bound_leaders(
+    service: Service, prepared: PreparedRelease, rendering: Rendering
+) -> Mapping[str, str]:
+    """Map each bound group whose change of leader affects the files to its new leader, or to ""."""
+    before, after = service.records.current.run.bound_leaders, rendering.bound_leaders
+    census = service.host.sync.render_census
+    return {
+        bind.group: after[bind.name]
+        for bind in service.spec.binds
+        if bind.name in before.keys() & after.keys()
+        and before[bind.name] != after[bind.name]
+        and _renders_differently(
+            service, prepared, restore_bound_leader(census, bind.group, before[bind.name])
+        )
+    }
+
+
+def _renders_differently(service: Service, prepared: PreparedRelease, other: Census) -> bool:
+    configuration = service.configuration
+    render = partial(configuration.render_dry_run, prepared, configuration.state.document)
+    try:
+        current = render(census=service.host.sync.render_census)
+        return render(census=other).digests != current.digests
+    except SteadError:
+        return True

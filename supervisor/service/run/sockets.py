@@ -14,8 +14,10 @@ from __future__ import annotations
 
 import errno
 import socket
+import struct
+import time
 from collections import Counter
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Iterable, Iterator, Mapping, Sequence
 from contextlib import ExitStack, closing, contextmanager, suppress
 from pathlib import Path
 from typing import Final
@@ -24,13 +26,27 @@ from hart.runtime.listen import UDP_PREFIX, parse_listen_address
 from steadlib.errors import ConflictError, ServiceError, SteadError
 from supervisor.holder.client import holder_sockets
 from supervisor.service.run import reuseport_filter
-from supervisor.service.run.stop_listening import stop_listening
+from supervisor.service.run.reuseport_filter import JUMP_EQUAL, LOAD_BYTE, RETURN, attach_filter
 
 LISTEN_BACKLOG: Final = 4096  # The listen backlog. The kernel also caps it at net.core.somaxconn.
 # The maximum UDP buffer size in bytes. QUIC needs more than the kernel grants an unprivileged
 # program.
 DATAGRAM_BUFFER: Final = 8 << 20
 SO_SNDBUFFORCE, SO_RCVBUFFORCE = 32, 33
+HANDSHAKE_S: Final = 0.5  # The time that handshakes in progress get to finish.
+QUEUE_POLLS, QUEUE_POLL_S = 30, 0.1  # The limit for a server that does not accept its queue.
+SO_ATTACH_FILTER: Final = 26
+AND: Final = 0x54  # An opcode of classic BPF.
+TCP_FLAGS_OFFSET, SYN, ACK = 13, 0x02, 0x10
+DROP_SYN_FILTER: Final = (
+    (LOAD_BYTE, 0, 0, TCP_FLAGS_OFFSET),
+    (AND, 0, 0, SYN | ACK),
+    (JUMP_EQUAL, 0, 1, SYN),
+    (RETURN, 0, 0, 0),
+    (RETURN, 0, 0, 0xFFFF_FFFF),
+)
+# For a listening socket, `tcpi_unacked` in `struct tcp_info` is the length of the accept queue.
+QUEUE_LENGTH: Final = struct.Struct("24xI")
 
 
 def provide_sockets(
@@ -273,3 +289,30 @@ def _closing(sockets: Mapping[str, socket.socket]) -> Iterator[None]:
         for listener in [*sockets.values()]:
             with closing(listener):
                 pass
+
+
+def stop_listening(sockets: Iterable[socket.socket]) -> None:
+    """Refuse new TCP connections. The server's next `accept` fails. Raise OSError on failure.
+
+    Closing a listening socket resets the connections that wait in its queue, and it has no effect
+    while another process has the socket open. This function therefore first drops new SYN packets,
+    so that the queue empties. Then it shuts the socket down for all processes. A client whose SYN
+    was dropped sends it again after one second, is refused, and can try another host.
+    """
+    listeners = [
+        sock for sock in sockets if sock.getsockopt(socket.SOL_SOCKET, socket.SO_ACCEPTCONN)
+    ]
+    for listener in listeners:
+        attach_filter(listener, SO_ATTACH_FILTER, DROP_SYN_FILTER)
+    time.sleep(HANDSHAKE_S)
+    for _ in range(QUEUE_POLLS):
+        if not any(map(_count_queued_connections, listeners)):
+            break
+        time.sleep(QUEUE_POLL_S)
+    for listener in listeners:
+        listener.shutdown(socket.SHUT_RD)
+
+
+def _count_queued_connections(listener: socket.socket) -> int:
+    info = listener.getsockopt(socket.IPPROTO_TCP, socket.TCP_INFO, QUEUE_LENGTH.size)
+    return int(QUEUE_LENGTH.unpack(info)[0])

@@ -7,7 +7,7 @@ from contextlib import suppress
 
 import pytest
 
-from supervisor.service.run.stop_listening import stop_listening
+from supervisor.service.run.sockets import stop_listening
 
 pytestmark = pytest.mark.slow
 
