@@ -29,6 +29,8 @@ hart.clouds.aws -> steadlib.clouds.aws: caller_identity client cloud describe_in
     metadata request secrets
 hart.http -> steadlib.http: certificate connection library=session loopback network_error
     plain_response=session proxy session
+hart.installed -> hart.runtime: database_data
+hart.installed -> supervisor.service.data: database_releases
 hart.keys -> hart.keys: ed25519=format
 hart.runtime -> hart.runtime: needed_services=backing_services own_view=data_mount
 hart.runtime -> steadlib.linux: account child_process enter_view left_processes=leftover_processes

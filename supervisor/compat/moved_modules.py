@@ -175,6 +175,7 @@ supervisor.clouds.aws.template -> stead.aws.template: archive balancer changes d
     depot_storage endpoints fleet hosts image network roles stack user_data yaml_text
 supervisor.clouds.aws.template.terraform -> stead.aws.template.terraform: hcl kinds module
     references several=module
+supervisor.cluster -> supervisor.features.private_network: network_monitor=monitor
 supervisor.cluster.balancers -> supervisor.cluster.balancers: left_targets=stale_target_cleanup
 supervisor.cluster.certificates -> supervisor.features.certificates: account acme_order attempt
     internal_order keeper order_process pem renewal_info replacement restriction service_files
@@ -266,6 +267,8 @@ supervisor.maintenance -> supervisor.features.clouds.aws.scaling: auto_scaling r
     warm_pool
 supervisor.maintenance -> supervisor.features.doctor: doctor=rules doctor_probes package_checks
 supervisor.maintenance -> supervisor.features.drift: drift=rules drift_repair
+supervisor.model -> supervisor.features.private_network: private_network=rules
+supervisor.model.groups -> supervisor.features.private_network: network_cache=tunnel
 supervisor.model.groups -> supervisor.model.groups: secret_turn=turns
 supervisor.model.messages -> supervisor.features.certificates: certificate=messages
 supervisor.model.messages -> supervisor.features.incidents: monitoring=messages
@@ -374,7 +377,7 @@ supervisor.service -> supervisor.model.template_rendering: configured=config_sta
 supervisor.service -> supervisor.model.template_rendering.core: basis=inputs binds
     change=restart_or_reload
 supervisor.service -> supervisor.service: failed_start=last_failure host_ports=host_interfaces
-    ports=interfaces work=task
+    interfaces=part ports=part work=task
 supervisor.service -> supervisor.service.auto_rollback: config_rollback=configuration
 supervisor.service -> supervisor.service.balancers: balancer=load_balancer load_balancer
     load_balancer_hooks=load_balancer registration=load_balancer
@@ -389,10 +392,13 @@ supervisor.service -> supervisor.service.run: hook_runner probe process
 supervisor.service -> supervisor.service.zero_downtime: overlap
 supervisor.service.balancers.core -> supervisor.service.balancers.core: left_targets=stale_targets
 supervisor.service.depot -> supervisor.service.depot: depot_answers=response_cache
+supervisor.service.firewall -> supervisor.features.firewall: driver observation table
+supervisor.service.firewall.core -> supervisor.features.firewall.core: clients peers ports
+    rejections ruleset
 supervisor.service.isolation.core -> supervisor.service.isolation: refused_writes
 supervisor.service.logs -> supervisor.features.log_forwarding: forwarding journald
 supervisor.service.processes -> supervisor.service.workers: follow=sync process
-supervisor.service.run -> supervisor.service.run: gate=reuseport_filter
+supervisor.service.run -> supervisor.service.run: gate=reuseport_filter stop_listening=sockets
 supervisor.service.run -> supervisor.service.zero_downtime: memory
 supervisor.service.trial -> supervisor.service.auto_rollback: configuration files state
 supervisor.spec -> steadlib.schedules: schedule
