@@ -62,7 +62,7 @@ UNQUOTED_ESCAPES: Final = {"$": "$"}
 QUOTED_ESCAPES: Final = {"n": "\n", "r": "\r", "t": "\t", '"': '"', "\\": "\\", "$": "$", "`": "`"}
 
 
-class Problem(Enum):
+class LineProblem(Enum):
     """A reason why the parsed value of a line may differ from what its author intended."""
 
     NOT_AN_ASSIGNMENT = "is not KEY=VALUE"
@@ -87,13 +87,15 @@ class EnvFile(Struct, frozen=True):
 
     values: Mapping[str, str]
     source_text: Mapping[str, str]
-    problems: Mapping[int, Problem]
+    problems: Mapping[int, LineProblem]
 
     @property
     def invalid_lines(self) -> tuple[int, ...]:
         """The numbers of the lines that define no variable and are not comments."""
         return tuple(
-            line for line, problem in self.problems.items() if problem is Problem.NOT_AN_ASSIGNMENT
+            line
+            for line, problem in self.problems.items()
+            if problem is LineProblem.NOT_AN_ASSIGNMENT
         )
 
 
@@ -102,7 +104,7 @@ def read(text: str) -> EnvFile:
     text = normalize_newlines(text.removeprefix(BYTE_ORDER_MARK))
     values: dict[str, str] = {}
     source_text: dict[str, str] = {}
-    problems: dict[int, Problem] = {}
+    problems: dict[int, LineProblem] = {}
     expander = _Expander(values)
     start = 0
     line = 1
@@ -119,9 +121,9 @@ def read(text: str) -> EnvFile:
         elif name_match and name.isupper() and LINE_END.match(text, name_match.end()):
             # A bare word counts as a variable only if it is uppercase. Otherwise, it may be prose.
             values.setdefault(name, "")
-            problem = Problem.NO_VALUE
+            problem = LineProblem.NO_VALUE
         elif not LINE_END.match(text, position):
-            problem = Problem.NOT_AN_ASSIGNMENT
+            problem = LineProblem.NOT_AN_ASSIGNMENT
         if problem is not None:
             problems[line] = problem
         line += text.count("\n", start, end) + 1
@@ -140,7 +142,7 @@ def _skip(pattern: re.Pattern[str], text: str, position: int) -> int:
     return match.end() if match else position
 
 
-def _read_value(text: str, start: int, expander: _Expander) -> tuple[str, int, Problem | None]:
+def _read_value(text: str, start: int, expander: _Expander) -> tuple[str, int, LineProblem | None]:
     """Return the value that follows the separator, the end of its last line, and its problem."""
     position = _skip(BLANKS, text, start)
     for pattern in QUOTED:
@@ -154,13 +156,13 @@ def _read_value(text: str, start: int, expander: _Expander) -> tuple[str, int, P
     content = (unquoted[: comment.start()] if comment else unquoted).strip()
     value, problem = expander.expand(content, UNQUOTED_ESCAPES)
     if content.startswith(('"', "'", "`")):
-        problem = Problem.UNCLOSED_QUOTE
+        problem = LineProblem.UNCLOSED_QUOTE
     elif not content and comment and unquoted[comment.end() : comment.end() + 1].isalnum():
-        problem = Problem.COMMENT_OR_VALUE  # For example, `COLOR= #ff0000`.
+        problem = LineProblem.COMMENT_OR_VALUE  # For example, `COLOR= #ff0000`.
     return value, end, problem
 
 
-def _unquote(quoted: re.Match[str], expander: _Expander) -> tuple[str, Problem | None]:
+def _unquote(quoted: re.Match[str], expander: _Expander) -> tuple[str, LineProblem | None]:
     content = quoted.group(1)  # Each pattern has one group, which is named after its kind of quote.
     match quoted.lastgroup:
         case "double":
@@ -168,9 +170,9 @@ def _unquote(quoted: re.Match[str], expander: _Expander) -> tuple[str, Problem |
         case "escaped":
             return content.replace("\\'", "'"), None
         case "backtick":  # Node.js reads these as quotes, and a shell runs their content.
-            return content, Problem.COMMAND
+            return content, LineProblem.COMMAND
         case "typographic":  # A word processor has replaced the quotes, or they are text.
-            return content, Problem.TYPOGRAPHIC_QUOTES
+            return content, LineProblem.TYPOGRAPHIC_QUOTES
         case _:
             return content, None
 
@@ -182,15 +184,15 @@ class _Expander:
         self._variables = variables
         self._remaining = DOTENV_EXPANSION_MAX
 
-    def expand(self, text: str, escapes: Mapping[str, str]) -> tuple[str, Problem | None]:
+    def expand(self, text: str, escapes: Mapping[str, str]) -> tuple[str, LineProblem | None]:
         """Return the expanded text and the first problem. Unresolved references are kept."""
-        problems: list[Problem] = []
+        problems: list[LineProblem] = []
 
         def replace(match: re.Match[str]) -> str:
             if match["escape"]:
                 return escapes.get(match["escape"], match[0])
             result = self._resolve(match)
-            if isinstance(result, Problem):
+            if isinstance(result, LineProblem):
                 problems.append(result)
                 return match[0]
             return result
@@ -199,11 +201,11 @@ class _Expander:
         first_problem = problems[0] if problems else None
         return expanded, first_problem
 
-    def _resolve(self, match: re.Match[str]) -> str | Problem:
+    def _resolve(self, match: re.Match[str]) -> str | LineProblem:
         if match["command"]:
-            return Problem.COMMAND
+            return LineProblem.COMMAND
         if match["unsupported"]:
-            return Problem.UNSUPPORTED_REFERENCE
+            return LineProblem.UNSUPPORTED_REFERENCE
         value = self._variables.get(match["bare"] or match["braced"])
         # As in a shell, `-` replaces an unset variable, and `:-` also replaces an empty one.
         if match["operator"] == "-" and value is None:
@@ -211,6 +213,6 @@ class _Expander:
         if match["operator"] == ":-" and not value:
             return match["default"]
         if value is None:
-            return Problem.UNDEFINED_REFERENCE
+            return LineProblem.UNDEFINED_REFERENCE
         self._remaining -= len(value)
-        return value if self._remaining >= 0 else Problem.TOO_LARGE
+        return value if self._remaining >= 0 else LineProblem.TOO_LARGE

@@ -15,7 +15,7 @@ from msgspec.structs import replace
 
 from hart.installed.pins import read_table
 from hart.root import Root
-from stead.aws.doctor.core.findings import AwsFacts, PermissionFact, Problem
+from stead.aws.doctor.core.findings import AwsFacts, PermissionFact, ProbeProblem
 from stead.aws.doctor.core.permission_probes import (
     Access,
     HarmlessCall,
@@ -119,13 +119,13 @@ async def gather_facts(
         identity = await aws.metadata.identity()
         facts = AwsFacts(instance=identity.instance, region=identity.region)
     except SteadError as error:
-        facts = AwsFacts(metadata_problem=Problem(description=error.cause, fix=error.next))
+        facts = AwsFacts(metadata_problem=ProbeProblem(description=error.cause, fix=error.next))
     try:
         caller = await probes.call_api("sts", "GetCallerIdentity")
     except SteadError as error:
         return replace(
             facts,
-            caller_problem=Problem(description=error.cause, fix=error.next),
+            caller_problem=ProbeProblem(description=error.cause, fix=error.next),
             unresponsive_services=tuple(probes.unresponsive_services),
         )
     facts = replace(
@@ -145,9 +145,9 @@ async def gather_facts(
     )
 
 
-async def check_service_roles(aws: Aws, root: Root) -> dict[str, Problem | None]:
+async def check_service_roles(aws: Aws, root: Root) -> dict[str, ProbeProblem | None]:
     """Try to assume the role of each loaded service that has one, and discard the credentials."""
-    problems: dict[str, Problem | None] = {}
+    problems: dict[str, ProbeProblem | None] = {}
     for path in sorted((root.sup / "specs").glob("*.spec")):
         spec = read_table(path)
         if not (role := spec.get("aws_role")):
@@ -157,7 +157,7 @@ async def check_service_roles(aws: Aws, root: Root) -> dict[str, Problem | None]
         try:
             await assume_role(aws, role, build_session_name(service_group, socket.gethostname()))
         except SteadError as error:
-            problems[path.stem] = Problem(description=str(error), fix=error.next)
+            problems[path.stem] = ProbeProblem(description=str(error), fix=error.next)
         else:
             problems[path.stem] = None
     return problems

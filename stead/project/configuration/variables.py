@@ -16,7 +16,7 @@ from collections.abc import Collection, Iterator, Mapping, Sequence
 from typing import Any, Final
 
 from hart.config import dotenv
-from hart.config.dotenv import Problem
+from hart.config.dotenv import LineProblem
 from hart.config.redacted import redact_url_passwords
 from hart.config.secret_names import is_secret
 from steadlib.errors import FormatError, LimitError, UsageError
@@ -30,17 +30,21 @@ DOTTED_KEY: Final = re.compile(r"[\w-]+(?:\.[\w-]+)*", re.ASCII)
 INVALID_CHARACTERS: Final = re.compile(r"[\0\ud800-\udfff]")
 QUOTING_HINT: Final = "to use the text literally, put the value in single quotes"
 REMEDIES: Final = {
-    Problem.NOT_AN_ASSIGNMENT: "write it as KEY=VALUE, or start it with # to make it a comment",
-    Problem.NO_VALUE: "add = and the value, or remove the line",
-    Problem.UNCLOSED_QUOTE: "close the quote, or put the whole value in the other kind of quotes",
-    Problem.TYPOGRAPHIC_QUOTES: f"replace them with plain quotes; {QUOTING_HINT}",
-    Problem.COMMENT_OR_VALUE: "put the value in quotes, or add a space after the # of a comment",
-    Problem.UNDEFINED_REFERENCE: f"define that variable above the line; {QUOTING_HINT}",
-    Problem.UNSUPPORTED_REFERENCE: f"write the resulting value; {QUOTING_HINT}",
-    Problem.COMMAND: (
+    LineProblem.NOT_AN_ASSIGNMENT: "write it as KEY=VALUE, or start it with # to make it a comment",
+    LineProblem.NO_VALUE: "add = and the value, or remove the line",
+    LineProblem.UNCLOSED_QUOTE: (
+        "close the quote, or put the whole value in the other kind of quotes"
+    ),
+    LineProblem.TYPOGRAPHIC_QUOTES: f"replace them with plain quotes; {QUOTING_HINT}",
+    LineProblem.COMMENT_OR_VALUE: (
+        "put the value in quotes, or add a space after the # of a comment"
+    ),
+    LineProblem.UNDEFINED_REFERENCE: f"define that variable above the line; {QUOTING_HINT}",
+    LineProblem.UNSUPPORTED_REFERENCE: f"write the resulting value; {QUOTING_HINT}",
+    LineProblem.COMMAND: (
         f"remove the line and pipe the output of the command into `stead set KEY`; {QUOTING_HINT}"
     ),
-    Problem.TOO_LARGE: "use fewer references",
+    LineProblem.TOO_LARGE: "use fewer references",
 }
 # For example, `env.STRIPE_KEY.v1767225600000`.
 VERSIONED_NAME: Final = re.compile(r"(?P<key>.+)\.v(?P<version>\d+)")

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from hart.config.dotenv import DOTENV_EXPANSION_MAX, Problem, read
+from hart.config.dotenv import DOTENV_EXPANSION_MAX, LineProblem, read
 from steadlib.limits import TOML_MAX
 
 # Each entry maps the text of a file to the resulting value of A.
@@ -55,26 +55,26 @@ def test_invalid_lines_are_reported_by_number() -> None:
 @pytest.mark.parametrize(
     ("line", "problem"),
     [
-        ("A=$(cat key)", Problem.COMMAND),
-        ('A="prefix `cat key`"', Problem.COMMAND),
-        ("A=`cat key`", Problem.COMMAND),
-        ("A=${LATER}", Problem.UNDEFINED_REFERENCE),
-        ('A="pa$sword"', Problem.UNDEFINED_REFERENCE),
-        ("A=${KEY:?required}", Problem.UNSUPPORTED_REFERENCE),
-        ("A=${B:-${KEY}}", Problem.UNSUPPORTED_REFERENCE),
-        ('A=${B:-"two words"}', Problem.UNSUPPORTED_REFERENCE),
-        ('A="${B:-two\\nlines}"', Problem.UNSUPPORTED_REFERENCE),
-        ("A=${B:-`cat key`}", Problem.UNSUPPORTED_REFERENCE),
-        ("A=\u201cSlogan\u201d", Problem.TYPOGRAPHIC_QUOTES),
-        ("A=$$KEY", Problem.UNSUPPORTED_REFERENCE),
-        ('A="open', Problem.UNCLOSED_QUOTE),
-        ("A='one' two", Problem.UNCLOSED_QUOTE),
-        ("A = #ff0000", Problem.COMMENT_OR_VALUE),
-        ("A", Problem.NO_VALUE),
-        ("my-name=1", Problem.NOT_AN_ASSIGNMENT),
+        ("A=$(cat key)", LineProblem.COMMAND),
+        ('A="prefix `cat key`"', LineProblem.COMMAND),
+        ("A=`cat key`", LineProblem.COMMAND),
+        ("A=${LATER}", LineProblem.UNDEFINED_REFERENCE),
+        ('A="pa$sword"', LineProblem.UNDEFINED_REFERENCE),
+        ("A=${KEY:?required}", LineProblem.UNSUPPORTED_REFERENCE),
+        ("A=${B:-${KEY}}", LineProblem.UNSUPPORTED_REFERENCE),
+        ('A=${B:-"two words"}', LineProblem.UNSUPPORTED_REFERENCE),
+        ('A="${B:-two\\nlines}"', LineProblem.UNSUPPORTED_REFERENCE),
+        ("A=${B:-`cat key`}", LineProblem.UNSUPPORTED_REFERENCE),
+        ("A=\u201cSlogan\u201d", LineProblem.TYPOGRAPHIC_QUOTES),
+        ("A=$$KEY", LineProblem.UNSUPPORTED_REFERENCE),
+        ('A="open', LineProblem.UNCLOSED_QUOTE),
+        ("A='one' two", LineProblem.UNCLOSED_QUOTE),
+        ("A = #ff0000", LineProblem.COMMENT_OR_VALUE),
+        ("A", LineProblem.NO_VALUE),
+        ("my-name=1", LineProblem.NOT_AN_ASSIGNMENT),
     ],
 )
-def test_ambiguous_line_is_reported_by_number(line: str, problem: Problem) -> None:
+def test_ambiguous_line_is_reported_by_number(line: str, problem: LineProblem) -> None:
     # KEY's value spans two lines, so the line under test is line 3.
     assert read(f"KEY='$(two)\n$lines'\n{line}\nLATER=1\n").problems == {3: problem}
 
@@ -94,7 +94,7 @@ def test_a_comment_ends_at_a_carriage_return_in_a_file_with_mixed_line_ends() ->
 
 def test_references_cannot_expand_without_limit() -> None:
     file = read("A=x\n" + "A=$A$A\n" * 100)
-    assert Problem.TOO_LARGE in file.problems.values()
+    assert LineProblem.TOO_LARGE in file.problems.values()
     assert len(file.values["A"]) <= DOTENV_EXPANSION_MAX
 
 

@@ -26,7 +26,7 @@ ENDPOINT_NAMES: Final = {"cloudwatch": "monitoring", "elbv2": "elasticloadbalanc
 MAX_HOSTS_SHOWN: Final = 3  # The maximum number of hosts named in a finding.
 
 
-class Problem(Struct, frozen=True, kw_only=True):
+class ProbeProblem(Struct, frozen=True, kw_only=True):
     """A failure: `description` describes it, and `fix` tells the operator what to do."""
 
     description: str
@@ -49,12 +49,12 @@ class AwsFacts(Struct, frozen=True, kw_only=True):
     region: str = ""
     skew_s: float | None = None  # AWS time minus local time.
     instance: str = ""
-    metadata_problem: Problem | None = None
+    metadata_problem: ProbeProblem | None = None
     metadata_options: Mapping[str, Any] | None = None  # As returned by DescribeInstances.
     caller: str = ""  # The ARN of the caller's identity.
-    caller_problem: Problem | None = None
+    caller_problem: ProbeProblem | None = None
     # For each loaded service that has its own role: why the host cannot assume that role, if so.
-    service_role_problems: Mapping[str, Problem | None] = field(default_factory=dict)
+    service_role_problems: Mapping[str, ProbeProblem | None] = field(default_factory=dict)
     permissions: tuple[PermissionFact, ...] = ()
     unresponsive_services: tuple[str, ...] = ()  # The AWS services whose API did not respond.
     ring: str = ""

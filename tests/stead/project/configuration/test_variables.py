@@ -2,7 +2,7 @@
 
 import pytest
 
-from hart.config.dotenv import Problem
+from hart.config.dotenv import LineProblem
 from stead.project.configuration import variables
 from stead.project.configuration.variables import SET_VARIABLES_MAX
 from steadlib.errors import FormatError, LimitError, UsageError
@@ -98,7 +98,7 @@ def test_command_substitution_undefined_reference_and_empty_file_are_rejected(
 
 
 def test_every_dotenv_error_has_suggested_fix() -> None:
-    assert set(variables.REMEDIES) == set(Problem)
+    assert set(variables.REMEDIES) == set(LineProblem)
 
 
 @pytest.mark.parametrize("value", ["a\0b", b"\xff".decode(errors="surrogateescape")])
