@@ -11,20 +11,25 @@ from typing import Any
 
 import click
 
-from builder.cli.plan_image import apply_to_existing_plan
 from builder.cli.plan_update import update_plan
 from builder.detect.folder_plan import generate_locked_plan
-from builder.detect.image.generate import generate_image_plan, resolve_image_option
+from builder.detect.image.generate import (
+    find_build_settings,
+    generate_image_plan,
+    resolve_image_option,
+)
+from builder.detect.image.table_text import replace_source
 from builder.detect.monorepo.former_plan import FormerPlan
 from builder.detect.monorepo.plan_location import get_plan_directory
 from builder.detect.plan_text import GeneratedPlan
 from builder.plan.folder import PlanPlace, locate, read_text
 from builder.plan.model import Plan
+from builder.plan.plan_toml import read_plan
 from builder.plan.render import build_example_context, read_mock, render
 from builder.plan.template import starter
 from builder.source.scheme import FetchContext
 from builder.steps.check_command import read_toml_or_shell_plan
-from builder.steps.pin import create_lock
+from builder.steps.pin import create_lock, read_for_editing
 from hart.config.layers import merge
 from hart.ident import NAME, ORIGIN
 from hart.root import Root
@@ -393,3 +398,29 @@ def find_nearby_file(template: Path, name: str) -> Path | None:
         if (candidate / name).is_file():
             return candidate / name
     return None
+
+
+def apply_to_existing_plan(place: PlanPlace, image: str, context: FetchContext) -> None:
+    """Change the plan's image. Without `image`, only check that the plan is native."""
+    name = os.path.relpath(place.file)
+    bom, text = read_for_editing(place.file)
+    current = None if place.is_shell else read_plan(text, thing=name).image
+    if bool(current) != bool(image):
+        raise ConflictError(
+            name,
+            f"is {'an image' if current else 'a native'} plan, and the other kind of plan would "
+            "look for the service's data in other paths",
+            next="omit the option; or move the plan's files away, and migrate the data yourself",
+        )
+    if current is None:
+        return
+    chosen = resolve_image_option(image, Path.cwd(), context)
+    if chosen.source != current.source:
+        if chosen.dockerfile:
+            chosen = find_build_settings(Path.cwd(), chosen)
+        if chosen.include:
+            context.report(f"[image] include passes {', '.join(chosen.include)} to the build")
+        text = replace_source(text, chosen, thing=name)
+        read_plan(text, thing=name)
+        write_atomic(place.file, (bom + text).encode(), mode=place.file.stat().st_mode & 0o777)
+        context.report(f"changed the image in {name} to {chosen.source}; commit this file")

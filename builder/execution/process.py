@@ -11,13 +11,16 @@ limit.
 from __future__ import annotations
 
 import contextlib
+import hashlib
+import os
 import signal
+import stat
 import subprocess
 import sys
 import time
 from collections import deque
 from collections.abc import Callable, Iterator, Mapping, Sequence
-from contextlib import contextmanager
+from contextlib import contextmanager, suppress
 from pathlib import Path
 from types import FrameType
 from typing import Final
@@ -26,7 +29,6 @@ from builder.execution.orphan_reaper import reap_orphans, terminate_gracefully
 from builder.execution.sandbox.devices import restore_devices
 from builder.execution.sandbox.gate import Gate, Sandbox
 from builder.execution.sandbox.meter import Meter
-from builder.execution.short_tmpdir import shorten_tmpdir
 from builder.plan.private_content import without_credentials
 from steadlib.errors import BuildError, SteadError
 from steadlib.files import translate_os_errors
@@ -47,6 +49,8 @@ STEP_LOG_MAX: Final = 64 * MIB
 STEP_TAIL_LINES: Final = 20
 TAIL_BYTES: Final = 64 * 1024  # How much of the end of a log is read to find those lines.
 TAIL_LINE_LENGTH_MAX: Final = 500
+LENGTH_MAX: Final = 50  # Tools cope with this length, which is usual on macOS.
+LINKS_PARENT: Final = Path("/tmp")  # noqa: S108  The user's own TMPDIR can be just as long.
 
 
 class Log:
@@ -225,3 +229,34 @@ def interruptible() -> Iterator[None]:
     finally:
         for number, handler in previous.items():
             signal.signal(number, handler)
+
+
+# --- Give a command outside the sandbox a TMPDIR in which it can create Unix sockets
+#
+# A socket's path has at most 107 bytes, and a build directory can take most of them.
+
+
+def shorten_tmpdir(environ: Mapping[str, str]) -> Mapping[str, str]:
+    """Return an environment whose TMPDIR is the same directory, by a short path if possible."""
+    directory = Path(environ.get("TMPDIR", ""))
+    if len(bytes(directory)) <= LENGTH_MAX or (link := _create_link(directory.parent)) is None:
+        return environ
+    return {**environ, "TMPDIR": str(link / directory.name)}
+
+
+def _create_link(target: Path) -> Path | None:
+    """Link to a directory. The link lasts as long as it, because a step may record its path."""
+    links = LINKS_PARENT / f"stead-build-{os.geteuid()}"
+    link = links / hashlib.sha256(bytes(target)).hexdigest()[:12]
+    with suppress(OSError):
+        links.mkdir(mode=0o711, exist_ok=True)
+        status = links.lstat()
+        is_protected = status.st_uid == os.geteuid() and not status.st_mode & 0o022
+        if stat.S_ISDIR(status.st_mode) and is_protected:
+            for other in links.iterdir():
+                if not other.exists():  # Its build has finished.
+                    other.unlink(missing_ok=True)
+            with suppress(FileExistsError):
+                link.symlink_to(target)
+            return link
+    return None

@@ -7,15 +7,19 @@ reports progress.
 from __future__ import annotations
 
 import os
+import sys
 import time
+from collections import Counter
+from collections.abc import Iterable, Mapping
 from dataclasses import replace
 from pathlib import Path
-from typing import Protocol
+from typing import TYPE_CHECKING, Protocol
 
 from msgspec import Struct, field
 
 from builder.execution.options import Options
 from builder.execution.process import interruptible
+from builder.workspace.core import progress
 from builder.workspace.core.graph import (
     WorkspacePlan,
     build_dependency_graph,
@@ -24,17 +28,19 @@ from builder.workspace.core.graph import (
     find_reachable,
 )
 from builder.workspace.core.progress import RunningPlan
-from builder.workspace.core.schedule import Schedule
+from builder.workspace.core.schedule import Schedule, State
 from builder.workspace.core.task import Message, Result, Task
 from builder.workspace.find import find_plans
 from builder.workspace.installed import lock_releases, remove_older
-from builder.workspace.screen import ProgressDisplay
 from hart.ident import Ident
 from hart.target import Target
+from steadlib.cli.console import escape_controls, say, supports_color
 from steadlib.errors import NotFoundError, UsageError
 from steadlib.git import run_git_command
 
 REFRESH_INTERVAL_S = 0.5
+if TYPE_CHECKING:
+    from rich.live import Live
 
 
 class Workers(Protocol):
@@ -227,3 +233,56 @@ def run_git(directory: Path, *arguments: str, revision: str | None = None) -> by
             next="if this is a shallow clone, run git fetch --unshallow first",
         )
     return result.output
+
+
+class ProgressDisplay:
+    """A progress display with permanent messages and, on a terminal, a live list of builds."""
+
+    def __init__(self, *, verbose: bool) -> None:
+        self.verbose = verbose
+        self.started_s = self.last_printed_s = time.monotonic()
+        self.live: Live | None = None
+        if supports_color(sys.stderr):
+            from rich.console import Console
+            from rich.live import Live
+
+            self.live = Live(
+                console=Console(stderr=True, highlight=False), auto_refresh=False, transient=True
+            )
+            self.live.start()
+
+    def update(
+        self, counts: Counter[State], running: Mapping[Ident, RunningPlan], now_s: float
+    ) -> None:
+        """Show the plans that are currently building."""
+        if self.live is not None:
+            from rich.text import Text
+
+            lines = progress.format_live_status(
+                counts, running, now_s, self.started_s, self.live.console.height
+            )
+            self.live.update(
+                Text(escape_controls("\n".join(lines)), no_wrap=True, overflow="ellipsis"),
+                refresh=True,
+            )
+        elif running and now_s - self.last_printed_s > progress.HEARTBEAT_S:
+            self.show([progress.format_heartbeat(counts, running, now_s)])
+
+    def show_result(self, result: Result, counts: Counter[State]) -> None:
+        self.show(progress.format_result(result, counts, verbose=self.verbose))
+
+    def show(self, lines: Iterable[str]) -> None:
+        """Print permanent lines above the live display."""
+        for line in lines:
+            self.last_printed_s = time.monotonic()
+            if self.live is None:
+                say(line)
+            else:
+                from rich.text import Text
+
+                self.live.console.print(Text(escape_controls(line)), soft_wrap=True)
+
+    def close(self) -> None:
+        if self.live is not None:
+            self.live.stop()
+            self.live = None

@@ -13,11 +13,13 @@ import shutil
 import subprocess
 import sys
 import time
+import tomllib
 from collections.abc import Iterator, Sequence
 from contextlib import contextmanager
 from pathlib import Path
 from typing import Final
 
+import tomli_w
 from msgspec import Struct
 
 from builder.execution.builddir import remove
@@ -32,7 +34,7 @@ from hart.keys.cache import KeyCache
 from hart.keys.format import generate_signing_pair, revision_at
 from hart.root import Root
 from hart.target import Target, host_target
-from stead.bundle import go_toolchain, parts, prebuilt_restic, tools
+from stead.bundle import go_toolchain, parts, tools
 from stead.bundle.cache import lock_cache, mark_used
 from stead.bundle.release_number import SOURCE_DIR
 from steadlib.about import PACKAGE_DIRS
@@ -63,6 +65,10 @@ DESCRIPTIONS: Final = {
 IGNORED_VARIABLES: Final = re.compile(
     r"STEAD_.*|HAB_.*|PYTHONHOME|GO(ROOT|FLAGS|WORK|EXPERIMENT)|PIP_(CONSTRAINT|REQUIRE_VIRTUALENV)"
 )
+INSTALL_STEP: Final = """
+cp -R "$plan_dir/bin" "$plan_dir/share" "$out/"
+chmod -R u=rwX,go=rX "$out"
+"""
 
 
 class BundleRequest(Struct, frozen=True, kw_only=True):
@@ -204,7 +210,7 @@ def stage_plans(request: BundleRequest, work_dir: Path, download_dir: Path) -> d
         target_python = tools.provide_tool("python", request.target, work_dir, download_dir)
         tools.copy_runtime(target_python, plans["stead"] / "python")
     if "backup" in request.packages and request.has_prebuilt_restic:
-        plans["backup"] = prebuilt_restic.stage_plan(request.target, work_dir, download_dir)
+        plans["backup"] = stage_prebuilt_restic_plan(request.target, work_dir, download_dir)
     return plans
 
 
@@ -324,3 +330,19 @@ def export_packages(request: BundleRequest, root: Root, keys: KeyCache, destinat
         writer = LayerWriter(stream, 1 if request.compresses_fast else COMPRESSION_LEVEL)
         write_tar(normalize_entries(entries, mtime=exported.newest_release_s), writer)
         return writer.finish("").digest
+
+
+def stage_prebuilt_restic_plan(target: Target, work_dir: Path, download_dir: Path) -> Path:
+    """Download restic, and return the directory that contains it and its plan."""
+    directory = tools.provide_tool("restic", target, work_dir, download_dir)
+    directory = directory.rename(work_dir / "backup")
+    (file_name,) = tools.read_pins("restic", target)
+    original = tomllib.loads((PLANS / "backup/plan.toml").read_text("utf-8"))
+    plan = {
+        "package": original["package"] | {"version": file_name.rsplit("-", 2)[1]},
+        "steps": {"install": INSTALL_STEP},
+        "service": original["service"],
+    }
+    (directory / "plan.toml").write_text(tomli_w.dumps(plan), "utf-8")
+    (directory / ".git").mkdir()  # The build must ignore a repository around the cache.
+    return directory

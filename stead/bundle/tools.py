@@ -2,23 +2,37 @@
 
 from __future__ import annotations
 
+import json
 import os
+import re
 import shutil
 import struct
+import sys
 import tomllib
 import zipfile
 from pathlib import Path
-from typing import Final
+from typing import IO, Final, cast
 
 from builder.conda.download import download_package
 from builder.runtimes.packaged_python.c_library import iter_binaries
 from builder.runtimes.packaged_python.copy_interpreter import select_excluded, write_sitecustomize
+from hart.archive.entry_reader import read_tar_stream
+from hart.archive.tree_writer import write_entries
 from hart.target import Target
-from stead.bundle import conda
 from steadlib.linux.elf import parse_binary
 
 PINS_FILE: Final = Path(__file__).with_name("tools.toml")
 SHF_ALLOC: Final = 2  # The flag of the ELF sections that are loaded into memory.
+if sys.version_info >= (3, 14):
+    from compression import zstd
+else:
+    from backports import zstd
+
+# Packages contain the path at which they were built. That path is replaced with one that only root
+# can write to on any host, because OpenSSL reads its configuration and its modules from there.
+PREFIX: Final = "/usr"
+CERTIFICATES_FILE: Final = "/etc/ssl/certs/ca-certificates.crt"
+SPECIAL_PATHS: Final = {"/ssl/cert.pem": CERTIFICATES_FILE, "/ssl/certs": "/etc/ssl/certs"}
 
 
 def read_pins(tool: str, target: Target) -> dict[str, str]:
@@ -35,7 +49,7 @@ def provide_tool(tool: str, target: Target, parent_dir: Path, download_dir: Path
         partial_dir.mkdir(parents=True)
         for name, sha256 in read_pins(tool, target).items():
             package = download_package(name, sha256, download_dir, os.environ)
-            conda.unpack_package(package, name, partial_dir)
+            unpack_conda_package(package, name, partial_dir)
         if tool == "python":
             _complete_python(partial_dir)
         os.sync()  # After a power cut, the final name must not refer to incomplete files.
@@ -55,7 +69,7 @@ def _complete_python(python_dir: Path) -> None:
         archive.extractall(stdlib_dir / "site-packages")
     (python_dir / "bin/pip3").write_text('#!/bin/sh\nexec "${0%/*}/python3" -I -m pip "$@"\n')
     (python_dir / "bin/pip3").chmod(0o755)
-    write_sitecustomize(stdlib_dir, (conda.CERTIFICATES_FILE,), ["/usr/share/zoneinfo"])
+    write_sitecustomize(stdlib_dir, (CERTIFICATES_FILE,), ["/usr/share/zoneinfo"])
 
 
 def copy_runtime(python_dir: Path, destination: Path) -> None:
@@ -109,3 +123,34 @@ def strip_binary(data: bytes) -> bytes:
     stripped += bytes(-len(stripped) % 8)
     struct.pack_into("<Q", stripped, 40, len(stripped))
     return bytes(stripped + headers)
+
+
+def unpack_conda_package(package: Path, name: str, destination: Path) -> None:
+    """Add a package's files to a directory, with its licenses in share/licenses."""
+    with zipfile.ZipFile(package) as archive:
+        for member in archive.namelist():
+            if member.endswith(".tar.zst"):
+                with archive.open(member) as compressed, zstd.ZstdFile(compressed) as stream:
+                    entries = read_tar_stream(cast("IO[bytes]", stream), thing=name)
+                    write_entries(entries, destination, thing=name)
+    for record in json.loads((destination / "info/paths.json").read_bytes())["paths"]:
+        if placeholder := record.get("prefix_placeholder"):
+            path = destination / record["_path"]
+            is_binary = record["file_mode"] == "binary"
+            path.write_bytes(replace_prefix(path.read_bytes(), placeholder, is_binary=is_binary))
+    if (licenses := destination / "info/licenses").is_dir():
+        os.renames(licenses, destination / "share/licenses" / Path(name).name.rsplit("-", 2)[0])
+
+
+def replace_prefix(data: bytes, placeholder: str, *, is_binary: bool) -> bytes:
+    """Replace a package's build path. In a binary, each C string keeps its place and its size."""
+
+    def replace(text: bytes) -> bytes:
+        for suffix, path in (*SPECIAL_PATHS.items(), ("", PREFIX)):
+            text = text.replace(f"{placeholder}{suffix}".encode(), path.encode())
+        return text
+
+    if not is_binary:
+        return replace(data)
+    c_string = re.escape(placeholder.encode()) + rb"[^\0]*"
+    return re.sub(c_string, lambda match: replace(match[0]).ljust(len(match[0]), b"\0"), data)

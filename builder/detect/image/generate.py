@@ -7,15 +7,18 @@ import glob
 import os
 import posixpath
 import re
-from collections.abc import Mapping
+import shlex
+from collections.abc import Iterator, Mapping
 from contextlib import suppress
 from functools import partial
+from itertools import pairwise
 from pathlib import Path
+from typing import Final
 
 from msgspec.structs import replace
 
 from builder.detect.application import Application, Finding
-from builder.detect.docker_and_procfile.compose_file import ComposeFile
+from builder.detect.docker_and_procfile.compose_file import ComposeFile, Mount
 from builder.detect.docker_and_procfile.dockerfile import parse_dockerfile
 from builder.detect.folder_plan import avoid_reserved_name
 from builder.detect.image import dockerfiles
@@ -30,7 +33,6 @@ from builder.detect.image.composition import (
     read_compose_files,
     require_unprivileged,
 )
-from builder.detect.image.documented_mounts import MANUAL_PAGE, iter_documented_mounts
 from builder.detect.image.environment import is_credential
 from builder.detect.image.plan_files import render_image_plan
 from builder.detect.monorepo.plan_location import derive_package_name
@@ -50,6 +52,8 @@ from steadlib.files import read_text
 from steadlib.limits import PLAN_MAX
 
 ARCHIVE_NAME = re.compile(r".*\.(?:tar(?:\.\w+)?|tgz|oci)")
+MANUAL_PAGE: Final = re.compile(r"(?i)(?:docker/)?readme\.md|(?:docs?/(?:[^/]+/)?)?docker\.md")
+RUN_COMMAND: Final = re.compile(r"\b(?:docker|podman) (?:run|create) (?:\\[ \t]*\n|[^\n])*")
 
 
 def resolve_image_option(text: str, app_dir: Path, context: FetchContext) -> Image:
@@ -240,3 +244,27 @@ def find_build_settings(app_dir: Path, image: Image) -> Image:
     application = _read_application(app_dir, image)
     composition = find_composition(application, read_compose_files(application), image, ())
     return _add_build_settings(app_dir, application, image, composition)
+
+
+def iter_documented_mounts(application: Application) -> Iterator[tuple[str, Mount]]:
+    """Yield each mount with its page, for the commands that name the application."""
+    name = application.name.lower()
+    for page in filter(MANUAL_PAGE.fullmatch, application.texts):
+        for command in RUN_COMMAND.findall(application.texts[page]):
+            text = re.sub(r"\$\(pwd\)|`pwd`", ".", command).partition("`")[0]
+            try:
+                words = shlex.split(text.replace("\\", " ").replace("--volume=", "--volume "))
+            except ValueError:
+                continue
+            pairs = list(pairwise(words))
+            operands = (word for option, word in pairs if option not in ("-v", "--name", "-e"))
+            if not any(
+                word.rpartition("/")[2].partition(":")[0].lower() == name for word in operands
+            ):
+                continue
+            for option, value in pairs:
+                source, _, rest = value.partition(":")
+                target, _, mode = rest.partition(":")
+                if option in ("-v", "--volume") and target:
+                    kind = "volume" if re.fullmatch(r"\w[\w.-]*", source) else "bind"
+                    yield page, Mount(target.rstrip("/"), source, kind, "ro" in mode.split(","))

@@ -9,10 +9,12 @@ from __future__ import annotations
 
 import json
 import os
+import posixpath
 import stat
 import sys
 from collections.abc import Iterator, Mapping, Sequence
 from contextlib import suppress
+from dataclasses import replace
 from pathlib import Path
 from typing import Final
 
@@ -20,7 +22,6 @@ import msgspec
 from msgspec import Struct
 
 from builder.build_state import Session
-from builder.detect.trial_run import base_root
 from builder.detect.trial_run.core.conclusions import (
     CACHE_PATH,
     COMMON_HEALTH_PATHS,
@@ -41,6 +42,7 @@ from builder.execution.sandbox.usage import ExceededError
 from builder.execution.sandbox.view import (
     SYSTEM_DIRS,
     Access,
+    Host,
     MountRequest,
     compute_mounts,
     is_mask,
@@ -48,7 +50,14 @@ from builder.execution.sandbox.view import (
 )
 from builder.outputs.metadata import build_metadata
 from builder.plan.render import build_example_context
+from builder.runtimes.shared_libraries.base_system import (
+    BASE_LIBRARIES,
+    BASE_PROGRAMS,
+    LOADERS,
+    PROGRAM_DIRS,
+)
 from builder.runtimes.shared_libraries.installed_view import InstalledView
+from builder.runtimes.shared_libraries.loader import load
 from hart.runtime.backing_services import BACKING_SERVICES
 from hart.runtime.package_view import PackageView, build_pkg_context
 from hart.template.engine import compile_template
@@ -67,6 +76,15 @@ DEADLINE_S: Final = 600.0
 INIT_TIMEOUT_S: Final = 30.0
 SETTLE_DELAY_S: Final = 0.7
 CRAWL_DURATION_S: Final = 8.0
+# The script that observes the service needs the machine's Python, so the system directories are
+# mounted below this path, where the service does not look for anything.
+OBSERVER_ROOT: Final = "/.observer"
+# Locales, time zones and CA certificates.
+DATA_DIRS: Final = (
+    "/usr/lib/locale", "/usr/share/zoneinfo", "/usr/lib/ssl", "/usr/share/ca-certificates",
+    "/usr/share/pki",
+)  # fmt: skip
+ETC_PREFIXES: Final = ("ld.so.cache", "os-release", "ssl/", "pki/", "ca-cert", "crypto-policies")
 
 
 class SecondInstanceSettings(Struct, frozen=True, kw_only=True):
@@ -178,8 +196,8 @@ def build_observer_command(base_view: InstalledView | None) -> list[str]:
     python, prefix = os.path.realpath(sys.executable), os.path.realpath(sys.base_prefix)
     if base_view is None:
         return [python]
-    root = base_root.OBSERVER_ROOT if is_under(prefix, SYSTEM_DIRS) else ""
-    library_path = base_root.build_observer_library_path(base_view, f"{root}{prefix}")
+    root = OBSERVER_ROOT if is_under(prefix, SYSTEM_DIRS) else ""
+    library_path = build_observer_library_path(base_view, f"{root}{prefix}")
     return [ENV, f"LD_LIBRARY_PATH={library_path}", f"{root}{python}"]
 
 
@@ -339,9 +357,9 @@ def build_trial_sandbox(
     if not is_under(python, SYSTEM_DIRS):
         readonly_paths.setdefault(python, Path(python))
     if base_view is not None:
-        base_mounts = base_root.list_base_mounts(host, base_view)
+        base_mounts = list_base_mounts(host, base_view)
         readonly_paths |= {path: Path(source) for path, source in base_mounts.items()}
-        host = base_root.reduce_host(host)
+        host = reduce_host(host)
     request = MountRequest(
         writable={mount_point: str(path) for mount_point, path in writable_paths.items()},
         read={mount_point: str(path) for mount_point, path in readonly_paths.items()},
@@ -367,4 +385,41 @@ def build_trial_sandbox(
         arguments=tuple(build_bwrap_arguments(mounts, identity, network=False)),
         network=False,
         on_network_attempt=lambda: None,
+    )
+
+
+def reduce_host(host: Host) -> Host:
+    """Return a host without programs and libraries. Symlinks such as /bin remain."""
+    return replace(
+        host,
+        system_dirs={path: target for path, target in host.system_dirs.items() if target},
+        etc_entries=[name for name in host.etc_entries if name.startswith(ETC_PREFIXES)],
+        program_dirs=(),
+    )
+
+
+def list_base_mounts(host: Host, view: InstalledView) -> dict[str, str]:
+    """Map the sandbox paths of the base system and the observer's files to their sources."""
+    mounts = {f"{OBSERVER_ROOT}{path}": os.path.realpath(path) for path in host.system_dirs}
+    for path in _iter_base_paths(view):
+        directory, name = posixpath.split(path)
+        mounts[f"{view.resolve(directory)}/{name}"] = view.resolve(path)
+    return {path: source for path, source in mounts.items() if posixpath.exists(source)}
+
+
+def _iter_base_paths(view: InstalledView) -> Iterator[str]:
+    yield from (*LOADERS, *DATA_DIRS)
+    for name in BASE_LIBRARIES:
+        for path in filter(view.read_binary, view.list_system_paths(name)):
+            yield from (path, f"{posixpath.dirname(path)}/gconv")  # iconv(3) loads these modules.
+    for program in (f"{directory}/{name}" for directory in PROGRAM_DIRS for name in BASE_PROGRAMS):
+        yield program
+        yield from (link.path for link in load(program, view) if link.path)
+
+
+def build_observer_library_path(view: InstalledView, python_prefix: str) -> str:
+    """Return the LD_LIBRARY_PATH with which the observer finds the machine's libraries."""
+    directories = {posixpath.dirname(paths[0]) for paths in view.linker_cache.values()}
+    return ":".join(
+        [f"{python_prefix}/lib", *(f"{OBSERVER_ROOT}{path}" for path in sorted(directories))]
     )

@@ -16,11 +16,12 @@ from typing import Final
 
 from msgspec import Struct
 
+from builder.conda.core.environment import LockedPackage
 from builder.conda.refresh import describe_updates
 from builder.execution.options import Options
 from builder.plan.accepted_version import INCLUDED_ORIGIN, parse_version, satisfies
 from builder.plan.runtime_series import DATABASE_PACKAGES, ONE_NUMBER_SERIES, get_series
-from builder.runtimes.included import database_updates, provide
+from builder.runtimes.included import provide
 from builder.runtimes.included.conda_program import solve_program
 from builder.runtimes.included.versions import (
     Program,
@@ -29,10 +30,14 @@ from builder.runtimes.included.versions import (
 from builder.source import deb
 from builder.source.scheme import FetchContext
 from hart.ident import Ident
-from steadlib.errors import NotFoundError
+from hart.runtime.postgresql_variant import EXTENSION_PACKAGES
+from steadlib.errors import ConflictError, NotFoundError
 
 DEBS_PATTERN: Final = re.compile(rf"(?m)^{provide.DEBS_COMMENT}(.*)$")
 LIBRARY_DIRS: Final = (f"/usr/lib/{sysconfig.get_config_var('MULTIARCH')}", "/usr/lib64")
+UPGRADE_ADVICE: Final = "move the data to a new server: see docs/guides/databases.md"
+# Matches a Debian package, such as libicu72, and its library, such as libicuuc.so.72.
+DEBIAN_ICU: Final = re.compile(r"\blibicu(?:uc\.so\.)?(\d+)")
 
 
 class BundledRelease(Struct, frozen=True, kw_only=True):
@@ -67,16 +72,16 @@ def find_update(release: BundledRelease, options: Options) -> Update | None:
         )
     if f'"conda:{DATABASE_PACKAGES[ident.name]}/' not in release.manifest:
         return _find_debian_update(release, context, options)
-    extensions = database_updates.list_extensions(release.conda_files)
+    extensions = list_extensions(release.conda_files)
     newest = choose_newest_program(ident, release.requirement, context, extensions=extensions)
-    held = database_updates.list_held_packages(release.conda_files)
+    held = list_held_packages(release.conda_files)
     assert newest.environment is not None
-    if not held or held == database_updates.list_held_packages(newest.environment.files):
+    if not held or held == list_held_packages(newest.environment.files):
         return _compare(release, newest, options)
     program = choose_newest_program(ident, release.requirement, context, held, extensions)
     update = _compare(release, program, options)
     if update is None and parse_version(newest.version) > parse_version(str(ident.version)):
-        raise database_updates.build_collation_error(ident, newest)
+        raise build_collation_error(ident, newest)
     return update
 
 
@@ -92,10 +97,10 @@ def _find_debian_update(
         raise NotFoundError(
             f"{ident.name} {series}",
             "came from Debian or Ubuntu, and the build machine's archive does not have it",
-            next=f"build on a release that has it; or {database_updates.UPGRADE_ADVICE}",
+            next=f"build on a release that has it; or {UPGRADE_ADVICE}",
         ) from error
     new_plan = provide.render_plan(ident.name, program, options)
-    database_updates.check_debian_icu(ident, release.libraries, new_plan, program)
+    check_debian_icu(ident, release.libraries, new_plan, program)
     return _compare(release, program, options)
 
 
@@ -179,3 +184,35 @@ def find_replaced_file(paths: Iterable[str], built_at: float) -> str:
             if Path(path).stat().st_ctime > built_at + 1:
                 return path
     return ""
+
+
+# --- Keep the collation library and extensions of a PostgreSQL server when its package is rebuilt
+#
+# Another major version of ICU may sort text differently, which corrupts the indexes that use it.
+
+
+def list_held_packages(conda_files: Iterable[str]) -> list[str]:
+    """Return the dependency that holds ICU in its major version, if the files contain it."""
+    packages = (LockedPackage(file, "") for file in conda_files)
+    return [
+        f"conda:icu/{entry.version.partition('.')[0]}" for entry in packages if entry.name == "icu"
+    ]
+
+
+def list_extensions(conda_files: Iterable[str]) -> frozenset[str]:
+    packages = {LockedPackage(file, "").name for file in conda_files}
+    return frozenset(name for name, package in EXTENSION_PACKAGES.items() if package in packages)
+
+
+def check_debian_icu(ident: Ident, libraries: Iterable[str], new_plan: str, new: Program) -> None:
+    """Raise ConflictError if the Debian packages of a new build have another version of ICU."""
+    if not set(DEBIAN_ICU.findall(" ".join(libraries))) <= set(DEBIAN_ICU.findall(new_plan)):
+        raise build_collation_error(ident, new)
+
+
+def build_collation_error(ident: Ident, new: Program) -> ConflictError:
+    return ConflictError(
+        f"the newest build of {ident.name} {new.version}",
+        "needs another version of the collation library ICU, which can corrupt indexes",
+        next=UPGRADE_ADVICE,
+    )

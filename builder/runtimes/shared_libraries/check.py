@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import os
 import posixpath
+import re
 from collections.abc import Callable, Iterable, Iterator
 from pathlib import Path
 from typing import Final, NamedTuple
@@ -16,7 +17,6 @@ from builder.build_state import Session
 from builder.execution.environment import HOST_PATH
 from builder.execution.reporter import WARNING_PREFIX
 from builder.plan.marker import uses_host_runtime
-from builder.runtimes.shared_libraries import scripts
 from builder.runtimes.shared_libraries.base_system import is_base_program
 from builder.runtimes.shared_libraries.installed_view import InstalledView
 from builder.runtimes.shared_libraries.needed_c_library import (
@@ -32,6 +32,17 @@ from steadlib.errors import BuildError
 from steadlib.files import translate_os_errors
 
 SCRIPT_MAX: Final = 1 << 16  # A longer script is not a wrapper, so only this much is read.
+PACKAGE_PATH: Final = re.compile(r"\{\{\{?\s*(?:sh\s+)?pkg\.path\s*\}?\}\}")
+# Captures the program in a line such as `PORT=80 exec "/bin/server" --verbose`. An indented line
+# is probably conditional.
+EXEC_LINE: Final = re.compile(r"(?:\w+=\S*[ \t]+)*exec[ \t]+(\S+)")
+# Matches a name or an absolute path that needs no expansion.
+LITERAL_PROGRAM: Final = re.compile(r"\w[\w.+-]*|/[\w./+@-]+")
+# Matches the commands with which a script may change where programs or libraries are found.
+SETS_PATH: Final = re.compile(r"(?m)\bPATH=|^[ \t]*(?:\.|source|eval)[ \t]")
+SETS_LIBRARY_PATH: Final = re.compile(
+    r"(?m)LD_LIBRARY_PATH|LD_PRELOAD|--library-path|^[ \t]*(?:\.|source|eval)[ \t]"
+)
 
 
 class Need(NamedTuple):
@@ -93,12 +104,12 @@ class _Check:
         if self._run_hook not in hooks:  # A plan.sh writes pkg_svc_run to this file.
             self._run_hook = f"{view.prefix}/run"
         run_text = self._read_script(self._run_hook)
-        self._command = command = scripts.parse_command(run_text, view.prefix)
+        self._command = command = parse_command(run_text, view.prefix)
         self._service_program = self._find_program(command)
         paths = [*self._commands, *hooks, self._run_hook, self._service_program]
         texts = {view.resolve(path): self._read_script(path) for path in paths if view.is_own(path)}
-        self._hook_sets_libraries = bool(scripts.SETS_LIBRARY_PATH.search(run_text))
-        self._hook_sets_path = bool(scripts.SETS_PATH.search(run_text))
+        self._hook_sets_libraries = bool(SETS_LIBRARY_PATH.search(run_text))
+        self._hook_sets_path = bool(SETS_PATH.search(run_text))
         self._has_wrapper = any("LD_LIBRARY_PATH" in text for text in texts.values())
         self._unpackaged = view.find_unpackaged()
         self.needs = {
@@ -141,7 +152,7 @@ class _Check:
     def _examine(self, path: str, script: str) -> Iterator[Need]:
         view = self._view
         binary = view.read_binary(path)
-        interpreter = binary.interpreter if binary else scripts.parse_interpreter(script)
+        interpreter = binary.interpreter if binary else parse_interpreter(script)
         yield from self._examine_program(interpreter, path)
         # A plugin also gets libraries from the program that loads it, which is not known here.
         has_unknown_search_path = not interpreter or self._has_wrapper
@@ -216,3 +227,28 @@ def _describe_new_glibc(session: Session, view: InstalledView) -> str:
         "refuse it; next: use conda: dependencies for compilers and libraries, or build on the "
         "oldest system that you deploy to"
     )
+
+
+def parse_interpreter(script: str) -> str:
+    """Return the path in a `#!` line, the name that it passes to env, or "" if it is unknown."""
+    line = script.partition("\n")[0]
+    if not line.startswith("#!") or "{{" in line:
+        return ""
+    # For the kernel, a carriage return is a part of the last word.
+    program, *arguments = re.split(r"[ \t]+", line[2:].strip(" \t"))
+    if program in ("/usr/bin/env", "/bin/env"):
+        name = next((word for word in arguments if word != "-S"), "")
+        return name if LITERAL_PROGRAM.fullmatch(name.rstrip("\r")) else ""
+    return program if program.startswith("/") else ""
+
+
+def parse_command(hook: str, prefix: str) -> str:
+    """Return the program that a hook's last line executes, or "" if it is not certain."""
+    last_line = hook.replace("\\\n", " ").rstrip().rpartition("\n")[2]
+    match = EXEC_LINE.match(PACKAGE_PATH.sub(lambda _: prefix, last_line))
+    if not match or any(match[1].count(quote) % 2 for quote in "\"'"):  # The path has a space.
+        return ""
+    program = re.sub(r"[\"']", "", match[1])
+    if not LITERAL_PROGRAM.fullmatch(program):
+        return ""
+    return program if "/" in program or not SETS_PATH.search(hook) else ""

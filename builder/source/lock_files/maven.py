@@ -25,11 +25,11 @@ from xml.sax.saxutils import escape
 
 from msgspec import Struct
 
+from builder.plan.accepted_version import parse_version
 from builder.source import maven_project
 from builder.source.cache import sha256_of
 from builder.source.file_copy import copy_file
 from builder.source.folder import WHOLE_DIRECTORY, copy_folder_source
-from builder.source.lock_files import maven_wrapper
 from builder.source.lock_files.client import (
     PackageManager,
     find_previous_fetches,
@@ -38,6 +38,7 @@ from builder.source.lock_files.client import (
 from builder.source.lock_files.locked import LockFetch
 from builder.source.scheme import FetchContext
 from builder.source.tool import extract_error, run_tool
+from builder.source.unpack import unpack
 from steadlib.errors import BuildError, NotFoundError, PlanError, TrustError, UnavailableError
 from steadlib.files import is_visible_file, make_dirs, read_text, translate_os_errors, write_atomic
 from steadlib.limits import LOCK_FILE_MAX
@@ -79,6 +80,17 @@ PINNED_REPOSITORY_DIR: Final = "maven-pinned"
 REPOSITORIES_ELEMENT: Final = re.compile(
     r"<(?:r|pluginR)epositories>(.*?)</(?:r|pluginR)epositories>", re.DOTALL
 )
+PROPERTIES_FILE: Final = ".mvn/wrapper/maven-wrapper.properties"
+# Matches a setting such as
+# distributionUrl=https://HOST/org/apache/maven/apache-maven/3.9.9/apache-maven-3.9.9-bin.zip
+DISTRIBUTION_URL: Final = re.compile(
+    r"(?m)^distributionUrl\s*=.*/(?P<path>org/apache/maven/apache-maven/(?P<version>[\d.]+)"
+    r"/apache-maven-(?P=version)-bin\.zip)\s*$"
+)
+INSTALLED_VERSION: Final = re.compile(r"Apache Maven ([\d.]+)")
+# The distribution is unpacked into this directory, next to the artifacts.
+UNPACK_DIR: Final = "maven"
+STARTUP_SCRIPT: Final = 'PATH="$(dirname "$BASH_SOURCE")/maven/bin:$PATH"\n'
 
 
 class Artifact(Struct, frozen=True):
@@ -207,7 +219,7 @@ def fetch(lock: LockFetch) -> None:
     ]
     if missing:
         download(missing, lock)
-    maven_wrapper.unpack_distribution(lock.output_dir)
+    unpack_distribution(lock.output_dir)
 
 
 def download(missing: Sequence[Artifact], lock: LockFetch) -> None:
@@ -365,9 +377,7 @@ def choose_maven(project_dir: Path, work_dir: Path, repository: Path, context: F
     This is the host's Maven, unless the project's Maven Wrapper specifies a newer version. In that
     case, the newer distribution is downloaded and added to `repository`.
     """
-    if not (
-        path := maven_wrapper.find_required_distribution(project_dir, context, MAVEN.install_hint)
-    ):
+    if not (path := find_required_distribution(project_dir, context, MAVEN.install_hint)):
         return "mvn"
     context.report(f"fetching {posixpath.basename(path)}, required by the project's Maven Wrapper")
     with translate_os_errors(work_dir):
@@ -386,7 +396,7 @@ def choose_maven(project_dir: Path, work_dir: Path, repository: Path, context: F
     with translate_os_errors(repository):
         (repository / path).parent.mkdir(parents=True)
         shutil.copyfile(work_dir / "wrapper" / path, repository / path)
-    return str(maven_wrapper.unpack_distribution(work_dir / "wrapper"))
+    return str(unpack_distribution(work_dir / "wrapper"))
 
 
 def prepare_build(project_dir: Path, work_dir: Path, repository: Path) -> list[str]:
@@ -418,3 +428,45 @@ def prepare_build(project_dir: Path, work_dir: Path, repository: Path) -> list[s
         str(work_dir / "project" / file.relative_to(reactor.root_dir)),
     ]
     return [*OPTIONS, *options, *module_options, *goals]
+
+
+# --- Provide the Maven version that a project's Maven Wrapper specifies
+#
+# This version is used if the host's Maven is older, because many projects refuse to build with an
+# older one. The distribution is listed in maven.lock, so build steps can use it without network
+# access.
+
+
+def find_required_distribution(project_dir: Path, context: FetchContext, install_hint: str) -> str:
+    """Return the path, in the Maven repository, of the distribution that the wrapper requires.
+
+    Return an empty string if there is no wrapper or the host's Maven is recent enough.
+    """
+    candidates = (directory / PROPERTIES_FILE for directory in (project_dir, *project_dir.parents))
+    file = next((path for path in candidates if is_visible_file(path)), None)
+    if file is None:
+        return ""
+    required = DISTRIBUTION_URL.search(read_text(file, limit=LOCK_FILE_MAX))
+    if required is None:
+        return ""
+    _, output = run_tool(
+        ["mvn", "--version"], cwd=project_dir, environ=context.environ, install=install_hint
+    )
+    installed = INSTALLED_VERSION.search(output)
+    if installed is None or parse_version(installed[1]) < parse_version(required["version"]):
+        return required["path"]
+    return ""
+
+
+def unpack_distribution(repository: Path) -> Path | None:
+    """Unpack the Maven distribution in a repository and put it first on the steps' PATH.
+
+    Return the path of the `mvn` executable, or None if the repository contains no distribution.
+    """
+    archive = next(repository.glob("org/apache/maven/apache-maven/*/*-bin.zip"), None)
+    if archive is None:
+        return None
+    unpack(archive, repository / UNPACK_DIR, name=archive.name)
+    with translate_os_errors(repository):
+        (repository / "start.sh").write_text(STARTUP_SCRIPT)
+    return repository / UNPACK_DIR / "bin/mvn"

@@ -13,11 +13,11 @@ import pytest
 from builder.detect.application import Application
 from builder.detect.runtime_version import (
     build_runtime_dependency,
+    convert_requirement,
     read_java_requirement,
     read_pylock_version,
     read_python_requirements,
 )
-from builder.detect.version_requirement import convert_requirement
 
 
 def make_application(**texts: str) -> Application:

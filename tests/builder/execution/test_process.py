@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import io
 import os
 import sys
 from pathlib import Path
@@ -15,6 +16,12 @@ from steadlib.errors import BuildError
 from steadlib.linux.child_process import ExitStatus
 from tests.support import deadlines
 from tests.support.waiting import until
+
+BIND = """
+import os, socket, sys
+socket.socket(socket.AF_UNIX).bind(os.environ["TMPDIR"] + "/" + sys.argv[1] * 50)
+print(os.environ["TMPDIR"])
+"""
 
 
 def run(
@@ -177,3 +184,35 @@ def test_exited_process_has_no_children() -> None:
     """A step's processes can exit while they are being counted."""
     # No process can have this PID, because Linux's limit is 2**22.
     assert list_children(2**22 + 1) == set()
+
+
+def test_steps_without_a_sandbox_share_one_short_tmpdir(tmp_path):
+    directory = tmp_path / ("long" * 30) / "tmp"
+    directory.mkdir(parents=True)
+    log = io.BytesIO()
+    for letter in "ab":
+        command = [sys.executable, "-S", "-c", BIND, letter]
+        process.run(
+            command, cwd=tmp_path, environ={"TMPDIR": str(directory)}, log=log, has_own_tmpdir=True
+        )
+    assert [path.is_socket() for path in directory.iterdir()] == [True, True]
+    first, second = log.getvalue().decode().split()
+    assert first == second
+    assert Path(first).samefile(directory), "an rpath must still resolve after its step"
+
+
+def test_a_directory_that_other_users_can_change_is_not_used(tmp_path, monkeypatch):
+    monkeypatch.setattr(process, "LINKS_PARENT", tmp_path)
+    environ = {"TMPDIR": "/long" * 30}
+    # Make the directory that holds the symlinks world-writable.
+    Path(process.shorten_tmpdir(environ)["TMPDIR"]).parents[1].chmod(0o777)
+    assert process.shorten_tmpdir(environ) == environ
+
+
+def test_links_to_deleted_directories_are_pruned(tmp_path, monkeypatch):
+    """Neither directory exists, so the second call removes the first call's link."""
+    monkeypatch.setattr(process, "LINKS_PARENT", tmp_path)
+    for name in ("/first", "/second"):
+        process.shorten_tmpdir({"TMPDIR": name * 30})
+    (links,) = tmp_path.iterdir()
+    assert [link.readlink().name for link in links.iterdir()] == ["second"]

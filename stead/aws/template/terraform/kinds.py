@@ -125,7 +125,7 @@ def convert_instance(properties: Properties) -> Block:
 def convert_scaling_group(properties: Properties) -> Block:
     arguments = convert_properties(omit_keys(properties, "Tags", "UpdatePolicy"))
     arguments["tag"] = [convert_properties(tag) for tag in properties["Tags"]]
-    # By default, do not wait for instances. launches.py sets a timeout for the hosts' group.
+    # By default, do not wait for instances. module.py sets a timeout for the hosts' group.
     arguments.setdefault("wait_for_capacity_timeout", "0")
     arguments["timeouts"] = Block(delete="20m")  # Services have 15 minutes to stop.
     if "UpdatePolicy" in properties:  # The new host must respond before the old one is terminated.

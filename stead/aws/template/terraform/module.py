@@ -5,11 +5,15 @@ The result contains requirements, variables, resources and outputs. This module 
 
 from __future__ import annotations
 
+import re
 from collections.abc import Iterator, Mapping
+from copy import deepcopy
 from typing import Final
 
-from stead.aws.template.elements import Parameter, Resource, Template
-from stead.aws.template.terraform.depot import adapt_depot, render_depot_data_sources
+from stead.aws.template.depot_user_data import STACK_ID
+from stead.aws.template.elements import Parameter, Resource, Template, attribute, ref, resource
+from stead.aws.template.fleet import LAUNCH_HOOK
+from stead.aws.template.hosts import CREATION_MINUTES
 from stead.aws.template.terraform.hcl import Block, Expression, render_block
 from stead.aws.template.terraform.kinds import (
     RESOURCE_MAPPINGS,
@@ -19,7 +23,6 @@ from stead.aws.template.terraform.kinds import (
     omit_keys,
     to_snake_case,
 )
-from stead.aws.template.terraform.launches import adapt_launches, declare_image_source
 from stead.aws.template.terraform.references import References
 
 # This version is required for instance_maintenance_policy.
@@ -40,6 +43,8 @@ INSTANCE_LAUNCHING_TYPES: Final = frozenset({"aws_autoscaling_group", "aws_insta
 TerraformResources = list[tuple[str, str, Block]]
 ANY_ADDRESS: Final = "0.0.0.0/0"
 EGRESS_RULE_TYPE: Final = "aws_vpc_security_group_egress_rule"
+# A CloudFormation dynamic reference, such as `{{resolve:ssm:/stead/prod/image}}`.
+DYNAMIC_REFERENCE: Final = re.compile(r"\{\{resolve:ssm:(?P<parameter>.+)\}\}")
 
 
 def render_module(template: Template, ring: str) -> str:
@@ -241,3 +246,109 @@ MULTI_RESOURCE_CONVERTERS: Final = {
     "EC2::SecurityGroup": convert_security_group,
     "S3::Bucket": convert_bucket,
 }
+
+
+# --- Adapt the depot's resources to Terraform, which has no stack for an instance to query
+#
+# The depot is Stead's package server. With CloudFormation, its instance finds its volume through
+# the stack. Terraform can look up a subnet's zone, so the volume is created first and its ID
+# replaces the stack's ID in the user data. As a result, Terraform terminates the instance before it
+# takes the volume's final snapshot.
+
+
+def adapt_depot(original: Mapping[str, Resource]) -> dict[str, Resource]:
+    """Return a copy of the resources in which the depot does not use CloudFormation."""
+    resources = deepcopy(dict(original))
+    if "DepotTemplate" not in resources:
+        return resources
+    policy = resources["DepotPolicy"]["Properties"]["PolicyDocument"]
+    policy["Statement"] = [
+        rule for rule in policy["Statement"] if rule["Resource"] != {"Fn::Sub": STACK_ID}
+    ]
+    if "DepotVolume" in resources:
+        instance = resources["Depot"]["Properties"]
+        volume_reference = "${DepotVolume}"
+        zone = Expression("data.aws_subnet.depot.availability_zone")
+        resources["DepotVolume"]["Properties"]["AvailabilityZone"] = zone
+        # With this argument, EC2 rejects a subnet in which the volume cannot be attached.
+        instance["AvailabilityZone"] = attribute("AvailabilityZone", "DepotVolume")
+    else:
+        instance = resources["DepotTemplate"]["Properties"]["LaunchTemplateData"]
+        volume_reference = ""
+    user_data = instance["UserData"]["Fn::Base64"]
+    user_data["Fn::Sub"] = user_data["Fn::Sub"].replace(STACK_ID, volume_reference)
+    return resources
+
+
+def render_depot_data_sources(template: Template) -> list[str]:
+    if "DepotVolume" not in template["Resources"]:
+        return []
+    subnet = References(template).resolve(template["Resources"]["Depot"]["Properties"]["SubnetId"])
+    return [render_block('data "aws_subnet" "depot"', {"id": subnet})]
+
+
+def adapt_launches(template: Template) -> dict[str, Resource]:
+    """Return the template's resources with the launch settings adapted to Terraform."""
+    resources = deepcopy(template["Resources"])
+    if find_image_parameter(template):
+        launch_data = resources["HostTemplate"]["Properties"]["LaunchTemplateData"]
+        launch_data["ImageId"] = Expression("data.aws_ssm_parameter.host_image.insecure_value")
+    _remove_stack_signals(resources)
+    # Instead of a signal, Terraform waits until the hosts are in service. It cannot do so if their
+    # packages come from a depot (package server) in the same module, which is still empty when the
+    # hosts start.
+    if "Depot" not in template["Outputs"]:
+        group = resources["HostScaling"]["Properties"]
+        group["WaitForCapacityTimeout"] = f"{CREATION_MINUTES}m"
+        # Otherwise one failed launch taints the group, and the next apply replaces all its hosts.
+        group["IgnoreFailedScalingActivities"] = True
+    _add_launch_hook_resource(resources)
+    return resources
+
+
+def _remove_stack_signals(resources: dict[str, Resource]) -> None:
+    """Keep the hosts from signaling a CloudFormation stack, and remove their permission for it."""
+    launch_data = resources["HostTemplate"]["Properties"]["LaunchTemplateData"]
+    user_data = launch_data["UserData"]["Fn::Base64"]
+    # Hosts send no signal if the stack name is empty.
+    user_data["Fn::Sub"] = user_data["Fn::Sub"].replace("${AWS::StackName}", "")
+    policy = resources["HostPolicy"]["Properties"]["PolicyDocument"]
+    policy["Statement"] = [
+        statement
+        for statement in policy["Statement"]
+        if statement["Resource"] != ref("AWS::StackId")
+    ]
+
+
+def _add_launch_hook_resource(resources: dict[str, Resource]) -> None:
+    """Manage the launching lifecycle hook in a resource that is separate from its group.
+
+    A change to an initial hook would replace the group and all its hosts. The terminating hook has
+    no such resource, because `terraform destroy` would delete it before the hosts have drained.
+    """
+    group = resources["HostScaling"]["Properties"]
+    group["Lifecycle"] = {"IgnoreChanges": [Expression("initial_lifecycle_hook")]}
+    (hook,) = (
+        hook
+        for hook in group["LifecycleHookSpecificationList"]
+        if hook["LifecycleHookName"] == LAUNCH_HOOK
+    )
+    resources["HostLaunching"] = resource(
+        "AutoScaling::LifecycleHook", {"AutoScalingGroupName": ref("HostScaling"), **hook}
+    )
+
+
+def find_image_parameter(template: Template) -> str:
+    """Return the SSM parameter from which CloudFormation would read the AMI, or ""."""
+    image = template["Resources"]["HostTemplate"]["Properties"]["LaunchTemplateData"]["ImageId"]
+    reference = DYNAMIC_REFERENCE.fullmatch(image if isinstance(image, str) else image["Fn::Sub"])
+    return reference["parameter"] if reference else ""
+
+
+def declare_image_source(template: Template) -> Iterator[str]:
+    """Yield the data source that reads the hosts' AMI, if the launch template needs one."""
+    if parameter := find_image_parameter(template):
+        yield render_block(
+            'data "aws_ssm_parameter" "host_image"',
+            Block(name=References(template).translate_sub(parameter)),
+        )

@@ -6,7 +6,7 @@ import json
 from pathlib import Path
 
 from builder.outputs.attestations import lock_graph
-from builder.outputs.attestations.locked import read_manifests
+from builder.outputs.attestations.record import read_manifests
 
 # Only a development tool needs ms@9.0.0.
 RUNTIME_PACKAGES = {"@a/web@1.0.0", "ms@2.0.0", "alias@3.0.0"}

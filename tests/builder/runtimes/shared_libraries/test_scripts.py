@@ -5,7 +5,7 @@ An empty result means that the program cannot be determined with certainty.
 
 import pytest
 
-from builder.runtimes.shared_libraries.scripts import parse_command, parse_interpreter
+from builder.runtimes.shared_libraries.check import parse_command, parse_interpreter
 
 
 @pytest.mark.parametrize(

@@ -12,7 +12,7 @@ from pathlib import Path
 
 import pytest
 
-from builder.source.lock_files import maven_wrapper
+from builder.source.lock_files import maven
 from builder.source.lock_files.maven import (
     Artifact,
     find_pom_files,
@@ -192,7 +192,7 @@ def test_wrapper_version_is_used_if_the_installed_maven_is_older(
 ) -> None:
     """Projects may reject other Maven versions. A module uses its parent project's wrapper."""
     path = "org/apache/maven/apache-maven/3.9.9/apache-maven-3.9.9-bin.zip"
-    settings = tmp_path / maven_wrapper.PROPERTIES_FILE
+    settings = tmp_path / maven.PROPERTIES_FILE
     settings.parent.mkdir(parents=True)
     settings.write_text(
         f"distributionType=bin\ndistributionUrl=https://repo.example.org/maven2/{path}\n"
@@ -201,6 +201,6 @@ def test_wrapper_version_is_used_if_the_installed_maven_is_older(
     (tmp_path / "mvn").chmod(0o755)
     (module := tmp_path / "api").mkdir()
     context = replace(FETCH_CONTEXT, environ={"PATH": f"{tmp_path}:/bin"})
-    assert maven_wrapper.find_required_distribution(module, context, install_hint="") == (
+    assert maven.find_required_distribution(module, context, install_hint="") == (
         path if uses_wrapper else ""
     )

@@ -16,7 +16,7 @@ import pytest
 from depot import routes
 from depot.channel_state import ChannelState, sign
 from depot.server.store import now_us
-from depot.server.web import audit_file
+from depot.server.web import members
 from depot.server.web.account_pages import describe_entry
 from hart.ident import Ident
 from tests.support.browser import browser_page, needs_chromium
@@ -352,7 +352,7 @@ async def test_a_token_is_shown_once_and_revoked_by_its_owner(tmp_path: Path) ->
 async def test_audit_log_is_exported_as_csv_for_a_date_range(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(audit_file.limits, "UNPAGINATED_ROWS_MAX", 2)  # Force several batches.
+    monkeypatch.setattr(members.limits, "UNPAGINATED_ROWS_MAX", 2)  # Force several batches.
     async with running_depot(tmp_path) as depot:
         token = await publish_package(depot, tmp_path)
         await depot.promote(artifact(tmp_path / "w"), "stable", token)
@@ -387,7 +387,7 @@ def test_csv_export_escapes_spreadsheet_formulas() -> None:
     """Administrators choose the names of groups, and others open the file."""
     (row,) = csv.reader(
         io.StringIO(
-            audit_file.format_csv(
+            members.format_csv(
                 [
                     describe_entry(
                         0,
