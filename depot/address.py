@@ -4,7 +4,7 @@ An IPv6 address is enclosed in brackets wherever a port can follow it. An IPv4 c
 socket is shown with its IPv4 address. A printed URL must work on this host, so it never contains a
 wildcard address (`0.0.0.0` or `::`).
 
-This module performs no I/O. Sockets are opened in depot/server/connections/listener.py.
+Sockets are opened in depot/server/connections/listener.py.
 """
 
 from __future__ import annotations

@@ -1,7 +1,6 @@
 """Sign and verify channel states, which list a channel's releases and the revoked keys.
 
-A channel is a named set of the releases of an origin (a publisher). A release is one build of a
-package, and the depot is the server from which hosts download releases. A channel's state is signed
+A channel is a named set of the releases of an origin (a publisher). A channel's state is signed
 with one of the origin's keys. A channel without a signed state is only as trustworthy as its depot.
 
 Each state has a version, a counter that is unrelated to package versions. Hosts reject a version
@@ -15,7 +14,7 @@ detects this fork, because the new history has a different ID for that version.
 Members of the origin receive the full state. Everyone else receives a public part that omits the
 private releases.
 
-The format is described in docs/reference/depot.md. This module performs no I/O.
+The format is described in docs/reference/depot.md.
 """
 
 from __future__ import annotations

@@ -9,7 +9,7 @@ The rules match those of Habitat's Builder:
 Version 2 of Habitat's client reads from `base` by default. If an origin has no such channel, the
 depot serves `stable` instead.
 
-This module performs no I/O. Access control is in depot/server/access.py.
+Access control is in depot/server/access.py.
 """
 
 from __future__ import annotations

@@ -53,7 +53,7 @@ class PruneResult(Struct, kw_only=True):
 
 
 class ReleaseUsage(Struct, kw_only=True):
-    """The hosts of one ring (a cluster of supervisors) that run a release."""
+    """The hosts of one ring that run a release."""
 
     package: str
     needs: list[str]  # The idents that match the query, among the release and its dependencies.

@@ -2,8 +2,6 @@
 
 The operations are derived from routes.py, so no route can be left out. Request bodies have to be
 listed here by hand. The depot's web pages are not included.
-
-This module performs no I/O.
 """
 
 from __future__ import annotations

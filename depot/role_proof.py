@@ -3,7 +3,7 @@
 The signature covers the address at which the host reaches the depot, so one depot cannot replay the
 proof to another.
 
-The client and the server share this module. It performs no I/O.
+The client and the server share this module.
 """
 
 from __future__ import annotations

@@ -1,7 +1,6 @@
 """Define the depot's HTTP API: its routes, headers, pagination and error statuses.
 
-The client and the server share this module. It performs no I/O, and the requests are handled in
-depot/server/app.py.
+The client and the server share this module. The requests are handled in depot/server/app.py.
 
 - Paths match Habitat's Builder API and are relative to a prefix, `/v1` by default. Each variable
   part is percent-encoded as a single path segment.

@@ -3,8 +3,6 @@
 Each `[service.NAME]` table contains an `ident` and other fields of a service spec, which tells a
 supervisor how to run a package. Fields that are specific to one host or one run are not allowed,
 and circular start dependencies are an error.
-
-This module performs no I/O.
 """
 
 from __future__ import annotations

@@ -4,8 +4,6 @@ TDEPS and RUNTIME_PATH are files that a package carries in its top-level directo
 TDEPS lists direct dependencies first. A package that occurs again is moved to the end, so the
 reversed list is a valid installation order. RUNTIME_PATH lists the package's own directories, then
 those of direct dependencies, then those of indirect ones, without duplicates.
-
-This module performs no I/O.
 """
 
 from __future__ import annotations

@@ -2,8 +2,6 @@
 
 Choosing another root with `--root` or `STEAD_ROOT` lets Stead run without root privileges. Paths
 inside an artifact always start with `hab/pkgs/`.
-
-This module performs no I/O.
 """
 
 from __future__ import annotations

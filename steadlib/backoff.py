@@ -1,7 +1,4 @@
-"""Compute retry delays from exponential backoff or `Retry-After` (RFC 9110, 10.2.3).
-
-This module performs no I/O.
-"""
+"""Compute retry delays from exponential backoff or `Retry-After` (RFC 9110, 10.2.3)."""
 
 from __future__ import annotations
 

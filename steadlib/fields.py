@@ -4,8 +4,7 @@ The sources are TOML from users and packages, and JSON or msgpack from other pro
 invalid field raises an error that names the table, the key and the expected value. A field without
 a default is required, and unknown fields are ignored.
 
-Plans and check files have their own parsers, which report all problems at once. This module
-performs no I/O.
+Plans and check files have their own parsers, which report all problems at once.
 """
 
 from __future__ import annotations

@@ -4,10 +4,9 @@ Sizes are in bytes. Durations are in seconds and have the suffix `_S`.
 
 The comments use these terms:
 
-- A *depot* is a package server, and a *metafile* is one of a package's metadata files.
-- The *holder* is the parent process of a host's supervisor and services.
-- A *ring* is a cluster of supervisors. It replicates *records*, which are either *facts*, written
-  by one host about itself, or *documents*, which any host can write.
+- A *metafile* is one of a package's metadata files.
+- A ring replicates *records*, which are either *facts*, written by one host about itself, or
+  *documents*, which any host can write.
 - The *census* lists the members of each service group with their addresses and health.
 """
 
@@ -102,7 +101,7 @@ METAFILES_MAX: Final = 8 * MIB
 # bytes.
 FILES_LIST_MAX: Final = 64 * MIB
 
-# --- Holder (the parent process of all services)
+# --- Holder
 # sockaddr_un holds 108 bytes including the NUL. Longer paths are accessed through /proc/self/fd.
 UNIX_SOCKET_PATH_MAX: Final = 107
 # This exceeds the slowest legitimate reply, which is an exec and an fsync on a disk that has to

@@ -5,8 +5,7 @@ and to root. Paths may be longer than a socket address allows. An error is trans
 name from errors.py and its `thing`, `cause` and `next` fields.
 
 The messages are defined in supervisor/base/control/ and depot/server/admin_socket.py. The holder
-(the supervisor's parent process) has its own socket code in holder/server.py, because it uses only
-the standard library.
+has its own socket code in holder/server.py, because it uses only the standard library.
 """
 
 from __future__ import annotations

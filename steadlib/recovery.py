@@ -7,8 +7,6 @@ request changes.
 
 If an error's class is not specific enough, the error can carry its classification in its data,
 under the key `recovery`. backoff.py computes the delays.
-
-This module performs no I/O.
 """
 
 from __future__ import annotations

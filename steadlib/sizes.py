@@ -1,7 +1,6 @@
 """Format byte counts.
 
-The holder, which is the supervisor's small parent process, imports this module. It must therefore
-not depend on third-party packages.
+The holder imports this module. It must therefore not depend on third-party packages.
 """
 
 from steadlib.limits import GIB, KIB, MIB

@@ -1,4 +1,4 @@
-"""Suggest corrections for misspelt names. This module performs no I/O."""
+"""Suggest corrections for misspelt names."""
 
 from __future__ import annotations
 

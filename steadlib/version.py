@@ -1,7 +1,6 @@
 """The version of Stead.
 
-This module is separate from about.py, whose imports would increase the memory use of the holder,
-the small parent process of the supervisor and its services.
+This module is separate from about.py, whose imports would increase the memory use of the holder.
 """
 
 from typing import Final

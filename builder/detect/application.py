@@ -4,8 +4,6 @@ Detection inspects an application's source files in order to generate a plan (a 
 explains its decisions to the user as findings, each of which names the file that it is based on. A
 finding is marked as `guessed` when the application doesn't declare it, so that it rests on a
 convention or on there being only one candidate.
-
-This module performs no I/O.
 """
 
 from __future__ import annotations

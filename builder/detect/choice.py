@@ -1,7 +1,4 @@
-"""Choose the main program of an application that contains several programs.
-
-This module performs no I/O.
-"""
+"""Choose the main program of an application that contains several programs."""
 
 from __future__ import annotations
 

@@ -1,7 +1,4 @@
-"""Detect the start command and the runtime files of a compiled program.
-
-This module performs no I/O.
-"""
+"""Detect the start command and the runtime files of a compiled program."""
 
 from __future__ import annotations
 

@@ -6,8 +6,6 @@ debugger.
 
 A package doesn't contain .env, because its variables come from the service configuration.
 References to files that the package does contain are kept.
-
-This module performs no I/O.
 """
 
 from __future__ import annotations

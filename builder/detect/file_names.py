@@ -1,7 +1,4 @@
-"""Recognize the files that declare an application's dependencies, commands and settings.
-
-This module performs no I/O.
-"""
+"""Recognize the files that declare an application's dependencies, commands and settings."""
 
 from __future__ import annotations
 

@@ -1,7 +1,4 @@
-"""Report what an application declares but its native plan lacks.
-
-This module performs no I/O.
-"""
+"""Report what an application declares but its native plan lacks."""
 
 from __future__ import annotations
 

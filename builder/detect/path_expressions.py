@@ -5,8 +5,6 @@ For example, `Path(__file__).parent / "data"`, `path.join(__dirname, 'data')` an
 
 Each rule rewrites one form of expression, and the rules are applied until none matches. Variables
 that hold a path are replaced by their value. Any part that is only known at run time becomes `*`.
-
-This module performs no I/O.
 """
 
 from __future__ import annotations

@@ -4,8 +4,6 @@ Besides plan.toml, this generates default.toml, its schema and any hooks. It als
 findings, which tell the user what was detected or guessed and which key to change. The result of a
 trial run, in which the program was started once in a sandbox, overrides the guesses. A finding that
 is based on the trial run is marked as `seen`.
-
-This module performs no I/O.
 """
 
 from __future__ import annotations

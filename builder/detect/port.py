@@ -6,8 +6,6 @@ in the code. The ports of other services, such as databases and mail servers, ar
 
 In the resulting `Port`, `place` is the source location of the match, `value` is the template for
 the variable's value, and `fixed` means that the number is hard-coded.
-
-This module performs no I/O.
 """
 
 from __future__ import annotations

@@ -2,8 +2,6 @@
 
 The release command runs before a new release starts, for example to migrate a database. It is the
 `release` entry of a Procfile, or else it comes from the Compose file.
-
-This module performs no I/O.
 """
 
 from __future__ import annotations

@@ -3,8 +3,6 @@
 A version that is pinned by a version manager or a base image takes precedence over the range that
 the application accepts. Patch versions are ignored for Python, Java and PHP, because all releases
 of a minor version run the same programs and the newest has the fewest bugs.
-
-This module performs no I/O.
 """
 
 from __future__ import annotations

@@ -2,8 +2,6 @@
 
 Options that a command already has are kept. A literal port number in the command becomes the
 configured port.
-
-This module performs no I/O.
 """
 
 from __future__ import annotations

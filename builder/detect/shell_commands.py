@@ -3,8 +3,6 @@
 A Dockerfile's command is written for an image, which has more programs and files than a package.
 The command is usable only if it runs an interpreter on one of the application's files, a server
 from the application's dependencies, or one of the application's files directly.
-
-This module performs no I/O.
 """
 
 from __future__ import annotations

@@ -1,7 +1,7 @@
 """Choose the compilers, package managers and libraries that a build takes from conda-forge.
 
 conda-forge's compilers do not see the build machine's libraries, so the commonest ones are detected
-too. This module performs no I/O.
+too.
 """
 
 from __future__ import annotations

@@ -3,8 +3,6 @@
 A package manager resolves all members of a workspace together, so dependency versions come from the
 workspace's lock file. Dependencies between members must come from the repository and never from a
 registry, where anyone could publish a package with the same name.
-
-This module performs no I/O.
 """
 
 from __future__ import annotations

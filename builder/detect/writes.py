@@ -7,8 +7,6 @@ start.
 The patterns below search source code whose path expressions have been evaluated (see
 path_expressions.py). Each such path is enclosed in marker characters, which `MARKED_PATH` matches,
 and `*` stands for any part of the path that is only known at run time.
-
-This module performs no I/O.
 """
 
 from __future__ import annotations

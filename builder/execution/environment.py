@@ -1,4 +1,4 @@
-"""Compute the environment variables for build steps. This module performs no I/O.
+"""Compute the environment variables for build steps.
 
 Only PATH is taken from the caller's environment, so that steps can find the host's tools. Tokens,
 keys and proxy settings are not passed on.

@@ -4,8 +4,6 @@ Dependencies are merged in the order in which the plan lists them, followed by t
 values. For a primitive (single-valued) variable, the last value wins. For an aggregate variable
 such as PATH, new entries are prepended and duplicates are removed. HAB_ENV_<NAME>_TYPE and
 HAB_ENV_<NAME>_SEPARATOR override a variable's type and separator.
-
-This module performs no I/O.
 """
 
 from __future__ import annotations

@@ -6,7 +6,7 @@ An included package, such as `included/python/3.12`, is built from a plan that s
 - `18+` matches version 18 or newer.
 - `3.10-3.12` matches everything from the first 3.10 release to the last 3.12 release.
 
-Alternatives are separated by commas, in order of preference. This module performs no I/O.
+Alternatives are separated by commas, in order of preference.
 """
 
 from __future__ import annotations

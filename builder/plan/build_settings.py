@@ -1,7 +1,4 @@
-"""The model of a plan's [build] table, which controls how the steps run.
-
-This module performs no I/O.
-"""
+"""The model of a plan's [build] table, which controls how the steps run."""
 
 from __future__ import annotations
 

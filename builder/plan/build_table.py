@@ -1,7 +1,7 @@
 """Parse the [build] table of a plan.
 
 Each `take_*` method of a `TableReader` consumes a key and records a problem if its value is
-invalid. `finish()` reports the remaining keys as unknown. This module performs no I/O.
+invalid. `finish()` reports the remaining keys as unknown.
 """
 
 from __future__ import annotations

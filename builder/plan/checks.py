@@ -3,8 +3,7 @@
 A finding is either an error, which prevents the build, or a warning. It refers to a file and, if
 known, a line. Templates are checked in strict mode for plan.toml and in lenient mode for plan.sh.
 
-A bind is a named dependency on another service, whose addresses templates can use. A probe is a
-readiness or health check.
+A probe is a readiness or health check.
 """
 
 from __future__ import annotations

@@ -6,8 +6,6 @@ Stead runs.
 
 Templates are translated for Habitat's supervisor by `hart/template/habitat.py`. Those that can't be
 translated are recorded, because only Stead can run such a package.
-
-This module performs no I/O.
 """
 
 from __future__ import annotations

@@ -1,7 +1,4 @@
-"""Parse the [image] table of plan.toml, and add what it implies to the plan.
-
-This module performs no I/O.
-"""
+"""Parse the [image] table of plan.toml, and add what it implies to the plan."""
 
 from __future__ import annotations
 

@@ -13,8 +13,6 @@ application.
 
 A service that has its own data refuses to start if the symlinks point to another service's data, as
 can happen under an older supervisor.
-
-This module performs no I/O.
 """
 
 from __future__ import annotations

@@ -1,7 +1,6 @@
 """The supported lock files, and the settings that make their package managers work offline.
 
-Each kind has a module in `builder/source/lock_files/` that fetches its packages. This module
-performs no I/O.
+Each kind has a module in `builder/source/lock_files/` that fetches its packages.
 """
 
 from __future__ import annotations

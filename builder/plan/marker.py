@@ -1,7 +1,6 @@
 """The marker comment on the first line of a plan that `stead plan init` generated.
 
-The marker records the options that the first build needs to regenerate the plan. This module
-performs no I/O.
+The marker records the options that the first build needs to regenerate the plan.
 """
 
 from __future__ import annotations

@@ -1,8 +1,7 @@
 """The data model that plan.toml and plan.sh share.
 
-A plan is the recipe for building and running a package. Values are immutable and are validated
-during parsing. Every source has at least one pin (a download location), and pins are tried in
-order. Durations are in seconds.
+Values are immutable and are validated during parsing. Every source has at least one pin (a download
+location), and pins are tried in order. Durations are in seconds.
 
 See plan_toml.py and plan_sh.py for parsing, folder.py for the plan directory, and builder/build.py
 for building.

@@ -3,8 +3,6 @@
 To preserve comments and formatting, edits only add lines or replace the name of a lock file. The
 result is parsed and compared with the expected data, so a plan with unusual formatting is left
 unchanged.
-
-This module performs no I/O.
 """
 
 from __future__ import annotations

@@ -2,8 +2,6 @@
 
 The variables have the same names, defaults and meanings as in Habitat. Each error names the
 offending variable. See plan_sh_steps.py for running the plan.
-
-This module performs no I/O.
 """
 
 from __future__ import annotations

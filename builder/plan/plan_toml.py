@@ -5,9 +5,8 @@ each with its file and line. Values that end up in shell commands, paths or meta
 single line and match a strict pattern.
 
 The `take_*` functions and methods consume a key of a table. A `TableReader` keeps the unread keys
-in `left` and the valid keys in `known`, and `finish()` reports the unread keys as unknown.
-See service.py for the [service] table and folder.py for the plan directory. This module performs no
-I/O.
+in `left` and the valid keys in `known`, and `finish()` reports the unread keys as unknown. See
+service.py for the [service] table and folder.py for the plan directory.
 """
 
 from __future__ import annotations

@@ -2,8 +2,6 @@
 
 Only unambiguous secrets are detected, namely private keys and tokens in their issuer's format.
 Source code isn't scanned, because it may contain such patterns in order to recognize them.
-
-This module performs no I/O.
 """
 
 from __future__ import annotations

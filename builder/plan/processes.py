@@ -1,6 +1,6 @@
 """Parse the [process.NAME] tables, which define a service's additional processes.
 
-See builder/plan/hooks.py for their hooks. This module performs no I/O.
+See builder/plan/hooks.py for their hooks.
 """
 
 from __future__ import annotations

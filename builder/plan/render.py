@@ -2,8 +2,6 @@
 
 The context consists of `cfg` (default.toml, overridden by user.toml) and example values for the
 data that the supervisor provides. Mock data overrides both.
-
-This module performs no I/O.
 """
 
 from __future__ import annotations

@@ -1,7 +1,6 @@
 """Choose the release series of runtimes and toolchains from conda-forge.
 
-An update within a series needs no change to an application or to its data. This module performs no
-I/O.
+An update within a series needs no change to an application or to its data.
 """
 
 from __future__ import annotations

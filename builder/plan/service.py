@@ -2,7 +2,6 @@
 
 Each `take_*` method of a `TableReader` consumes a key. The reader keeps the unread keys in `left`
 and the valid keys in `known`, and `finish()` reports the unread keys as unknown.
-This module performs no I/O.
 """
 
 from __future__ import annotations

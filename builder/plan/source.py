@@ -2,8 +2,6 @@
 
 Every source has at least one pin (a download location), and pins are tried in order. See
 source_table.py for parsing sources and builder/source for fetching them.
-
-This module performs no I/O.
 """
 
 from __future__ import annotations

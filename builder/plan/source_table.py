@@ -3,8 +3,7 @@
 A source has one or more pins. A pin is a download location with the checksum that it must match.
 
 Each `take_*` method of a `TableReader` consumes a key. The reader keeps the unread keys in `left`
-and the valid keys in `known`, and `finish()` reports the unread keys as unknown. This module
-performs no I/O.
+and the valid keys in `known`, and `finish()` reports the unread keys as unknown.
 """
 
 from __future__ import annotations

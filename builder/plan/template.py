@@ -2,8 +2,6 @@
 
 They define a small service that passes `plan check` and builds without modification. Habitat can
 also build the plan.sh variant.
-
-This module performs no I/O.
 """
 
 from __future__ import annotations

@@ -2,8 +2,6 @@
 
 A cache name that is listed in `TOOLS` sets that tool's environment variables. Any other name is a
 path under $src.
-
-This module performs no I/O.
 """
 
 from __future__ import annotations

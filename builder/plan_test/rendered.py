@@ -1,7 +1,4 @@
-"""Check rendered templates without building or starting a service.
-
-This module performs no I/O.
-"""
+"""Check rendered templates without building or starting a service."""
 
 from __future__ import annotations
 

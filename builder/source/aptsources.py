@@ -2,7 +2,7 @@
 
 Both `.list` files and deb822 `.sources` files are supported. Every enabled entry is converted to
 the requested type. It keeps options such as its signing keys and trust settings, but loses its
-architecture restrictions. This module performs no I/O.
+architecture restrictions.
 """
 
 from __future__ import annotations

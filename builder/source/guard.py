@@ -3,7 +3,7 @@
 By default, only globally routable unicast addresses are allowed. This excludes loopback, link-local
 (cloud metadata), private, shared, multicast and reserved addresses. If an IPv6 address embeds an
 IPv4 address, the IPv4 address is checked. The check applies to the address that the connection
-actually uses, so DNS rebinding cannot bypass it. This module performs no I/O.
+actually uses, so DNS rebinding cannot bypass it.
 
 See RFC 6052 (NAT64), RFC 4291 (IPv4-mapped addresses), RFC 3056 (6to4) and the special-purpose
 address registries.

@@ -2,7 +2,7 @@
 
 As in Maven, a parent is looked up at `<relativePath>`, which defaults to `../pom.xml`. If the file
 at that path does not have the parent's artifact ID, the parent comes from a Maven repository.
-Modules that are listed only in a profile are not part of the build. This module performs no I/O.
+Modules that are listed only in a profile are not part of the build.
 """
 
 from __future__ import annotations

@@ -1,7 +1,7 @@
 """Detect dependencies that only uv can resolve, through `[tool.uv.sources]`.
 
 pip ignores that table in pyproject.toml. It would install a package of the same name from its
-index, where anyone could have published one. This module performs no I/O.
+index, where anyone could have published one.
 """
 
 from __future__ import annotations

@@ -3,9 +3,9 @@
 The local host decides which plans are unchanged, as it does for a local build, and signs the
 packages that the workers return.
 
-If a depot (package server) is configured, packages that other plans depend on are uploaded to it so
-that workers can install them. Without a depot, the workers must share the local host's root, the
-directory in which packages are installed.
+If a depot is configured, packages that other plans depend on are uploaded to it so that workers can
+install them. Without a depot, the workers must share the local host's root, the directory in which
+packages are installed.
 """
 
 from __future__ import annotations

@@ -1,7 +1,7 @@
 """Check that the addresses of a Dask cluster are safe to use.
 
 Any client of a scheduler can run programs on all of its workers, so connections to other hosts must
-use TLS with client certificates. This module performs no I/O.
+use TLS with client certificates.
 """
 
 from __future__ import annotations

@@ -1,7 +1,7 @@
 """The `stead channel` commands, which inspect and change the channels in a depot.
 
-A depot is a package server. A channel, such as stable, is a named set of the releases (package
-builds) of one origin (publisher).
+A channel, such as stable, is a named set of the releases (package builds) of one origin
+(publisher).
 
 A command's extra keyword arguments are the options that select the depot, `--url` and `--auth`.
 """

@@ -1,8 +1,7 @@
 """The `stead origin` commands that manage members, invitations and ownership.
 
-An origin is a publisher's namespace in a depot (a package server). `members` shows who has which
-permissions in it. Each modifying command makes a single change. The roles match those of Habitat's
-Builder.
+An origin is a publisher's namespace in a depot. `members` shows who has which permissions in it.
+Each modifying command makes a single change. The roles match those of Habitat's Builder.
 
 A command's extra keyword arguments are the options that select the depot, `--url` and `--auth`.
 """

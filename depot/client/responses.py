@@ -7,7 +7,7 @@ that newer depots can add fields.
 Each parser is named after what it parses: `package`, `ident`, `page` and so on. In all of them,
 `raw` is the response body, and `thing` is the subject of any error message, such as "keys of acme".
 
-This module performs no I/O. Package signatures are verified in hart/artifact.py.
+Package signatures are verified in hart/artifact.py.
 """
 
 from __future__ import annotations

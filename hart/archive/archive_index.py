@@ -7,8 +7,6 @@ docs/internals/package-format.md.
 The decoder knows the size of every item before reading it and uses little memory, even if the index
 is unsigned. Member names and link targets are validated during extraction, as they are for
 Habitat's format. The parameter `thing` names the archive in error messages.
-
-This module performs no I/O.
 """
 
 from __future__ import annotations

@@ -5,8 +5,6 @@ is identical to the new package up to the end of the first block, which holds th
 files that describe the package). Each remaining block is stored as a PATCH_HEAD with two lengths,
 the list of old parts, and a zstd frame that refers to their content. See
 docs/internals/package-format.md.
-
-This module performs no I/O.
 """
 
 from __future__ import annotations

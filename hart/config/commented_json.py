@@ -1,7 +1,4 @@
-"""Parse JSON with comments and trailing commas, as used by Deno and Bun.
-
-This module performs no I/O.
-"""
+"""Parse JSON with comments and trailing commas, as used by Deno and Bun."""
 
 from __future__ import annotations
 

@@ -4,8 +4,6 @@ Only lossless conversions are made. For example, 10 and true can become strings,
 number, and 8080.0 (as spreadsheet converters write it) can become an integer. A float never becomes
 a string, because TOML parses 3.10 as 3.1. A value that cannot be converted is left for schema
 validation to reject.
-
-This module performs no I/O.
 """
 
 from __future__ import annotations

@@ -9,8 +9,6 @@ schema takes precedence (see declared_types.py).
 - `false` and `0` keep their types even if the default is a string or a list, because they may be
   meant to disable an `{{#if}}` block.
 - Errors do not quote the value, which may be confidential.
-
-This module performs no I/O.
 """
 
 from __future__ import annotations

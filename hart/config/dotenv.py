@@ -8,8 +8,6 @@ returns its best guess and reports a problem. The caller decides whether to reje
 - In double-quoted and unquoted values, `$NAME`, `${NAME}` and `${NAME:-default}` refer to variables
   defined earlier in the file. Double-quoted values also support backslash escapes.
 - In an unquoted value, `#` starts a comment only after whitespace.
-
-This module performs no I/O.
 """
 
 from __future__ import annotations

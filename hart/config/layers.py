@@ -4,7 +4,7 @@ The layers are, in order of increasing precedence:
 - the package's default.toml
 - the environment (`HAB_<NAME>`, then `STEAD_<NAME>`)
 - the operator's user.toml
-- the configuration stored in the ring (the cluster of supervisors)
+- the configuration stored in the ring
 
 Tables are merged. All other values, including arrays, are replaced. A layer cannot remove a key. A
 layer that is nested too deeply is an error, whereas Habitat ignores it.

@@ -1,4 +1,4 @@
-"""Redact secret values from output. This module performs no I/O."""
+"""Redact secret values from output."""
 
 import re
 from typing import Any, Final

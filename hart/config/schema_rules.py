@@ -7,8 +7,6 @@ own type. 1 and 1.0 are equal and are both integers, but 1 and true are not equa
 The implementation follows JSON Schema Core and Validation 2020-12, and the tests compare it with
 the jsonschema library. That library is not used because importing it would take longer than the
 rest of `stead plan check`.
-
-This module performs no I/O.
 """
 
 from __future__ import annotations

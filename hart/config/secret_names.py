@@ -1,4 +1,4 @@
-"""Recognize secret variables and keys by name. This module performs no I/O."""
+"""Recognize secret variables and keys by name."""
 
 from __future__ import annotations
 

@@ -7,7 +7,7 @@ other table is ordinary configuration.
     aws-ssm:NAME        AWS Systems Manager Parameter Store.
     file:/PATH          A file on the host, without its trailing newline.
     env:NAME            A variable in the supervisor's environment.
-    ring:GROUP/KEY      A service group's secret, stored in the ring (the cluster of supervisors)
+    ring:GROUP/KEY      A service group's secret, stored in the ring
                         and encrypted for selected hosts.
 
 Configuration layers, documents and messages contain only the reference. Callers supply the resolved

@@ -1,8 +1,6 @@
 """Set one key in a TOML document, preserving all other statements and comments.
 
 The key's table may be written with a header, with dotted keys or as an inline table.
-
-This module performs no I/O.
 """
 
 from __future__ import annotations

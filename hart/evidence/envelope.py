@@ -4,7 +4,7 @@ The Ed25519 signature is made with an origin key. It covers both the payload and
 cannot be reused for another purpose. `keyid` is the name of the key. The formats are DSSE 1.0 and
 in-toto Statement 1, which other tools can read. See docs/reference/attestations.md.
 
-The parameter `thing` names the attestations in error messages. This module performs no I/O.
+The parameter `thing` names the attestations in error messages.
 """
 
 from __future__ import annotations

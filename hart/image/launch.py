@@ -1,7 +1,4 @@
-"""Define what the launcher receives from the supervisor, and from a hook's `run-image` command.
-
-This module performs no I/O.
-"""
+"""Define what the launcher receives from the supervisor, and from a hook's `run-image` command."""
 
 from __future__ import annotations
 

@@ -3,8 +3,6 @@
 The image's root is the service's own user. All other IDs lie in a range that follows from that
 user's ID, so nothing is allocated, and the owner of a restored file shows its ID in the image. The
 ranges lie in a block that neither systemd nor the defaults of useradd assign.
-
-This module performs no I/O.
 """
 
 from __future__ import annotations

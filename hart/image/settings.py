@@ -6,8 +6,6 @@ last command, and the image gets the variables that the hook has exported:
 
     exec run-image [ARGUMENT...]        The entry point, with the arguments or the image's command.
     exec run-image --exec COMMAND...    A command without the entry point.
-
-This module performs no I/O.
 """
 
 from __future__ import annotations

@@ -1,7 +1,4 @@
-"""Check whether a package may be installed or removed, and build the related errors.
-
-This module performs no I/O.
-"""
+"""Check whether a package may be installed or removed, and build the related errors."""
 
 from __future__ import annotations
 

@@ -5,7 +5,7 @@ if it is pinned (in use by the supervisor) or excluded, if it contains files add
 installation, or if a remaining package depends on it. When a requested package must be kept, the
 error names its dependents. Packages are removed before their dependencies.
 
-This module performs no I/O. Pins are found by pins.py, and tree.py performs the removal.
+Pins are found by pins.py, and tree.py performs the removal.
 """
 
 from __future__ import annotations

@@ -3,7 +3,7 @@
 A token consists of a prefix, a public ID, 32 random bytes and a checksum. The prefix lets secret
 scanners recognize tokens, and the checksum detects typos. Servers store only a digest of the token.
 
-This module does not handle permissions, and performs no I/O.
+This module does not handle permissions.
 """
 
 from __future__ import annotations

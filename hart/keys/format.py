@@ -11,7 +11,7 @@ the raw key in base64.
     ring, secret     SYM-SEC-1  <name>-<rev>.sym.key  32, XSalsa20-Poly1305
 
 Box keys are encryption keys. Those of origins (package publishers), users (`jane`) and services
-(`redis.default@acme`) differ only in their names. A ring key is shared by the hosts of a cluster.
+(`redis.default@acme`) differ only in their names. A ring key is shared by the hosts of a ring.
 
 The parser tolerates a byte order mark, CRLF, trailing whitespace and extra lines. The tag and the
 name must match exactly, and the base64 must be canonical. A secret signing key must contain the
@@ -29,8 +29,7 @@ whether two hosts have the same key.
 In every key class, `key` is the key's name and `raw` or `raw64` is the key material. A parameter
 named `thing` is the subject of error messages, such as a file name.
 
-This module performs no I/O. See `hart/keys/cache.py` for key storage and
-`hart/keys/encrypted_message.py` for encryption.
+See `hart/keys/cache.py` for key storage and `hart/keys/encrypted_message.py` for encryption.
 """
 
 from __future__ import annotations

@@ -5,8 +5,6 @@ Each entry maps a URL path to a directory in the package:
     "/assets" = "app/dist/assets"
 
 The reverse proxy keeps serving these files for a while after their release has been replaced.
-
-This module performs no I/O.
 """
 
 from __future__ import annotations

@@ -1,11 +1,8 @@
 """Describe the backing services, such as databases, that applications can bind to.
 
-A bind is a named dependency on another service, whose address the application then receives. The
-name of a backing service is also the name of its package and of the bind. Each application gets its
-own instance, with separate data and a separate password, unless the operator binds it to another
-one.
-
-This module performs no I/O.
+The name of a backing service is also the name of its package and of the bind. Each application gets
+its own instance, with separate data and a separate password, unless the operator binds it to
+another one.
 """
 
 from __future__ import annotations

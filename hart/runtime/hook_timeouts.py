@@ -3,8 +3,6 @@
 Timeouts are in seconds, and 0 means no limit. The operator's value overrides the package's value,
 which overrides the default. `init` and `release` have no limit by default, because killing a
 database migration can corrupt data.
-
-This module performs no I/O.
 """
 
 from __future__ import annotations

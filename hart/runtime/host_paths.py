@@ -1,7 +1,4 @@
-"""Parse `readable_paths` and `writable_paths`, which add paths to an isolated service's view.
-
-This module performs no I/O.
-"""
+"""Parse `readable_paths` and `writable_paths`, which add paths to an isolated service's view."""
 
 from __future__ import annotations
 

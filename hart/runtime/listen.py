@@ -3,8 +3,6 @@
 The setting corresponds to ListenStream and ListenDatagram in systemd. `8080` binds all addresses of
 the host, whereas `127.0.0.1:8080` or `[::1]:8080` binds one. The prefix `udp:` selects a UDP
 port.
-
-This module performs no I/O.
 """
 
 from __future__ import annotations

@@ -2,8 +2,6 @@
 
 The supervisor adds `sys`, `cfg`, `svc` and `bind` in
 `supervisor/model/template_rendering/core/context.py`. Install hooks receive only `pkg` and `cfg`.
-
-This module performs no I/O.
 """
 
 from __future__ import annotations

@@ -1,7 +1,4 @@
-"""Describe the variants of the included PostgreSQL package: a major version and extensions.
-
-This module performs no I/O.
-"""
+"""Describe the variants of the included PostgreSQL package: a major version and extensions."""
 
 from __future__ import annotations
 

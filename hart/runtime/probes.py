@@ -4,8 +4,8 @@ Each kind is a key of `[ready]` or `[health]` in service.toml, or of `[service.r
 `[service.health]` in plan.toml. A table specifies one kind, and `[health]` allows only the kinds
 that Stead polls. The key's value is a template unless the kind defines a `read` function.
 
-This module performs no I/O. Probes are run by supervisor/service/run/probe.py. They are separate
-from the `ready` and `health-check` hooks and from the package checks in hart/checks/core/kinds.py.
+Probes are run by supervisor/service/run/probe.py. They are separate from the `ready` and
+`health-check` hooks and from the package checks in hart/checks/core/kinds.py.
 """
 
 from __future__ import annotations

@@ -5,9 +5,7 @@ A process has its settings in `[process.NAME]` in service.toml, and its command 
 
 Two kinds of dotted names occur here. `PROCESS.NUMBER`, such as `worker.2`, names one instance of a
 process. `SERVICE.PROCESS`, such as `web.worker`, names a process among those of all services. The
-holder, which is the parent process of all services, uses the second form.
-
-This module performs no I/O.
+holder uses the second form.
 """
 
 from __future__ import annotations

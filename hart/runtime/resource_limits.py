@@ -6,8 +6,8 @@ The relevant keys of service.toml are `new_privileges`, `private_tmp`, `[limits]
 amount is a number, or for sizes also a string with a unit, such as "512 MiB". A size that is too
 small for any process is rejected, because the unit was probably forgotten.
 
-This module performs no I/O. The holder, which is the parent process of all services, applies the
-limits (see supervisor/holder). A limit that the host does not support is reported at runtime.
+The holder applies the limits (see supervisor/holder). A limit that the host does not support is
+reported at runtime.
 """
 
 from __future__ import annotations

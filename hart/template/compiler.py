@@ -8,8 +8,8 @@ local variables, so `../x` and block parameters have no runtime cost. At depth 1
 Strict templates resolve paths with `need`, which raises an error for an undefined path. Only the
 `lookup` helper tolerates one. Lenient templates use `walk`, which returns MISSING.
 
-A hook is a shell script in a package. In a strict hook, a value from outside the package must be
-quoted with the `sh` helper or contain no shell metacharacters. `{{{x}}}` disables this check.
+In a strict hook, a value from outside the package must be quoted with the `sh` helper or contain no
+shell metacharacters. `{{{x}}}` disables this check.
 
 See runtime.py for lookups, vocabulary.py for helpers and engine.py for error messages.
 """

@@ -13,10 +13,10 @@ accessed with `lookup`:
 
 Habitat's packages use lenient templates, which render an undefined path as an empty string.
 
-A hook is a shell script in a package. Strict hooks prevent shell injection through values from
-outside the package. `{{sh cfg.x}}` quotes the value, `{{cfg.x}}` accepts only a plain word such as
-a port, path or host name, and `{{{cfg.x}}}` is not checked. `unquoted_in_shell` finds unquoted
-values at build time. Lenient hooks are rendered as in Habitat.
+Strict hooks prevent shell injection through values from outside the package. `{{sh cfg.x}}` quotes
+the value, `{{cfg.x}}` accepts only a plain word such as a port, path or host name, and
+`{{{cfg.x}}}` is not checked. `unquoted_in_shell` finds unquoted values at build time. Lenient hooks
+are rendered as in Habitat.
 
 Rendering has no side effects and reads only its context. The only exceptions raised are
 TemplateError and LimitError, which carry the template name, line and column. See steadlib/limits.py

@@ -9,8 +9,6 @@ would reject such a template or render an empty value.
 
 The translation targets the grammar and helpers of the Rust crate `handlebars` 6, and was tested
 with `hab plan render` 2.1.
-
-This module performs no I/O.
 """
 
 from __future__ import annotations

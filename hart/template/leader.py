@@ -6,8 +6,6 @@ lease has expired, so two members could act as the leader.
 
 In this module, a leader's "owner" is the group that it leads. That is either `svc`, the service's
 own group, or `bind.NAME`, a group that the service depends on.
-
-This module performs no I/O.
 """
 
 from __future__ import annotations

@@ -1,8 +1,8 @@
 """Detect possible shell injection in hook templates.
 
-A hook is a shell script in a package. In a hook, a value from outside the package (cfg, bind, svc
-or sys) must be written as `{{sh …}}`, without surrounding quotes. `unquoted` finds violations at
-build time. For strict hooks, compiler.py also adds checks at render time.
+In a hook, a value from outside the package (cfg, bind, svc or sys) must be written as `{{sh …}}`,
+without surrounding quotes. `unquoted` finds violations at build time. For strict hooks, compiler.py
+also adds checks at render time.
 
 Only a tag's own line is examined to determine whether the tag is inside quotes, so the result can
 be wrong for multiline strings.

@@ -4,8 +4,6 @@ A tag can be in a command word, in quotes, in a comment or in a here-document. T
 opaque words, and both branches of a template's `if` are scanned in sequence. `$( … )` starts a new
 command context, even inside double quotes. See POSIX.1-2017, Shell Command Language, sections 2.2,
 2.3 and 2.7.4.
-
-This module performs no I/O.
 """
 
 from __future__ import annotations

@@ -1,7 +1,4 @@
-"""Find the values on which a template's output can depend, whichever branches are taken.
-
-This module performs no I/O.
-"""
+"""Find the values on which a template's output can depend, whichever branches are taken."""
 
 from __future__ import annotations
 

@@ -1,6 +1,6 @@
 """Decide whether a fleet command is meant for the hosts of the current directory's project.
 
-This module performs no I/O. stead/project/forwarding.py runs such a command.
+stead/project/forwarding.py runs such a command.
 """
 
 from collections.abc import Mapping, Sequence

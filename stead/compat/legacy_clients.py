@@ -1,7 +1,4 @@
-"""Agent operations kept for compatibility with clients that run older versions of Stead.
-
-The agent is the process that a project command, the client, starts on each host over SSH.
-"""
+"""Agent operations kept for compatibility with clients that run older versions of Stead."""
 
 import json
 from typing import Final

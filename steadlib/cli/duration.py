@@ -1,6 +1,6 @@
 """Parse and format durations.
 
-Users write `90s`, `1h30m` or `2d`, and messages show `1 h 30 min`. This module performs no I/O.
+Users write `90s`, `1h30m` or `2d`, and messages show `1 h 30 min`.
 """
 
 from __future__ import annotations

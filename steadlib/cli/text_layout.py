@@ -1,7 +1,7 @@
 """Measure text, wrap lines and lay out tables for a terminal.
 
 Control characters are escaped. Words are never split, so that users can copy a package name or a
-path. This module performs no I/O.
+path.
 """
 
 from __future__ import annotations
@@ -15,7 +15,7 @@ from typing import Any, Final
 
 EMPTY_CELL: Final = "-"  # The placeholder for an empty cell.
 COLOUR: Final = re.compile(r"\x1b\[[0-9;:]{0,40}m")  # An ANSI colour code, such as ESC [1;31m.
-# A timestamp as the depot (package server) sends it, such as `2026-01-31T23:00:00.123456`.
+# A timestamp as the depot sends it, such as `2026-01-31T23:00:00.123456`.
 FRACTIONAL_TIMESTAMP: Final = re.compile(
     r"(?P<seconds>[0-9]{4}-[0-9]{2}-[0-9]{2}T[0-9]{2}:[0-9]{2}:[0-9]{2})\.[0-9]+"
 )

@@ -1,9 +1,8 @@
 """The interface through which depots and their clients use a cloud provider.
 
-A depot is a package server. A client can log in to it with a *proof*, which is a signed request
-that shows the client's cloud role.
-Each provider's subpackage has a `cloud.py` whose `open_cloud(environ, signs=…)` returns a
-`DepotCloud`. A subpackage is imported only when an option refers to its provider.
+A client can log in to a depot with a *proof*, which is a signed request that shows the client's
+cloud role. Each provider's subpackage has a `cloud.py` whose `open_cloud(environ, signs=…)` returns
+a `DepotCloud`. A subpackage is imported only when an option refers to its provider.
 """
 
 from __future__ import annotations

@@ -3,8 +3,7 @@
 This is the only module that may depend on the wording of a message. Its phrases come from the old
 releases and must not be changed. Callers use it only when the structured field is absent.
 
-The holder, which some functions mention, is the parent process of a supervisor and its services.
-It can be older than the supervisor, because it keeps running during upgrades.
+The holder can be older than the supervisor, because it keeps running during upgrades.
 """
 
 import re

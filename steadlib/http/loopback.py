@@ -1,7 +1,6 @@
 """Determine whether an address or host name refers to the local host.
 
-Everything that is trusted or allowed only locally relies on these checks. This module performs no
-I/O.
+Everything that is trusted or allowed only locally relies on these checks.
 """
 
 from __future__ import annotations

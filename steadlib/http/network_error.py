@@ -1,7 +1,6 @@
 """Describe connection failures for error messages.
 
-Both HTTP clients (session.py and connection.py) raise standard library exceptions. This module
-performs no I/O.
+Both HTTP clients (session.py and connection.py) raise standard library exceptions.
 """
 
 from __future__ import annotations

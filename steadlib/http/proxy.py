@@ -6,8 +6,6 @@ STEAD_PROXY.
 
 The local host and link-local addresses, where clouds serve instance metadata, are always reached
 directly. Messages never include a proxy's URL, because it may contain a password.
-
-This module performs no I/O.
 """
 
 from __future__ import annotations

@@ -10,8 +10,8 @@ itself, successfully or not, the policy depends on the kind of program:
 
 A script can therefore hand a message to a mailer that delivers it in the background, as under cron.
 
-Processes left by hooks are terminated when their supervisor exits. The holder, which is the
-supervisor's parent process and cleans up after it, cannot distinguish them from running hooks (see
+Processes left by hooks are terminated when their supervisor exits. The holder, which cleans up
+after the supervisor, cannot distinguish them from running hooks (see
 supervisor/holder/supervisor_child.py).
 """
 

@@ -8,7 +8,7 @@
 - A time zone is validated when it is set and on every use, because distributions remove zones from
   their data.
 
-Times are Unix timestamps. This module performs no I/O.
+Times are Unix timestamps.
 """
 
 from __future__ import annotations

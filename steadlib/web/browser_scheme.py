@@ -1,4 +1,4 @@
-"""Determine whether a browser connected over TLS. This module performs no I/O."""
+"""Determine whether a browser connected over TLS."""
 
 from __future__ import annotations
 

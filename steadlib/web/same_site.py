@@ -3,8 +3,6 @@
 A request that may change state is accepted only if the browser reports that it comes from the same
 site, so forms need no token. Every browser since 2020 sends `Sec-Fetch-Site` over TLS and to the
 local host. Without that header, `Origin` is checked instead.
-
-This module performs no I/O.
 """
 
 from __future__ import annotations

@@ -2,8 +2,6 @@
 
 Only directories that are entirely public may be listed, because the reverse proxy serves their
 files without consulting the application.
-
-This module performs no I/O.
 """
 
 from __future__ import annotations

@@ -9,8 +9,6 @@ the service's address at run time.
 
 A database isn't required if the application can use SQLite instead. A service whose address is
 hard-coded can't be bound.
-
-This module performs no I/O.
 """
 
 from __future__ import annotations

@@ -3,8 +3,6 @@
 A process is added to the plan only if the package built for the main process contains its program.
 A process whose name contains a frequency, such as "daily", becomes a scheduled job. A process that
 users start manually, such as a console, gets zero instances.
-
-This module performs no I/O.
 """
 
 from __future__ import annotations

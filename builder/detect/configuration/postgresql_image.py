@@ -1,7 +1,4 @@
-"""Detect the major version and the extensions of the PostgreSQL image in a Compose file.
-
-This module performs no I/O.
-"""
+"""Detect the major version and the extensions of the PostgreSQL image in a Compose file."""
 
 from __future__ import annotations
 

@@ -1,7 +1,4 @@
-"""Render the entries of a plan's [service] table, other than the run command.
-
-This module performs no I/O.
-"""
+"""Render the entries of a plan's [service] table, other than the run command."""
 
 from __future__ import annotations
 

@@ -2,8 +2,6 @@
 
 The configuration contains the listen address, an empty key for each variable in the example .env
 file, and an [env] table for all other variables.
-
-This module performs no I/O.
 """
 
 from __future__ import annotations

@@ -1,8 +1,6 @@
 """Generate the shell script that starts a program with its files and settings.
 
 The script is a Handlebars template, in which `{{sh VALUE}}` inserts a shell-quoted value.
-
-This module performs no I/O.
 """
 
 from __future__ import annotations

@@ -1,4 +1,4 @@
-"""Format strings for plan.toml. This module performs no I/O."""
+"""Format strings for plan.toml."""
 
 from __future__ import annotations
 

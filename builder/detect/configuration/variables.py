@@ -2,8 +2,6 @@
 
 A variable is required if the program exits without it. This is inferred from the construct that
 reads the variable in each language.
-
-This module performs no I/O.
 """
 
 from __future__ import annotations

@@ -2,8 +2,6 @@
 
 A key or a list entry that is invalid is skipped and reported, and the rest is still read. Paths are
 relative to the application's directory.
-
-This module performs no I/O.
 """
 
 from __future__ import annotations

@@ -2,8 +2,6 @@
 
 Only services that are built from the application's own directory get a role. A service is a worker
 only if `docker compose up` starts it and nothing indicates that it exits.
-
-This module performs no I/O.
 """
 
 from __future__ import annotations

@@ -1,7 +1,4 @@
-"""Adapt the declarations of a Procfile, Dockerfile or Compose file to a native package.
-
-This module performs no I/O.
-"""
+"""Adapt the declarations of a Procfile, Dockerfile or Compose file to a native package."""
 
 from __future__ import annotations
 

@@ -2,8 +2,6 @@
 
 The settings of base images are unknown, so a reference to one of their variables stays in the text.
 The library dockerfile-parse is not used because it does not support here-documents.
-
-This module performs no I/O.
 """
 
 from __future__ import annotations

@@ -1,7 +1,4 @@
-"""Find and parse an application's Dockerfile, Compose files and example .env file.
-
-This module performs no I/O.
-"""
+"""Find and parse an application's Dockerfile, Compose files and example .env file."""
 
 from __future__ import annotations
 

@@ -1,7 +1,4 @@
-"""Expand the variable references of Dockerfiles and Compose files.
-
-This module performs no I/O.
-"""
+"""Expand the variable references of Dockerfiles and Compose files."""
 
 from __future__ import annotations
 

@@ -1,7 +1,4 @@
-"""Parse a Procfile.
-
-This module performs no I/O.
-"""
+"""Parse a Procfile."""
 
 from __future__ import annotations
 

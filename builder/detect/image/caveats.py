@@ -1,4 +1,4 @@
-"""Point out Compose settings that behave differently in a plan. This module performs no I/O."""
+"""Point out Compose settings that behave differently in a plan."""
 
 from __future__ import annotations
 

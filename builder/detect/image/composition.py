@@ -1,4 +1,4 @@
-"""Find the Compose services that run an application's image. This module performs no I/O."""
+"""Find the Compose services that run an application's image."""
 
 from __future__ import annotations
 

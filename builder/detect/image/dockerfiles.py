@@ -1,4 +1,4 @@
-"""Choose an application's Dockerfile and its build context. This module performs no I/O."""
+"""Choose an application's Dockerfile and its build context."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Derive an image's variables and binds from Compose. This module performs no I/O."""
+"""Derive an image's variables and binds from Compose."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Render the plan of an image. This module performs no I/O."""
+"""Render the plan of an image."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Edit the tables of an image's plan. This module performs no I/O."""
+"""Edit the tables of an image's plan."""
 
 from __future__ import annotations
 

@@ -3,8 +3,6 @@
 Dependencies are bundled in the package, so the program starts without network access. The start
 command comes from a `start` or `serve` task. A deno.json file alone isn't enough, because Node
 packages also have one in order to be published for Deno.
-
-This module performs no I/O.
 """
 
 from __future__ import annotations

@@ -1,4 +1,4 @@
-"""Detect Go programs. This module performs no I/O."""
+"""Detect Go programs."""
 
 from __future__ import annotations
 

@@ -1,7 +1,6 @@
 """Detect Java applications that are built with Maven or Gradle.
 
-Both executable JARs, such as those of Spring Boot, and plain main classes are supported. This
-module performs no I/O.
+Both executable JARs, such as those of Spring Boot, and plain main classes are supported.
 """
 
 from __future__ import annotations

@@ -2,8 +2,6 @@
 
 The project's install target is used if it has one. If none of the programs is a server, the package
 has no service.
-
-This module performs no I/O.
 """
 
 from __future__ import annotations

@@ -2,8 +2,6 @@
 
 The start command is taken from `scripts.start` and runs directly, without an npm process.
 Development dependencies are removed after the build unless the start command needs one.
-
-This module performs no I/O.
 """
 
 from __future__ import annotations

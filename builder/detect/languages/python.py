@@ -3,8 +3,6 @@
 This covers Django, ASGI frameworks such as FastAPI and Starlette, Flask, Streamlit, console
 scripts and plain scripts. Dependencies are installed in the virtual environment `venv`. The
 application runs from its source files in `app`, which is on PYTHONPATH.
-
-This module performs no I/O.
 """
 
 from __future__ import annotations

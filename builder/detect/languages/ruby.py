@@ -1,7 +1,4 @@
-"""Detect Rails applications, other Rack applications and Ruby scripts.
-
-This module performs no I/O.
-"""
+"""Detect Rails applications, other Rack applications and Ruby scripts."""
 
 from __future__ import annotations
 

@@ -1,7 +1,4 @@
-"""Detect Rust programs, including those in Cargo workspaces.
-
-This module performs no I/O.
-"""
+"""Detect Rust programs, including those in Cargo workspaces."""
 
 from __future__ import annotations
 

@@ -2,8 +2,6 @@
 
 A service locates its data by its name and by the paths in `[service] data`, so both must be
 preserved. Earlier versions of `plan init` created symlinks in a step instead of setting `data`.
-
-This module performs no I/O.
 """
 
 from __future__ import annotations

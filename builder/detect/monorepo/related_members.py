@@ -1,7 +1,4 @@
-"""Find the workspace members without which a member's plan would be incomplete.
-
-This module performs no I/O.
-"""
+"""Find the workspace members without which a member's plan would be incomplete."""
 
 from __future__ import annotations
 

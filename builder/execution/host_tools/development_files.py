@@ -1,7 +1,4 @@
-"""Identify missing headers or libraries in a build log and suggest Debian packages.
-
-This module performs no I/O.
-"""
+"""Identify missing headers or libraries in a build log and suggest Debian packages."""
 
 from __future__ import annotations
 

@@ -2,8 +2,6 @@
 
 The `core` origin is the namespace of Habitat's standard packages, such as core/gcc. A package that
 is not listed here maps to the program or pkg-config module of the same name.
-
-This module performs no I/O.
 """
 
 from __future__ import annotations

@@ -1,7 +1,4 @@
-"""Build bubblewrap's command line and parse the sandbox's network counters.
-
-This module performs no I/O.
-"""
+"""Build bubblewrap's command line and parse the sandbox's network counters."""
 
 from __future__ import annotations
 

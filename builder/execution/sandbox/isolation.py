@@ -1,4 +1,4 @@
-"""Types that describe how build steps are isolated. This module performs no I/O."""
+"""Types that describe how build steps are isolated."""
 
 from __future__ import annotations
 

@@ -2,8 +2,6 @@
 
 A plan requests variables with `pass_env`, and the caller with `--pass-env`. A variable named
 `HAB_STUDIO_SECRET_NAME` is always passed, as `NAME`. The values are redacted from the steps' logs.
-
-This module performs no I/O.
 """
 
 from __future__ import annotations

@@ -1,7 +1,4 @@
-"""Infer what the sandbox denied to a step from the step's output and the plan's text.
-
-This module performs no I/O.
-"""
+"""Infer what the sandbox denied to a step from the step's output and the plan's text."""
 
 from __future__ import annotations
 

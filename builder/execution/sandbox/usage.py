@@ -1,4 +1,4 @@
-"""Check a step's resource usage against the plan's limits. This module performs no I/O."""
+"""Check a step's resource usage against the plan's limits."""
 
 from __future__ import annotations
 

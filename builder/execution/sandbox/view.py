@@ -7,8 +7,6 @@ The sandbox exposes:
 
 Keys, home directories, sockets and other builds are not exposed. A tool that is installed in a home
 directory is mounted without the rest of that directory.
-
-This module performs no I/O.
 """
 
 from __future__ import annotations

@@ -2,7 +2,7 @@
 
 The runtime packages are those that are reachable without following development dependencies. A
 dependency that cannot be interpreted is followed, because listing too many packages is safer than
-missing one. Packages are returned as `NAME@VERSION`. This module performs no I/O.
+missing one. Packages are returned as `NAME@VERSION`.
 """
 
 from __future__ import annotations

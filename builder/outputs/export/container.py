@@ -4,8 +4,7 @@ The image has one layer for files from the build host, one for each package in d
 one for users and directories. A new release therefore changes only a few layers. Exporting the same
 packages on the same host produces the same image.
 
-The container runs as a non-root user. Its PID 1 is Stead's holder, the small parent process of the
-supervisor and of all services.
+The container runs as a non-root user. Its PID 1 is Stead's holder.
 """
 
 from __future__ import annotations

@@ -6,8 +6,7 @@ Several releases can therefore be installed at once, and dpkg does not remove a 
 service is still running. A service gets a second package, ORIGIN-NAME, which loads the service and
 is the package that users upgrade.
 
-The formats follow chapters 5 to 7 and section 10.7 of the Debian Policy Manual. This module
-performs no I/O.
+The formats follow chapters 5 to 7 and section 10.7 of the Debian Policy Manual.
 """
 
 from __future__ import annotations

@@ -2,7 +2,7 @@
 
 The documents follow version 1.1 of the OCI image specification, with Docker's health check
 extension. The index for `docker load` and Podman refers to the same files as the OCI index, so one
-archive works with all of these tools. This module performs no I/O.
+archive works with all of these tools.
 """
 
 from __future__ import annotations

@@ -1,7 +1,4 @@
-"""Parse the descriptive fields in a package's MANIFEST.
-
-This module performs no I/O.
-"""
+"""Parse the descriptive fields in a package's MANIFEST."""
 
 from __future__ import annotations
 

@@ -1,6 +1,6 @@
 """Build the image names, image tags and file names of exports.
 
-Name templates use the same syntax as in Habitat. This module performs no I/O.
+Name templates use the same syntax as in Habitat.
 """
 
 from __future__ import annotations

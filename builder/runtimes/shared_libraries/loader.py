@@ -1,7 +1,7 @@
 """Resolve shared libraries by the rules of ld.so(8), without running any program.
 
 All paths are those of the installed package. The loader's order is changed in one way: packaged
-files come before those of the build machine, which other hosts lack. This module performs no I/O.
+files come before those of the build machine, which other hosts lack.
 """
 
 from __future__ import annotations

@@ -1,7 +1,7 @@
 """Decide how to supply the shared libraries that the loader does not find in any package.
 
 A library that the package or one of its dependencies contains is never copied from the build
-machine. Its directory is added to the search path instead. This module performs no I/O.
+machine. Its directory is added to the search path instead.
 """
 
 from __future__ import annotations

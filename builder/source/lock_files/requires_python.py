@@ -1,7 +1,4 @@
-"""Detect Python version conflicts in the output of pip and uv.
-
-This module performs no I/O.
-"""
+"""Detect Python version conflicts in the output of pip and uv."""
 
 from __future__ import annotations
 

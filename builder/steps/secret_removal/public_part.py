@@ -5,8 +5,6 @@
 - A file that only other tools read, such as a Compose file, is omitted if it contains a secret.
 - A file that contains only credentials is omitted.
 - Certificates and settings without secrets are kept, regardless of their names.
-
-This module performs no I/O.
 """
 
 from __future__ import annotations

@@ -2,7 +2,6 @@
 
 Such a state may come from a colleague or from a thief. Its signer also chose its ID, version and
 dates, so only a comparison of its contents with the locally stored state proves anything.
-This module performs no I/O.
 """
 
 from __future__ import annotations

@@ -4,7 +4,7 @@ The limiter is a leaky bucket that allows an initial burst of failures and then 
 bucket is a single table cell that holds the time at which it will have drained.
 
 The table has a fixed size, however many names are tried. Each name hashes to two cells and the
-emptier one decides, so a hash collision rarely penalizes another name. This module performs no I/O.
+emptier one decides, so a hash collision rarely penalizes another name.
 """
 
 from __future__ import annotations

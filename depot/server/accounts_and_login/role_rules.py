@@ -4,8 +4,6 @@ A host's identity is established by AWS from the request's signature, never by t
 AWS is contacted only if a rule matches both the depot address and the region in the request. A rule
 may use `*` in the role name, because CloudFormation adds characters to the names it generates, but
 not in the AWS account ID.
-
-This module performs no I/O.
 """
 
 from __future__ import annotations

@@ -6,8 +6,6 @@ JSON. The chain reveals entries that were edited, removed or inserted.
 
 The catalog stores the head of the chain separately, which reveals removal of the newest entries. A
 rewrite of the entire chain can be detected only with a copy of the head kept outside the depot.
-
-This module performs no I/O.
 """
 
 from __future__ import annotations

@@ -12,8 +12,7 @@ key-value stores:
 Because 00 is lower than every type code, a shorter tuple sorts first. Because FF is higher than
 every type code, a longer string sorts last. UTF-8 preserves code point order.
 
-Changing the order in `hart.version` requires a new schema version that recomputes the column. This
-module performs no I/O.
+Changing the order in `hart.version` requires a new schema version that recomputes the column.
 """
 
 from __future__ import annotations

@@ -1,9 +1,9 @@
 """Tracking of running releases, as reported by `stead sup run --report-releases`.
 
-One host reports for its whole ring (its cluster of supervisors), and each report replaces the
-ring's earlier reports. A report expires after RUNNING_REPORT_S. A release that disappears from the
-reports is protected from pruning (see retention.py) for the same period, because a restarting ring
-reports before all its hosts are back.
+One host reports for its whole ring, and each report replaces the ring's earlier reports. A report
+expires after RUNNING_REPORT_S. A release that disappears from the reports is protected from pruning
+(see retention.py) for the same period, because a restarting ring reports before all its hosts are
+back.
 
 A report is stored only for origins of which the reporting account is a member, so outsiders cannot
 block the deletion of a release. Likewise, an account sees only the hosts that run releases of its

@@ -1,7 +1,7 @@
 """Handling of OpenID Connect claims from the ID token and the UserInfo endpoint.
 
 Claims in the ID token take precedence over those from the UserInfo endpoint. An email address is
-trusted only if the same source marks it as verified. This module performs no I/O.
+trusted only if the same source marks it as verified.
 """
 
 from __future__ import annotations

@@ -7,8 +7,6 @@ differs in these ways:
 - The functions for joining and searching strings have different names.
 - `max` does not accept binary values.
 - Text columns need an explicit collation to compare bytewise, as SQLite does.
-
-This module performs no I/O.
 """
 
 from __future__ import annotations

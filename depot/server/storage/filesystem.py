@@ -1,6 +1,6 @@
 """A check that the depot's data is not on a network file system.
 
-SQLite's locks and shared memory do not work across hosts. This module performs no I/O.
+SQLite's locks and shared memory do not work across hosts.
 """
 
 from __future__ import annotations

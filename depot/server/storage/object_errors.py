@@ -3,7 +3,7 @@
 A wrong bucket or wrong credentials is a permanent error that is not worth retrying. A full store
 recovers once space is freed. All other errors are considered transient.
 
-This module performs no I/O. The requests are made in objects.py.
+The requests are made in objects.py.
 """
 
 from __future__ import annotations

@@ -4,7 +4,7 @@ The SQLSTATE determines whether an error is transient. Lost and refused connecti
 SQLSTATE. An error that can never clear up indicates a bug in Stead, so it is not translated for the
 operator. The codes are listed at https://www.postgresql.org/docs/current/errcodes-appendix.html.
 
-This module performs no I/O. Retries are handled in postgres.py.
+Retries are handled in postgres.py.
 """
 
 from __future__ import annotations

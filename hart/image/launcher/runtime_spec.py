@@ -1,7 +1,4 @@
-"""Build the configuration of a container, as the OCI runtime specification defines it.
-
-This module performs no I/O.
-"""
+"""Build the configuration of a container, as the OCI runtime specification defines it."""
 
 from __future__ import annotations
 

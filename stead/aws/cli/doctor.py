@@ -1,4 +1,4 @@
-"""The `stead aws doctor` command, which checks that an EC2 instance can join a ring (cluster)."""
+"""The `stead aws doctor` command, which checks that an EC2 instance can join a ring."""
 
 from __future__ import annotations
 

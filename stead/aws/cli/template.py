@@ -1,8 +1,8 @@
 """The `stead aws template` command.
 
 It prints a template for a fleet of hosts, or compares that template with a running stack. The hosts
-form a ring, which is a cluster of Stead supervisors, and install packages from a depot (a package
-server). A package is signed with a key of its origin, which is its publisher's namespace.
+form a ring and install packages from a depot. A package is signed with a key of its origin, which
+is its publisher's namespace.
 """
 
 from __future__ import annotations

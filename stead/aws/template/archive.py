@@ -4,8 +4,6 @@ The script needs neither Python nor a package index. To download from S3, it use
 Amazon Linux includes. On other systems, curl signs the request with the credentials of the
 instance's role. The credentials never appear on a command line, where other users could see them.
 The script reads the same environment variables as the AWS tools.
-
-This module performs no I/O.
 """
 
 from __future__ import annotations

@@ -1,7 +1,6 @@
 """Define the load balancer resources that route requests to the hosts.
 
-These are a target group and either a new load balancer or a rule in an existing listener. This
-module performs no I/O.
+These are a target group and either a new load balancer or a rule in an existing listener.
 """
 
 from __future__ import annotations

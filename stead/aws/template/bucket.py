@@ -1,7 +1,4 @@
-"""Define a private, encrypted and versioned S3 bucket that outlives its stack.
-
-This module performs no I/O.
-"""
+"""Define a private, encrypted and versioned S3 bucket that outlives its stack."""
 
 from __future__ import annotations
 

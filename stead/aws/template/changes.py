@@ -1,7 +1,7 @@
 """Describe how a stack update affects each resource, from a DescribeChangeSet response.
 
 AWS decides which resources are replaced. The tables in this module describe the resulting
-interruptions. This module performs no I/O.
+interruptions.
 """
 
 from __future__ import annotations

@@ -6,8 +6,6 @@ a private DNS name and a volume that outlives the instance.
 
 The instance attaches the volume itself, because CloudFormation would create a new VolumeAttachment
 while the old one is still in use, and would delete the attachment while the file system is mounted.
-
-This module performs no I/O.
 """
 
 from __future__ import annotations

@@ -1,10 +1,8 @@
 """Define the depot's S3 bucket for packages and its RDS for PostgreSQL catalog.
 
-The depot is Stead's package server, and its catalog is the database of package metadata. When the
-stack is deleted, the bucket and a snapshot of the database remain. The template contains no
-password. RDS generates one, stores it in Secrets Manager and rotates it weekly.
-
-This module performs no I/O.
+The catalog is the database of package metadata. When the stack is deleted, the bucket and a
+snapshot of the database remain. The template contains no password. RDS generates one, stores it in
+Secrets Manager and rotates it weekly.
 """
 
 from __future__ import annotations

@@ -1,7 +1,4 @@
-"""Generate the EC2 user data that prepares the storage of the depot (package server) and starts it.
-
-This module performs no I/O.
-"""
+"""Generate the EC2 user data that prepares the storage of the depot and starts it."""
 
 from __future__ import annotations
 

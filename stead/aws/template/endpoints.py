@@ -2,8 +2,6 @@
 
 Interface endpoints are billed per zone and hour, so the template includes only those that the
 fleet's options require. The S3 endpoint is free.
-
-This module performs no I/O.
 """
 
 from __future__ import annotations

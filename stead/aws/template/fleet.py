@@ -1,9 +1,7 @@
 """The validated options of `stead aws template`.
 
-A fleet is the EC2 hosts of one ring, which is a cluster of Stead supervisors, together with their
-network and load balancer. It may include a depot, the server from which the hosts install packages.
-
-This module performs no I/O.
+A fleet is the EC2 hosts of one ring, together with their network and load balancer. It may include
+a depot.
 """
 
 from __future__ import annotations

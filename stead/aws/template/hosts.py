@@ -1,8 +1,7 @@
 """Define the launch template and the Auto Scaling group of the hosts.
 
-The hosts form a ring, which is a cluster. Each host runs a supervisor, the Stead process that
-manages its services and completes its Auto Scaling lifecycle hooks.
-This module performs no I/O.
+The hosts form a ring. Each host runs a supervisor, the Stead process that manages its services and
+completes its Auto Scaling lifecycle hooks.
 """
 
 from __future__ import annotations

@@ -1,11 +1,8 @@
 """Generate a CloudFormation template that builds a Stead AMI with EC2 Image Builder.
 
-Hosts launched from the image download nothing before they join their ring (cluster). The image
-contains no host-specific data, such as the ring's key or a member identity. CloudFormation waits
-for the build and then writes the image ID to an SSM parameter, which launch templates read at every
-launch.
-
-This module performs no I/O.
+Hosts launched from the image download nothing before they join their ring. The image contains no
+host-specific data, such as the ring's key or a member identity. CloudFormation waits for the build
+and then writes the image ID to an SSM parameter, which launch templates read at every launch.
 """
 
 from __future__ import annotations

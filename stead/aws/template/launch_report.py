@@ -12,8 +12,6 @@ the host's services, does that (see scaling/core/launch.py).
   by error code. If a call still fails, the next run of the unit repeats it.
 - A host that fails during an instance refresh cancels the refresh and abandons its own launch,
   because rollouts stay frozen until the refresh has finished. Other hosts keep retrying.
-
-This module performs no I/O.
 """
 
 from __future__ import annotations

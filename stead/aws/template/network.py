@@ -12,8 +12,6 @@ Resources are named after the public subnet of their zone. For `SubnetA`, the lo
     HostSubnetATable             route table of the private subnet
     HostSubnetARoutes            association of the private subnet with that table
     HostSubnetAWay               route from that table to a NAT gateway
-
-This module performs no I/O.
 """
 
 from __future__ import annotations
@@ -247,8 +245,8 @@ def build_security_group(fleet: Fleet, purpose: str, ingress: list[dict[str, obj
 def build_security_groups(fleet: Fleet) -> dict[str, Resource]:
     """Return security groups that open only the required ports.
 
-    The port on which the hosts form their ring (cluster) is open between hosts. The application's
-    port is open to the load balancer, and the port of the depot (package server) to the hosts.
+    The port on which the hosts form their ring is open between hosts. The application's port is
+    open to the load balancer, and the port of the depot to the hosts.
     """
     host_rules: list[dict[str, object]] = []
     resources: dict[str, Resource] = {}

@@ -1,9 +1,7 @@
 """Build the hosts' IAM roles from supervisor/features/clouds/aws/permissions.toml.
 
-Where AWS allows it, each permission is restricted to this ring (the hosts' cluster), either by
-resource or by a tag condition. AWS does not support such restrictions for Describe and List calls.
-
-This module performs no I/O.
+Where AWS allows it, each permission is restricted to this ring, either by resource or by a tag
+condition. AWS does not support such restrictions for Describe and List calls.
 """
 
 from __future__ import annotations

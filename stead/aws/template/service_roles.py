@@ -2,8 +2,6 @@
 
 Only the hosts' role may assume such a role. The supervisor does so and gives the credentials to the
 service (see supervisor/service/role_credentials.py).
-
-This module performs no I/O.
 """
 
 from __future__ import annotations

@@ -1,6 +1,6 @@
-"""Assemble the CloudFormation template for the hosts of one ring (cluster).
+"""Assemble the CloudFormation template for the hosts of one ring.
 
-The same options always produce the same template. This module performs no I/O.
+The same options always produce the same template.
 """
 
 from __future__ import annotations

@@ -1,11 +1,8 @@
 """Generate the cloud-init user data that installs Stead and runs `stead aws bootstrap`.
 
-User data must not contain secrets, because every process on the host can read it. The hosts form a
-ring, which is a cluster that shares an encryption key. A host gets this ring key either from
-Parameter Store, where the first host of a new ring creates it, or from a ring member that admits
-hosts by their IAM role.
-
-This module performs no I/O.
+User data must not contain secrets, because every process on the host can read it. A host gets the
+ring key either from Parameter Store, where the first host of a new ring creates it, or from a ring
+member that admits hosts by their IAM role.
 """
 
 from __future__ import annotations
@@ -78,8 +75,8 @@ def render_host_script(fleet: Fleet) -> str:
     if fleet.origin_keys:
         script += IMPORT_KEYS.format(files=KEY_FILE.format("*"), stead=INSTALL_DIR)
     if fleet.depot_image:
-        # The stack creates its own depot (package server), which starts empty, so the services
-        # cannot start yet. Report success to CloudFormation as soon as Stead is installed.
+        # The stack creates its own depot, which starts empty, so the services cannot start yet.
+        # Report success to CloudFormation as soon as Stead is installed.
         script += f"{LAUNCH_SCRIPT} signal\n"
     command = [f"exec {INSTALL_DIR}/bin/stead aws bootstrap", *list_bootstrap_options(fleet)]
     return script + " \\\n  ".join(command) + "\n"

@@ -3,8 +3,6 @@
 Key order is preserved. A string that could be parsed as another type gets JSON quoting, which every
 YAML parser accepts. Multiline strings become literal blocks. CloudFormation functions use their
 short form, such as `!Ref NAME`.
-
-This module performs no I/O.
 """
 
 from __future__ import annotations

@@ -1,7 +1,7 @@
 """Translate AWS API errors, such as missing permissions or throttling, to Stead errors.
 
 Each error keeps the AWS error code in `data["code"]`, so that callers can recognize the errors they
-expect. This module performs no I/O.
+expect.
 """
 
 from __future__ import annotations

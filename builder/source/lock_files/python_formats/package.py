@@ -1,7 +1,4 @@
-"""Define locked packages and the criteria for selecting them from a lock file.
-
-This module performs no I/O.
-"""
+"""Define locked packages and the criteria for selecting them from a lock file."""
 
 from __future__ import annotations
 

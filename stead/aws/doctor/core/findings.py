@@ -1,8 +1,7 @@
 """Turn the facts gathered by probes.py into the findings of `stead aws doctor`.
 
 As in supervisor/features/doctor/rules.py, a finding states a fact, its consequence and the fix.
-Where possible, the fix is a command. The ring is the cluster of Stead hosts that this instance
-belongs to.
+Where possible, the fix is a command.
 """
 
 from __future__ import annotations

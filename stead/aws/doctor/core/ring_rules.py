@@ -1,6 +1,6 @@
 """Determine from AWS responses whether security groups let ring members reach this host.
 
-A ring is a cluster of Stead hosts, which communicate over one TCP and UDP port.
+The members communicate over one TCP and UDP port.
 """
 
 from __future__ import annotations

@@ -1,4 +1,4 @@
 """Convert the CloudFormation template to a Terraform module.
 
-module.py assembles the result. This package performs no I/O.
+module.py assembles the result.
 """

@@ -2,8 +2,6 @@
 
 An argument can be a string, a number, a boolean, a list, a dictionary or an instance of one of the
 classes below. A `Block` or a list of them is rendered as nested blocks.
-
-This module performs no I/O.
 """
 
 from __future__ import annotations

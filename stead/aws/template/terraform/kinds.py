@@ -3,8 +3,6 @@
 A property name is converted to snake case unless `ARGUMENT_NAMES` or its `ResourceMapping`
 overrides it. If a resource has a different structure in Terraform, its `ResourceMapping` has a
 function that converts the properties to arguments.
-
-This module performs no I/O.
 """
 
 from __future__ import annotations

@@ -1,6 +1,6 @@
 """Assemble a Terraform module from a CloudFormation template.
 
-The result contains requirements, variables, resources and outputs. This module performs no I/O.
+The result contains requirements, variables, resources and outputs.
 """
 
 from __future__ import annotations
@@ -123,7 +123,7 @@ def convert_resource(name: str, resource: Resource, ring: str) -> TerraformResou
     arguments = RESOURCE_MAPPINGS[cloudformation_type].convert(properties)
     if cloudformation_type == "IAM::Role":
         # Use a fixed prefix such as `prod-host-`, because the rules that admit hosts to the ring
-        # (cluster) and to the depot (package server) match role names with a trailing wildcard.
+        # and to the depot match role names with a trailing wildcard.
         purpose = to_snake_case(name).partition("_")[0]
         arguments = Block(name_prefix=f"{ring}-{purpose}-", **arguments)
     return [(RESOURCE_MAPPINGS[cloudformation_type].type, to_snake_case(name), arguments)]
@@ -250,10 +250,9 @@ MULTI_RESOURCE_CONVERTERS: Final = {
 
 # --- Adapt the depot's resources to Terraform, which has no stack for an instance to query
 #
-# The depot is Stead's package server. With CloudFormation, its instance finds its volume through
-# the stack. Terraform can look up a subnet's zone, so the volume is created first and its ID
-# replaces the stack's ID in the user data. As a result, Terraform terminates the instance before it
-# takes the volume's final snapshot.
+# With CloudFormation, the depot's instance finds its volume through the stack. Terraform can look
+# up a subnet's zone, so the volume is created first and its ID replaces the stack's ID in the user
+# data. As a result, Terraform terminates the instance before it takes the volume's final snapshot.
 
 
 def adapt_depot(original: Mapping[str, Resource]) -> dict[str, Resource]:
@@ -295,8 +294,7 @@ def adapt_launches(template: Template) -> dict[str, Resource]:
         launch_data["ImageId"] = Expression("data.aws_ssm_parameter.host_image.insecure_value")
     _remove_stack_signals(resources)
     # Instead of a signal, Terraform waits until the hosts are in service. It cannot do so if their
-    # packages come from a depot (package server) in the same module, which is still empty when the
-    # hosts start.
+    # packages come from a depot in the same module, which is still empty when the hosts start.
     if "Depot" not in template["Outputs"]:
         group = resources["HostScaling"]["Properties"]
         group["WaitForCapacityTimeout"] = f"{CREATION_MINUTES}m"

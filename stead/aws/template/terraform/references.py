@@ -1,6 +1,6 @@
 """Translate CloudFormation functions and references into Terraform expressions.
 
-A reference without a Terraform equivalent raises KeyError. This module performs no I/O.
+A reference without a Terraform equivalent raises KeyError.
 """
 
 from __future__ import annotations
