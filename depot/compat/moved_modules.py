@@ -37,5 +37,5 @@ depot.server.team -> depot.server.accounts_and_login: accounts admin attempts ch
 depot.server.trust -> depot.server.api: states=channel_state_routes
 depot.server.trust -> depot.server.database: records=trust_records
 depot.server.updates -> depot.server.delivery: patches route=updates
-depot.server.web -> depot.server.web: places=release_status
+depot.server.web -> depot.server.web: audit_file=members places=release_status
 """

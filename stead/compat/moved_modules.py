@@ -1,6 +1,9 @@
 """The released modules that have moved, in the format of steadlib/compat/former_paths.py."""
 
 MOVED = """
+stead.aws.template.terraform -> stead.aws.template.terraform: depot=module launches=module
+stead.bundle -> stead.bundle: conda=tools prebuilt_restic=archive
+stead.cli -> stead.cli: usage_errors=main
 stead.project -> stead.project: consent=confirmation places=local_state survey=preflight
     wishes=desired_state
 stead.project -> stead.project.agent_protocol: operations protocol replies
