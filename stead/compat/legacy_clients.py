@@ -3,12 +3,25 @@
 import json
 from typing import Final
 
+from stead.project.agent.backup_and_restore import sources
 from stead.project.agent.channel import Channel
 from stead.project.agent.commands import PYTHON_MODULE_COMMAND, run_streaming
-from stead.project.agent_protocol.operations import FetchSnapshot, RunCommand
+from stead.project.agent.probes import RESPONSE_TIMEOUT_S, probe_site
+from stead.project.agent_protocol.operations import (
+    FetchSnapshot,
+    FindBackup,
+    ProbeDomain,
+    ProbeSite,
+    ReadSource,
+    RunCommand,
+)
+from stead.project.agent_protocol.replies import ChosenBackup
+from stead.project.backups.lineage import choose_backup
 from steadlib.compat import legacy_text
 from steadlib.errors import EXIT_DIFFERS, ConflictError, SteadError
 from steadlib.local_socket import decode_error
+from supervisor.base import clock
+from supervisor.features.projects.backup_state import is_in_future
 
 JSON_ERROR_PREFIX: Final = '{"error":'
 
@@ -68,4 +81,31 @@ def fetch_snapshot(_: FetchSnapshot) -> None:
     )
 
 
-OPERATIONS = (run_command, fetch_snapshot)
+def probe_domain(request: ProbeDomain) -> str:
+    """Return the status code of a home page or an error message."""
+    response = probe_site(ProbeSite(request.domain, request.secure, RESPONSE_TIMEOUT_S))
+    return response.error or str(response.status)
+
+
+def find_backup(request: FindBackup) -> ChosenBackup:
+    """Return the requested backup (the newest by default) and the key that decrypts it."""
+    contents = sources.list_contents(
+        ReadSource(request.service, request.service, request.place, request.keys)
+    )
+    key, snapshots = contents.key, contents.snapshots
+    chosen = choose_backup(request.service, snapshots, request.snapshot, request.lineage)
+    future_ids = [
+        candidate.id for candidate in snapshots if is_in_future(candidate.at, clock.wall())
+    ]
+    return ChosenBackup(
+        id=chosen.id,
+        at=chosen.at,
+        is_complete=chosen.is_complete,
+        key=key,
+        future=future_ids,
+        host=chosen.host,
+        newest_generation=max(snapshot.generation for snapshot in snapshots),
+    )
+
+
+OPERATIONS = (run_command, fetch_snapshot, probe_domain, find_backup)

@@ -14,7 +14,6 @@ from stead.project.agent.control import send
 from stead.project.agent_protocol.operations import (
     CheckWebhook,
     ProbeCertificate,
-    ProbeDomain,
     ProbeSite,
     TryWebhook,
 )
@@ -61,12 +60,6 @@ def probe_site(request: ProbeSite) -> SiteResponse:
         return SiteResponse(error=str(error) or "no response")
 
 
-def probe_domain(request: ProbeDomain) -> str:
-    """Return the status code of a home page or an error message. Only older clients use this."""
-    response = probe_site(ProbeSite(request.domain, request.secure, RESPONSE_TIMEOUT_S))
-    return response.error or str(response.status)
-
-
 def try_webhook(request: TryWebhook) -> None:
     """Send a test event to a webhook, and raise UnavailableError if it is not accepted."""
     import asyncio  # These imports are slow.
@@ -96,4 +89,4 @@ def check_webhook(request: CheckWebhook) -> None:
     detect_format(request.address)
 
 
-OPERATIONS = (probe_site, probe_domain, get_served_fingerprint, try_webhook, check_webhook)
+OPERATIONS = (probe_site, get_served_fingerprint, try_webhook, check_webhook)

@@ -38,14 +38,11 @@ from stead.project.agent.programs import DiskGuard, ProgramRunner
 from stead.project.agent.projects import ROOT, ensure_project_dir
 from stead.project.agent_protocol.operations import (
     DiscardStaged,
-    FindBackup,
-    ReadSource,
     RepositoryAccess,
     StageBackup,
 )
 from stead.project.agent_protocol.protocol import JOURNAL_FILE, PROJECTS_DIR
-from stead.project.agent_protocol.replies import ChosenBackup, StagedBackup
-from stead.project.backups.lineage import choose_backup
+from stead.project.agent_protocol.replies import StagedBackup
 from stead.project.backups.log_catalog import Recovery
 from steadlib.errors import (
     ConflictError,
@@ -56,9 +53,7 @@ from steadlib.errors import (
     UnavailableError,
 )
 from steadlib.messages import from_plain
-from supervisor.base import clock
 from supervisor.cli.systemd.host_setup import add_user
-from supervisor.features.projects.backup_state import is_in_future
 
 # The version of the backup format. Format 1 backups record no version and contain only the `app`
 # database of each server. Format 3 backups rely on PostgreSQL's log.
@@ -352,27 +347,6 @@ def _read_settings(copies_dir: Path, snapshot: str) -> StagedBackup:
     return from_plain(stored, StagedBackup, thing=f"backup {snapshot}")
 
 
-def find_backup(request: FindBackup) -> ChosenBackup:
-    """Return the requested backup (the newest by default) and the key that decrypts it."""
-    contents = sources.list_contents(
-        ReadSource(request.service, request.service, request.place, request.keys)
-    )
-    key, snapshots = contents.key, contents.snapshots
-    chosen = choose_backup(request.service, snapshots, request.snapshot, request.lineage)
-    future_ids = [
-        candidate.id for candidate in snapshots if is_in_future(candidate.at, clock.wall())
-    ]
-    return ChosenBackup(
-        id=chosen.id,
-        at=chosen.at,
-        is_complete=chosen.is_complete,
-        key=key,
-        future=future_ids,
-        host=chosen.host,
-        newest_generation=max(snapshot.generation for snapshot in snapshots),
-    )
-
-
 def stage_backup(request: StageBackup, channel: Channel) -> StagedBackup:
     """Stage a backup for a cutover (the switch to the restored data), and return its settings."""
     add_user()
@@ -407,4 +381,4 @@ def discard_staged_backup(request: DiscardStaged) -> None:
     shutil.rmtree(ensure_project_dir(request.service) / "uploaded", ignore_errors=True)
 
 
-OPERATIONS = (find_backup, stage_backup, discard_staged_backup)
+OPERATIONS = (stage_backup, discard_staged_backup)
