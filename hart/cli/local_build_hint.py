@@ -9,7 +9,6 @@ from contextlib import contextmanager
 from pathlib import Path
 
 from hart.ident import Ident
-from hart.installed.tree import InstalledTree
 from hart.root import Root
 from hart.target import host_target
 from steadlib.errors import FormatError, SteadError
@@ -55,4 +54,6 @@ def find_newest_artifact(ident_text: str, results: Path) -> Path | None:
 
 
 def is_installed(ident_text: str, root: Root) -> bool:
+    from hart.installed.tree import InstalledTree
+
     return InstalledTree(root).find(Ident.parse(ident_text)) is not None

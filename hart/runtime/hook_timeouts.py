@@ -7,7 +7,7 @@ database migration can corrupt data.
 
 from __future__ import annotations
 
-from collections.abc import Mapping, Sequence
+from collections.abc import Mapping
 from typing import Any, Final
 
 from steadlib.errors import FormatError
@@ -34,28 +34,6 @@ def parse_timeouts(table: object, *, subject: str) -> dict[str, float]:
     }
 
 
-def update_timeouts(current: Mapping[str, float], assignments: Sequence[str]) -> dict[str, float]:
-    """Return a copy of `current` with `HOOK=SECONDS` assignments applied.
-
-    `HOOK=` removes a timeout. Raise FormatError for an invalid assignment.
-    """
-    timeouts = dict(current)
-    for text in assignments:
-        name, equals, value = text.partition("=")
-        subject = f"hook timeout {text!r}"
-        if not equals:
-            raise FormatError(
-                subject, "is not HOOK=SECONDS", next="for example --hook-timeout init=3600"
-            )
-        if value:
-            timeouts[name] = _validate_seconds(name, _parse_number(value), subject=subject)
-        elif name in TIMED_HOOKS:
-            timeouts.pop(name, None)
-        else:
-            raise _build_unknown_hook_error(name, subject)
-    return timeouts
-
-
 def resolve_timeout_s(hook: str, *levels: Mapping[str, float]) -> float | None:
     """Return a hook's timeout in seconds, or None if there is no limit.
 
@@ -79,13 +57,6 @@ def _validate_seconds(name: str, value: Any, *, subject: str) -> float:
             f"{name} is not a number of seconds from 0 to {TIMEOUT_MAX_S:.0f}; 0 means no limit",
         )
     return float(value)
-
-
-def _parse_number(text: str) -> float | None:
-    try:
-        return float(text)
-    except ValueError:
-        return None
 
 
 def _build_unknown_hook_error(name: str, subject: str) -> FormatError:

@@ -11,10 +11,8 @@ holder uses the second form.
 from __future__ import annotations
 
 import re
-from collections.abc import Mapping, Sequence
 from typing import Final
 
-from steadlib.errors import FormatError
 from steadlib.fields import Fields
 
 PROCESS_HOOK_PREFIX: Final = "process-"  # Prefix of the hook name of a process.
@@ -54,28 +52,3 @@ def parse_instances(table: object, *, subject: str) -> dict[str, int]:
     """Parse the operator's instance counts by process name, or raise FormatError."""
     fields = Fields(table, f"{subject} [instances]")
     return {str(name): fields.integer(str(name), maximum=INSTANCES_MAX) for name in fields.table}
-
-
-def update_instances(current: Mapping[str, int], assignments: Sequence[str]) -> dict[str, int]:
-    """Return a copy of `current` with `PROCESS=NUMBER` assignments applied.
-
-    `PROCESS=` removes an entry. Raise FormatError for an invalid assignment.
-    """
-    instances = dict(current)
-    for text in assignments:
-        name, equals, value = text.partition("=")
-        if (
-            not equals
-            or not PROCESS_NAME.fullmatch(name)
-            or (value and not (value.isdecimal() and int(value) <= INSTANCES_MAX))
-        ):
-            raise FormatError(
-                f"instances {text!r}",
-                f"is not PROCESS=NUMBER with a number up to {INSTANCES_MAX}",
-                next="for example --instances worker=3",
-            )
-        if value:
-            instances[name] = int(value)
-        else:
-            instances.pop(name, None)
-    return instances

@@ -92,6 +92,14 @@ def normalize_amount(name: str, text: str) -> str:
     return text.replace(match["unit"], _standard_unit(match["prefix"]))
 
 
+def format_exact_amount(name: str, amount: float) -> str:
+    """Format a limit so that `parse_amount` returns the same number."""
+    for unit, size in reversed(UNITS.items()):
+        if name in SIZE_SETTINGS and amount % size == 0:
+            return f"{int(amount) // size}{unit}"
+    return str(amount).removesuffix(".0")
+
+
 def _standard_unit(prefix: str | None) -> str:
     return f"{prefix.upper()}iB" if prefix else "B"
 

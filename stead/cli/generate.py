@@ -1,4 +1,4 @@
-"""Generate the command index and the command reference from the command declarations.
+"""Generate the command index and the references of commands and spec files from declarations.
 
 Commands are discovered in every directory or module named `cli`. Run this module with `make fix`.
 """
@@ -10,7 +10,7 @@ import textwrap
 from collections.abc import Iterator, Mapping
 from importlib import import_module
 from pathlib import Path
-from typing import Final
+from typing import Any, Final
 
 import click
 
@@ -18,6 +18,9 @@ from stead.cli import index
 from stead.cli.groups import FORMER_NAMES, GROUPS
 from steadlib.about import PACKAGE_DIRS
 from steadlib.cli.declare import Command, IndexEntry, Section
+from supervisor.model.spec import setting
+from supervisor.model.spec.spec import SCHEDULE_SETTINGS, SETTINGS
+from supervisor.model.spec.update_policy import POLICY_SETTINGS
 
 CHECKOUT: Final = Path(__file__).parents[2]
 INTRODUCTION: Final = """# Commands
@@ -25,6 +28,26 @@ INTRODUCTION: Final = """# Commands
 <!-- `make fix` generates this page from the declarations of the commands. -->
 
 `--help` after a command prints the same information. Defaults are in square brackets.
+"""
+SPEC_INTRODUCTION: Final = """# Spec file
+
+<!-- `make fix` generates this page from the declarations in supervisor/model/spec/. -->
+
+A spec file stores the settings of one [service](services.md) as TOML. `stead svc load` writes it.
+The `[service.NAME]` tables of a host file and the `[bundle.NAME]` tables of a plan have the same
+keys, and take `name` from their heading. Only `ident` is required, which names the package:
+
+```toml
+ident = "acme/web"
+update_strategy = "rolling"
+update.max_unavailable = "25%"
+limits.memory = "512MiB"
+```
+
+Seconds are a number, and a duration is a string such as `"1h30m"`. "Restart" says whether
+a change restarts a running service. A change to a job applies to its next run. The `update` table
+holds the [rollout options](rollouts.md#options). Stead stores `traffic_check` and `error_counter`
+outside that table, and accepts them in both places.
 """
 SCOPES: Final = {
     "host": "Supports `--on HOST`.",
@@ -130,6 +153,30 @@ def describe_command(command: Command) -> Iterator[str]:
         yield "\n".join(rows)
 
 
+def render_spec_reference() -> str:
+    settings = {item.key: item for item in (*SCHEDULE_SETTINGS.values(), *SETTINGS.values())}
+    settings |= {f"update.{item.key}": item for item in POLICY_SETTINGS.values()}
+    page = SPEC_INTRODUCTION
+    for section in (*setting.Section, None):
+        page += f"\n## {section or 'Keys without an option'}\n\n"
+        page += "| Key | Option | Type | Default | Restart | Description |\n" + "|---" * 6 + "|\n"
+        for key, item in settings.items():
+            if item.section is section:
+                page += f"| `{key}` | {' | '.join(describe_setting(item))} |\n"
+    return page
+
+
+def describe_setting(item: setting.Setting[Any]) -> Iterator[str]:
+    """Yield the table cells that follow a setting's key."""
+    usage = f"{item.option_names[-1]} {item.type.metavar or ''}".strip()
+    yield f"`{usage.replace('|', '` or `')}`" if item.section else "none"
+    yield ", ".join(f'`"{choice}"`' for choice in item.type.choices) or item.type.description
+    yield f"`{json.dumps(item.default)}`" if type(item.default) is bool else item.describe_default()
+    yield "yes" if item.on_change is setting.RESTART else "no"
+    in_project = f" `stead.toml` accepts it as `{item.dashed_key}`." if item.in_project else ""
+    yield f"{escape(item.help)}.{in_project}"
+
+
 def escape(text: str) -> str:
     """Escape Markdown's special characters outside of code spans."""
     # A code span is kept as it is, and any other `*` or `<` gets a backslash.
@@ -141,6 +188,7 @@ def render_files() -> dict[Path, str]:
     return {
         index.FILE: render_index(commands),
         CHECKOUT / "docs/reference/commands.md": render_reference(commands),
+        CHECKOUT / "docs/reference/spec-file.md": render_spec_reference(),
     }
 
 

@@ -88,7 +88,7 @@ def read(table: Mapping[str, Any], thing: str) -> Schedule | None:
         raise FormatError(thing, "every and cron cannot be used together", key="every")
     zone = table.get("time_zone", "UTC")
     overlap = table.get("overlap", "skip")
-    if overlap not in set(Overlap):
+    if overlap not in list(Overlap):
         raise FormatError(
             thing, f"overlap {overlap!r} is not one of {', '.join(Overlap)}", key="overlap"
         )

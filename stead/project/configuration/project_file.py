@@ -33,7 +33,7 @@ from supervisor.model.groups.network import NETWORK_SERVICE
 from supervisor.model.groups.web_table import parse_domain
 from supervisor.model.lock.operator_list import NEVER_LOCKED, OperatorList
 from supervisor.model.lock.operators_file import parse_operators
-from supervisor.model.spec.spec import JobMode, validate_aws_role
+from supervisor.model.spec.spec import ROLE, JobMode
 from supervisor.model.spec.update_policy import TrafficCheck
 from supervisor.ring.addresses import is_usable
 
@@ -348,7 +348,7 @@ def build_project(fields: Fields, environment: str) -> Project:
         isolate=fields.flag("isolate", None),
         published_networks=parse_networks(fields, "publish"),
         addresses=parse_addresses(fields.subtable("addresses")),
-        aws_role=validate_aws_role(fields.text("aws-role", ""), isolate=True, subject=PROJECT_FILE),
+        aws_role=ROLE.read(fields, "aws-role") if "aws-role" in fields else "",
     )
 
 

@@ -22,7 +22,6 @@ from steadlib.limits import COMMAND_WAIT_S, GROUP_CONFIG_MAX
 from steadlib.text import decode_text
 from supervisor.cli.configuration.config_secret import build_secret_request, read_secret
 from supervisor.cli.configuration.config_view import format_config_value
-from supervisor.cli.load_options import read_load_options
 from supervisor.cli.options import seconds_option, send
 from supervisor.model.messages.config import (
     ApplyConfig,
@@ -201,9 +200,11 @@ def config_apply(
       stead config apply --secret web.default db.password --for web-1,web-2 < password.txt
       stead config apply --secret web.default env.SECRET_KEY --generate
     """
-    policy = read_load_options(
-        {key: options.pop(key) for key in ("max_unavailable", "min_healthy_time", "count_warm_up")}
-    ).policy
+    policy = {
+        key: value
+        for key in ("max_unavailable", "min_healthy_time", "count_warm_up")
+        if (value := options.pop(key)) is not None
+    } or None
     if secret:
         if more:
             raise UsageError(

@@ -252,7 +252,7 @@ def parse_service(name: str, table: Mapping[str, object], *, subject: str) -> Se
             raise FormatError(
                 location,
                 f"unknown field {key!r}{did_you_mean(key, SPEC_KEYS)}",
-                next="use the fields of a spec file; stead export shows them",
+                next="use the keys in docs/reference/spec-file.md",
             )
     spec = ServiceSpec.parse(dumps({**table, "name": name}), thing=location)
     if spec.run_once:

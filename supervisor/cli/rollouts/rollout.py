@@ -16,9 +16,9 @@ from steadlib.messages import to_plain
 from supervisor.base import clock
 from supervisor.base.duration import parse_time
 from supervisor.cli.configuration.config import read_body
-from supervisor.cli.load_options import build_request_fields, policy_options
 from supervisor.cli.options import seconds_option, send
 from supervisor.cli.rollouts.rollout_watch import SERVING_LABELS, follow
+from supervisor.cli.setting_options import build_request_fields, policy_options
 from supervisor.model.messages.deploy import (
     AbortRollout,
     FreezeRollouts,

@@ -9,7 +9,7 @@ from __future__ import annotations
 
 from collections.abc import Callable
 from dataclasses import replace
-from typing import Final
+from typing import Final, TypeVar
 
 from steadlib.cli.duration import format_duration
 from steadlib.errors import FormatError, LimitError, NotFoundError, UsageError
@@ -17,7 +17,6 @@ from steadlib.limits import NOTIFY_DEDUP_WINDOW_S
 from supervisor.api.commands.configuration.config import format_author
 from supervisor.api.commands.deploy_view import redact_reason
 from supervisor.api.commands.handlers import handler
-from supervisor.api.commands.services.admission import override
 from supervisor.api.host import Host
 from supervisor.base import clock
 from supervisor.base.control import progress
@@ -78,6 +77,8 @@ from supervisor.features.projects.project_views import (
 from supervisor.features.projects.record import Record
 from supervisor.model.verdict import Level
 from supervisor.ring.write_retry import retry_on_stale_write
+
+T = TypeVar("T")
 
 SILENCES_MAX: Final = 40  # The limit per ring. All silences and their matchers share one document.
 SILENCE_MATCHERS_MAX: Final = 4
@@ -309,3 +310,7 @@ async def set_rules(
 
     await update_rules(host, update)
     return describe_rules(read_current_rules(host))
+
+
+def override(current: T, option: T | None) -> T:
+    return current if option is None else option

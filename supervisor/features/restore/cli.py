@@ -13,7 +13,6 @@ from steadlib.cli.console import say, show_json, show_lines, show_rows
 from steadlib.cli.options import json_option, root_option
 from steadlib.errors import ConflictError, UsageError
 from supervisor.cli.configuration.config_view import format_config_value
-from supervisor.cli.load_options import read_load_options
 from supervisor.cli.options import seconds_option, send
 from supervisor.features.restore.messages import (
     GetRestore,
@@ -121,7 +120,7 @@ def restore(
         undo=options["undo"],
         ignore_windows=options["now"],
         allow_quarantined=options["despite"],
-        policy=read_load_options(policy_options).policy or {},
+        policy={key: value for key, value in policy_options.items() if value is not None},
         reveal=options["reveal"],
     )
     preview = send(root, selection)

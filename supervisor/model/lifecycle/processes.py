@@ -13,7 +13,7 @@ This module performs no I/O.
 
 from __future__ import annotations
 
-from collections.abc import Collection, Iterator, Mapping, Sequence
+from collections.abc import Collection, Iterator, Mapping
 from enum import StrEnum
 from typing import Final
 
@@ -89,26 +89,6 @@ def iter_instance_names(
         if settings.schedule is None:  # The count of a job cannot be overridden.
             count = overrides.get(name, count)
         yield from (name if index == 1 else f"{name}.{index}" for index in range(1, count + 1))
-
-
-def update_placement(
-    current: Mapping[str, tuple[str, ...]], assignments: Sequence[str]
-) -> dict[str, tuple[str, ...]]:
-    """Return a copy of `current` with `PROCESS=HOST,HOST` assignments applied.
-
-    `PROCESS=` removes an entry. Raise FormatError for an invalid assignment.
-    """
-    placement = dict(current)
-    for text in assignments:
-        name, equals, hosts = text.partition("=")
-        if not equals or not PROCESS_NAME.fullmatch(name):
-            raise FormatError(
-                f"run-on {text!r}",
-                "is not in the format PROCESS=HOST,HOST",
-                next="use a value such as worker=web-3,web-4",
-            )
-        placement[name] = tuple(hosts.replace(",", " ").split())
-    return {name: hosts for name, hosts in placement.items() if hosts}
 
 
 def select_local_processes(

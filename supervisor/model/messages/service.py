@@ -5,63 +5,107 @@ settings, a bind is a dependency on another service group, and a bundle is a pac
 several services to load together.
 """
 
-from msgspec import UNSET, Struct, UnsetType, field
+from collections.abc import Collection
+from dataclasses import replace
+from typing import Any, Final, Self
+
+from msgspec import UNSET, Struct, UnsetType, defstruct, field
 from msgspec.structs import asdict
 
 from steadlib.limits import COMMAND_WAIT_S
 from steadlib.messages import from_plain
+from steadlib.schedules import schedule
+from steadlib.schedules.schedule import Schedule
 from supervisor.base.control.messages import Duration, OperatorRole, Request, Revision
 from supervisor.model.messages.service_status import RunRow, ServiceRow
+from supervisor.model.spec import update_policy
+from supervisor.model.spec.spec import SCHEDULE_SETTINGS, SETTINGS, ServiceSpec
+
+# The settings that have an option, by the name of their field in `LoadOptions`.
+OPTION_SETTINGS: Final = {
+    setting.request_field or name: setting
+    for name, setting in {**SETTINGS, **SCHEDULE_SETTINGS}.items()
+    if setting.section
+}
 
 
-class LoadOptions(Struct, kw_only=True, omit_defaults=True):
-    """The options of `stead svc load` as the user entered them.
+def _define_option_fields() -> type[Struct]:
+    fields = []
+    for name, setting in OPTION_SETTINGS.items():
+        option_type: Any = setting.type.option_type
+        fields.append((name, (Duration if option_type is float else option_type) | None, None))
+    return defstruct("OptionFields", fields, kw_only=True)
+
+
+class LoadOptions(_define_option_fields(), kw_only=True, omit_defaults=True):  # type: ignore[misc, call-arg]
+    """The options of `stead svc load`, with a field for each entry of OPTION_SETTINGS.
 
     An option that is None keeps its current value.
     """
 
-    name: str | None = None
-    group: str | None = None
-    channel: str | None = None
-    url: str | None = None
-    config_from: str | None = None
-    strategy: str | None = None
-    condition: str | None = None
     policy: dict[str, object] | None = None  # The `update` table of a spec file.
-    topology: str | None = None
-    binds: list[str] | None = None
-    binding_mode: str | None = None
-    load_balancers: list[str] | None = None
-    after: list[str] | None = None
-    requires_ready: list[str] | None = None
-    every: str | None = None
-    cron: str | None = None
-    time_zone: str | None = None
-    overlap: str | None = None
-    jitter: str | None = None
-    run_timeout_s: Duration | None = None
-    shutdown_timeout_s: Duration | None = None
-    drain_s: Duration | None = None
-    warm_up_s: Duration | None = None
-    health_check_interval_s: Duration | None = None
-    restart_after: int | None = None
-    hook_timeouts: list[str] | None = None
-    instances: list[str] | None = None
-    run_on: list[str] | None = None
-    jobs: str | None = None
-    limits: list[str] | None = None
-    new_privileges: bool | None = None
-    isolate: bool | None = None
-    publish: list[str] | None = None
-    aws_role: str | None = None
-    share_data: bool | None = None
-    wait_for_memory: bool | None = None
+    unset: list[str] | None = None  # The keys whose value becomes None, which no option can say.
+
+    @classmethod
+    def between(cls, old: ServiceSpec, new: ServiceSpec, always: Collection[str] = ()) -> Self:
+        """Return the options that change one spec into another, apart from its schedule.
+
+        The keys in `always` get an option even if they do not change.
+        """
+        options: dict[str, object] = {}
+        unset = []
+        for name, setting in SETTINGS.items():
+            before, after = getattr(old, name), getattr(new, name)
+            if after is None and before is not None:
+                unset.append(setting.key)
+            elif setting.section and (before != after or setting.key in always):
+                options[setting.request_field or name] = setting.to_option(before, after)
+        policy = {
+            setting.key: setting.to_option(None, getattr(new.policy, name))
+            for name, setting in update_policy.POLICY_SETTINGS.items()
+            if getattr(old.policy, name) != getattr(new.policy, name) or setting.key in always
+        }
+        return cls(**options, policy=policy or None, unset=unset or None)
+
+    def apply_to(self, spec: ServiceSpec) -> ServiceSpec:
+        """Return the spec with only these options changed. Raise FormatError if one is invalid."""
+        subject, options = f"service {spec.name}", self.settings()
+        changes: dict[str, Any] = {"schedule": _merge_schedule(spec.schedule, self)}
+        for name, setting in SETTINGS.items():
+            if (option := options.get(setting.request_field or name)) is not None:
+                changes[name] = setting.apply_option(getattr(spec, name), option, subject)
+            elif setting.key in (self.unset or ()) and name in OPTION_SETTINGS:
+                changes[name] = setting.default
+        if self.policy:
+            changes["policy"] = update_policy.read(self.policy, "update policy", spec.policy)
+        return replace(spec, **changes).validate(subject)
 
     def settings(self) -> dict[str, object]:
         """Return the options that are set, except `name`, which only selects the service."""
         return {
             key: value for key, value in asdict(self).items() if value is not None and key != "name"
         }
+
+
+def _merge_schedule(current: Schedule | None, options: LoadOptions) -> Schedule | None:
+    """Apply the scheduling options to an existing schedule.
+
+    Setting `every` removes `cron` and vice versa. An empty value for either removes the schedule.
+    """
+    overrides = {key: value for key, value in options.settings().items() if key in schedule.KEYS}
+    if not overrides:
+        return current
+    settings = {**schedule.to_table(current), **overrides}
+    for option, conflicting_keys in (("every", ("cron", "time_zone")), ("cron", ("every",))):
+        if overrides.get(option):
+            settings = {
+                key: value
+                for key, value in settings.items()
+                if key not in conflicting_keys or key in overrides
+            }
+    if overrides.get("every") == "" or overrides.get("cron") == "":
+        settings = {}
+    return schedule.read(settings, "schedule")
 
 
 class AbsentService(Struct):

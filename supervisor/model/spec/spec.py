@@ -5,7 +5,8 @@ depot and channel that supply updates, and the binds, which are dependencies on 
 The directory of spec files is the host's desired state. Missing fields take their defaults, and
 unknown fields are preserved. `reconcile` compares two specs and returns the action to take.
 
-This module performs no I/O.
+Each field of `ServiceSpec` declares its setting (see setting.py). The file format, the option of
+`svc load`, the request and the reference page follow from that declaration.
 """
 
 from __future__ import annotations
@@ -14,23 +15,41 @@ import re
 from collections.abc import Collection, Mapping
 from dataclasses import dataclass, field, fields, replace
 from enum import StrEnum
-from typing import Final
+from typing import Any, Final
 
 from msgspec import Struct
 
 from hart.ident import NAME, Ident
 from hart.runtime.backing_services import BACKING_SERVICES
-from hart.runtime.hook_timeouts import parse_timeouts
-from hart.runtime.processes import parse_instances
-from hart.runtime.resource_limits import parse_limits
+from hart.runtime.hook_timeouts import TIMED_HOOKS, parse_timeouts
+from hart.runtime.processes import PROCESS_NAME, parse_instances
+from hart.runtime.resource_limits import LIMITS, format_exact_amount, parse_limits
 from hart.toml import dumps, loads
 from steadlib.errors import ConfigError, ErrorCode, FormatError, SteadError, with_next
 from steadlib.fields import Fields
 from steadlib.schedules import schedule
-from steadlib.schedules.schedule import Schedule
+from steadlib.schedules.schedule import Overlap, Schedule
 from supervisor.model.spec import durations, update_policy
 from supervisor.model.spec.load_balancer import LoadBalancer
 from supervisor.model.spec.publication import Publication
+from supervisor.model.spec.setting import (
+    FLAG,
+    INTERVAL,
+    LIVE,
+    RESTART,
+    SECONDS,
+    Section,
+    Setting,
+    collect_settings,
+    integer_up_to,
+    list_of,
+    one_of,
+    optional_text,
+    parse_in,
+    read_settings,
+    table_of,
+    text_of,
+)
 from supervisor.model.spec.update_policy import DEFAULT_POLICY, Policy
 
 DEFAULT_CHANNEL: Final = "stable"
@@ -144,87 +163,220 @@ def validate_service_name(text: str) -> str:
         ) from None
 
 
-def validate_aws_role(role: str, *, isolate: bool, subject: str) -> str:
-    """Return the ARN of a service's role, or "" for none. Raise FormatError if it is unusable."""
+def validate_role_arn(role: str) -> str:
     if role and not ROLE_ARN.fullmatch(role):
         raise FormatError(
-            subject,
-            f"the AWS role {role!r} is not the ARN of an IAM role",
+            f"the AWS role {role!r}",
+            "is not the ARN of an IAM role",
             next="use an ARN such as arn:aws:iam::123456789012:role/web",
         )
-    if role and not isolate:
-        raise FormatError(
-            subject,
-            "an AWS role requires isolation, because other services could read its credentials",
-            next="pass --isolate (isolate = true in a file), or remove the role with --aws-role ''",
-        )
     return role
+
+
+def parse_placement(table: object, *, subject: str) -> dict[str, tuple[str, ...]]:
+    hosts = Fields(table, f"{subject} [run_on]")
+    return {process: tuple(hosts.texts(process)) for process in hosts.table}
+
+
+SERVICE_NAME: Final = text_of("NAME", validate_service_name)
+SERVICES: Final = list_of("SERVICE", validate_service_name)
+CHANNEL: Final = text_of("CHANNEL", str)
+DIRECTORY: Final = optional_text("DIRECTORY")
+DURATION: Final = text_of("DURATION", str)
+ROLE: Final = text_of("ARN", validate_role_arn)
+STRATEGY: Final = one_of(Strategy)
+CONDITION: Final = one_of(Condition)
+BINDS: Final = list_of("NAME:SERVICE.GROUP", Bind.parse)
+BALANCERS: Final = list_of("KIND:NAME[,KEY=VALUE]", LoadBalancer.parse)
+SOURCES: Final = list_of("[PORT=]SOURCE", Publication.parse, unique=True)
+TIMEOUTS: Final = table_of("HOOK=SECONDS", parse_timeouts, TIMED_HOOKS, float)
+AMOUNTS: Final = table_of("NAME=AMOUNT", parse_limits, LIMITS, str, format_exact_amount)
+COUNTS: Final = table_of("PROCESS=N", parse_instances, PROCESS_NAME, int)
+HOSTS: Final = table_of(
+    "PROCESS=HOST,HOST",
+    parse_placement,
+    PROCESS_NAME,
+    lambda text: text.replace(",", " ").split() or None,
+    lambda _, hosts: ",".join(hosts),
+)
+# These keys together make up `ServiceSpec.schedule`, and `schedule.read` validates them.
+SCHEDULE_SETTINGS: Final = {
+    key: Setting(key, value_type, default, RESTART, Section.JOBS, help=text)
+    for key, value_type, default, text in (
+        ("every", DURATION, "", "Run as a job at this interval, such as 15m; '' to be a service"),
+        ("cron", text_of("EXPRESSION", str), "", 'Run as a job by cron, such as "0 3 * * *"'),
+        ("time_zone", text_of("ZONE", str), "UTC", "Time zone of the cron expression"),
+        ("overlap", one_of(Overlap), "skip", "What to do if a run is due during the previous run"),
+        ("jitter", DURATION, "0s", "Delay each run by a random time of up to DURATION"),
+    )
+}
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class ServiceSpec:
     """The desired state of one service. Durations are in seconds.
 
-    `instance` is the service's name if it differs from the package's name, which allows several
-    services on a host to run the same package. `after` and `requires_ready` refer to services on
-    this host (see lifecycle/order.py).
-
     The service is a job if it has a `schedule` or if `run_once` holds the ID of its single run (see
     lifecycle/job_runs.py).
     """
 
     ident: Ident
-    instance: str | None = None
-    group: str = "default"
-    url: str | None = None  # The URL of the depot.
-    channel: str = DEFAULT_CHANNEL
-    topology: Topology = Topology.STANDALONE
-    strategy: Strategy = Strategy.NONE
-    condition: Condition = Condition.LATEST
-    policy: Policy = DEFAULT_POLICY
-    binds: tuple[Bind, ...] = ()
-    binding_mode: BindingMode = BindingMode.STRICT
-    # These are in addition to the package's load balancer hooks.
-    load_balancers: tuple[LoadBalancer, ...] = ()
-    config_from: str | None = None  # A directory whose templates replace those of the package.
-    after: tuple[str, ...] = ()
-    requires_ready: tuple[str, ...] = ()
-    schedule: Schedule | None = None
-    run_once: str = ""
-    bundle: str = ""  # The ident of the bundle from which the service was loaded.
-    run_timeout_s: float | None = None
-    desired: DesiredState = DesiredState.UP
-    shutdown_timeout_s: float | None = None
-    # How long the process keeps running after the other hosts are told that it no longer serves.
-    # None uses the package's setting, or else the time that this news needs to reach all hosts.
-    drain_s: float | None = None
-    health_check_interval_s: float | None = None
-    # The number of consecutive failed health checks before a restart. 0 means never, and None uses
-    # the package's setting.
-    restart_after: int | None = None
-    # Overrides for the package's hook timeouts (see hart/runtime/hook_timeouts.py).
-    hook_timeouts: Mapping[str, float] = field(default_factory=dict)
-    # Overrides for the package's limits (see hart/runtime/resource_limits.py).
-    limits: Mapping[str, float] = field(default_factory=dict)
-    new_privileges: bool | None = None  # None uses the package's setting.
-    # Whether the service has its own user, a private view of the host and closed ports.
-    isolate: bool = False
-    # The additional sources that may connect to the ports of an isolated service.
-    publish: tuple[Publication, ...] = ()
-    aws_role: str = ""  # The ARN of the IAM role whose credentials the service receives.
-    # Overrides for the instance counts of the package's additional processes.
-    instances: Mapping[str, int] = field(default_factory=dict)
-    # The names or member IDs of the only hosts that run an additional process, by process.
-    placement: Mapping[str, tuple[str, ...]] = field(default_factory=dict)
-    jobs: JobMode = JobMode.EACH_HOST
-    # How long a new instance must be ready before it receives requests. None means WARM_UP_S if
-    # the service has domains.
-    warm_up_s: float | None = None
-    # Whether an update waits until there is memory for two instances, instead of stopping the old
-    # one first.
-    wait_for_memory: bool = False
-    # Whether the service may write to another service's data through its package's symlinks.
-    share_data: bool = False
+    instance: str | None = Setting(
+        "name", SERVICE_NAME, None, RESTART, Section.COMMON, request_field="name"
+    ).with_help(
+        "Service name, for running one package as several services", default="the package name"
+    )
+    group: str = Setting(
+        "group", text_of("GROUP", str), "default", RESTART, Section.COMMON
+    ).with_help("Service group. Members of a group share their configuration")
+    url: str | None = Setting(
+        "bldr_url", optional_text("URL"), None, LIVE, Section.COMMON, "-u --url"
+    ).with_help("Depot URL", default="STEAD_DEPOT_URL")
+    channel: str = Setting(
+        "channel", CHANNEL, DEFAULT_CHANNEL, LIVE, Section.COMMON, in_status=True
+    ).with_help("Install and update from this channel")
+    topology: Topology = Setting(
+        "topology", one_of(Topology), Topology.STANDALONE, RESTART, Section.START, "-t --topology"
+    ).with_help(
+        "standalone: all members are equal; leader: the members elect a leader, which holds a lease"
+    )
+    strategy: Strategy = Setting(
+        "update_strategy",
+        STRATEGY,
+        Strategy.NONE,
+        LIVE,
+        Section.COMMON,
+        "-s --strategy",
+        in_status=True,
+    ).with_help(
+        "Update strategy. none: update manually; at-once: each host updates as soon as the "
+        "channel has a new release; rolling: update the group in health-checked batches. at-once "
+        "and rolling roll back automatically"
+    )
+    condition: Condition = Setting(
+        "update_condition", CONDITION, Condition.LATEST, LIVE, Section.ROLLING
+    ).with_help(
+        "latest: update only to newer releases; track-channel: also follow the channel to older "
+        "releases. Applies to at-once too"
+    )
+    policy: Policy = DEFAULT_POLICY  # The [update] table, whose settings `Policy` declares.
+    binds: tuple[Bind, ...] = Setting(
+        "binds", BINDS, (), RESTART, Section.COMMON, "--bind", in_status=True
+    ).with_help("Connect the package's bind NAME to a service group")
+    binding_mode: BindingMode = Setting(
+        "binding_mode", one_of(BindingMode), BindingMode.STRICT, RESTART, Section.START
+    ).with_help("strict: start once every bind has a ready member; relaxed: start immediately")
+    load_balancers: tuple[LoadBalancer, ...] = Setting(
+        "load_balancers", BALANCERS, (), LIVE, Section.BALANCERS, "--load-balancer"
+    ).with_help(
+        "Load balancer to register the service with when it is ready, and to drain it from before "
+        "it stops, such as aws-target-group:web,port=8080"
+    )
+    config_from: str | None = Setting(
+        "config_from", DIRECTORY, None, RESTART, Section.OTHER
+    ).with_help(
+        "Load hooks and config templates from this directory, for development",
+        default="from the package",
+    )
+    after: tuple[str, ...] = Setting(
+        "after", SERVICES, (), LIVE, Section.START, in_status=True
+    ).with_help("Start after SERVICE on this host")
+    requires_ready: tuple[str, ...] = Setting(
+        "requires_ready", SERVICES, (), LIVE, Section.START, in_status=True
+    ).with_help("Wait until SERVICE on this host is ready before starting")
+    schedule: Schedule | None = None  # See SCHEDULE_SETTINGS.
+    run_once: str = Setting("run_once", text_of("ID", str), "", RESTART, None).with_help(
+        "ID of the single run that `stead svc run-once` has started. A host file cannot set it"
+    )
+    run_timeout_s: float | None = Setting(
+        "run_timeout", INTERVAL, None, RESTART, Section.JOBS
+    ).with_help("Time limit for each run", default="no limit")
+    bundle: str = Setting(
+        "bundle", text_of("ORIGIN/NAME", parse_bundle_name), "", LIVE, None, in_status=True
+    ).with_help("Bundle from which the service was loaded")
+    desired: DesiredState = Setting(
+        "desired_state", one_of(DesiredState), DesiredState.UP, RESTART, None
+    ).with_help("Whether the service should run. `stead svc start` and `stead svc stop` set it")
+    shutdown_timeout_s: float | None = Setting(
+        "shutdown_timeout", SECONDS, None, LIVE, Section.START
+    ).with_help("Time between the stop signal and SIGKILL", default="from the plan, or 8")
+    drain_s: float | None = Setting("drain", SECONDS, None, LIVE, Section.START).with_help(
+        "Time to drain connections before the stop signal is sent",
+        default="from the plan, or until the other hosts are notified",
+    )
+    health_check_interval_s: float | None = Setting(
+        "health_check_interval", INTERVAL, None, RESTART, Section.HEALTH
+    ).with_help("Time between health checks", default="from the plan, or 30")
+    restart_after: int | None = Setting(
+        "restart_after", integer_up_to(RESTART_AFTER_MAX - 1), None, LIVE, Section.HEALTH
+    ).with_help(
+        "Restart the service after N consecutive failed health checks, one group member at a "
+        "time; 0 disables this",
+        default="from the plan, or 0",
+    )
+    hook_timeouts: Mapping[str, float] = Setting(
+        "hook_timeouts", TIMEOUTS, {}, LIVE, Section.HEALTH, "--hook-timeout"
+    ).with_help(
+        "Timeout in seconds for a hook, such as init=3600, or 0 for no limit. HOOK is one of: "
+        f"{' '.join(TIMED_HOOKS)}",
+        default="from the plan; init has no limit",
+    )
+    limits: Mapping[str, float] = Setting(
+        "limits", AMOUNTS, {}, RESTART, Section.LIMITS, "--limit"
+    ).with_help(
+        "Resource limit, such as memory=512MiB, cpu=1.5, pids=200, nofile=4096 or core=0",
+        default="from the plan, or pids=8192 core=0",
+    )
+    new_privileges: bool | None = Setting(
+        "new_privileges", FLAG, None, RESTART, Section.LIMITS
+    ).with_help(
+        "Allow the service's processes to gain privileges, for example with sudo",
+        default="from the plan, or no",
+    )
+    isolate: bool = Setting("isolate", FLAG, False, RESTART, Section.ISOLATION).with_help(
+        "Run the service as its own user, with a private view of the host and closed ports"
+    )
+    publish: tuple[Publication, ...] = Setting(
+        "publish", SOURCES, (), LIVE, Section.ISOLATION
+    ).with_help(
+        "Open the ports of an isolated service to SOURCE: any, an address, a CIDR block or "
+        "SERVICE.GROUP",
+        default="only binds and routes",
+    )
+    aws_role: str = Setting(
+        "aws_role", ROLE, "", RESTART, Section.ISOLATION, in_status=True, in_project=True
+    ).with_help(
+        "IAM role whose credentials only this service receives. Requires --isolate; '' to clear"
+    )
+    instances: Mapping[str, int] = Setting(
+        "instances", COUNTS, {}, LIVE, Section.PROCESSES, in_project=True
+    ).with_help(
+        "Number of instances of a process on this host, such as worker=3", default="from the plan"
+    )
+    placement: Mapping[str, tuple[str, ...]] = Setting(
+        "run_on", HOSTS, {}, LIVE, Section.PROCESSES, request_field="run_on"
+    ).with_help(
+        "Run a process or job only on these hosts, given as a list of names or member IDs",
+        default="all hosts",
+    )
+    jobs: JobMode = Setting(
+        "jobs", one_of(JobMode), JobMode.EACH_HOST, LIVE, Section.PROCESSES
+    ).with_help(
+        "each-host: every member runs the scheduled jobs; once: one reachable member runs them "
+        "for the group"
+    )
+    warm_up_s: float | None = Setting("warm_up", SECONDS, None, LIVE, Section.START).with_help(
+        "Time that the old instance keeps serving requests after the new instance is ready",
+        default="10 for a service with domains, otherwise 0",
+    )
+    wait_for_memory: bool = Setting("wait_for_memory", FLAG, False, LIVE, Section.START).with_help(
+        "If there is not enough memory to run the old and new instances side by side, delay the "
+        "update instead of causing downtime"
+    )
+    share_data: bool = Setting("share_data", FLAG, False, LIVE, Section.COMMON).with_help(
+        "With --name, allow writes to another service's data directory that the package's "
+        "symlinks point to"
+    )
     # Fields written by other programs or by a newer version.
     other: Mapping[str, object] = field(default_factory=dict)
 
@@ -249,67 +401,31 @@ class ServiceSpec:
         """Parse a spec file. Raise a FormatError that names any invalid field."""
         table = durations.decode_durations(loads(text, thing=thing))
         reader = Fields(table, thing)
-        try:
-            ident = Ident.parse(reader.text("ident", ""))
-            binds = tuple(sorted(Bind.parse(text) for text in reader.texts("binds", [])))
-            load_balancers = tuple(
-                sorted(LoadBalancer.parse(text) for text in reader.texts("load_balancers", []))
-            )
-            publish = tuple(sorted(set(map(Publication.parse, reader.texts("publish", [])))))
-            name = validate_service_name(reader.text("name", ident.name))
-            group = ServiceGroup.parse(f"{name}.{reader.text('group', 'default')}").group
-            after = tuple(sorted(map(validate_service_name, reader.texts("after", []))))
-            requires_ready = tuple(
-                sorted(map(validate_service_name, reader.texts("requires_ready", [])))
-            )
-        except FormatError as error:
-            raise FormatError(thing, f"{error.thing} {error.cause}", next=error.next) from None
+        ident = parse_in(thing, Ident.parse, reader.text("ident", ""))
+        values = read_settings(SETTINGS, reader)
+        if values.get("instance") == ident.name:
+            del values["instance"]
         policy_table = {key: table[key] for key in TOP_LEVEL_POLICY_KEYS if key in table}
         policy_table |= reader.subtable("update").table
         return cls(
             ident=ident,
-            instance=name if name != ident.name else None,
-            group=group,
-            url=reader.text("bldr_url", "") or None,
-            channel=reader.text("channel", "stable"),
-            topology=reader.choice("topology", Topology, Topology.STANDALONE),
-            strategy=reader.choice("update_strategy", Strategy, Strategy.NONE),
-            condition=reader.choice("update_condition", Condition, Condition.LATEST),
             policy=update_policy.read(policy_table, f"{thing}: update"),
-            binds=binds,
-            load_balancers=load_balancers,
-            binding_mode=reader.choice("binding_mode", BindingMode, BindingMode.STRICT),
-            config_from=reader.text("config_from", "") or None,
-            after=after,
-            requires_ready=requires_ready,
             schedule=schedule.read(table, thing),
-            run_once=reader.text("run_once", ""),
-            run_timeout_s=reader.seconds("run_timeout", None),
-            bundle=parse_bundle_name(reader.text("bundle", "")),
-            desired=reader.choice("desired_state", DesiredState, DesiredState.UP),
-            shutdown_timeout_s=reader.seconds("shutdown_timeout", None),
-            drain_s=reader.seconds("drain", None),
-            health_check_interval_s=reader.seconds("health_check_interval", None),
-            restart_after=reader.integer("restart_after", None, maximum=RESTART_AFTER_MAX - 1),
-            hook_timeouts=parse_timeouts(table.get("hook_timeouts", {}), subject=thing),
-            limits=parse_limits(table.get("limits", {}), subject=thing),
-            new_privileges=reader.flag("new_privileges", None),
-            isolate=reader.flag("isolate", False),
-            publish=publish,
-            aws_role=validate_aws_role(
-                reader.text("aws_role", ""), isolate=reader.flag("isolate", False), subject=thing
-            ),
-            instances=parse_instances(table.get("instances", {}), subject=thing),
-            placement={
-                name: tuple(reader.subtable("run_on").texts(name, []))
-                for name in reader.subtable("run_on").table
-            },
-            jobs=reader.choice("jobs", JobMode, JobMode.EACH_HOST),
-            warm_up_s=reader.seconds("warm_up", None),
-            wait_for_memory=reader.flag("wait_for_memory", False),
-            share_data=reader.flag("share_data", False),
             other={key: value for key, value in table.items() if key not in SPEC_KEYS},
-        )
+            **values,
+        ).validate(thing)
+
+    def validate(self, subject: str) -> ServiceSpec:
+        """Return the spec if its settings fit together, or raise FormatError."""
+        parse_in(subject, ServiceGroup.parse, str(self.service_group))
+        if self.aws_role and not self.isolate:
+            raise FormatError(
+                subject,
+                "an AWS role requires isolation, because other services could read its credentials",
+                next="pass --isolate (isolate = true in a file), or remove the role with "
+                "--aws-role ''",
+            )
+        return self
 
     def render(self) -> str:
         """Return TOML that `parse` reads back as an equal spec.
@@ -321,76 +437,45 @@ class ServiceSpec:
 
     def to_table(self) -> dict[str, object]:
         """Return the fields of the spec file, with None for those to omit."""
-        policy_table = self.policy.to_table()
+        table: dict[str, object] = {"ident": str(self.ident)}
+        for item in fields(self):
+            if item.name == "policy":
+                policy_table = self.policy.to_table()
+                table |= {key: policy_table.pop(key, None) for key in TOP_LEVEL_POLICY_KEYS}
+                table["update"] = policy_table or None
+            elif item.name == "schedule":
+                table |= schedule.to_table(self.schedule)
+            elif setting := SETTINGS.get(item.name):
+                value = getattr(self, item.name)
+                is_written = value != setting.default or setting.key in ALWAYS_WRITTEN_KEYS
+                table[setting.key] = setting.type.write(value) if is_written else None
+        return table
+
+    def to_status(self) -> dict[str, Any]:
+        """Return the settings that `svc status` shows, by field name. Empty ones are omitted."""
         return {
-            "ident": str(self.ident),
-            "name": self.instance,
-            "group": self.group,
-            "bldr_url": self.url,
-            "channel": self.channel,
-            "topology": str(self.topology),
-            "update_strategy": str(self.strategy),
-            "update_condition": str(self.condition),
-            **{key: policy_table.pop(key, None) for key in TOP_LEVEL_POLICY_KEYS},
-            "update": policy_table or None,
-            "binds": [str(bind) for bind in self.binds],
-            "binding_mode": str(self.binding_mode),
-            "load_balancers": [str(balancer) for balancer in self.load_balancers] or None,
-            "config_from": self.config_from,
-            "after": list(self.after) or None,
-            "requires_ready": list(self.requires_ready) or None,
-            **schedule.to_table(self.schedule),
-            "run_once": self.run_once or None,
-            "run_timeout": self.run_timeout_s,
-            "bundle": self.bundle or None,
-            "desired_state": str(self.desired),
-            "shutdown_timeout": self.shutdown_timeout_s,
-            "drain": self.drain_s,
-            "health_check_interval": self.health_check_interval_s,
-            "restart_after": self.restart_after,
-            "hook_timeouts": dict(self.hook_timeouts) or None,
-            "limits": dict(self.limits) or None,
-            "new_privileges": self.new_privileges,
-            "isolate": self.isolate or None,
-            "publish": [str(publication) for publication in self.publish] or None,
-            "aws_role": self.aws_role or None,
-            "instances": dict(self.instances) or None,
-            "run_on": {name: list(hosts) for name, hosts in self.placement.items()} or None,
-            "jobs": str(self.jobs) if self.jobs is JobMode.ONCE else None,
-            "warm_up": self.warm_up_s,
-            "wait_for_memory": self.wait_for_memory or None,
-            "share_data": self.share_data or None,
+            name: setting.type.write(value)
+            for name, setting in SETTINGS.items()
+            if setting.in_status and (value := getattr(self, name)) not in (None, "")
         }
 
 
+SETTINGS: Final = collect_settings(ServiceSpec)
+# Habitat's spec files have these keys even if their values are the defaults.
+ALWAYS_WRITTEN_KEYS: Final = {
+    "group",
+    "channel",
+    "topology",
+    "update_strategy",
+    "update_condition",
+    "binds",
+    "binding_mode",
+    "desired_state",
+}
 # All keys that this version knows. Any spec yields the same keys, so the ident is a placeholder.
 SPEC_KEYS = frozenset(ServiceSpec(ident=Ident("o", "any")).to_table()) | schedule.KEYS
-# Changing these fields needs no restart, because they affect only updates, shutdown or the next
-# start.
 NO_RESTART_FIELDS = frozenset(
-    {
-        "url",
-        "channel",
-        "strategy",
-        "condition",
-        "policy",
-        "shutdown_timeout_s",
-        "drain_s",
-        "load_balancers",
-        "publish",
-        "restart_after",
-        "hook_timeouts",
-        "instances",
-        "placement",
-        "jobs",
-        "after",
-        "requires_ready",
-        "bundle",
-        "warm_up_s",
-        "wait_for_memory",
-        "share_data",
-        "other",
-    }
+    {"policy", "other", *(name for name, setting in SETTINGS.items() if setting.on_change is LIVE)}
 )
 
 

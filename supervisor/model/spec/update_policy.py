@@ -8,18 +8,32 @@ from __future__ import annotations
 
 import re
 from collections.abc import Callable, Collection, Mapping
-from dataclasses import dataclass, fields
+from dataclasses import dataclass, replace
 from enum import StrEnum
-from typing import Any, Final
+from functools import partial
+from typing import Final
 
 from msgspec import Struct
 
 from steadlib.cli.duration import format_duration
 from steadlib.errors import FormatError, InputError
+from steadlib.fields import Fields
 from steadlib.limits import ROLLOUT_ALARM_TEXT_MAX, ROLLOUT_ALARMS_MAX, ROLLOUT_LEGACY_MEMBERS_MAX
 from steadlib.schedules.schedule import read_duration
 from steadlib.schedules.time_zone import find_time_zone
 from supervisor.model.spec.error_counter import ErrorCounter
+from supervisor.model.spec.setting import (
+    FLAG,
+    LIVE,
+    Section,
+    Setting,
+    T,
+    ValueType,
+    collect_settings,
+    one_of,
+    read_settings,
+    repeated,
+)
 from supervisor.model.spec.windows import Window
 
 ROLLOUT_CANARY_MAX: Final = 64  # The maximum for both `canary` and `failure_budget`.
@@ -120,43 +134,134 @@ class TrafficCheck(StrEnum):
     LATENCY = "latency"
 
 
+def _parse_count(value: object, label: str) -> int:
+    number = value
+    if isinstance(value, str) and value.isascii() and value.isdecimal() and len(value) < 9:
+        number = int(value)
+    if type(number) is not int or not 0 <= number <= ROLLOUT_CANARY_MAX:
+        raise FormatError(
+            f"{label} {value!r}", f"must be an integer from 0 to {ROLLOUT_CANARY_MAX}"
+        )
+    return number
+
+
+def _parse_seconds(minimum: float, maximum: float, value: object, label: str) -> float:
+    seconds = read_duration(value, label)
+    if not minimum <= seconds <= maximum:
+        minimum_text = format_duration(minimum) if minimum else "0s"
+        raise FormatError(
+            f"{label} {value!r}", f"is not between {minimum_text} and {format_duration(maximum)}"
+        )
+    return seconds
+
+
+def _parse_alarms(value: object, label: str) -> tuple[str, ...]:
+    if not isinstance(value, (list, tuple)) or len(value) > ROLLOUT_ALARMS_MAX:
+        raise FormatError(label, f"is not a list of at most {ROLLOUT_ALARMS_MAX} names")
+    for name in value:
+        if (
+            not isinstance(name, str)
+            or len(name) > ROLLOUT_ALARM_TEXT_MAX
+            or not (name.isascii() and name.isprintable())
+        ):
+            raise FormatError(
+                f"{label} {name!r}",
+                f"is not a valid alarm name (at most {ROLLOUT_ALARM_TEXT_MAX} ASCII characters)",
+            )
+    return tuple(dict.fromkeys(name for name in value if name))
+
+
+def _parse_windows(value: object, label: str) -> tuple[Window, ...]:
+    if not isinstance(value, (list, tuple)) or len(value) > ROLLOUT_WINDOWS_MAX:
+        raise FormatError(label, f"is not a list of at most {ROLLOUT_WINDOWS_MAX} windows")
+    try:
+        return tuple(Window.parse(str(text)) for text in value if text)
+    except InputError as error:
+        raise FormatError(label, f"{error.thing} {error.cause}", next=error.next) from None
+
+
+def _parse_error_counter(value: object, label: str) -> str:
+    if value != "":
+        ErrorCounter.parse(value, label)
+    return str(value)
+
+
+def _read_with(parse: Callable[[object, str], T]) -> Callable[[Fields, str], T]:
+    return lambda table, key: parse(table.table[key], f"{table.subject}: {key}")
+
+
+def _duration_between(minimum: float, maximum: float) -> ValueType[float]:
+    parse = partial(_parse_seconds, minimum, maximum)
+    return ValueType("duration", _read_with(parse), format_duration, "DURATION")
+
+
+COUNT: Final = ValueType("integer", _read_with(_parse_count), metavar="N")
+AMOUNT: Final = ValueType("integer or string", _read_with(Amount.parse), str, "N|N%")
+PERIOD: Final = _duration_between(0.0, ROLLOUT_MIN_HEALTHY_MAX_S)
+DEADLINE: Final = _duration_between(*ROLLOUT_DEADLINE_RANGE_S)
+WINDOWS: Final = repeated("TEXT", _read_with(_parse_windows))
+ALARMS: Final = repeated("NAME", _read_with(_parse_alarms))
+ABSENT: Final = ValueType("string", _read_with(AbsentPolicy.parse), str, "TEXT")
+COUNTER: Final = ValueType("string", _read_with(_parse_error_counter), str, "NAME@PORT[/PATH]")
+ROLLING: Final = Section.ROLLING
+
+
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Policy:
-    """The settings for a group's rollouts. Durations are in seconds.
+    """The settings for a group's rollouts. Durations are in seconds."""
 
-    The first `canary` members are updated before any of the others. At most `max_unavailable`
-    members are unavailable at a time.
-
-    A member is done once it has served for `min_healthy_s` without interruption, and fails if it is
-    not done within `deadline_s` of the start of its turn. If `count_warm_up` is set, the new
-    instance's warm-up counts towards `min_healthy_s`. Older versions of Stead ignore that setting,
-    which only makes them slower.
-
-    If there are more failures than `failure_budget`, the rollout is rolled back, or stopped if
-    `auto_rollback` is false. A rollout that makes no progress for `progress_s` is halted.
-
-    If there are `windows`, a member's turn begins only during one of them. If `approve` is set, a
-    user must start the rollout of each new release in the channel. `alarms` names CloudWatch alarms
-    that can delay or fail the rollout (see rollout/core/alarms.py).
-
-    `traffic_check` and `error_counter` fail a member whose new instance handles requests clearly
-    worse than the old one (see rollout/traffic_gate.py).
-    """
-
-    canary: int = 0
-    max_unavailable: Amount = ONE_MEMBER
-    min_healthy_s: float = 10.0
-    deadline_s: float = 300.0
-    progress_s: float = 600.0
-    failure_budget: int = 0
-    auto_rollback: bool = True
-    windows: tuple[Window, ...] = ()
-    absent: AbsentPolicy = WAIT_FOR_ABSENT
-    approve: bool = False
-    alarms: tuple[str, ...] = ()
-    count_warm_up: bool = False
-    traffic_check: TrafficCheck = TrafficCheck.OFF
-    error_counter: str = ""
+    canary: int = Setting("canary", COUNT, 0, LIVE, ROLLING).with_help(
+        "Number of canary members to update before the rest"
+    )
+    max_unavailable: Amount = Setting(
+        "max_unavailable", AMOUNT, ONE_MEMBER, LIVE, ROLLING
+    ).with_help("Maximum number of members that may be unavailable at once")
+    min_healthy_s: float = Setting("min_healthy_time", PERIOD, 10.0, LIVE, ROLLING).with_help(
+        "How long a member must stay healthy before the next one is updated"
+    )
+    deadline_s: float = Setting("deadline", DEADLINE, 300.0, LIVE, ROLLING).with_help(
+        "Time limit for updating one member; must be longer than --min-healthy-time"
+    )
+    progress_s: float = Setting("progress_deadline", DEADLINE, 600.0, LIVE, ROLLING).with_help(
+        "Halt a rollout that makes no progress for DURATION"
+    )
+    failure_budget: int = Setting("failure_budget", COUNT, 0, LIVE, ROLLING).with_help(
+        "Number of members that may fail before the rollout is rolled back"
+    )
+    auto_rollback: bool = Setting("auto_rollback", FLAG, True, LIVE, ROLLING).with_help(
+        "On failure, roll back automatically instead of halting until an operator intervenes"
+    )
+    windows: tuple[Window, ...] = Setting(
+        "windows", WINDOWS, (), LIVE, ROLLING, "--window"
+    ).with_help(
+        'Time window in which updates may start, such as "mon-fri 09:00-17:00 UTC"',
+        default="any time",
+    )
+    absent: AbsentPolicy = Setting("absent", ABSENT, WAIT_FOR_ABSENT, LIVE, ROLLING).with_help(
+        'How to handle unreachable hosts: "wait", or a rule such as "skip-after 10m up to 10%", '
+        "whose time must be at least 1m and at least twice --deadline"
+    )
+    approve: bool = Setting("approve", FLAG, False, LIVE, ROLLING).with_help(
+        "Require `stead rollout start` before a new release in the channel is rolled out"
+    )
+    alarms: tuple[str, ...] = Setting("alarms", ALARMS, (), LIVE, ROLLING, "--alarm").with_help(
+        "CloudWatch alarm to watch. While it is in ALARM, updates are delayed; if it fires during "
+        "a rollout, the rollout is rolled back"
+    )
+    # Older versions ignore this setting, which only makes them slower.
+    count_warm_up: bool = Setting("count_warm_up", FLAG, False, LIVE, ROLLING).with_help(
+        "Count the warm-up toward --min-healthy-time"
+    )
+    traffic_check: TrafficCheck = Setting(
+        "traffic_check", one_of(TrafficCheck), TrafficCheck.OFF, LIVE, ROLLING
+    ).with_help(
+        "Shift the reverse proxy's requests to each new instance in steps, and roll back if it "
+        "fails clearly more often. latency also rolls back a clearly slower instance"
+    )
+    error_counter: str = Setting("error_counter", COUNTER, "", LIVE, ROLLING).with_help(
+        "Prometheus counter of the service. Roll back if it grows clearly faster after the "
+        "update; '' to clear"
+    )
 
     def subtract_warm_up(self, warmed_s: float) -> float:
         """Return how long an instance must serve after a warm-up of `warmed_s`."""
@@ -164,21 +269,11 @@ class Policy:
 
     def to_table(self) -> dict[str, object]:
         """Return the non-default settings in the format that `read` accepts."""
-        settings: dict[str, object] = {}
-        for field in fields(self):
-            value = getattr(self, field.name)
-            if value == field.default:
-                continue
-            name, is_duration = FILE_KEYS.get(field.name, (field.name, False))
-            if is_duration:
-                settings[name] = format_duration(value)
-            elif field.name == "windows":
-                settings[name] = [str(window) for window in value]
-            elif field.name == "alarms":
-                settings[name] = list(value)
-            else:
-                settings[name] = value if isinstance(value, (bool, int)) else str(value)
-        return settings
+        return {
+            setting.key: setting.type.write(value)
+            for name, setting in POLICY_SETTINGS.items()
+            if (value := getattr(self, name)) != setting.default
+        }
 
     to_wire = to_table
 
@@ -242,21 +337,14 @@ class Policy:
 
 
 DEFAULT_POLICY: Final = Policy()
-# Maps a field name to its key in files, where the two differ, and to whether it is a duration.
-FILE_KEYS: Final = {
-    "min_healthy_s": ("min_healthy_time", True),
-    "deadline_s": ("deadline", True),
-    "progress_s": ("progress_deadline", True),
-}
+POLICY_SETTINGS: Final = collect_settings(Policy)
 # Settings that older versions ignore. Each host publishes which of them it supports.
 NEWER_SETTINGS: Final = {
     "alarms": "--alarm",
     "traffic_check": "--traffic-check",
     "error_counter": "--error-counter",
 }
-POLICY_KEYS: Final = frozenset(
-    FILE_KEYS.get(field.name, (field.name, False))[0] for field in fields(Policy)
-)
+POLICY_KEYS: Final = frozenset(setting.key for setting in POLICY_SETTINGS.values())
 
 
 def read(table: Mapping[str, object], thing: str, before: Policy | None = None) -> Policy:
@@ -268,35 +356,14 @@ def read(table: Mapping[str, object], thing: str, before: Policy | None = None) 
         raise FormatError(
             thing, f"unknown key {unknown[0]}", next=f"use one of {', '.join(sorted(POLICY_KEYS))}"
         )
-    values: dict[str, Any] = (
-        {field.name: getattr(before, field.name) for field in fields(Policy)}
-        if before is not None
-        else {}
-    )
-    for key, value in table.items():
-        label = f"{thing}: {key}"
-        match key:
-            case "canary" | "failure_budget":
-                values[key] = _parse_count(value, label, ROLLOUT_CANARY_MAX)
-            case "auto_rollback" | "approve" | "count_warm_up":
-                if not isinstance(value, bool):
-                    raise FormatError(label, "must be true or false")
-                values[key] = value
-            case _ if key in PARSERS:
-                values[key] = PARSERS[key](value, label)
-            case "min_healthy_time":
-                values["min_healthy_s"] = _parse_seconds(
-                    value, label, 0.0, ROLLOUT_MIN_HEALTHY_MAX_S
-                )
-            case _:  # Only "deadline" and "progress_deadline" remain.
-                field_name = "deadline_s" if key == "deadline" else "progress_s"
-                values[field_name] = _parse_seconds(value, label, *ROLLOUT_DEADLINE_RANGE_S)
-    policy = Policy(**values)
+    values = read_settings(POLICY_SETTINGS, Fields(table, thing))
+    policy = replace(before, **values) if before else Policy(**values)
     if policy.deadline_s <= policy.min_healthy_s:
         raise FormatError(
             f"{thing}: deadline {format_duration(policy.deadline_s)}",
             f"must be longer than min_healthy_time ({format_duration(policy.min_healthy_s)}), or "
             "no update could succeed",
+            next="set a longer --deadline",
         )
     return policy
 
@@ -316,69 +383,3 @@ def validate_policy(policy: Policy, subject: str) -> Policy:
             ),
         )
     return policy
-
-
-def _parse_count(value: object, label: str, maximum: int) -> int:
-    number = value
-    if isinstance(value, str) and value.isascii() and value.isdecimal() and len(value) < 9:
-        number = int(value)
-    if type(number) is not int or not 0 <= number <= maximum:
-        raise FormatError(f"{label} {value!r}", f"must be an integer from 0 to {maximum}")
-    return number
-
-
-def _parse_seconds(value: object, label: str, minimum: float, maximum: float) -> float:
-    seconds = read_duration(value, label)
-    if not minimum <= seconds <= maximum:
-        minimum_text = format_duration(minimum) if minimum else "0s"
-        raise FormatError(
-            f"{label} {value!r}", f"is not between {minimum_text} and {format_duration(maximum)}"
-        )
-    return seconds
-
-
-def _parse_alarms(value: object, label: str) -> tuple[str, ...]:
-    if not isinstance(value, (list, tuple)) or len(value) > ROLLOUT_ALARMS_MAX:
-        raise FormatError(label, f"is not a list of at most {ROLLOUT_ALARMS_MAX} names")
-    for name in value:
-        if (
-            not isinstance(name, str)
-            or len(name) > ROLLOUT_ALARM_TEXT_MAX
-            or not (name.isascii() and name.isprintable())
-        ):
-            raise FormatError(
-                f"{label} {name!r}",
-                f"is not a valid alarm name (at most {ROLLOUT_ALARM_TEXT_MAX} ASCII characters)",
-            )
-    return tuple(dict.fromkeys(name for name in value if name))
-
-
-def _parse_windows(value: object, label: str) -> tuple[Window, ...]:
-    if not isinstance(value, (list, tuple)) or len(value) > ROLLOUT_WINDOWS_MAX:
-        raise FormatError(label, f"is not a list of at most {ROLLOUT_WINDOWS_MAX} windows")
-    try:
-        return tuple(Window.parse(str(text)) for text in value if text)
-    except InputError as error:
-        raise FormatError(label, f"{error.thing} {error.cause}", next=error.next) from None
-
-
-def _parse_traffic_check(value: object, label: str) -> TrafficCheck:
-    if value not in list(TrafficCheck):
-        raise FormatError(f"{label} {value!r}", f"must be one of {', '.join(TrafficCheck)}")
-    return TrafficCheck(str(value))
-
-
-def _parse_error_counter(value: object, label: str) -> str:
-    if value != "":
-        ErrorCounter.parse(value, label)
-    return str(value)
-
-
-PARSERS: Final[Mapping[str, Callable[[object, str], object]]] = {
-    "max_unavailable": Amount.parse,
-    "absent": AbsentPolicy.parse,
-    "windows": _parse_windows,
-    "alarms": _parse_alarms,
-    "traffic_check": _parse_traffic_check,
-    "error_counter": _parse_error_counter,
-}

@@ -12,10 +12,10 @@ from hart.runtime.hook_timeouts import (
     TIMED_HOOKS,
     parse_timeouts,
     resolve_timeout_s,
-    update_timeouts,
 )
 from steadlib.errors import FormatError
 from steadlib.limits import HOOK_TIMEOUTS_S
+from supervisor.model.spec.spec import TIMEOUTS
 
 
 def test_operator_overrides_package_which_overrides_default() -> None:
@@ -37,8 +37,11 @@ def test_every_hook_except_init_and_release_has_a_default_timeout() -> None:
 
 
 def test_override_can_be_set_and_cleared() -> None:
-    assert update_timeouts({}, ["init=3600", "post-run=1.5"]) == {"init": 3600.0, "post-run": 1.5}
-    assert update_timeouts({"init": 3600.0, "ready": 2.0}, ["init="]) == {"ready": 2.0}
+    assert TIMEOUTS.apply_option({}, ["init=3600", "post-run=1.5"]) == {
+        "init": 3600.0,
+        "post-run": 1.5,
+    }
+    assert TIMEOUTS.apply_option({"init": 3600.0, "ready": 2.0}, ["init="]) == {"ready": 2.0}
 
 
 @pytest.mark.parametrize(
@@ -47,7 +50,7 @@ def test_override_can_be_set_and_cleared() -> None:
 )
 def test_invalid_override_is_rejected(text: str) -> None:
     with pytest.raises(FormatError):
-        update_timeouts({}, [text])
+        TIMEOUTS.apply_option({}, [text])
 
 
 @pytest.mark.parametrize(

@@ -14,7 +14,7 @@ import stead
 from steadlib.limits import COMMAND_WAIT_S
 from steadlib.messages import to_plain
 from supervisor.base.control.messages import Request
-from supervisor.cli.load_options import LOAD_OPTIONS, POLICY_OPTIONS
+from supervisor.cli.load_options import LOAD_OPTIONS
 from supervisor.cli.sections import get_parameter_names
 from supervisor.cli.services import svc
 from supervisor.model.messages.service import (
@@ -26,6 +26,7 @@ from supervisor.model.messages.service import (
 )
 from supervisor.model.messages.service_status import ServiceRow
 from supervisor.model.messages.supervisor import GetSupervisorStatus
+from supervisor.model.spec.update_policy import POLICY_KEYS
 
 
 @pytest.mark.parametrize("options", [[], ["--json"]])
@@ -91,9 +92,10 @@ def test_service_commands_accept_wait_and_no_wait(
 
 def test_every_load_option_is_a_field_of_the_request() -> None:
     """An option without a field would be dropped silently."""
-    assert get_parameter_names(LOAD_OPTIONS) - get_parameter_names(POLICY_OPTIONS) == set(
-        LoadOptions.__struct_fields__
-    ) - {"policy"}
+    assert get_parameter_names(LOAD_OPTIONS) - POLICY_KEYS == set(LoadOptions.__struct_fields__) - {
+        "policy",
+        "unset",
+    }
 
 
 ROW = ServiceRow(service="web", state="down", bundle="me/shop")

@@ -15,22 +15,17 @@ is the cluster of supervisors, which stores the release that each service group 
 
 from __future__ import annotations
 
-from collections.abc import Callable, Collection, Mapping, Sequence
+from collections.abc import Callable, Collection, Mapping
 from contextlib import suppress
 from dataclasses import replace
-from enum import StrEnum
-from typing import Final, Protocol, TypeVar
+from typing import Final, Protocol
 
 from hart.ident import Ident
 from hart.installed.pins import ident_of, read_table
 from hart.installed.tree import InstalledPackage
-from hart.runtime.hook_timeouts import update_timeouts
-from hart.runtime.processes import update_instances
-from hart.runtime.resource_limits import LIMITS, parse_amount
 from steadlib.errors import (
     ConfigError,
     ConflictError,
-    FormatError,
     NotFoundError,
     SteadError,
     UnavailableError,
@@ -38,8 +33,6 @@ from steadlib.errors import (
 )
 from steadlib.limits import FIRST_JOIN_WAIT_S, INITIAL_SYNC_WAIT_S
 from steadlib.recovery import Recovery, classify_error
-from steadlib.schedules import schedule
-from steadlib.schedules.schedule import Schedule
 from supervisor.api.host import Host
 from supervisor.base.control import progress
 from supervisor.base.control.client import ProgressCallback
@@ -48,21 +41,15 @@ from supervisor.cluster.rollout.core.target import ANY_STATE, RolloutTarget
 from supervisor.model.groups.config import ConfigDocument, GroupConfigs
 from supervisor.model.lifecycle import release_choice
 from supervisor.model.lifecycle.order import check_no_cycle
-from supervisor.model.lifecycle.processes import ProcessSettings, update_placement
-from supervisor.model.messages.service import LoadOptions, LoadService
+from supervisor.model.lifecycle.processes import ProcessSettings
+from supervisor.model.messages.service import LoadService
 from supervisor.model.spec import update_policy
-from supervisor.model.spec.load_balancer import LoadBalancer
-from supervisor.model.spec.publication import Publication
 from supervisor.model.spec.spec import (
     DEFAULT_CHANNEL,
-    RESTART_AFTER_MAX,
-    Bind,
     DesiredState,
-    ServiceGroup,
     ServiceSpec,
     Strategy,
     check_binds,
-    validate_aws_role,
     validate_service_name,
 )
 from supervisor.model.spec.windows import describe_missing_dst
@@ -82,9 +69,6 @@ from supervisor.service.role_credentials import assume_service_role
 
 # This is longer than the initial search for the ring.
 RING_WAIT_S: Final = FIRST_JOIN_WAIT_S + 3 * INITIAL_SYNC_WAIT_S
-T = TypeVar("T")
-Choice = TypeVar("Choice", bound=StrEnum)
-Item = TypeVar("Item", Bind, LoadBalancer, Publication, str)
 
 
 class AdmissionContext(RenderHost, Protocol):
@@ -123,7 +107,7 @@ def read_request(
         if existing_spec
         else ServiceSpec(ident=ident, instance=instance)
     )
-    spec = replace(with_options(base, options), desired=DesiredState.UP)
+    spec = replace(options.apply_to(base), desired=DesiredState.UP)
     check_no_cycle({**host.specs.read_changes().specs, name: spec}, name)
     if release_choice.keeps_release(spec, request.has_options):
         return spec, get_kept_release(spec)
@@ -451,127 +435,3 @@ def check_instances(
                 f"process {name} is a job and cannot be scaled",
                 next="stead svc status",
             )
-
-
-def merge_schedule(current: Schedule | None, options: LoadOptions) -> Schedule | None:
-    """Apply the scheduling options to an existing schedule.
-
-    Setting `every` removes `cron` and vice versa. An empty value for either removes the schedule.
-    """
-    overrides = {key: value for key, value in options.settings().items() if key in schedule.KEYS}
-    if not overrides:
-        return current
-    settings = {**schedule.to_table(current), **overrides}
-    for option, conflicting_keys in (("every", ("cron", "time_zone")), ("cron", ("every",))):
-        if overrides.get(option):
-            settings = {
-                key: value
-                for key, value in settings.items()
-                if key not in conflicting_keys or key in overrides
-            }
-    if overrides.get("every") == "" or overrides.get("cron") == "":
-        settings = {}
-    return schedule.read(settings, "schedule")
-
-
-def with_options(spec: ServiceSpec, options: LoadOptions) -> ServiceSpec:
-    """Return a copy of the spec in which only the given options are changed."""
-    if options.restart_after is not None and not 0 <= options.restart_after < RESTART_AFTER_MAX:
-        raise FormatError(
-            f"--restart-after {options.restart_after}",
-            "must be a non-negative integer (0 means never)",
-        )
-    return replace(
-        spec,
-        channel=override(spec.channel, options.channel),
-        url=override(spec.url, options.url),
-        config_from=override(spec.config_from, options.config_from),
-        group=ServiceGroup.parse(f"{spec.name}.{override(spec.group, options.group)}").group,
-        strategy=override_choice(spec.strategy, options.strategy, "strategy"),
-        topology=override_choice(spec.topology, options.topology, "topology"),
-        condition=override_choice(spec.condition, options.condition, "condition"),
-        binding_mode=override_choice(spec.binding_mode, options.binding_mode, "binding_mode"),
-        binds=override_list(spec.binds, options.binds, Bind.parse),
-        load_balancers=override_list(
-            spec.load_balancers, options.load_balancers, LoadBalancer.parse
-        ),
-        after=override_list(spec.after, options.after, validate_service_name),
-        requires_ready=override_list(
-            spec.requires_ready, options.requires_ready, validate_service_name
-        ),
-        schedule=merge_schedule(spec.schedule, options),
-        shutdown_timeout_s=override(spec.shutdown_timeout_s, options.shutdown_timeout_s),
-        drain_s=override(spec.drain_s, options.drain_s),
-        warm_up_s=override(spec.warm_up_s, options.warm_up_s),
-        health_check_interval_s=override(
-            spec.health_check_interval_s, options.health_check_interval_s
-        ),
-        run_timeout_s=override(spec.run_timeout_s, options.run_timeout_s),
-        policy=(
-            update_policy.read(options.policy, "update policy", spec.policy)
-            if options.policy
-            else spec.policy
-        ),
-        limits=merge_limits(spec.limits, options.limits or []),
-        new_privileges=override(spec.new_privileges, options.new_privileges),
-        isolate=override(spec.isolate, options.isolate),
-        publish=override_list(spec.publish, options.publish, Publication.parse),
-        aws_role=validate_aws_role(
-            override(spec.aws_role, options.aws_role),
-            isolate=override(spec.isolate, options.isolate),
-            subject=f"service {spec.name}",
-        ),
-        share_data=override(spec.share_data, options.share_data),
-        wait_for_memory=override(spec.wait_for_memory, options.wait_for_memory),
-        restart_after=override(spec.restart_after, options.restart_after),
-        hook_timeouts=update_timeouts(spec.hook_timeouts, options.hook_timeouts or []),
-        instances=update_instances(spec.instances, options.instances or []),
-        placement=update_placement(spec.placement, options.run_on or []),
-        jobs=override_choice(spec.jobs, options.jobs, "jobs"),
-    )
-
-
-def override(current: T, option: T | None) -> T:
-    return current if option is None else option
-
-
-def override_choice(current: Choice, option: str | None, name: str) -> Choice:
-    choices = type(current)
-    try:
-        return current if option is None else choices(option)
-    except ValueError:
-        raise FormatError(f"{name} {option!r}", f"is not one of {', '.join(choices)}") from None
-
-
-def override_list(
-    current: tuple[Item, ...], option: list[str] | None, parse: Callable[[str], Item]
-) -> tuple[Item, ...]:
-    """Parse a repeated option. An empty string clears the list."""
-    return current if option is None else tuple(sorted({parse(text) for text in option if text}))
-
-
-def merge_limits(current: Mapping[str, float], assignments: Sequence[str]) -> dict[str, float]:
-    """Return the resource limits with a list of assignments applied.
-
-    `NAME=AMOUNT` sets a limit and `NAME=` removes it. Raise FormatError for an invalid assignment.
-    """
-    limits = dict(current)
-    for text in assignments:
-        name, equals, value = text.partition("=")
-        if not equals:
-            raise FormatError(
-                f"limit {text!r}",
-                "must have the form NAME=AMOUNT",
-                next="for example --limit memory=512MiB",
-            )
-        if value:
-            limits[name] = parse_amount(name, value, subject=f"limit {text!r}")
-        elif name in LIMITS:
-            limits.pop(name, None)
-        else:
-            raise FormatError(
-                f"limit {text!r}",
-                f"{name!r} is not a known limit",
-                next=f"use one of {', '.join(LIMITS)}",
-            )
-    return limits

@@ -122,7 +122,7 @@ async def ensure_installed(
     """
     package = host.installed_packages.find(ident)
     if package is None:
-        spec = admission.with_options(ServiceSpec(ident=ident), options)
+        spec = options.apply_to(ServiceSpec(ident=ident))
         if needs_ring(spec):
             await admission.await_ring(host, say)
         state = await admission.find_group_state(host, spec)

@@ -81,7 +81,8 @@ def _validate_request(request: RunOnce) -> tuple[str, tuple[str, ...]]:
         raise FormatError("request", "an argument contains a NUL character")
     # The request names either a package, as ORIGIN/NAME, or a job that is already loaded.
     package_name = request.ident.split("/")[1] if "/" in request.ident else request.ident
-    name = validate_service_name(admission.override(package_name, request.options.name))
+    chosen_name = request.options.name
+    name = validate_service_name(package_name if chosen_name is None else chosen_name)
     check_arguments(args, f"job {name}")
     return name, args
 

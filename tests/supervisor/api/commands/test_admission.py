@@ -9,7 +9,7 @@ import pytest
 from hart.ident import Ident
 from steadlib.errors import FormatError
 from steadlib.messages import from_plain
-from supervisor.api.commands.services.admission import follows_other_channel, with_options
+from supervisor.api.commands.services.admission import follows_other_channel
 from supervisor.model.messages.service import LoadOptions
 from supervisor.model.spec.spec import ReconcileAction, ServiceSpec, reconcile
 
@@ -17,7 +17,7 @@ WEB = ServiceSpec(ident=Ident("t", "web"))
 
 
 def apply_options(spec: ServiceSpec, **options: Any) -> ServiceSpec:
-    return with_options(spec, from_plain(options, LoadOptions, thing="request"))
+    return from_plain(options, LoadOptions, thing="request").apply_to(spec)
 
 
 def test_restart_threshold_and_hook_timeouts_can_be_set_and_cleared() -> None:

@@ -6,7 +6,6 @@ import pytest
 
 from hart.ident import Ident
 from steadlib.errors import FormatError
-from supervisor.api.commands.services.admission import with_options
 from supervisor.model.messages.service import LoadOptions
 from supervisor.model.spec.publication import Publication
 from supervisor.model.spec.spec import ReconcileAction, ServiceSpec, reconcile
@@ -39,9 +38,9 @@ def test_an_invalid_value_is_rejected(text):
 
 
 def test_publishing_is_stored_needs_no_restart_and_can_be_cleared():
-    spec = with_options(SPEC, LoadOptions(publish=["shop.default", "80=any"]))
+    spec = LoadOptions(publish=["shop.default", "80=any"]).apply_to(SPEC)
     assert ServiceSpec.parse(spec.render(), thing="spec") == spec != SPEC
     assert reconcile(SPEC, spec).action is ReconcileAction.ADOPT_SPEC
     # Omitting the option keeps the value, and an empty string clears it.
-    assert with_options(spec, LoadOptions()) == spec
-    assert with_options(spec, LoadOptions(publish=[""])) == replace(spec, publish=())
+    assert LoadOptions().apply_to(spec) == spec
+    assert LoadOptions(publish=[""]).apply_to(spec) == replace(spec, publish=())

@@ -127,6 +127,7 @@ nanos = 500000000
         ('ident = "core/web"\ndrain = "soon"', "drain"),
         ('ident = "core/web"\ngroup = "a/b"', "SERVICE.GROUP"),
         ('ident = "core/web"\nchannel = 7', "channel"),
+        ('ident = "core/web"\nevery = "1h"\noverlap = []', "overlap"),
     ],
 )
 def test_invalid_spec_error_names_the_problem(text: str, message: str) -> None:
