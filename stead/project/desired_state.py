@@ -1,28 +1,41 @@
-"""Derive a service's load options and configuration from stead.toml and its package.
+"""Derive the application's spec and configuration from stead.toml and its package.
 
-Load options are the options of `stead svc load`, with which a host starts to run a service. A bind
-is a named dependency on another service, such as a database, and has the form `NAME:GROUP`. During
-the warm-up, a new instance runs but receives no requests yet.
-This module performs no I/O.
+`build_spec` returns the complete spec, and `select_options` the part of it that the project
+controls. The project's record keeps that part. When it changes, `merge_spec` applies it to each
+host's spec, in which an operator may have changed other settings.
 """
 
 from __future__ import annotations
 
 from collections.abc import Collection, Mapping, Sequence
+from dataclasses import replace
 from typing import Any, Final
+
+from msgspec import structs
 
 from hart.ident import Ident
 from hart.runtime.backing_services import BACKING_SERVICES
+from hart.runtime.resource_limits import parse_limits
 from hart.version import ident_key
 from stead.project.agent_protocol.replies import Package
 from stead.project.configuration.project_file import PROJECT_FILE, Login, Project
-from steadlib.errors import ConflictError
+from stead.project.stored_options import ISOLATE_OPTION, read_options
+from steadlib.cli.duration import format_duration
+from steadlib.errors import ConflictError, FormatError, InputError
+from steadlib.messages import from_plain, to_plain
 from steadlib.schedules.schedule import read_duration
 from supervisor.features.projects.record import Record
 from supervisor.model.messages.service import LoadOptions
 from supervisor.model.messages.service_status import ServiceRow
-from supervisor.model.spec.spec import JobMode
-from supervisor.model.spec.update_policy import DEFAULT_POLICY, TrafficCheck
+from supervisor.model.spec.publication import Publication
+from supervisor.model.spec.spec import SETTINGS, JobMode, ServiceSpec, Strategy
+from supervisor.model.spec.update_policy import (
+    DEFAULT_POLICY,
+    POLICY_SETTINGS,
+    Amount,
+    Policy,
+    TrafficCheck,
+)
 
 # Django responds with 400 for any domain that these variables do not list.
 ALLOWED_HOSTS_VARIABLES: Final = ("ALLOWED_HOSTS", "DJANGO_ALLOWED_HOSTS")
@@ -34,37 +47,112 @@ START_ALLOWANCE_S: Final = 120.0
 ALL_INTERFACES = "0.0.0.0"  # noqa: S104  The proxies of other hosts must be able to connect.
 LOOPBACK = "127.0.0.1"
 NO_RECORD: Final = Record()
-NEWER_OPTIONS: Final = ("--traffic-check=", "--jobs=", "--run-on=")
-ISOLATE_OPTION: Final = "--isolate=true"
-ROLE_PREFIX: Final = "--aws-role="  # Without an ARN, the option removes the role.
-PUBLISH_PREFIX: Final = "--publish="  # Without a source, the option publishes nothing.
+BLANK_SPEC: Final = ServiceSpec(ident=Ident("stead", "application"))
+# The project controls these keys even if they have their defaults.
+CONTROLLED_KEYS: Final = frozenset(
+    {"update_strategy", "min_healthy_time", "max_unavailable", "warm_up", "traffic_check", "jobs"}
+)
 
 
-def build_load_options(
+def build_spec(
     project: Project, record: Record = NO_RECORD, *, isolate: bool = False
-) -> tuple[str, ...]:
-    """Return the `svc load` options in the form in which the hosts store them."""
+) -> ServiceSpec:
+    """Return the application's spec. Each host's request adds the release and the binds."""
     member_ids = {
         Login.parse(host.login).label: host.member_id
         for host in record.hosts.values()
         if not host.departed
     }
-    placement = {
-        name: ",".join(member_ids.get(login.label, login.host) for login in logins)
-        for name, logins in project.placement.items()
-    }
-    return (
-        "--strategy=rolling",
-        f"--min-healthy-time={project.health_check_period}",
-        f"--max-unavailable={project.rollout_batch_size or 1}",
-        format_warm_up_option(project),
-        f"--traffic-check={project.traffic_check if project.domains else TrafficCheck.OFF}",
-        f"--jobs={project.jobs or choose_default_jobs(record)}",
-        *(f"--limit={name}={value}" for name, value in sorted(project.limits.items())),
-        *(f"--instances={name}={count}" for name, count in sorted(project.instances.items())),
-        *(f"--run-on={name}={hosts}" for name, hosts in sorted(placement.items())),
-        *(list_isolation_options(project) if isolate else ()),
+    deadline_s = compute_deadline_s(project)
+    # The port of an application without domains is public.
+    sources = project.published_networks or (() if project.domains else ("any",))
+    return ServiceSpec(
+        ident=Ident(project.name, project.service),
+        strategy=Strategy.ROLLING,
+        policy=Policy(
+            min_healthy_s=project.health_check_period_s,
+            deadline_s=deadline_s,
+            progress_s=2 * deadline_s,
+            max_unavailable=Amount(project.rollout_batch_size or 1),
+            traffic_check=project.traffic_check if project.domains else TrafficCheck.OFF,
+        ),
+        warm_up_s=compute_warm_up_s(project),
+        jobs=JobMode(project.jobs or choose_default_jobs(record)),
+        limits=parse_limits(project.limits, subject=PROJECT_FILE),
+        placement={
+            name: tuple(member_ids.get(login.label, login.host) for login in logins)
+            for name, logins in project.placement.items()
+            if logins
+        },
+        isolate=isolate,
+        publish=tuple(map(Publication.parse, sources)) if isolate else (),
+        **project.service_settings,
     )
+
+
+def validate_spec(project: Project) -> None:
+    """Raise FormatError if a host would refuse the application's spec."""
+    try:
+        # Whether the project is isolated can depend on its hosts.
+        options = select_options(build_spec(project, isolate=True))
+        from_plain(to_plain(options), LoadOptions, thing="a setting").apply_to(BLANK_SPEC)
+    except FormatError as error:
+        cause = f"{error.thing} {error.cause}"
+        raise FormatError(PROJECT_FILE, cause, next="see docs/reference/projects.md") from None
+
+
+def select_options(spec: ServiceSpec, *, has_old_hosts: bool = False) -> LoadOptions:
+    """Return the settings that the project controls, without any that old hosts would reject."""
+    keys = CONTROLLED_KEYS | {"publish"} if spec.isolate else CONTROLLED_KEYS
+    options = LoadOptions.between(BLANK_SPEC, spec, always=keys)
+    if has_old_hosts and options.policy:
+        del options.policy["traffic_check"]
+        return structs.replace(options, jobs=None, run_on=None)
+    return options
+
+
+def is_recorded(record: Record, options: LoadOptions) -> bool:
+    """Return whether the record has the same settings, however its client has spelled them."""
+
+    def to_spec(settings: LoadOptions) -> ServiceSpec:
+        # The deadlines follow from other settings, and released clients did not record them.
+        policy = {**(settings.policy or {}), "deadline": "7d", "progress_deadline": "7d"}
+        return structs.replace(settings, policy=policy).apply_to(BLANK_SPEC)
+
+    try:
+        return to_spec(read_options(record.options)) == to_spec(options)
+    except InputError:  # Released clients recorded settings before any validation.
+        return False
+
+
+def merge_spec(current: ServiceSpec, old: LoadOptions, new: LoadOptions) -> ServiceSpec:
+    """Return a host's spec with the project's old settings removed and its new ones applied."""
+    defaults: dict[str, Any] = {"publish": ()} if old.isolate else {}
+    for name, setting in SETTINGS.items():
+        option = getattr(old, setting.request_field or name, None)
+        if option is None or setting.key in CONTROLLED_KEYS:
+            continue
+        defaults[name] = setting.default
+        if isinstance(entries := getattr(current, name), Mapping):
+            removed = {text.partition("=")[0] for text in option}
+            defaults[name] = {key: value for key, value in entries.items() if key not in removed}
+    new = structs.replace(new, policy=_merge_deadlines(current.policy, old, new))
+    return new.apply_to(replace(current, **defaults))
+
+
+def _merge_deadlines(current: Policy, old: LoadOptions, new: LoadOptions) -> dict[str, object]:
+    """Return the new rollout options, keeping an operator's deadline if it is long enough."""
+    policy = dict(new.policy or {})
+    for name in ("deadline_s", "progress_s"):
+        setting, seconds = POLICY_SETTINGS[name], getattr(current, name)
+        if (old.policy or {}).get(setting.key) == format_duration(seconds):
+            seconds = setting.default
+        policy[setting.key] = max(seconds, read_duration(policy.get(setting.key, 0), PROJECT_FILE))
+    if current.absent.after_s:  # An operator's rule for unreachable hosts limits the deadline.
+        limit_s = current.absent.after_s / 2
+        if limit_s > read_duration(policy["min_healthy_time"], PROJECT_FILE):
+            policy["deadline"] = min(limit_s, read_duration(policy["deadline"], PROJECT_FILE))
+    return policy
 
 
 def choose_isolation(project: Project, record: Record, rows: Sequence[ServiceRow]) -> bool | None:
@@ -77,36 +165,17 @@ def choose_isolation(project: Project, record: Record, rows: Sequence[ServiceRow
     return ISOLATE_OPTION in record.options or (bool(rows) and all(row.is_isolated for row in rows))
 
 
-def list_isolation_options(project: Project) -> list[str]:
-    """Return the options of an isolated application, whose port is public if it has no domains."""
-    sources = project.published_networks or ([""] if project.domains else ["any"])
-    options = [ISOLATE_OPTION, *(PUBLISH_PREFIX + source for source in sources)]
-    if project.aws_role:
-        options.append(ROLE_PREFIX + project.aws_role)
-    return options
-
-
-def keep_published(old_options: Sequence[str], new_options: Sequence[str]) -> tuple[str, ...]:
+def keep_published(old: LoadOptions, new: LoadOptions) -> LoadOptions:
     """Return the new options, but with the ports still open to the sources in the old ones."""
-    sources = [option for option in old_options if option.startswith(PUBLISH_PREFIX)]
-    if ISOLATE_OPTION not in new_options or set(sources) <= {PUBLISH_PREFIX, *new_options}:
-        return tuple(new_options)
-    options = dict.fromkeys((*new_options, *sources))
-    return tuple(option for option in options if option != PUBLISH_PREFIX)
+    if not new.isolate:
+        return new
+    sources = dict.fromkeys(filter(None, (*new.publish, *(old.publish or ()))))
+    return structs.replace(new, publish=list(sources) or [""])
 
 
 def build_server_options(project: Project, name: str, *, isolate: bool) -> LoadOptions:
     """Return the options of a backing service, which the application may use without a bind."""
     return LoadOptions(name=name, isolate=isolate, publish=[project.group] if isolate else None)
-
-
-def omit_newer_options(options: Sequence[str]) -> tuple[str, ...]:
-    """Return the load options without those that hosts with an older version of Stead reject."""
-    return tuple(option for option in options if not option.startswith(NEWER_OPTIONS))
-
-
-def format_warm_up_option(project: Project) -> str:
-    return f"--warm-up={compute_warm_up_s(project):g}"
 
 
 def choose_default_jobs(record: Record) -> str:
@@ -118,40 +187,14 @@ def choose_default_jobs(record: Record) -> str:
     return record.default_jobs or (JobMode.EACH_HOST if has_run_on_each_host else JobMode.ONCE)
 
 
-def read_load_options(stored: Sequence[str]) -> LoadOptions:
-    """Parse stored options. If a single-valued option is repeated, the last value wins."""
-    pairs: list[tuple[str, str]] = []
-    for option in stored:
-        option_name, _, option_value = option.removeprefix("--").partition("=")
-        pairs.append((option_name, option_value))
-    last_values = dict(pairs)
-    policy: dict[str, object] = {
-        name.replace("-", "_"): last_values[name]
-        for name in ("min-healthy-time", "max-unavailable", "traffic-check")
-        if name in last_values
-    }
-    return LoadOptions(
-        name=last_values.get("name"),
-        strategy=last_values.get("strategy"),
-        policy=policy or None,
-        warm_up_s=float(last_values["warm-up"]) if "warm-up" in last_values else None,
-        binds=[value for name, value in pairs if name == "bind"] or None,
-        limits=[value for name, value in pairs if name == "limit"] or None,
-        instances=[value for name, value in pairs if name == "instances"] or None,
-        run_on=[value for name, value in pairs if name == "run-on"] or None,
-        jobs=last_values.get("jobs"),
-        isolate=last_values["isolate"] == "true" if "isolate" in last_values else None,
-        publish=[value for name, value in pairs if name == "publish"] or None,
-        aws_role=last_values.get("aws-role"),
-    )
+def compute_deadline_s(project: Project) -> float:
+    """Return the time limit for updating one host, whose period may follow its warm-up."""
+    needed_s = START_ALLOWANCE_S + compute_warm_up_s(project) + project.health_check_period_s
+    return max(DEFAULT_POLICY.deadline_s, round(needed_s))
 
 
 def compute_warm_up_s(project: Project) -> float:
-    return (
-        round(WARM_UP_FRACTION * read_duration(project.health_check_period, PROJECT_FILE), 3)
-        if project.domains
-        else 0.0
-    )
+    return round(WARM_UP_FRACTION * project.health_check_period_s, 3) if project.domains else 0.0
 
 
 def can_overlap(old_package: Package, new_package: Package | None) -> bool:
@@ -181,7 +224,7 @@ def choose_rollout_options(
     if not overlaps or not all(overlaps):
         return {}
     batch_size = str(project.rollout_batch_size or len(overlaps))
-    period_s = read_duration(project.health_check_period, PROJECT_FILE)
+    period_s = project.health_check_period_s
     if can_count_warm_up:
         return {
             "max_unavailable": batch_size,
@@ -191,26 +234,6 @@ def choose_rollout_options(
     budget_s = max(period_s, DEFAULT_POLICY.deadline_s - START_ALLOWANCE_S)
     available_s = budget_s - compute_warm_up_s(project)
     return {"max_unavailable": batch_size, "min_healthy_time": f"{min(period_s, available_s):.3f}s"}
-
-
-def build_reload_options(old_options: Sequence[str], new_options: Sequence[str]) -> list[str]:
-    """Return the `svc load --force` options that replace the old options with the new ones.
-
-    That command keeps any option it is not given, so removed limits and instance counts are passed
-    with an empty value to restore the plan's defaults.
-    """
-    resets = []
-    for option in old_options:
-        if option.startswith(ROLE_PREFIX):  # The name of a role can contain `=`.
-            resets.append(ROLE_PREFIX)
-        elif option.count("=") == 2:  # `--limit=memory=1G` is reset by `--limit=memory=`.
-            resets.append(option.rpartition("=")[0] + "=")
-    if ISOLATE_OPTION in old_options and ISOLATE_OPTION not in new_options:
-        resets += ["--isolate=false", PUBLISH_PREFIX]
-    return [
-        *new_options,
-        *(reset for reset in resets if not any(option.startswith(reset) for option in new_options)),
-    ]
 
 
 def list_needed_services(project: Project, package: Package) -> list[str]:

@@ -37,6 +37,7 @@ from stead.project.steps import (
     web,
 )
 from stead.project.steps.cutover import Cutover
+from stead.project.stored_options import format_options
 from stead.project.up import (
     Result,
     RunContext,
@@ -275,7 +276,7 @@ def run_cutover(
         "load",
         deployment.release,
         f"--name={project.service}",
-        *application.get_load_options(hosts),
+        *format_options(application.get_load_options(hosts)),
         *(f"--bind={bind}" for bind in binds or [""]),  # An empty value means no binds.
     ]
     record = hosts.project_record

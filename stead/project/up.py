@@ -182,6 +182,7 @@ def build_and_lock(
     checkout: ProjectDirectory, request: Request
 ) -> Iterator[tuple[RunContext, Deployment]]:
     """Set up the hosts, build the checkout, and hold the locks on all hosts during the block."""
+    desired_state.validate_spec(checkout.project)
     with Hosts(checkout.project, checkout.path, assume_yes=request.assume_yes) as hosts:
         builder, ports = connect.connect(
             hosts,

@@ -14,8 +14,9 @@ from supervisor.base.control.names import parse_service_name
 from supervisor.cli.sections import (
     with_options,
 )
-from supervisor.cli.setting_options import POLICY_BY_KEY, build_option_table, build_request_fields
+from supervisor.cli.setting_options import build_option_table, build_request_fields
 from supervisor.model.messages.service import OPTION_SETTINGS, LoadOptions
+from supervisor.model.spec.update_policy import POLICY_BY_KEY
 
 LOAD_OPTIONS: Final = build_option_table(OPTION_SETTINGS | POLICY_BY_KEY)
 load_options = with_options(LOAD_OPTIONS)

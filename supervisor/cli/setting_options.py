@@ -6,13 +6,13 @@ The rollout commands use this module without load_options.py, which loads the wh
 from __future__ import annotations
 
 from collections.abc import Mapping
-from typing import TYPE_CHECKING, Any, Final
+from typing import TYPE_CHECKING, Any
 
 import click
 
 from supervisor.cli.sections import RequestSeconds, option_spec, with_options
 from supervisor.model.spec.setting import Section, Setting, Settings
-from supervisor.model.spec.update_policy import POLICY_KEYS, POLICY_SETTINGS
+from supervisor.model.spec.update_policy import POLICY_BY_KEY, POLICY_KEYS
 
 if TYPE_CHECKING:
     from supervisor.cli.sections import OptionSpec
@@ -48,7 +48,6 @@ def build_option_table(settings: Settings) -> dict[str, list[OptionSpec]]:
     }
 
 
-POLICY_BY_KEY: Final = {setting.key: setting for setting in POLICY_SETTINGS.values()}
 policy_options = with_options(build_option_table(POLICY_BY_KEY))
 
 

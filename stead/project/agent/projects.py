@@ -27,7 +27,7 @@ from stead.project.agent_protocol import operations
 from stead.project.agent_protocol.protocol import PACKAGES_DIR, PROJECTS_DIR
 from stead.project.agent_protocol.replies import Inventory, Package
 from stead.project.data_rules import find_data_paths
-from stead.project.desired_state import ISOLATE_OPTION
+from stead.project.stored_options import ISOLATE_OPTION
 from steadlib.errors import ConflictError, NotFoundError, SteadError
 from steadlib.fields import Fields
 from steadlib.files import make_dirs, write_atomic

@@ -198,7 +198,7 @@ def build_rollout_rollback(hosts: Hosts) -> RollBack:
         group=hosts.project.group,
         policy=application.choose_rollback_policy(hosts),
         by=hosts.user_name,
-        wait_s=settings.ROLLOUT_TIMEOUT_S,
+        wait_s=settings.compute_rollout_timeout_s(hosts),
     )
 
 
@@ -240,7 +240,7 @@ def build_return_request(
         now=True,
         why=f"rollback to release {target.number} by {hosts.user_name}",
         by=hosts.user_name,
-        wait_s=settings.ROLLOUT_TIMEOUT_S,
+        wait_s=settings.compute_rollout_timeout_s(hosts),
     )
 
 

@@ -317,7 +317,7 @@ def apply_changes(
                 unset=unset,
                 policy=policy or None,
                 by=hosts.user_name,
-                wait_s=settings.ROLLOUT_TIMEOUT_S,
+                wait_s=settings.compute_rollout_timeout_s(hosts),
             )
             host.send(request, told=on_progress)
     except (InputError, ServiceError):

@@ -14,7 +14,7 @@ import json
 import re
 from collections.abc import Mapping, Sequence
 from contextlib import suppress
-from typing import Final
+from typing import Any, Final
 
 from msgspec import Struct, field
 
@@ -33,8 +33,8 @@ from supervisor.model.groups.network import NETWORK_SERVICE
 from supervisor.model.groups.web_table import parse_domain
 from supervisor.model.lock.operator_list import NEVER_LOCKED, OperatorList
 from supervisor.model.lock.operators_file import parse_operators
-from supervisor.model.spec.spec import ROLE, JobMode
-from supervisor.model.spec.update_policy import TrafficCheck
+from supervisor.model.spec.spec import SETTINGS, JobMode
+from supervisor.model.spec.update_policy import PERIOD, TrafficCheck
 from supervisor.ring.addresses import is_usable
 
 PROJECT_FILE: Final = "stead.toml"
@@ -48,11 +48,13 @@ UNINHERITED_KEYS: Final = (
     "addresses",
     "aws-role",
 )
+# The service settings that the file passes to the application's spec as they are, by field name.
+SERVICE_SETTINGS: Final = {name: item for name, item in SETTINGS.items() if item.in_project}
 ENVIRONMENT_KEYS: Final = (
     *UNINHERITED_KEYS,
     "memory",
     "cpu",
-    "instances",
+    *(item.dashed_key for item in SERVICE_SETTINGS.values()),
     "healthy-for",
     "hosts-at-once",
     "traffic-check",
@@ -151,7 +153,7 @@ class Project(Struct, frozen=True, kw_only=True):
     hosts: tuple[Login, ...] = ()
     domains: tuple[str, ...] = ()
     limits: Mapping[str, str] = field(default_factory=dict)
-    instances: Mapping[str, int] = field(default_factory=dict)
+    service_settings: Mapping[str, Any] = field(default_factory=dict)  # See SERVICE_SETTINGS.
     health_check_period: str = "10s"  # How long a new release must stay healthy during a rollout.
     rollout_batch_size: int | None = None  # The batch size of a rollout.
     traffic_check: TrafficCheck = TrafficCheck.ERRORS
@@ -177,7 +179,6 @@ class Project(Struct, frozen=True, kw_only=True):
     published_networks: tuple[str, ...] = ()  # These can reach an isolated application's ports.
     # The IP address at which the other hosts reach a host, by the host's label.
     addresses: Mapping[str, str] = field(default_factory=dict)
-    aws_role: str = ""
 
     @property
     def service(self) -> str:
@@ -187,16 +188,19 @@ class Project(Struct, frozen=True, kw_only=True):
     def group(self) -> str:
         return f"{self.service}.default"
 
+    @property
+    def health_check_period_s(self) -> float:
+        return schedule.read_duration(self.health_check_period, PROJECT_FILE)
+
     def describe_settings(self) -> dict[str, str]:
         """Return the settings that take effect on the hosts as text, by their keys in the file."""
-        values = {
+        values: dict[str, object] = {
             "domains": sorted(self.domains),
             "canonical-domain": self.canonical_domain,
             "allow-from": sorted(self.allowed_networks),
             "password": self.requires_password,
             "memory": self.limits.get("memory", ""),
             "cpu": self.limits.get("cpu", ""),
-            "instances": self.instances,
             "jobs": self.jobs,
             "run-on": {name: sorted(map(str, hosts)) for name, hosts in self.placement.items()},
             "healthy-for": self.health_check_period,
@@ -213,8 +217,10 @@ class Project(Struct, frozen=True, kw_only=True):
             "isolate": self.isolate,
             "publish": sorted(self.published_networks),
             "addresses": self.addresses,
-            "aws-role": self.aws_role,
         }
+        for name, setting in SERVICE_SETTINGS.items():
+            value = self.service_settings.get(name, setting.default)
+            values[setting.dashed_key] = None if value is None else setting.type.write(value)
         return {key: json.dumps(value, sort_keys=True) for key, value in values.items()}
 
     def format_command(self, arguments: str) -> str:
@@ -311,7 +317,6 @@ def build_project(fields: Fields, environment: str) -> Project:
     limits = {name: fields.table[name] for name in ("memory", "cpu") if name in fields}
     for name, value in limits.items():
         parse_amount(name, value, subject=PROJECT_FILE)
-    instances = fields.subtable("instances")
     builder = fields.text("builder", "")
     return Project(
         name=validate_name(fields.text("name"), f"{PROJECT_FILE}: name"),
@@ -323,7 +328,11 @@ def build_project(fields: Fields, environment: str) -> Project:
             )
         ),
         limits={name: normalize_amount(name, str(value)) for name, value in limits.items()},
-        instances={name: instances.integer(name) for name in instances.table},
+        service_settings={
+            name: setting.type.read(fields, setting.dashed_key)
+            for name, setting in SERVICE_SETTINGS.items()
+            if setting.dashed_key in fields
+        },
         health_check_period=fields.text("healthy-for", "10s"),
         rollout_batch_size=parse_hosts_at_once(fields),
         traffic_check=fields.choice("traffic-check", TrafficCheck, TrafficCheck.ERRORS),
@@ -348,7 +357,6 @@ def build_project(fields: Fields, environment: str) -> Project:
         isolate=fields.flag("isolate", None),
         published_networks=parse_networks(fields, "publish"),
         addresses=parse_addresses(fields.subtable("addresses")),
-        aws_role=ROLE.read(fields, "aws-role") if "aws-role" in fields else "",
     )
 
 
@@ -434,7 +442,8 @@ def validate_values(fields: Fields) -> None:
     BackupPlace.parse(fields.text("backup-to", ""))
     if not isinstance(fields.table.get("healthy-for", ""), str):
         raise fields.build_type_error("healthy-for", 'a duration in quotes, such as "10s"')
-    schedule.read_duration(fields.text("healthy-for", "0s"), f"{PROJECT_FILE}: healthy-for")
+    if "healthy-for" in fields:
+        PERIOD.read(fields, "healthy-for")
     check_backup_schedule(fields.table.get("backup-at", BACKUPS_DISABLED))
 
 
@@ -465,7 +474,7 @@ def reject_unknown_keys(fields: Fields, valid_keys: Sequence[str]) -> None:
         next_step = (
             "use `stead set KEY=VALUE` for variables and secrets"
             if key.isupper() or key in ("env", "secrets")
-            else f"use one of the valid keys: {', '.join(valid_keys)}"
+            else f"use one of the valid keys: {', '.join(dict.fromkeys(valid_keys))}"
         )
         raise FormatError(
             fields.subject,

@@ -37,10 +37,12 @@ from stead.project.configuration.project_file import PROJECT_FILE, Project
 from stead.project.hosts import Host, Hosts, map_concurrently
 from stead.project.steps import settings
 from stead.project.steps.rollout_progress import skip_lost_hosts
+from stead.project.stored_options import ISOLATE_OPTION, format_options, read_options
 from steadlib.cli.console import say
 from steadlib.errors import (
     ConflictError,
     ErrorCode,
+    FormatError,
     InputError,
     NotFoundError,
     ServiceError,
@@ -53,6 +55,7 @@ from supervisor.cli.rollout_progress import show_progress
 from supervisor.model.lifecycle.events import TRIAL_S
 from supervisor.model.messages.deploy import GetRollout, ListRollouts, RolloutState, StartRollout
 from supervisor.model.messages.service import (
+    OPTION_SETTINGS,
     AwaitOutcome,
     LoadOptions,
     LoadService,
@@ -60,7 +63,8 @@ from supervisor.model.messages.service import (
     UnloadService,
 )
 from supervisor.model.messages.service_status import GetStatus, ServiceRow
-from supervisor.model.spec.spec import JobMode
+from supervisor.model.spec.spec import JobMode, ServiceSpec
+from supervisor.model.spec.update_policy import DEFAULT_POLICY
 
 START_TIMEOUT_S: Final = 300
 
@@ -72,19 +76,17 @@ MISSING_VARIABLE: Final = re.compile(
 LOG_LINES: Final = 15
 
 
-def get_load_options(hosts: Hosts) -> tuple[str, ...]:
+def get_load_options(hosts: Hosts) -> LoadOptions:
     """Return the load options for the project's settings, as far as all hosts support them."""
-    options = desired_state.build_load_options(
-        hosts.project, hosts.project_record, isolate=hosts.is_isolated
-    )
-    is_supported = all(host.supports_project_health for host in hosts.connected)
-    return options if is_supported else desired_state.omit_newer_options(options)
+    spec = desired_state.build_spec(hosts.project, hosts.project_record, isolate=hosts.is_isolated)
+    has_old_hosts = not all(host.supports_project_health for host in hosts.connected)
+    return desired_state.select_options(spec, has_old_hosts=has_old_hosts)
 
 
 def require_supported_settings(hosts: Hosts) -> None:
     """Raise ConflictError if a host would ignore a setting that the user relies on."""
     project = hosts.project
-    if project.aws_role and not hosts.is_isolated:
+    if project.service_settings.get("aws_role") and not hosts.is_isolated:
         raise ConflictError(
             "the setting aws-role",
             "requires isolation, because other services could read the role's credentials",
@@ -156,9 +158,8 @@ def deploy(
                     hosts, host, StartService(name=project.service, wait_s=START_TIMEOUT_S), release
                 )
         # A public port closes only after the rollout has added the domain that replaces it.
-        apply_load_options(
-            hosts, desired_state.keep_published(hosts.project_record.options, options)
-        )
+        old_options = read_options(hosts.project_record.options)
+        apply_load_options(hosts, desired_state.keep_published(old_options, options))
         unpinned_releases = unpin_services(hosts)
         needs_rollout = has_other_desired_release(hosts, unpinned_releases)
         if (
@@ -170,7 +171,7 @@ def deploy(
         hosts.snapshots.clear()
         hosts.read_snapshots(partial(queries.iter_after_rollout, hosts, release=release))
         map_concurrently(hosts.running, Host.refresh_services)
-        if hosts.project_record.options != options:
+        if not desired_state.is_recorded(hosts.project_record, options):
             apply_load_options(hosts, options)
         # Start the remaining hosts last, once the release has proved healthy on the others.
         start_on_other_hosts(hosts, release, binds)
@@ -198,8 +199,7 @@ def start_on_first_host(
     """Apply the configuration, which needs no rollout yet, and start on the data host."""
     if config_changes:
         settings.apply_config(hosts, hosts.data_host, hosts.project.group, config_changes)
-    options = get_load_options(hosts)
-    hosts.update_record(options=options, changing=False)
+    hosts.update_record(options=format_options(get_load_options(hosts)), changing=False)
     load_and_start(hosts, hosts.data_host, release, binds)
 
 
@@ -226,7 +226,7 @@ def await_ready(hosts: Hosts) -> None:
 def await_outcome(hosts: Hosts) -> None:
     """Wait through the health-check period wherever no rollout has proved the application."""
     project = hosts.project
-    period_s = read_duration(project.health_check_period, PROJECT_FILE)
+    period_s = project.health_check_period_s
     rows = [host.services[project.service] for host in hosts.running]
     if any(not process.schedule for row in rows for process in row.processes or ()):
         period_s = max(period_s, TRIAL_S)  # No visit shows whether a worker works.
@@ -250,17 +250,12 @@ def await_outcome(hosts: Hosts) -> None:
 
 
 def build_load_request(
-    hosts: Hosts, ident: str, binds: Sequence[str], options: Sequence[str]
+    hosts: Hosts, ident: str, binds: Sequence[str], options: LoadOptions
 ) -> LoadService:
     """Build a request to load the application with exactly these binds and wait for it."""
-    load_options = replace(
-        desired_state.read_load_options(options),
-        name=hosts.project.service,
-        binds=list(binds) or [""],  # An empty string removes all binds.
-    )
-    return LoadService(
-        ident=ident, options=load_options, wait_s=START_TIMEOUT_S, by=hosts.user_name
-    )
+    # An empty string removes all binds.
+    options = replace(options, name=hosts.project.service, binds=list(binds) or [""])
+    return LoadService(ident=ident, options=options, wait_s=START_TIMEOUT_S, by=hosts.user_name)
 
 
 def get_desired_release(hosts: Hosts, host: Host) -> str:
@@ -373,7 +368,7 @@ def has_other_desired_release(hosts: Hosts, unpinned_releases: set[str]) -> bool
     return desired_release != "" and desired_release not in unpinned_releases
 
 
-def apply_load_options(hosts: Hosts, options: tuple[str, ...]) -> None:
+def apply_load_options(hosts: Hosts, options: LoadOptions) -> None:
     """Apply changed load options, such as resource limits, to one host at a time.
 
     Rollouts cannot change these options. If a host fails, revert the hosts changed so far. If the
@@ -389,34 +384,47 @@ def apply_load_options(hosts: Hosts, options: tuple[str, ...]) -> None:
     # `changing` is true if an earlier attempt was interrupted or failed.
     may_differ_on_hosts = hosts.project_record.changing or has_other_isolation
     if has_other_isolation and not hosts.is_isolated:
-        old_options = (*old_options, desired_state.ISOLATE_OPTION)
-    if old_options == options and not may_differ_on_hosts:
+        old_options = (*old_options, ISOLATE_OPTION)
+    if desired_state.is_recorded(hosts.project_record, options) and not may_differ_on_hosts:
         return
-    wait_s = START_TIMEOUT_S if has_ever_been_healthy(hosts) else 0
+    wait_s = START_TIMEOUT_S + options.warm_up_s if has_ever_been_healthy(hosts) else 0
 
-    def load(host: Host, old: Sequence[str], new: Sequence[str]) -> None:
-        row = host.services[service]
-        reload_options = desired_state.build_reload_options(old, new)
-        request = build_load_request(hosts, row.ident or "", row.binds, reload_options)
+    def load(host: Host, old: ServiceSpec, new: ServiceSpec) -> None:
+        # Repeat the project's settings, because the host may roll back after its spec was read.
+        keys = [item.key for name, item in OPTION_SETTINGS.items() if name in options.settings()]
+        changes = LoadOptions.between(old, new, always=keys)
+        request = build_load_request(hosts, str(new.ident), list(map(str, new.binds)), changes)
         host.has_started_application = True
         host.send(replace(request, force=True, wait_s=wait_s))
 
     # Record both sets of options, so that the next command can finish an interrupted change.
-    hosts.update_record(options=tuple(dict.fromkeys((*old_options, *options))), changing=True)
-    for count, host in enumerate(hosts.running, start=1):
-        if has_other_isolation:  # Jobs stop when their files get another owner.
-            running_jobs.finish({host: [service]})
-        host.say(f"applying the settings in stead.toml to {service}")
-        try:
-            load(host, old_options, options)
-        except (InputError, ServiceError):
-            for changed_host in reversed(hosts.running[:count]):
-                # Report the original error rather than a failure to revert.
-                with suppress(InputError, ServiceError):
-                    load(changed_host, options, old_options)
-            hosts.update_record(options=old_options)
-            raise
-    hosts.update_record(options=options, changing=False)
+    new_options = format_options(options)
+    hosts.update_record(options=tuple(dict.fromkeys((*old_options, *new_options))), changing=True)
+    changed: list[tuple[Host, ServiceSpec, ServiceSpec]] = []
+    try:
+        for host in hosts.running:
+            if has_other_isolation:  # Jobs stop when their files get another owner.
+                running_jobs.finish({host: [service]})
+            if (current := host.read_specs().get(service)) is None:
+                raise FormatError(
+                    f"the spec of {service} on {host.label}",
+                    "cannot be read",
+                    next="on that host, run: stead sup status",
+                )
+            desired = desired_state.merge_spec(current, read_options(old_options), options)
+            # After an interruption, the request waits for a host that already has the spec.
+            if desired != current or may_differ_on_hosts:
+                host.say(f"applying the settings in stead.toml to {service}")
+                changed.append((host, current, desired))
+                load(host, current, desired)
+    except (InputError, ServiceError):
+        for host, previous, failed in reversed(changed):
+            # Report the original error rather than a failure to revert.
+            with suppress(InputError, ServiceError):
+                load(host, failed, previous)
+        hosts.update_record(options=old_options)
+        raise
+    hosts.update_record(options=new_options, changing=False)
 
 
 @contextmanager
@@ -446,7 +454,7 @@ def unload_and_revert_on_failure(hosts: Hosts, reason: str) -> Iterator[None]:
 
         def start_previous_release(host: Host) -> None:
             row = rows[host]
-            request = build_load_request(hosts, row.release or "", row.binds, options)
+            request = build_load_request(hosts, row.release or "", row.binds, read_options(options))
             # An empty `release` makes `start_on_host` ignore a failure of the previous release.
             start_on_host(hosts, host, request, release="")
 
@@ -546,7 +554,7 @@ def roll_out(
         despite=True,  # Deploy the release even if it was rolled back before.
         why=message,  # The reason that the rollout history shows.
         by=hosts.user_name,
-        wait_s=settings.ROLLOUT_TIMEOUT_S,
+        wait_s=settings.compute_rollout_timeout_s(hosts),
     )
 
     def send() -> None:
@@ -562,8 +570,11 @@ def roll_out(
 def choose_rollout_policy(hosts: Hosts, release: str = "") -> dict[str, object]:
     """Return the policy for rolling out `release`. Omit `release` for a configuration change."""
     # Until the options in stead.toml have been applied, the hosts may be using a different warm-up
-    # period, so keep the default policy.
-    if desired_state.format_warm_up_option(hosts.project) not in hosts.project_record.options:
+    # period or too short a deadline, so keep the default policy.
+    project, applied = hosts.project, read_options(hosts.project_record.options)
+    deadline = (applied.policy or {}).get("deadline", DEFAULT_POLICY.deadline_s)
+    is_too_short = read_duration(deadline, PROJECT_FILE) <= project.health_check_period_s
+    if is_too_short or applied.warm_up_s != desired_state.compute_warm_up_s(project):
         return {}
     for host in hosts.running:
         current_release = host.services[hosts.project.service].release
@@ -587,7 +598,7 @@ def choose_rollback_policy(hosts: Hosts) -> dict[str, object]:
     overlap_policy = choose_overlap_policy(hosts)
     policy = {"max_unavailable": overlap_policy.get("max_unavailable", default_batch_size)}
     # The earlier release has served before, and users are waiting for it.
-    options = desired_state.read_load_options(hosts.project_record.options)
+    options = read_options(hosts.project_record.options)
     if "traffic_check" in (options.policy or {}):
         policy["traffic_check"] = "off"
     return policy

@@ -47,6 +47,12 @@ GOSSIP_TIMEOUT_S: Final = 60.0
 ROLLOUT_TIMEOUT_S: Final = 3600
 
 
+def compute_rollout_timeout_s(hosts: Hosts) -> int:
+    """Return how long to wait for a rollout, in which each host may warm up and then be watched."""
+    project = hosts.project
+    return ROLLOUT_TIMEOUT_S + round(2 * len(project.hosts) * project.health_check_period_s)
+
+
 def read_applied_config(host: Host, group: str) -> dict[str, Any]:
     """Return a group's configuration, with references in place of secret values."""
     return host.call(ReadConfig(group))
@@ -77,7 +83,7 @@ def apply_config(
     wait: bool = True,
 ) -> None:
     body = encode_config(group, table)
-    wait_s = ROLLOUT_TIMEOUT_S if wait else 0
+    wait_s = compute_rollout_timeout_s(hosts) if wait else 0
     host.send(
         ApplyConfig(
             group=group,
@@ -123,7 +129,7 @@ def store_secret(
             body=secret.encode_body(),
             revision=recipients.revision,
             by=hosts.user_name,
-            wait_s=ROLLOUT_TIMEOUT_S if wait else 0,
+            wait_s=compute_rollout_timeout_s(hosts) if wait else 0,
         )
     )
 

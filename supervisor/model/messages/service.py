@@ -32,7 +32,7 @@ OPTION_SETTINGS: Final = {
 def _define_option_fields() -> type[Struct]:
     fields = []
     for name, setting in OPTION_SETTINGS.items():
-        option_type: Any = setting.type.option_type
+        option_type = setting.type.option_type
         fields.append((name, (Duration if option_type is float else option_type) | None, None))
     return defstruct("OptionFields", fields, kw_only=True)
 
@@ -50,7 +50,8 @@ class LoadOptions(_define_option_fields(), kw_only=True, omit_defaults=True):  #
     def between(cls, old: ServiceSpec, new: ServiceSpec, always: Collection[str] = ()) -> Self:
         """Return the options that change one spec into another, apart from its schedule.
 
-        The keys in `always` get an option even if they do not change.
+        The specs may differ only in settings that have an option. The keys in `always` get an
+        option even if they do not change.
         """
         options: dict[str, object] = {}
         unset = []
@@ -58,7 +59,7 @@ class LoadOptions(_define_option_fields(), kw_only=True, omit_defaults=True):  #
             before, after = getattr(old, name), getattr(new, name)
             if after is None and before is not None:
                 unset.append(setting.key)
-            elif setting.section and (before != after or setting.key in always):
+            elif after is not None and (before != after or setting.key in always):
                 options[setting.request_field or name] = setting.to_option(before, after)
         policy = {
             setting.key: setting.to_option(None, getattr(new.policy, name))

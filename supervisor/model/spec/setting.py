@@ -57,7 +57,7 @@ class ValueType(Struct, Generic[T_co], frozen=True):
     read: Callable[[Fields, str], T_co]
     write: Callable[[Any], object] = lambda value: value
     metavar: str | None = None
-    option_type: object = str
+    option_type: Any = str
     option_hint: str = ""
     option_minimum: float = 0
     choices: tuple[str, ...] = ()

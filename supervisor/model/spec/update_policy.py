@@ -344,7 +344,8 @@ NEWER_SETTINGS: Final = {
     "traffic_check": "--traffic-check",
     "error_counter": "--error-counter",
 }
-POLICY_KEYS: Final = frozenset(setting.key for setting in POLICY_SETTINGS.values())
+POLICY_BY_KEY: Final = {setting.key: setting for setting in POLICY_SETTINGS.values()}
+POLICY_KEYS: Final = frozenset(POLICY_BY_KEY)
 
 
 def read(table: Mapping[str, object], thing: str, before: Policy | None = None) -> Policy:

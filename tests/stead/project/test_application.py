@@ -18,6 +18,7 @@ from stead.project.hosts import Hosts
 from stead.project.snapshot import Snapshots
 from stead.project.ssh_transport.old_agent import OldAgent
 from stead.project.steps import application, settings
+from stead.project.stored_options import format_options
 from steadlib.errors import LimitError, ServiceError
 from steadlib.limits import CONTROL_FRAME_MAX
 from supervisor.base.control.messages import Request
@@ -25,6 +26,7 @@ from supervisor.model.messages.config import ApplyConfig
 from supervisor.model.messages.deploy import ListRollouts, RolloutList, StartRollout
 from supervisor.model.messages.service import LoadService
 from supervisor.model.messages.service_status import ServiceRow
+from tests.support.project_options import build_options
 
 RELEASE = "shop/shop/1.0/20260101000000"
 PROJECT = Project(name="shop", environment="staging", limits={"memory": "1GiB"})
@@ -56,6 +58,9 @@ class RecordingHost:
 
     def call(self, *_: Any, **__: Any) -> dict[str, Any]:
         return {}
+
+    def read_specs(self) -> dict[str, Any]:
+        return {PROJECT.service: desired_state.BLANK_SPEC}
 
     def say(self, _: str) -> None: ...
     def read_services(self) -> None: ...
@@ -115,11 +120,11 @@ def test_an_interrupted_rollback_does_not_suggest_another_one(
 def test_new_limits_are_reverted_only_if_the_application_has_served(*, has_served: bool) -> None:
     hosts, options = (
         make_hosts(RecordingHost(ServiceError("shop", "crashes"), has_served=has_served)),
-        desired_state.build_load_options(PROJECT),
+        build_options(PROJECT),
     )
     with suppress(ServiceError):
         application.apply_load_options(hosts, options)
-    assert hosts.project_record.options == (() if has_served else options)
+    assert hosts.project_record.options == (() if has_served else format_options(options))
 
 
 def test_dependency_change_is_not_reverted_if_application_never_served() -> None:

@@ -10,8 +10,10 @@ from msgspec.structs import replace
 from stead.project import data_rules, desired_state, preflight
 from stead.project.agent_protocol.replies import Package
 from stead.project.configuration.project_file import Login, Project
+from stead.project.stored_options import format_options, read_options
 from steadlib.errors import ConflictError, SteadError
 from supervisor.model.messages.service import LoadOptions
+from tests.support.project_options import build_options, change_spec
 
 ONE_HOST, TWO_HOSTS = (Login.parse("a"),), (Login.parse("a"), Login.parse("b"))
 PACKAGE = Package(
@@ -27,21 +29,22 @@ FRESH_HOST_SURVEY = "Welcome!\n" + "".join(
 
 
 def test_removed_limits_and_instance_counts_are_reset() -> None:
-    before = desired_state.build_load_options(
-        Project(name="s", limits={"memory": "1GiB", "cpu": "1"}, instances={"worker": 2})
+    before = build_options(
+        Project(
+            name="s",
+            limits={"memory": "1GiB", "cpu": "1"},
+            service_settings={"instances": {"worker": 2}},
+        )
     )
-    now = desired_state.build_load_options(Project(name="s", limits={"cpu": "2"}))
-    assert desired_state.build_reload_options(before, now) == [
-        *now,
-        "--limit=memory=",
-        "--instances=worker=",
-    ]
+    now = build_options(Project(name="s", limits={"cpu": "2"}))
+    spec = change_spec(before, now)
+    assert (spec.limits, spec.instances) == ({"cpu": 2}, {})
 
 
 def test_hosts_are_updated_together_only_if_all_support_overlap() -> None:
     project = Project(name="s", domains=("s.org",))
     # The warm-up is 70% of the default health-check period of 10 s.
-    assert "--warm-up=7" in desired_state.build_load_options(project)
+    assert build_options(project).warm_up_s == 7
     assert desired_state.choose_rollout_options(project, overlaps=[True] * 3) == {
         "max_unavailable": "3",
         "min_healthy_time": "10.000s",
@@ -213,16 +216,21 @@ def test_only_changes_to_existing_installation_need_confirmation() -> None:
 
 
 def test_stored_options_are_parsed_into_load_options() -> None:
-    project = Project(name="s", domains=("s.org",), limits={"cpu": "2"}, instances={"worker": 3})
+    project = Project(
+        name="s",
+        domains=("s.org",),
+        limits={"cpu": "2"},
+        service_settings={"instances": {"worker": 3}},
+    )
     stored = [
         "--max-unavailable=9",  # A later option overrides this one.
-        *desired_state.build_load_options(project),
+        *format_options(build_options(project)),
         "--limit=memory=",
         "--bind=",
         "--name=s",
     ]
     policy = {"min_healthy_time": "10s", "max_unavailable": "1", "traffic_check": "errors"}
-    assert desired_state.read_load_options(stored) == LoadOptions(
+    assert read_options(stored) == LoadOptions(
         name="s",
         jobs="once",
         strategy="rolling",

@@ -14,10 +14,12 @@ from stead.project.agent_protocol.operations import SaveRecord
 from stead.project.configuration.project_file import PRODUCTION, parse
 from stead.project.hosts import Hosts
 from stead.project.steps.application import require_supported_settings
+from stead.project.stored_options import format_options
 from steadlib.errors import ConflictError, FormatError
 from steadlib.messages import to_plain
 from supervisor.features.projects.record import Record
 from supervisor.model.messages.service_status import ServiceRow
+from tests.support.project_options import build_options, change_spec
 
 ROLE = "arn:aws:iam::123456789012:role/team=shop"
 # These are service statuses. Only an isolated service has an `isolation` list, even if it is empty.
@@ -44,7 +46,7 @@ def test_existing_project_changes_isolation_only_with_explicit_setting(
     settings, was_recorded, rows, expected
 ) -> None:
     project = read_project(settings)
-    record = Record(options=desired_state.build_load_options(project, isolate=was_recorded))
+    record = Record(options=format_options(build_options(project, isolate=was_recorded)))
     assert desired_state.choose_isolation(project, record, rows) is expected
 
 
@@ -78,17 +80,15 @@ def test_a_new_project_is_isolated_and_uses_the_private_network(
 )
 def test_the_port_is_public_only_without_domains(settings, sources) -> None:
     """`sources` are the networks that may connect, and [""] means none."""
-    options = desired_state.build_load_options(read_project(settings), isolate=True)
-    assert desired_state.read_load_options(options).publish == sources
+    options = build_options(read_project(settings), isolate=True)
+    assert options.publish == sources
 
 
 def test_reverting_the_options_turns_isolation_off() -> None:
-    shared, isolated = (
-        desired_state.build_load_options(read_project(""), isolate=flag) for flag in (False, True)
-    )
-    reverted = desired_state.read_load_options(desired_state.build_reload_options(isolated, shared))
-    assert (reverted.isolate, reverted.publish) == (False, [""])
-    assert desired_state.read_load_options(shared).isolate is None
+    shared, isolated = (build_options(read_project(""), isolate=flag) for flag in (False, True))
+    reverted = change_spec(isolated, shared)
+    assert (reverted.isolate, reverted.publish) == (False, ())
+    assert shared.isolate is None
 
 
 @pytest.mark.parametrize(
@@ -101,17 +101,15 @@ def test_reverting_the_options_turns_isolation_off() -> None:
     ],
 )
 def test_no_port_closes_before_the_rollout_has_succeeded(old, new, sources) -> None:
-    before, after = (
-        desired_state.build_load_options(read_project(text), isolate=True) for text in (old, new)
-    )
+    before, after = (build_options(read_project(text), isolate=True) for text in (old, new))
     options = desired_state.keep_published(before, after)
-    assert desired_state.read_load_options(options).publish == sources
+    assert options.publish == sources
 
 
 @pytest.mark.parametrize("isolate", [False, True])
 def test_an_older_client_cannot_deploy_an_isolated_project(isolate, tmp_path, monkeypatch) -> None:
     monkeypatch.setattr(projects, "PROJECTS_DIR", str(tmp_path))
-    record = Record(options=desired_state.build_load_options(read_project(""), isolate=isolate))
+    record = Record(options=format_options(build_options(read_project(""), isolate=isolate)))
     # The current client can both create and overwrite the record.
     for _ in range(2):
         projects.save_record(SaveRecord("shop", to_plain(record)))
@@ -124,11 +122,9 @@ def test_an_older_client_cannot_deploy_an_isolated_project(isolate, tmp_path, mo
 @pytest.mark.parametrize(("old", "new"), [("", ROLE), (ROLE, ""), (ROLE, ROLE.replace("=", "-"))])
 def test_a_role_can_be_added_changed_and_removed(old: str, new: str) -> None:
     before, after = (
-        desired_state.build_load_options(read_project(f'aws-role = "{role}"'), isolate=True)
-        for role in (old, new)
+        build_options(read_project(f'aws-role = "{role}"'), isolate=True) for role in (old, new)
     )
-    options = desired_state.build_reload_options(before, after)
-    assert desired_state.read_load_options(options).aws_role == new
+    assert change_spec(before, after).aws_role == new
 
 
 def test_a_role_needs_an_arn_and_isolation_and_is_not_inherited(tmp_path) -> None:
@@ -137,4 +133,6 @@ def test_a_role_needs_an_arn_and_isolation_and_is_not_inherited(tmp_path) -> Non
     shared = read_project(f'aws-role = "{ROLE}"\nisolate = false')
     with pytest.raises(ConflictError):
         require_supported_settings(Hosts(shared, tmp_path))
-    assert not parse(f'name = "a"\naws-role = "{ROLE}"\n[environments.test]', "test").aws_role
+    assert not parse(
+        f'name = "a"\naws-role = "{ROLE}"\n[environments.test]', "test"
+    ).service_settings

@@ -2,10 +2,11 @@
 
 import pytest
 
-from stead.project import desired_state, site_rules
+from stead.project import site_rules
 from stead.project.agent_protocol.replies import SiteResponse
 from steadlib.errors import FormatError
 from supervisor.features.projects.record import Member, Record
+from tests.support.project_options import build_options, change_spec
 from tests.support.projects.project_files import parse_project
 
 TWO_HOSTS = {name: Member(login=f"me@{name}", member_id=f"id-{name}") for name in ("web1", "web2")}
@@ -85,15 +86,12 @@ def test_jobs_run_once_unless_the_project_has_run_them_on_each_host(settings, re
 
     That version ran scheduled jobs on every host.
     """
-    options = desired_state.build_load_options(parse_project(settings), record)
-    assert desired_state.read_load_options(options).jobs == jobs
+    options = build_options(parse_project(settings), record)
+    assert options.jobs == jobs
 
 
 def test_run_on_pins_process_to_member_id_and_can_be_unset():
     record = Record(hosts=TWO_HOSTS)
-    placed = desired_state.build_load_options(parse_project('run-on.worker = ["web2"]'), record)
-    assert desired_state.read_load_options(placed).run_on == ["worker=id-web2"]
-    reload = desired_state.build_reload_options(
-        placed, desired_state.build_load_options(parse_project())
-    )
-    assert desired_state.read_load_options(reload).run_on == ["worker="]
+    placed = build_options(parse_project('run-on.worker = ["web2"]'), record)
+    assert placed.run_on == ["worker=id-web2"]
+    assert change_spec(placed, build_options(parse_project())).placement == {}

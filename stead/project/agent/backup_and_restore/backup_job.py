@@ -60,7 +60,7 @@ from stead.project.backups.backup_catalog import (
     find_last_passed,
     is_maintenance_due,
 )
-from stead.project.desired_state import ISOLATE_OPTION
+from stead.project.stored_options import ISOLATE_OPTION
 from steadlib.cli.console import say, warn
 from steadlib.errors import (
     ConflictError,

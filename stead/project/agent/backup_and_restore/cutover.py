@@ -42,8 +42,8 @@ from stead.project.backups.cutover_rules import (
     should_roll_back_alone,
     undo_own_writes,
 )
-from stead.project.desired_state import read_load_options
 from stead.project.preflight import PROGRAM
+from stead.project.stored_options import read_options
 from steadlib.cli.console import say
 from steadlib.errors import NotFoundError, SteadError
 from steadlib.files import fsync_dir, write_atomic
@@ -346,7 +346,7 @@ def _start_restored_application(
     _, _, ident, *options = journal.load  # The arguments are `svc load IDENT OPTIONS…`.
     try:
         if not is_loaded(service):
-            send(LoadService(ident=ident, options=read_load_options(options)))
+            send(LoadService(ident=ident, options=read_options(options)))
     except SteadError as error:
         report(f"warning: {service} could not be loaded: {error}")
     if journal.is_coordinator:

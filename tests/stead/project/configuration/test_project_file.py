@@ -36,7 +36,8 @@ def test_environment_inherits_all_settings_except_hosts_and_domains() -> None:
         (Login(user="", host="test", port=""),),
         (),
     )
-    assert (staging.limits, staging.instances) == ({"memory": "512MiB"}, {"worker": 2})
+    assert staging.limits == {"memory": "512MiB"}
+    assert staging.service_settings == {"instances": {"worker": 2}}
     assert staging.format_command("up") == "stead up --env staging"
     with pytest.raises(NotFoundError, match="staging"):
         parse(PROJECT_FILE, "stagin")

@@ -11,11 +11,12 @@ from pathlib import Path
 import pytest
 
 from hart.root import Root
-from stead.project import desired_state
+from stead.project import desired_state, stored_options
 from stead.project.configuration.project_file import Project
 from stead.project.ssh_transport.old_agent import format_options
 from supervisor.base import clock
 from supervisor.service.zero_downtime import memory
+from tests.support.project_options import build_options
 from tests.support.supervisor.overlap_service import WEB, WEB_2, get_serving_release
 from tests.support.supervisor.real_supervisor import install_package
 from tests.support.supervisor.simulated_programs import RUNS_FOREVER, Program, fails
@@ -33,7 +34,7 @@ def host(tmp_path: Path) -> Iterator[SimulatedSupervisor]:
     with simulated(root, in_ring=True) as host:
         assert (
             host.stead(
-                "svc", "load", "t/web", *desired_state.build_load_options(PROJECT)
+                "svc", "load", "t/web", *stored_options.format_options(build_options(PROJECT))
             ).returncode
             == 0
         )
