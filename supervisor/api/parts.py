@@ -16,17 +16,12 @@ from supervisor.api.lock.keeper import LockKeeper
 from supervisor.api.lock.state_marker import mark_locked_state
 from supervisor.api.package_cleanup import PackageCleaner
 from supervisor.base.part import FunctionPart, HostPart
-from supervisor.cluster.balancers.stale_target_cleanup import StaleTargetCleaner
-from supervisor.cluster.balancers.target_health import TargetHealth
 from supervisor.cluster.lease.electors import Electors
 from supervisor.cluster.rollout.alarm_reader import AlarmReader
 from supervisor.cluster.rollout.channel_poller import ChannelPoller
 from supervisor.features.certificates.keeper import CertificateKeeper
 from supervisor.features.drift.drift_repair import DriftRepair
 from supervisor.features.events.recorder import Recorder
-from supervisor.features.incidents.finding_watch import SymptomWatch
-from supervisor.features.incidents.host_watch import HostWatch
-from supervisor.features.incidents.waits import WaitWatch
 from supervisor.features.log_forwarding.cloudwatch import CloudWatch
 from supervisor.features.log_forwarding.journald import Journald
 from supervisor.features.metrics.sampler import Sampler
@@ -37,6 +32,11 @@ from supervisor.features.pipeline.release_reporter import ReleaseReporter
 from supervisor.features.restore.driver import RestoreDriver
 from supervisor.features.restore.recorder import HistoryRecorder
 from supervisor.features.snapshots.keeper import SnapshotKeeper
+from supervisor.features.symptoms.host_watch import HostWatch
+from supervisor.features.symptoms.symptom_watch import SymptomWatch
+from supervisor.features.symptoms.waits import WaitWatch
+from supervisor.features.target_watch.stale_target_cleanup import StaleTargetCleaner
+from supervisor.features.target_watch.target_health import TargetHealth
 from supervisor.ring.admission.secret_permits import SecretPermits
 from supervisor.ring.key_fetch.fetcher import KeyFetcher
 from supervisor.service import channel_updates

@@ -21,8 +21,8 @@ from steadlib.errors import ConflictError, DeniedError
 from supervisor.features.certificates import replacement
 from supervisor.features.certificates.keeper import CertificateKeeper
 from supervisor.features.certificates.pem import new_key
-from supervisor.features.incidents.finding_watch import check_certificates
 from supervisor.features.projects.record import Member, Record
+from supervisor.features.symptoms.symptom_watch import check_certificates
 from supervisor.model.groups import facts
 from supervisor.model.messages.host_file import GetGroupVersions
 from tests.support.certificates.self_signed import certificate_for

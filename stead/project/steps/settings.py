@@ -39,7 +39,7 @@ from supervisor.model.messages.config import (
     StoredSecret,
 )
 from supervisor.model.secrets import sealed
-from supervisor.model.secrets.certificate_hosts import is_restricted
+from supervisor.model.secrets.restrictions import is_restricted
 
 T = TypeVar("T")
 GOSSIP_TIMEOUT_S: Final = 60.0

@@ -1,6 +1,6 @@
 """Apply the restriction of a certificate to certain hosts.
 
-See model/secrets/certificate_hosts.py for how the ring stores a restriction.
+See model/secrets/restrictions.py for how the ring stores a restriction.
 """
 
 from __future__ import annotations
@@ -11,7 +11,7 @@ from typing import TYPE_CHECKING
 from supervisor.features.certificates.core.documents import secret_name
 from supervisor.gossip.keys.identity import member_id
 from supervisor.model.secrets import sealed
-from supervisor.model.secrets.certificate_hosts import get_allowed_readers, may_read
+from supervisor.model.secrets.restrictions import get_allowed_readers, may_read
 
 if TYPE_CHECKING:
     from supervisor.service.host_interfaces import HostPort

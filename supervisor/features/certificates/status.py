@@ -17,7 +17,7 @@ from supervisor.features.certificates.messages import CertificateRow
 from supervisor.gossip.keys.identity import member_id
 from supervisor.model.groups.web_routes import list_certifiable_domains
 from supervisor.model.secrets import sealed
-from supervisor.model.secrets.certificate_hosts import get_allowed_readers
+from supervisor.model.secrets.restrictions import get_allowed_readers
 
 if TYPE_CHECKING:
     from supervisor.service.host_interfaces import HostPort

@@ -11,8 +11,8 @@ from steadlib.errors import SteadError
 from steadlib.limits import EVENTS_SHOWN
 from supervisor.base import clock
 from supervisor.base.duration import parse_period
-from supervisor.features.incidents.core.incidents import IncidentKind
 from supervisor.features.incidents.messages import EventRow, ListEvents, ListIncidents
+from supervisor.features.symptoms.core.incidents import IncidentKind
 from supervisor.features.web_base.context import PAGE_SIZE, PageContext
 from supervisor.model.timeline.core.entry import EntryKind
 

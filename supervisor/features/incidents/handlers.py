@@ -23,8 +23,6 @@ from supervisor.base.control import progress
 from supervisor.base.control.client import ProgressCallback
 from supervisor.base.text import one_line
 from supervisor.features.events.ring_names import list_ring_names
-from supervisor.features.incidents.core.incidents import Symptom
-from supervisor.features.incidents.finding_watch import SymptomWatch
 from supervisor.features.incidents.messages import (
     AddSilence,
     GetIncidentRules,
@@ -37,11 +35,6 @@ from supervisor.features.incidents.messages import (
     RemoveSilence,
     SetIncidentRules,
     SilenceRow,
-)
-from supervisor.features.incidents.ring_symptoms import (
-    collect_all_symptoms,
-    get_rollout_statuses,
-    read_published_symptoms,
 )
 from supervisor.features.notifications.core import incident_rules
 from supervisor.features.notifications.core.alerts import (
@@ -75,6 +68,13 @@ from supervisor.features.projects.project_views import (
     view_projects,
 )
 from supervisor.features.projects.record import Record
+from supervisor.features.symptoms.core.incidents import Symptom
+from supervisor.features.symptoms.ring_symptoms import (
+    collect_all_symptoms,
+    get_rollout_statuses,
+    read_published_symptoms,
+)
+from supervisor.features.symptoms.symptom_watch import SymptomWatch
 from supervisor.model.verdict import Level
 from supervisor.ring.write_retry import retry_on_stale_write
 

@@ -13,7 +13,7 @@ from urllib.parse import quote
 from msgspec import Struct
 from msgspec.structs import replace
 
-from supervisor.features.incidents.core.incidents import IncidentKind, Symptom, detect_symptoms
+from supervisor.features.symptoms.core.incidents import IncidentKind, Symptom, detect_symptoms
 from supervisor.gossip.membership.members import RingMember
 from supervisor.model.groups.census import Census, ServiceFailure
 from supervisor.model.groups.jobs import JobReport

@@ -31,8 +31,6 @@ from supervisor.base.part import HostPart
 from supervisor.base.text import coerce_timestamp
 from supervisor.cluster.rollout.core.document import Mode
 from supervisor.cluster.rollout.observed import ObservedRollouts
-from supervisor.features.incidents.core.incidents import Incident, IncidentKind, update_incidents
-from supervisor.features.incidents.ring_symptoms import collect_all_symptoms, get_rollout_statuses
 from supervisor.features.notifications.core import incident_rules
 from supervisor.features.notifications.core.alerts import Alert, update_alerts
 from supervisor.features.notifications.core.event_sender import (
@@ -56,6 +54,8 @@ from supervisor.features.notifications.targets import Send
 from supervisor.features.projects.core.verdict import link_causes
 from supervisor.features.projects.project_checks import load_projects
 from supervisor.features.projects.project_views import view_projects
+from supervisor.features.symptoms.core.incidents import Incident, IncidentKind, update_incidents
+from supervisor.features.symptoms.ring_symptoms import collect_all_symptoms, get_rollout_statuses
 from supervisor.gossip.messages import MemberHealth, MemberId
 from supervisor.model.groups.fact_view import read_host_fact
 from supervisor.model.settings import format_listen_address

@@ -11,7 +11,6 @@ from typing import TYPE_CHECKING, Final, NamedTuple
 import msgspec
 
 from supervisor.base import clock
-from supervisor.features.incidents.core.incidents import IncidentKind, Symptom
 from supervisor.features.projects.backup_state import BackupState
 from supervisor.features.projects.copies import (
     COPY_STATE_FILE,
@@ -26,6 +25,7 @@ from supervisor.features.projects.log_state import LOG_STATE_FILE, LogState
 from supervisor.features.projects.project_checks import StoredProject
 from supervisor.features.projects.record import Record
 from supervisor.features.projects.services import get_archiver_name
+from supervisor.features.symptoms.core.incidents import IncidentKind, Symptom
 from supervisor.model.groups.census import ServiceFailure
 
 if TYPE_CHECKING:

@@ -7,10 +7,10 @@ from typing import TYPE_CHECKING
 
 from hart.runtime.backing_services import BACKING_SERVICES
 from supervisor.base import clock
-from supervisor.features.incidents.core.incidents import Symptom
 from supervisor.features.private_network.tunnel import get_tunnel
 from supervisor.features.projects.core.network_problems import NetworkCheck
 from supervisor.features.projects.record import Record
+from supervisor.features.symptoms.core.incidents import Symptom
 
 if TYPE_CHECKING:
     from supervisor.service.host_interfaces import HostPort

@@ -14,11 +14,11 @@ from typing import TYPE_CHECKING, Final
 from steadlib.errors import SteadError
 from steadlib.files import write_atomic
 from supervisor.base import clock
-from supervisor.features.incidents.core.incidents import IncidentKind, Symptom
 from supervisor.features.projects.core.verdict import PORT_TOPIC
 from supervisor.features.projects.project_checks import StoredProject
 from supervisor.features.projects.record import Record
 from supervisor.features.projects.services import WEB_SERVER
+from supervisor.features.symptoms.core.incidents import IncidentKind, Symptom
 from supervisor.gossip.membership.members import RingMember
 from supervisor.gossip.messages import MemberHealth
 from supervisor.model.groups.census import ServiceFailure

@@ -23,8 +23,6 @@ from hart.runtime.backing_services import BACKING_SERVICES
 from steadlib.errors import FormatError
 from supervisor.base import clock
 from supervisor.features.certificates.core import documents
-from supervisor.features.incidents.core.incidents import IncidentKind, Symptom, is_broken
-from supervisor.features.incidents.waits import describe_service_wait, redact_reason
 from supervisor.features.projects.backup_state import BackupState
 from supervisor.features.projects.checks import build_returned_host_check
 from supervisor.features.projects.core.verdict import RETURNED_TOPIC
@@ -32,6 +30,8 @@ from supervisor.features.projects.network_checks import check_network
 from supervisor.features.projects.protection_checks import check_protection
 from supervisor.features.projects.record import Record
 from supervisor.features.projects.services import WEB_SERVER, is_service_healthy
+from supervisor.features.symptoms.core.incidents import IncidentKind, Symptom, is_broken
+from supervisor.features.symptoms.waits import describe_service_wait, redact_reason
 from supervisor.gossip.messages import MemberHealth
 from supervisor.model.groups.census import ServiceFailure
 from supervisor.model.groups.jobs import all_jobs, read_host_jobs

@@ -13,10 +13,10 @@ from typing import TYPE_CHECKING, Final
 from steadlib.http.loopback import is_loopback
 from supervisor.base import clock
 from supervisor.features.firewall.table import NO_NFT
-from supervisor.features.incidents.core.incidents import IncidentKind, Symptom
 from supervisor.features.projects.core.verdict import ACCESS_TOPIC
 from supervisor.features.projects.record import Record
 from supervisor.features.projects.services import PUBLIC_SOURCES, WEB_SERVER
+from supervisor.features.symptoms.core.incidents import IncidentKind, Symptom
 from supervisor.holder import sock_diag
 from supervisor.model.groups.census import ServiceFailure
 from supervisor.model.spec.spec import ServiceGroup

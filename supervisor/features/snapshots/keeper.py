@@ -33,7 +33,6 @@ from steadlib.listing import summarize_names
 from supervisor.base import clock
 from supervisor.base.condition import ChangeWatch
 from supervisor.base.part import HostPart
-from supervisor.features.incidents.core.incidents import RING_GROUP, IncidentKind, Symptom
 from supervisor.features.snapshots import transfer
 from supervisor.features.snapshots.content import (
     LINEAGE_KEY,
@@ -53,6 +52,7 @@ from supervisor.features.snapshots.rules import (
     must_await_store,
     plan_restore,
 )
+from supervisor.features.symptoms.core.incidents import RING_GROUP, IncidentKind, Symptom
 from supervisor.gossip.keys.keyring import NONCE, read_key_id
 from supervisor.gossip.records.records import NO_REVISION
 from supervisor.model.groups.census import ServiceFailure

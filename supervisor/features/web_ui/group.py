@@ -18,8 +18,8 @@ from supervisor.base.control.messages import Reply, Request
 from supervisor.features.events.events_page import fetch_recent_events
 from supervisor.features.fleet_summary.groups import build_member_row, find_pending_release
 from supervisor.features.incidents.incident_lines import IncidentLine, build_incident_lines
-from supervisor.features.incidents.ring_symptoms import iter_host_symptoms
 from supervisor.features.metrics import graphs
+from supervisor.features.symptoms.ring_symptoms import iter_host_symptoms
 from supervisor.features.web_base.context import HOSTS_TRIED, PAGE_SIZE, PageContext, parse_number
 from supervisor.features.web_base.rendering import format_hostnames
 from supervisor.gossip.messages import MemberHealth

@@ -52,16 +52,16 @@ from supervisor.features.fleet_summary.groups import (
 )
 from supervisor.features.fleet_summary.overview import HostFilter
 from supervisor.features.incidents.incident_lines import IncidentLine, build_incident_lines
-from supervisor.features.incidents.ring_symptoms import (
-    describe_isolation,
-    find_blocked_rollouts,
-    iter_host_symptoms,
-)
 from supervisor.features.metrics import graphs
 from supervisor.features.pipeline import pipeline_page
 from supervisor.features.projects import project_page
 from supervisor.features.projects.project_checks import load_projects
 from supervisor.features.restore import restore_page
+from supervisor.features.symptoms.ring_symptoms import (
+    describe_isolation,
+    find_blocked_rollouts,
+    iter_host_symptoms,
+)
 from supervisor.features.web_base.context import (
     HOSTS_TRIED,
     PAGE_SIZE,

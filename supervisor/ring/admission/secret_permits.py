@@ -39,10 +39,10 @@ from supervisor.gossip.records.records import Records
 from supervisor.model.cloud import Clouds
 from supervisor.model.groups.fact_view import read_host_fact
 from supervisor.model.secrets import sealed
-from supervisor.model.secrets.certificate_hosts import may_read
 from supervisor.model.secrets.forgotten_readers import select_surplus
 from supervisor.model.secrets.reader import Secrets
 from supervisor.model.secrets.removed_readers import get_removed_readers
+from supervisor.model.secrets.restrictions import may_read
 from supervisor.ring.admission.core.rules import JoinRules, read_rules
 from supervisor.ring.member import Ring
 

@@ -30,7 +30,9 @@ def speed_up_polling(monkeypatch: pytest.MonkeyPatch) -> None:
     """
     monkeypatch.setattr("supervisor.cluster.census_sync.FIRST_JOIN_WAIT_S", WAIT_S)
     monkeypatch.setattr("supervisor.features.clouds.aws.scaling.auto_scaling.NOTICE_POLL_S", 0.5)
-    monkeypatch.setattr("supervisor.cluster.balancers.stale_target_cleanup.CLEANUP_INTERVAL_S", 2.0)
+    monkeypatch.setattr(
+        "supervisor.features.target_watch.stale_target_cleanup.CLEANUP_INTERVAL_S", 2.0
+    )
     monkeypatch.setattr("supervisor.features.clouds.aws.scaling.core.launch.LAUNCH_SETTLED_S", 1.0)
 
 

@@ -69,7 +69,7 @@ from supervisor.model.messages.config import (
     StoreSecret,
 )
 from supervisor.model.secrets import removed_readers, sealed
-from supervisor.model.secrets.certificate_hosts import get_allowed_readers, may_read
+from supervisor.model.secrets.restrictions import get_allowed_readers, may_read
 from supervisor.model.spec.spec import ServiceGroup
 from supervisor.ring.admission.secret_permits import (
     encode_rules,

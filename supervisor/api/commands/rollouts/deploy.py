@@ -59,14 +59,14 @@ from supervisor.cluster.rollout.core.closing import predict_rollback_result
 from supervisor.cluster.rollout.core.document import ROLLBACK_MODES, Mode, Result, Rollout
 from supervisor.cluster.rollout.core.handover import abort_without_members, hand_over
 from supervisor.cluster.rollout.core.proposal import RolloutCandidate, find_last_good_state
-from supervisor.cluster.rollout.core.simulation import (
+from supervisor.cluster.rollout.core.target import RolloutTarget
+from supervisor.cluster.rollout.freeze import describe_freeze
+from supervisor.features.simulate.core.simulation import (
     Injection,
     MemberProfile,
     simulate_rollout,
     summarize_runs,
 )
-from supervisor.cluster.rollout.core.target import RolloutTarget
-from supervisor.cluster.rollout.freeze import describe_freeze
 from supervisor.gossip.messages import MemberHealth, MemberId
 from supervisor.model.messages.deploy import (
     AbortRollout,

@@ -7,7 +7,7 @@ The following keys exist under `group/<service.group>/`:
     certificate/<name>           The latest request, readable by all hosts (schedule.py).
     secret/certificate.<name>    The chain and key, encrypted for the group's hosts.
     secret/tls-hosts.<name>      The only hosts that may read that certificate, if it is restricted
-                                 (model/secrets/certificate_hosts.py).
+                                 (model/secrets/restrictions.py).
     secret/certificate-account   The group's CA account.
     secret/certificate-dns       The provider for DNS challenges and its credentials
                                  (dns_providers/table.py).
@@ -47,7 +47,7 @@ from supervisor.features.certificates.core.schedule import (
     Stage,
 )
 from supervisor.gossip.messages import Record
-from supervisor.model.secrets.certificate_hosts import CERTIFICATE_PREFIX, RESTRICTION_PREFIX
+from supervisor.model.secrets.restrictions import CERTIFICATE_PREFIX, RESTRICTION_PREFIX
 
 # Used instead of a directory URL to select the group's internal CA.
 INTERNAL_CA: Final = "internal"

@@ -61,7 +61,7 @@ from supervisor.features.certificates.status import (
 )
 from supervisor.model.messages.config import StoreSecret
 from supervisor.model.secrets import sealed
-from supervisor.model.secrets.certificate_hosts import get_restriction_name
+from supervisor.model.secrets.restrictions import get_restriction_name
 from supervisor.ring.write_retry import retry_on_stale_write
 
 UPLOAD_HINT: Final = "stead certificate add {} {} --chain FILE --key FILE"

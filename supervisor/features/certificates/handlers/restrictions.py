@@ -28,8 +28,8 @@ from supervisor.gossip.messages import MemberHealth
 from supervisor.model.groups.facts import CERTIFICATE_HOSTS_FEATURE
 from supervisor.model.groups.web_routes import get_memberless_tables
 from supervisor.model.secrets import sealed
-from supervisor.model.secrets.certificate_hosts import get_allowed_readers, get_restriction_name
 from supervisor.model.secrets.removed_readers import get_removed_readers
+from supervisor.model.secrets.restrictions import get_allowed_readers, get_restriction_name
 
 
 @handler()

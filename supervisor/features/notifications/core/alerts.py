@@ -25,14 +25,14 @@ from typing import Final
 from msgspec import Struct, field
 from msgspec.structs import replace
 
-from supervisor.features.incidents.core.incidents import (
+from supervisor.features.notifications.core.events import Event, EventKind, format_utc_timestamp
+from supervisor.features.notifications.core.incident_rules import GroupBy, IncidentRules
+from supervisor.features.symptoms.core.incidents import (
     Incident,
     IncidentKind,
     Symptom,
     build_incident_key,
 )
-from supervisor.features.notifications.core.events import Event, EventKind, format_utc_timestamp
-from supervisor.features.notifications.core.incident_rules import GroupBy, IncidentRules
 
 MAX_NAMES_LISTED: Final = 50  # The maximum number of names listed in a notification's details.
 # For each kind of incident, the kinds that inhibit it within the same service group.

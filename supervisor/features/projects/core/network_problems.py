@@ -10,9 +10,9 @@ from typing import Final
 
 from msgspec import Struct
 
-from supervisor.features.incidents.core.incidents import IncidentKind, Symptom
 from supervisor.features.private_network.rules import LinkFault, describe_link
 from supervisor.features.projects.record import Record
+from supervisor.features.symptoms.core.incidents import IncidentKind, Symptom
 from supervisor.model.groups.census import ServiceFailure
 from supervisor.model.groups.exposure import Rejection
 from supervisor.model.spec.spec import ServiceSpec

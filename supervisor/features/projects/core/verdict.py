@@ -12,12 +12,6 @@ from typing import Final
 from msgspec import Struct, field, structs
 from msgspec.structs import replace
 
-from supervisor.features.incidents.core.incidents import IncidentKind, Symptom
-from supervisor.features.incidents.core.service_problems import (
-    CRASHES_TOPIC,
-    RELEASE_TOPIC,
-    RESPONSES_TOPIC,
-)
 from supervisor.features.projects import checks
 from supervisor.features.projects.backup_state import BackupState
 from supervisor.features.projects.checks import Check, CheckKind, adapt_command
@@ -25,6 +19,12 @@ from supervisor.features.projects.copies import DataLoss
 from supervisor.features.projects.core.network_problems import BROKEN_TUNNEL_TOPIC
 from supervisor.features.projects.record import Record
 from supervisor.features.projects.services import WEB_SERVER, list_possible_services
+from supervisor.features.symptoms.core.incidents import IncidentKind, Symptom
+from supervisor.features.symptoms.core.service_problems import (
+    CRASHES_TOPIC,
+    RELEASE_TOPIC,
+    RESPONSES_TOPIC,
+)
 from supervisor.model.groups.network import NETWORK_SERVICE
 from supervisor.model.verdict import Level
 

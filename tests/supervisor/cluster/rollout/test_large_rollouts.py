@@ -36,7 +36,7 @@ from supervisor.cluster.rollout.core.proposal import (
     build_undo_rollout,
     propose,
 )
-from supervisor.cluster.rollout.core.simulation import MemberProfile, simulate_rollout
+from supervisor.features.simulate.core.simulation import MemberProfile, simulate_rollout
 from supervisor.gossip.messages import MemberHealth
 from supervisor.model.groups.facts import SUPPORTED_FEATURES, HostVersion
 from supervisor.model.groups.packed_rollout import UNPACKED_BYTES_MAX

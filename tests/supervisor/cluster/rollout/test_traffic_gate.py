@@ -13,7 +13,7 @@ import pytest
 from hart.root import Root
 from supervisor.base.part import FunctionPart
 from supervisor.cluster.rollout import traffic_gate
-from supervisor.features.incidents.finding_watch import SymptomWatch
+from supervisor.features.symptoms.symptom_watch import SymptomWatch
 from supervisor.model.traffic.error_counter import Increase
 from supervisor.model.traffic.responses import GroupCounters, SplitResponses
 from supervisor.service import request_counters

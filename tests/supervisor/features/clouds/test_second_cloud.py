@@ -13,9 +13,9 @@ import pytest
 from hart.config.secret_reference import reference_in
 from hart.root import Root
 from steadlib.errors import FormatError
-from supervisor.cluster.balancers.stale_target_cleanup import StaleTargetCleaner
 from supervisor.cluster.rollout.alarm_reader import AlarmReader
 from supervisor.cluster.rollout.core.alarms import AlarmState
+from supervisor.features.target_watch.stale_target_cleanup import StaleTargetCleaner
 from supervisor.gossip.messages import MemberHealth
 from supervisor.model.cloud import Clouds
 from supervisor.model.secrets.sources import Sources

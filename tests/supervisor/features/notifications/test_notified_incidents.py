@@ -11,9 +11,9 @@ from typing import Any
 import pytest
 
 from hart.root import Root
-from supervisor.features.incidents.core import incidents
-from supervisor.features.incidents.core.incidents import IncidentKind
 from supervisor.features.notifications import notifier
+from supervisor.features.symptoms.core import incidents
+from supervisor.features.symptoms.core.incidents import IncidentKind
 from tests.support import forked
 from tests.support.ports import free_port
 from tests.support.supervisor.real_supervisor import RealSupervisor, install_package, run_supervisor

@@ -18,7 +18,6 @@ from aiohttp import web
 from msgspec.structs import replace
 
 from steadlib.recovery import Recovery, classify_error
-from supervisor.features.incidents.core.incidents import IncidentKind
 from supervisor.features.notifications.core.events import EventKind
 from supervisor.features.notifications.message import (
     RESOLVED_TEMPLATES,
@@ -30,6 +29,7 @@ from supervisor.features.notifications.message import (
     message_id,
 )
 from supervisor.features.notifications.webhook import CommandHook, Webhook, send_each
+from supervisor.features.symptoms.core.incidents import IncidentKind
 from tests.support.forward_proxy import forward_proxy
 from tests.support.supervisor.webhook_events import DETAIL, EVENTS, SECRET
 from tests.support.waiting import until_async

@@ -10,12 +10,12 @@ from msgspec import structs
 from msgspec.structs import replace
 
 from stead.project.dashboard_tunnel import sign_in
-from supervisor.features.incidents.core.incidents import IncidentKind, Symptom
 from supervisor.features.metrics.core.graph import locate_times
 from supervisor.features.metrics.core.spans import HOUR
 from supervisor.features.projects import project_page
 from supervisor.features.projects.project_page import can_roll_back
 from supervisor.features.projects.record import Deployment, State
+from supervisor.features.symptoms.core.incidents import IncidentKind, Symptom
 from supervisor.features.web_ui import session
 from supervisor.model.groups.census import ServiceFailure
 from supervisor.model.messages.deploy import RolloutState

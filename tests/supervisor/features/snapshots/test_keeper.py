@@ -14,9 +14,9 @@ from hart.ident import Ident
 from steadlib.errors import UnavailableError
 from supervisor.cluster.rollout.channel_poller import ChannelPoller
 from supervisor.features.clouds.aws.cloud import AwsCloud
-from supervisor.features.incidents.finding_watch import SymptomWatch
 from supervisor.features.snapshots.content import decrypt, encrypt
 from supervisor.features.snapshots.keeper import SnapshotKeeper
+from supervisor.features.symptoms.symptom_watch import SymptomWatch
 from supervisor.gossip.keys.identity import MemberKey
 from supervisor.model.secrets import sealed
 from supervisor.ring.member import Ring

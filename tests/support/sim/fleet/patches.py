@@ -26,8 +26,8 @@ from supervisor.base import clock, exit_watchdog
 from supervisor.base.journal.writer import Journal
 from supervisor.base.part import HostPart
 from supervisor.features.clouds.aws import cloud
-from supervisor.features.incidents.host_watch import HostWatch
 from supervisor.features.metrics.sampler import Sampler
+from supervisor.features.symptoms.host_watch import HostWatch
 from supervisor.gossip.keys import identity
 from supervisor.gossip.presets import PRESETS
 from supervisor.holder.client.connection import HolderClient

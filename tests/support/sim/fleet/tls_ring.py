@@ -11,7 +11,7 @@ from steadlib.errors import DeniedError
 from steadlib.messages import from_plain
 from supervisor.base import clock
 from supervisor.features.certificates.core.order_messages import OrderEvent
-from supervisor.features.incidents.finding_watch import check_certificates
+from supervisor.features.symptoms.symptom_watch import check_certificates
 from supervisor.model.secrets import sealed
 
 CA = "https://ca.test/directory"

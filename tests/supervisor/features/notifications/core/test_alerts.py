@@ -21,12 +21,6 @@ import pytest
 from msgspec.structs import replace
 
 from steadlib.errors import NotFoundError, UsageError
-from supervisor.features.incidents.core.incidents import (
-    IncidentKind,
-    Symptom,
-    build_lost_host_symptom,
-    update_incidents,
-)
 from supervisor.features.notifications.core import incident_rules
 from supervisor.features.notifications.core.alerts import update_alerts
 from supervisor.features.notifications.core.event_sender import (
@@ -43,6 +37,12 @@ from supervisor.features.notifications.core.incident_rules import (
     validate_silence,
 )
 from supervisor.features.notifications.message import describe_event
+from supervisor.features.symptoms.core.incidents import (
+    IncidentKind,
+    Symptom,
+    build_lost_host_symptom,
+    update_incidents,
+)
 from supervisor.model.groups.census import ServiceFailure
 
 FAILURE = ServiceFailure(

@@ -7,8 +7,8 @@ from collections.abc import Iterable, Mapping
 from supervisor.cluster.rollout.core.document import Rollout
 from supervisor.cluster.rollout.core.status import summarize_traffic
 from supervisor.cluster.rollout.observed import ObservedRollouts
-from supervisor.features.incidents.core.incidents import IncidentKind, Symptom
-from supervisor.features.incidents.core.service_problems import (
+from supervisor.features.symptoms.core.incidents import IncidentKind, Symptom
+from supervisor.features.symptoms.core.service_problems import (
     RELEASE_TOPIC,
     RESPONSES_TOPIC,
     TRAFFIC_TOPIC,

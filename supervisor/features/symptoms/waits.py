@@ -13,7 +13,7 @@ from typing import TYPE_CHECKING
 from msgspec import Struct
 
 from supervisor.base import clock
-from supervisor.features.incidents.core.incidents import (
+from supervisor.features.symptoms.core.incidents import (
     RING_GROUP,
     WAIT_DEADLINE_S,
     IncidentKind,

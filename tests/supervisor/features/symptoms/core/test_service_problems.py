@@ -2,7 +2,7 @@
 
 import pytest
 
-from supervisor.features.incidents.core.service_problems import describe_crashes
+from supervisor.features.symptoms.core.service_problems import describe_crashes
 from supervisor.model.timeline.core.entry import Entry, EntryCode, EntryKind
 
 

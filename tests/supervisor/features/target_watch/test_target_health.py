@@ -5,7 +5,7 @@ from contextlib import ExitStack
 import pytest
 
 from hart.root import Root
-from supervisor.cluster.balancers import target_health
+from supervisor.features.target_watch import target_health
 from tests.support.aws.fake_aws import MetadataService, serving
 from tests.support.aws.fixtures import aws, aws_proxy  # noqa: F401  fixtures
 from tests.support.aws.target_groups import TargetGroups, create_group

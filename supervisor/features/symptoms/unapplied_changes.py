@@ -6,7 +6,7 @@ from collections.abc import Iterator
 from typing import TYPE_CHECKING
 
 from supervisor.base import clock
-from supervisor.features.incidents.core.incidents import (
+from supervisor.features.symptoms.core.incidents import (
     RING_GROUP,
     UNHEALTHY_DELAY_S,
     IncidentKind,

@@ -14,9 +14,9 @@ from msgspec import Struct, field
 
 from supervisor.base import clock
 from supervisor.cluster.rollout.core.target import RolloutTarget
-from supervisor.features.incidents.core import service_problems
-from supervisor.features.incidents.core.incidents import IncidentKind, Symptom
-from supervisor.features.incidents.core.service_problems import CRASHES_TOPIC, RESPONSES_TOPIC
+from supervisor.features.symptoms.core import service_problems
+from supervisor.features.symptoms.core.incidents import IncidentKind, Symptom
+from supervisor.features.symptoms.core.service_problems import CRASHES_TOPIC, RESPONSES_TOPIC
 from supervisor.model.groups.census import GroupMember, ServiceFailure
 from supervisor.model.traffic.dependencies import Dependencies
 from supervisor.model.traffic.outage import OutageDetector

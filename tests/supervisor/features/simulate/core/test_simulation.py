@@ -9,13 +9,13 @@ import pytest
 from hart.ident import Ident
 from steadlib.errors import FormatError
 from supervisor.cluster.rollout.core.document import Rollout, RosterEntry
-from supervisor.cluster.rollout.core.simulation import (
+from supervisor.cluster.rollout.core.target import RolloutTarget
+from supervisor.features.simulate.core.simulation import (
     Injection,
     MemberProfile,
     simulate_rollout,
     summarize_runs,
 )
-from supervisor.cluster.rollout.core.target import RolloutTarget
 from supervisor.model.messages.deploy import RehearsalSummary
 from supervisor.model.spec.spec import ServiceGroup
 from supervisor.model.spec.update_policy import AbsentPolicy, Amount, Policy

@@ -18,9 +18,9 @@ from steadlib.linux import procfs
 from steadlib.linux.system_calls import is_clock_synchronized
 from supervisor.base import clock
 from supervisor.base.part import HostPart
-from supervisor.features.incidents.core import host_problems
-from supervisor.features.incidents.core.host_problems import OOM_PERIOD_S, HostProblems
-from supervisor.features.incidents.core.incidents import IncidentKind
+from supervisor.features.symptoms.core import host_problems
+from supervisor.features.symptoms.core.host_problems import OOM_PERIOD_S, HostProblems
+from supervisor.features.symptoms.core.incidents import IncidentKind
 from supervisor.model.timeline.core.entry import EntryCode, EntryKind
 
 if TYPE_CHECKING:

@@ -7,10 +7,10 @@ import boto3
 import pytest
 
 from steadlib.clouds.aws.client import DEFAULT_TARGET, Aws
-from supervisor.cluster.balancers.stale_target_cleanup import StaleTargetCleaner
 from supervisor.features.clouds.aws.balancers.target_groups import TargetGroups
 from supervisor.features.clouds.aws.balancers.target_health import Target
 from supervisor.features.clouds.aws.cloud import AwsCloud
+from supervisor.features.target_watch.stale_target_cleanup import StaleTargetCleaner
 from supervisor.gossip.messages import MemberHealth
 from supervisor.model.cloud import Clouds
 from supervisor.service.balancers.core.stale_targets import HostTargets

@@ -20,10 +20,6 @@ from steadlib.limits import RING_FACT_MAX
 from supervisor.base import clock
 from supervisor.features.certificates.keeper import CertificateKeeper
 from supervisor.features.certificates.pem import new_key
-from supervisor.features.incidents import finding_watch
-from supervisor.features.incidents.core import findings
-from supervisor.features.incidents.core.incidents import IncidentKind, Symptom
-from supervisor.features.incidents.finding_watch import SymptomWatch
 from supervisor.features.notifications.core.events import Event
 from supervisor.features.notifications.message import describe_event
 from supervisor.features.notifications.notifier import Notifier
@@ -35,6 +31,10 @@ from supervisor.features.projects.protection_checks import (
     check_protection,
 )
 from supervisor.features.projects.record import Record
+from supervisor.features.symptoms import symptom_watch
+from supervisor.features.symptoms.core import findings
+from supervisor.features.symptoms.core.incidents import IncidentKind, Symptom
+from supervisor.features.symptoms.symptom_watch import SymptomWatch
 from supervisor.holder import sock_diag
 from supervisor.model.groups.census import ServiceFailure
 from supervisor.model.verdict import Level
@@ -83,7 +83,7 @@ class MonitoredHost:
 
 @pytest.fixture
 def monitor(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[MonitoredHost]:
-    monkeypatch.setattr(finding_watch, "TRANSIENT_DELAY_S", 200.0)
+    monkeypatch.setattr(symptom_watch, "TRANSIENT_DELAY_S", 200.0)
     monitor = MonitoredHost(Root(tmp_path))
     exports = {"EXPORTS": "port=port\n"}
     install_package(

@@ -28,7 +28,7 @@ from steadlib.errors import InputError
 from steadlib.limits import FACT_REASON_MAX, RING_FACT_MAX
 from steadlib.wire import decode_map, encode
 from supervisor.base.text import coerce_timestamp, one_line
-from supervisor.features.incidents.core.incidents import IncidentKind, Symptom
+from supervisor.features.symptoms.core.incidents import IncidentKind, Symptom
 from supervisor.model.groups.facts import parse_failure
 from supervisor.model.verdict import Level
 

@@ -10,7 +10,7 @@ from collections.abc import Collection, Iterator
 from typing import TYPE_CHECKING
 
 from supervisor.base import clock
-from supervisor.features.incidents.core.incidents import UNHEALTHY_DELAY_S, IncidentKind, Symptom
+from supervisor.features.symptoms.core.incidents import UNHEALTHY_DELAY_S, IncidentKind, Symptom
 from supervisor.model.groups.census import ServiceFailure
 from supervisor.model.template_rendering.secret_values import redact_secrets
 from supervisor.model.template_rendering.secrets import list_secret_texts

@@ -15,8 +15,8 @@ from msgspec.structs import replace
 from supervisor.base import clock
 from supervisor.cluster.rollout.core.status import RolloutSituation, assess_rollout
 from supervisor.cluster.rollout.observed import ObservedRollouts
-from supervisor.features.incidents.core import findings, host_problems
-from supervisor.features.incidents.core.incidents import (
+from supervisor.features.symptoms.core import findings, host_problems
+from supervisor.features.symptoms.core.incidents import (
     Symptom,
     build_halted_rollout_symptom,
     build_host_symptom,
@@ -24,7 +24,7 @@ from supervisor.features.incidents.core.incidents import (
     detect_symptoms,
     find_groups_of_lost_hosts,
 )
-from supervisor.features.incidents.update_symptoms import add_update_symptoms
+from supervisor.features.symptoms.update_symptoms import add_update_symptoms
 from supervisor.gossip.messages import MemberHealth
 from supervisor.model.groups.census import ServiceFailure
 from supervisor.model.groups.fact_view import read_host_fact

@@ -21,19 +21,19 @@ from supervisor.features.certificates.status import (
     get_request,
     groups_with_certificates,
 )
-from supervisor.features.incidents.core import findings
-from supervisor.features.incidents.core.incidents import IncidentKind, Symptom
-from supervisor.features.incidents.failed_joins import check_joins
-from supervisor.features.incidents.service_watch import ServiceWatch
-from supervisor.features.incidents.unapplied_changes import (
-    check_conflicts,
-    check_lock,
-    check_unapplied_changes,
-)
 from supervisor.features.projects import project_views
 from supervisor.features.projects.archive_checks import check_archivers, load_archives
 from supervisor.features.projects.port_watch import PortWatch
 from supervisor.features.projects.project_checks import check_projects, load_projects
+from supervisor.features.symptoms.core import findings
+from supervisor.features.symptoms.core.incidents import IncidentKind, Symptom
+from supervisor.features.symptoms.failed_joins import check_joins
+from supervisor.features.symptoms.service_watch import ServiceWatch
+from supervisor.features.symptoms.unapplied_changes import (
+    check_conflicts,
+    check_lock,
+    check_unapplied_changes,
+)
 from supervisor.model.groups.census import ServiceFailure
 from supervisor.model.storage.announced_services import read_announced_services
 from supervisor.service.capabilities.probes import find_firewall

@@ -8,13 +8,13 @@ import pytest
 
 from steadlib.limits import RING_FACT_MAX
 from steadlib.wire import encode
-from supervisor.model.lifecycle.registration import TargetReading, TargetState
-from supervisor.service.balancers.core.unhealthy_targets import (
+from supervisor.features.target_watch.core.unhealthy_targets import (
     encode_fact,
     find_polled_targets,
     find_unhealthy_targets,
     parse_fact,
 )
+from supervisor.model.lifecycle.registration import TargetReading, TargetState
 from tests.support.supervisor.balancer_targets import WEB, A, B, C, make_host_targets
 
 

@@ -23,7 +23,7 @@ from steadlib.limits import FACT_NAME_MAX, GIB, MIB, RING_FACT_MAX
 from steadlib.sizes import format_size
 from steadlib.wire import decode_map, encode
 from supervisor.base.text import one_line
-from supervisor.features.incidents.core.incidents import IncidentKind
+from supervisor.features.symptoms.core.incidents import IncidentKind
 from supervisor.model.groups.census import ServiceFailure
 from supervisor.model.groups.facts import encode_failure, parse_failure
 

@@ -13,7 +13,7 @@ from typing import Any
 import pytest
 from msgspec.structs import replace
 
-from supervisor.features.incidents.core.incidents import (
+from supervisor.features.symptoms.core.incidents import (
     Incident,
     IncidentKind,
     detect_symptoms,

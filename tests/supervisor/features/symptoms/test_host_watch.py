@@ -11,15 +11,15 @@ import pytest
 from hart.root import Root
 from steadlib.limits import GIB, MIB
 from supervisor.base import clock
-from supervisor.features.incidents import host_watch
-from supervisor.features.incidents.core.host_problems import (
+from supervisor.features.notifications.message import describe_event
+from supervisor.features.notifications.notifier import Notifier
+from supervisor.features.symptoms import host_watch
+from supervisor.features.symptoms.core.host_problems import (
     describe_low_disk,
     describe_low_memory,
 )
-from supervisor.features.incidents.core.incidents import IncidentKind
-from supervisor.features.incidents.host_watch import HostWatch
-from supervisor.features.notifications.message import describe_event
-from supervisor.features.notifications.notifier import Notifier
+from supervisor.features.symptoms.core.incidents import IncidentKind
+from supervisor.features.symptoms.host_watch import HostWatch
 from supervisor.holder.client.connection import Exited
 from supervisor.model.groups.facts import encode_failure, parse_failure
 from tests.support.supervisor import simulated_holder

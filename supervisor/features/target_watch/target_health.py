@@ -14,13 +14,13 @@ from steadlib.errors import SteadError
 from supervisor.base import clock
 from supervisor.base.condition import sleep_until_tick
 from supervisor.base.part import HostPart
+from supervisor.features.target_watch.core import unhealthy_targets
 from supervisor.gossip.messages import MemberHealth, MemberId
 from supervisor.model.groups.fact_view import read_host_fact
 from supervisor.model.spec.load_balancer import LoadBalancer
-from supervisor.service.balancers.core import unhealthy_targets
 
 if TYPE_CHECKING:
-    from supervisor.cluster.balancers.stale_target_cleanup import StaleTargetCleaner
+    from supervisor.features.target_watch.stale_target_cleanup import StaleTargetCleaner
     from supervisor.service.host_interfaces import HostPort
 
 # The interval at which one member polls a whole target group. It matches the default health check
