@@ -11,9 +11,9 @@ from typing import Any, Final, NamedTuple
 
 from supervisor.base.control.messages import Request
 from supervisor.features.projects.services import BACKUP_PACKAGE, WEB_SERVER
-from supervisor.model.groups.network import NETWORK_SERVICE
 from supervisor.model.messages.service import LoadOptions, LoadService, StartService, UnloadService
 from supervisor.model.messages.service_status import ServiceRow
+from supervisor.model.private_network import NETWORK_SERVICE
 
 PROXY_PACKAGE: Final = f"stead/{WEB_SERVER}"
 TUNNEL_PACKAGE: Final = f"stead/{NETWORK_SERVICE}"

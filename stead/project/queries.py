@@ -16,7 +16,6 @@ from supervisor.features.notifications.message import SECRETS_GROUP
 from supervisor.features.private_network.rules import STATUS_FILE
 from supervisor.features.projects.messages import CheckProject
 from supervisor.features.projects.services import WEB_SERVER
-from supervisor.model.groups.network import NETWORK_GROUP, NETWORK_SERVICE
 from supervisor.model.messages.capabilities import GetCapabilities
 from supervisor.model.messages.config import ChangeSecretReaders
 from supervisor.model.messages.deploy import GetRollout
@@ -25,6 +24,7 @@ from supervisor.model.messages.lock import GetLock
 from supervisor.model.messages.ring import GetRingStatus, ListMembers
 from supervisor.model.messages.service_status import GetStatus
 from supervisor.model.messages.supervisor import GetSupervisorStatus
+from supervisor.model.private_network import NETWORK_GROUP, NETWORK_SERVICE
 
 PROXY_GROUP = f"{WEB_SERVER}.default"
 

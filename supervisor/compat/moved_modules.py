@@ -47,12 +47,13 @@ supervisor -> supervisor.service.logs: logfile=reader logline=line packer=compre
 supervisor -> supervisor.service.run: port_owner_lookup
 supervisor.api.commands -> supervisor.api.commands.configuration: config config_change config_secret
     config_view file
-supervisor.api.commands -> supervisor.api.commands.rings: lease ring ring_expel ring_join_rules
-    ring_key ring_token sup_token
+supervisor.api.commands -> supervisor.api.commands.rings: lease ring ring_join_rules ring_key
+    ring_token sup_token
 supervisor.api.commands -> supervisor.api.commands.rollouts: deploy deploy_request
 supervisor.api.commands -> supervisor.api.commands.services: admission bundle capabilities host_file
     job reading svc
 supervisor.api.commands -> supervisor.features.drift: verify=handlers
+supervisor.api.commands -> supervisor.features.expulsion: ring_expel=handlers
 supervisor.api.commands.certificates -> supervisor.features.certificates.handlers:
     certificate=orders certificate_hosts=restrictions
 supervisor.api.commands.fleet -> supervisor.api.commands.rings: revocation
@@ -67,6 +68,7 @@ supervisor.api.commands.monitoring -> supervisor.features.drift: verify=handlers
 supervisor.api.commands.monitoring -> supervisor.features.events: events=handlers ring_names
 supervisor.api.commands.monitoring -> supervisor.features.incidents: incident=handlers
 supervisor.api.commands.monitoring -> supervisor.features.metrics: metrics=handlers
+supervisor.api.commands.rings -> supervisor.features.expulsion: ring_expel=handlers
 supervisor.api.commands.rollouts -> supervisor.features.pipeline: pipeline=handlers
 supervisor.api.gateway -> supervisor.api.gateway: lasting_response=streaming_response
 supervisor.api.gateway -> supervisor.features.habitat: habitat=gateway
@@ -92,9 +94,9 @@ supervisor.aws -> supervisor.features.clouds.aws: checks depot_key permissions r
     signed_document
 supervisor.aws.balancers -> supervisor.features.clouds.aws.balancers: cloud_map dns_record entries
     own_address target_groups target_health
+supervisor.aws.balancers -> supervisor.features.target_watch.core: unhealthy_targets
 supervisor.aws.balancers -> supervisor.service.balancers: registrar
 supervisor.aws.balancers -> supervisor.service.balancers.core: left_targets=stale_targets
-    unhealthy_targets
 supervisor.aws.doctor -> stead.aws.doctor: probes
 supervisor.aws.doctor -> stead.aws.doctor.core: findings permission_probes ring_rules
 supervisor.aws.join -> supervisor.features.clouds.aws.join: source
@@ -103,9 +105,9 @@ supervisor.aws.join -> supervisor.features.clouds.aws.join.core: candidates inst
 supervisor.aws.scaling -> supervisor.features.clouds.aws.scaling.core: launch notices refresh
 supervisor.aws.template -> stead.aws.template: depot_host depot_storage fleet hosts network roles
     stack user_data yaml_text
+supervisor.balancers -> supervisor.features.target_watch.core: unhealthy_targets
 supervisor.balancers -> supervisor.service.balancers: registrar
 supervisor.balancers -> supervisor.service.balancers.core: left_targets=stale_targets
-    unhealthy_targets
 supervisor.base.journal -> supervisor.base.journal: quotes=redaction
 supervisor.certificates -> supervisor.features.certificates: account acme_order attempt
     internal_order keeper order_process pem service_files
@@ -115,8 +117,8 @@ supervisor.certificates.dns_providers -> supervisor.features.certificates.dns_pr
 supervisor.change -> supervisor.cluster.rollout: driver freeze heard=observed ownpart=member
     partfile=member_store poller=channel_poller proposer readying=preparation
 supervisor.change -> supervisor.cluster.rollout.core: board=progress channel decide document
-    part=transitions proposal rehearsal=simulation revision=closing state=target status steps
-    wish=proposal
+    part=transitions proposal revision=closing state=target status steps wish=proposal
+supervisor.change -> supervisor.features.simulate.core: rehearsal=simulation
 supervisor.change -> supervisor.model.spec: policy=update_policy windows
 supervisor.cli -> supervisor.cli: status_verdict=status_format
 supervisor.cli -> supervisor.cli.configuration: config config_secret config_view file
@@ -146,7 +148,9 @@ supervisor.cli.monitoring -> supervisor.features.events: events=cli
 supervisor.cli.monitoring -> supervisor.features.incidents: incident=cli
 supervisor.cli.monitoring -> supervisor.features.metrics: metrics=cli
 supervisor.cli.needs -> supervisor.cli.backing_services: passwords services values
-supervisor.cli.ring_integrity -> supervisor.cli.rings: conflicts expel lock
+supervisor.cli.ring_integrity -> supervisor.cli.rings: conflicts lock
+supervisor.cli.ring_integrity -> supervisor.features.expulsion: expel=cli
+supervisor.cli.rings -> supervisor.features.expulsion: expel=cli
 supervisor.cli.rings -> supervisor.features.snapshots: snapshot=cli
 supervisor.cli.rollouts -> supervisor.features.pipeline: pipeline=cli
 supervisor.cli.rollouts -> supervisor.features.restore: restore=cli
@@ -176,7 +180,8 @@ supervisor.clouds.aws.template -> stead.aws.template: archive balancer changes d
 supervisor.clouds.aws.template.terraform -> stead.aws.template.terraform: hcl kinds module
     references several=module
 supervisor.cluster -> supervisor.features.private_network: network_monitor=monitor
-supervisor.cluster.balancers -> supervisor.cluster.balancers: left_targets=stale_target_cleanup
+supervisor.cluster.balancers -> supervisor.features.target_watch: left_targets=stale_target_cleanup
+    stale_target_cleanup target_health
 supervisor.cluster.certificates -> supervisor.features.certificates: account acme_order attempt
     internal_order keeper order_process pem renewal_info replacement restriction service_files
     status
@@ -187,6 +192,7 @@ supervisor.cluster.certificates.dns_providers -> supervisor.features.certificate
 supervisor.cluster.rollout -> supervisor.cluster.rollout: kept_request=queued_request
     request_keeper=request_queue
 supervisor.cluster.rollout.core -> supervisor.cluster.rollout.core: places=positions
+supervisor.cluster.rollout.core -> supervisor.features.simulate.core: simulation
 supervisor.cluster.rollout.core -> supervisor.model.groups: packed_document=packed_rollout
 supervisor.commands -> supervisor.api.commands: command=handlers deploy_view doctor=sup
     name_suggestions remote table update_view
@@ -260,14 +266,13 @@ supervisor.lifecycle -> supervisor.model.lifecycle: drain events health_counter 
     release_choice state traffic
 supervisor.logs -> supervisor.features.log_forwarding: forwarding journald
 supervisor.logs -> supervisor.service.logs: compress line query reader
-supervisor.maintenance -> supervisor.cluster.balancers: left_targets=stale_target_cleanup
-    target_health
 supervisor.maintenance -> supervisor.cluster.lease: electors
 supervisor.maintenance -> supervisor.features.clouds.aws.scaling: auto_scaling refresh_freeze
     warm_pool
 supervisor.maintenance -> supervisor.features.doctor: doctor=rules doctor_probes package_checks
 supervisor.maintenance -> supervisor.features.drift: drift=rules drift_repair
-supervisor.model -> supervisor.features.private_network: private_network=rules
+supervisor.maintenance -> supervisor.features.target_watch: left_targets=stale_target_cleanup
+    target_health
 supervisor.model.groups -> supervisor.features.private_network: network_cache=tunnel
 supervisor.model.groups -> supervisor.model.groups: secret_turn=turns
 supervisor.model.messages -> supervisor.features.certificates: certificate=messages
@@ -280,6 +285,7 @@ supervisor.model.render -> supervisor.model.template_rendering: config_fallback 
     disclosure hook_names release rendering secret_values secrets templates
 supervisor.model.render.core -> supervisor.model.template_rendering.core: binds context inputs
     restart_or_reload
+supervisor.model.secrets -> supervisor.model.secrets: certificate_hosts=restrictions
 supervisor.model.template_rendering -> supervisor.compat: other_version
 supervisor.model.timeline -> supervisor.features.events: entry_file
 supervisor.model.timeline.core -> supervisor.features.events.core: cli_commands service_changes
@@ -288,8 +294,6 @@ supervisor.monitoring -> supervisor.features: incidents
 supervisor.monitoring -> supervisor.features.clouds.aws: event_bridge
 supervisor.monitoring -> supervisor.features.events: timeline_recorder=recorder
 supervisor.monitoring -> supervisor.features.events.core: document_entries
-supervisor.monitoring -> supervisor.features.incidents: host_watch ring_signs=ring_symptoms
-supervisor.monitoring -> supervisor.features.incidents.core: host_troubles=host_problems
 supervisor.monitoring -> supervisor.features.log_forwarding: cloudwatch
 supervisor.monitoring -> supervisor.features.log_forwarding.core: log_events service_metrics
 supervisor.monitoring -> supervisor.features.notifications: message notifier stored_webhook targets
@@ -298,28 +302,30 @@ supervisor.monitoring -> supervisor.features.notifications.core: alerts event_se
     incident_rules
 supervisor.monitoring -> supervisor.features.pipeline: release_reporter
 supervisor.monitoring -> supervisor.features.pipeline.core: release_report
+supervisor.monitoring -> supervisor.features.symptoms: host_watch ring_signs=ring_symptoms
+supervisor.monitoring -> supervisor.features.symptoms.core: host_troubles=host_problems
 supervisor.monitoring.capabilities -> supervisor.service.capabilities: firewall=probes probes rules
 supervisor.monitoring.core -> supervisor.features.events.core: document_entries
-supervisor.monitoring.core -> supervisor.features.incidents.core: findings
-    host_troubles=host_problems incidents
 supervisor.monitoring.core -> supervisor.features.log_forwarding.core: service_metrics
 supervisor.monitoring.core -> supervisor.features.notifications.core: alerts chat event_sender
     events expiry incident_rules refusal=error_response
 supervisor.monitoring.core -> supervisor.features.pipeline.core: release_report
+supervisor.monitoring.core -> supervisor.features.symptoms.core: findings
+    host_troubles=host_problems incidents
 supervisor.monitoring.doctor -> supervisor.features.doctor: doctor_probes package_checks rules
 supervisor.monitoring.drift -> supervisor.features.drift: drift_repair rules
 supervisor.monitoring.fleet -> supervisor.features.fleet_summary: groups overview
 supervisor.monitoring.fleet -> supervisor.features.pipeline.core: pipeline
 supervisor.monitoring.fleet -> supervisor.model: service_level
 supervisor.monitoring.fleet -> supervisor.model.groups: config_form
-supervisor.monitoring.incidents -> supervisor.features.incidents: failed_joins finding_watch
-    host_watch ring_signs=ring_symptoms ring_symptoms service_watch unapplied_changes
-    update_symptoms waits
 supervisor.monitoring.incidents -> supervisor.features.projects: archive_checks network_checks
     port_watch project_checks project_views protection_checks
-supervisor.monitoring.incidents.core -> supervisor.features.incidents.core: findings host_problems
-    incidents service_problems
+supervisor.monitoring.incidents -> supervisor.features.symptoms: failed_joins
+    finding_watch=symptom_watch host_watch ring_signs=ring_symptoms ring_symptoms service_watch
+    unapplied_changes update_symptoms waits
 supervisor.monitoring.incidents.core -> supervisor.features.projects.core: network_problems verdict
+supervisor.monitoring.incidents.core -> supervisor.features.symptoms.core: findings host_problems
+    incidents service_problems
 supervisor.monitoring.metrics -> supervisor.features.metrics: counters sampler store
 supervisor.monitoring.metrics.core -> supervisor.features.metrics.core: graph
     recent_answers=recent_responses recent_responses rows samples series spans
@@ -362,8 +368,9 @@ supervisor.rollout -> supervisor.cluster.rollout: alarm_reader channel_poller dr
     kept_request=queued_request member member_store observed preparation proposer
     request_keeper=request_queue
 supervisor.rollout -> supervisor.cluster.rollout.core: alarms channel channel_requests closing
-    decide document places=positions progress proposal retry=proposal roster_observer simulation
-    status steps target transitions
+    decide document places=positions progress proposal retry=proposal roster_observer status steps
+    target transitions
+supervisor.rollout -> supervisor.features.simulate.core: simulation
 supervisor.rollout -> supervisor.model.groups: packed_document=packed_rollout
 supervisor.secrets -> supervisor.model.secrets: operator_path reader sealed source_rules sources
 supervisor.service -> steadlib.schedules: schedule
@@ -390,6 +397,7 @@ supervisor.service -> supervisor.service.lifecycle_hooks: hooks init_hook own_ho
     release_hook running_init_hooks
 supervisor.service -> supervisor.service.run: hook_runner probe process
 supervisor.service -> supervisor.service.zero_downtime: overlap
+supervisor.service.balancers.core -> supervisor.features.target_watch.core: unhealthy_targets
 supervisor.service.balancers.core -> supervisor.service.balancers.core: left_targets=stale_targets
 supervisor.service.depot -> supervisor.service.depot: depot_answers=response_cache
 supervisor.service.firewall -> supervisor.features.firewall: driver observation table

@@ -17,7 +17,7 @@ from steadlib.linux.netlink import (
     parse_attributes,
     query_kernel,
 )
-from supervisor.model.groups.network import INTERFACE
+from supervisor.model.private_network import INTERFACE
 from supervisor.ring.addresses import InterfaceAddress, Network
 
 # Destinations for looking up the default route. They are reserved for documentation, so no host has

@@ -29,7 +29,6 @@ from supervisor.holder.client.connection import Exited
 from supervisor.holder.protocol import CauseCode
 from supervisor.model.aws_role import ROLE_VARIABLE
 from supervisor.model.groups.census import Census
-from supervisor.model.groups.network import NETWORK_SERVICE
 from supervisor.model.lifecycle import order
 from supervisor.model.lifecycle.events import (
     BACKOFF_STATES,
@@ -45,6 +44,7 @@ from supervisor.model.lifecycle.last_good import NO_GOOD_STATES
 from supervisor.model.lifecycle.release_choice import ReleaseChoice
 from supervisor.model.lifecycle.state import StateMachine
 from supervisor.model.lifecycle.traffic import Traffic
+from supervisor.model.private_network import NETWORK_SERVICE
 from supervisor.model.spec.spec import UNLOADED_REASON, ServiceSpec
 from supervisor.model.storage.record_store import RecordStore
 from supervisor.model.template_rendering.release import (

@@ -13,8 +13,8 @@ from supervisor.gossip.records.records import Records
 from supervisor.model.groups.census import Census
 from supervisor.model.groups.config import make_config_key
 from supervisor.model.groups.exposure import Exposure, Rejection
-from supervisor.model.groups.network import NETWORK_GROUP, NO_NETWORK, PrivateNetwork
 from supervisor.model.messages.service_status import IsolationNotice
+from supervisor.model.private_network import NETWORK_GROUP, NO_NETWORK, PrivateNetwork
 from supervisor.model.spec.spec import ServiceGroup, ServiceSpec
 
 NETWORK_CONFIG_KEY: Final = make_config_key(ServiceGroup.parse(NETWORK_GROUP))

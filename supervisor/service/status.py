@@ -15,7 +15,6 @@ from hart.runtime.resource_limits import DEFAULTS, format_amount
 from steadlib.compat import legacy_text
 from supervisor.base import clock
 from supervisor.base.text import quote_log_lines
-from supervisor.model.groups.network import NETWORK_SERVICE
 from supervisor.model.lifecycle import release_choice
 from supervisor.model.lifecycle.events import BACKOFF_STATES, ServiceHealth, ServiceState
 from supervisor.model.lifecycle.overlap import STATE_DESCRIPTIONS
@@ -27,6 +26,7 @@ from supervisor.model.messages.service_status import (
     RunRow,
     ServiceRow,
 )
+from supervisor.model.private_network import NETWORK_SERVICE
 from supervisor.ring import lock_notices
 from supervisor.ring.conflict_notices import list_conflict_notices
 from supervisor.service.isolation.notices import list_isolation_notices

@@ -19,7 +19,7 @@ from pathlib import Path
 import pytest
 
 from hart.toml import dumps
-from supervisor.model.groups.network import NETWORK_GROUP, NETWORK_SERVICE
+from supervisor.model.private_network import NETWORK_GROUP, NETWORK_SERVICE
 from tests.support.fleet.tunnel_ring import (
     BACK,
     FRONT,

@@ -35,7 +35,7 @@ from supervisor.features.private_network.rules import STATUS_FILE
 from supervisor.features.restore.core import history
 from supervisor.features.restore.recorder import HistoryRecorder
 from supervisor.holder import sock_diag
-from supervisor.model.groups.network import NETWORK_GROUP, NETWORK_SERVICE
+from supervisor.model.private_network import NETWORK_GROUP, NETWORK_SERVICE
 from supervisor.model.spec.spec import ServiceGroup
 from supervisor.ring.admission.secret_permits import SecretPermits
 from tests.support.sim.fleet.commands import run

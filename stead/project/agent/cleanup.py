@@ -26,7 +26,7 @@ from supervisor.features.projects.services import (
     get_archiver_name,
     list_possible_services,
 )
-from supervisor.model.groups.network import NETWORK_SERVICE
+from supervisor.model.private_network import NETWORK_SERVICE
 
 # Everything else in a service's directory can contain its secrets.
 KEPT_DIRECTORIES: Final = ("data", "logs")

@@ -40,8 +40,8 @@ from supervisor.cli.systemd.host_setup import (
 from supervisor.cli.systemd.systemd_unit import find_unit_root
 from supervisor.features.firewall.table import Table
 from supervisor.features.private_network import routes
-from supervisor.model.groups.network import NETWORK_SERVICE
 from supervisor.model.messages.supervisor import GetSupervisorStatus
+from supervisor.model.private_network import NETWORK_SERVICE
 
 # The restore unit comes first, because it would start services.
 METADATA_UNIT: Final = "stead-metadata.service"

@@ -29,10 +29,10 @@ from steadlib.errors import FormatError, NotFoundError
 from steadlib.fields import Fields
 from steadlib.schedules import schedule
 from steadlib.spelling import did_you_mean
-from supervisor.model.groups.network import NETWORK_SERVICE
 from supervisor.model.groups.web_table import parse_domain
 from supervisor.model.lock.operator_list import NEVER_LOCKED, OperatorList
 from supervisor.model.lock.operators_file import parse_operators
+from supervisor.model.private_network import NETWORK_SERVICE
 from supervisor.model.spec.spec import SETTINGS, JobMode
 from supervisor.model.spec.update_policy import PERIOD, TrafficCheck
 from supervisor.ring.addresses import is_usable

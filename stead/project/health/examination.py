@@ -40,7 +40,7 @@ from supervisor.features.projects.services import (
     is_service_healthy,
     select_project_services,
 )
-from supervisor.model.groups.network import NETWORK_SERVICE
+from supervisor.model.private_network import NETWORK_SERVICE
 from supervisor.model.verdict import Level, is_serving, judge_main_process, label_state
 
 # This machine examines these itself, because it knows stead.toml and older hosts report nothing.

@@ -22,9 +22,9 @@ from steadlib.cli.console import say
 from steadlib.errors import NotFoundError, SteadError, UnavailableError
 from supervisor.features.projects.record import Record
 from supervisor.features.projects.services import WEB_SERVER, select_project_services
-from supervisor.model.groups.network import NETWORK_SERVICE
 from supervisor.model.messages.ring import DepartRing
 from supervisor.model.messages.service import UnloadService
+from supervisor.model.private_network import NETWORK_SERVICE
 
 
 def list_after_restore(hosts: Hosts) -> tuple[str, ...]:

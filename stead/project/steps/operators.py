@@ -17,11 +17,11 @@ from steadlib.cli.console import say, warn
 from steadlib.errors import ConflictError, DeniedError, NotFoundError, SteadError, UnavailableError
 from supervisor.base.control.messages import OperatorRole
 from supervisor.features.projects.record import Deployment
-from supervisor.model.groups.network import NETWORK_GROUP
 from supervisor.model.lock.operator_list import OperatorList, matches_any
 from supervisor.model.lock.operators_file import resolve_open_groups
 from supervisor.model.lock.ssh_keys import compute_fingerprint
 from supervisor.model.messages.lock import GetLock, LockStatus, PinOperators
+from supervisor.model.private_network import NETWORK_GROUP
 from supervisor.ring.lock.client import KEY_VARIABLE, has_key
 from supervisor.ring.lock.replacement import replace_operators
 

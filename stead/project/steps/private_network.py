@@ -41,8 +41,8 @@ from supervisor.features.private_network.rules import (
     describe_link,
 )
 from supervisor.features.projects.services import list_project_groups
-from supervisor.model.groups.network import NETWORK_GROUP, NETWORK_SERVICE
 from supervisor.model.messages.service import UnloadService
+from supervisor.model.private_network import NETWORK_GROUP, NETWORK_SERVICE
 
 # WireGuard repeats a lost handshake after five seconds.
 HANDSHAKE_TIMEOUT_S: Final = 6.0

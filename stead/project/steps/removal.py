@@ -52,11 +52,11 @@ from supervisor.features.projects.services import (
     list_project_groups,
     select_project_services,
 )
-from supervisor.model.groups.network import NETWORK_SERVICE
 from supervisor.model.messages.access import ExpelMember
 from supervisor.model.messages.config import ChangeSecretReaders
 from supervisor.model.messages.ring import DepartRing, ListMembers
 from supervisor.model.messages.service import UnloadService
+from supervisor.model.private_network import NETWORK_SERVICE
 
 # The ring needs a few seconds to notice that a host is lost.
 FAILURE_DETECTION_TIMEOUT_S: Final = 30.0

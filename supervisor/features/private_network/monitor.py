@@ -21,7 +21,7 @@ from supervisor.features.private_network.rules import (
 )
 from supervisor.features.private_network.tunnel import get_tunnel
 from supervisor.gossip.messages import MemberHealth
-from supervisor.model.groups.network import NETWORK_GROUP, NETWORK_SERVICE, PrivateNetwork
+from supervisor.model.private_network import NETWORK_GROUP, NETWORK_SERVICE, PrivateNetwork
 from supervisor.model.storage.spec_store import get_file_stamp
 
 if TYPE_CHECKING:

@@ -16,7 +16,7 @@ from steadlib.linux.netlink import (
     parse_attributes,
     query_kernel,
 )
-from supervisor.model.groups.network import INTERFACE
+from supervisor.model.private_network import INTERFACE
 from supervisor.ring.netlink import GET_ROUTE, NEW_ROUTE, ROUTE, RTA_DST
 
 _LINK = struct.Struct("=BxHiII")  # Family, type, index, flags and changed flags.

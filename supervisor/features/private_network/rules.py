@@ -18,7 +18,7 @@ from typing import Final
 import msgspec
 from msgspec import Struct
 
-from supervisor.model.groups.network import (
+from supervisor.model.private_network import (
     DEFAULT_PORT,
     INTERFACE,
     NETWORK_GROUP,

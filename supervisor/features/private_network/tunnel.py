@@ -12,13 +12,13 @@ from supervisor.features.private_network.rules import LinkFault, read_private_ne
 from supervisor.gossip.messages import Record
 from supervisor.model.groups import config
 from supervisor.model.groups.census_cache import RecordReader
-from supervisor.model.groups.network import (
+from supervisor.model.messages.service_status import IsolationNotice
+from supervisor.model.private_network import (
     NETWORK_GROUP,
     NETWORK_SERVICE,
     NO_NETWORK,
     PrivateNetwork,
 )
-from supervisor.model.messages.service_status import IsolationNotice
 from supervisor.model.spec.spec import ServiceGroup
 from supervisor.service.host import HostResources
 from supervisor.service.host_interfaces import HostPort

@@ -18,7 +18,7 @@ from supervisor.features.projects.backup_state import BACKUP_GRACE_S, BackupStat
 from supervisor.features.projects.copies import FILES, DataLoss, has_copy
 from supervisor.features.projects.record import Record
 from supervisor.features.projects.services import WEB_SERVER, get_archiver_name
-from supervisor.model.groups.network import NETWORK_SERVICE
+from supervisor.model.private_network import NETWORK_SERVICE
 from supervisor.model.verdict import Level
 
 

@@ -35,8 +35,8 @@ from supervisor.features.symptoms.waits import describe_service_wait, redact_rea
 from supervisor.gossip.messages import MemberHealth
 from supervisor.model.groups.census import ServiceFailure
 from supervisor.model.groups.jobs import all_jobs, read_host_jobs
-from supervisor.model.groups.network import NETWORK_SERVICE
 from supervisor.model.lifecycle.events import ServiceState
+from supervisor.model.private_network import NETWORK_SERVICE
 from supervisor.model.spec.spec import ServiceGroup
 from supervisor.model.verdict import is_serving
 from supervisor.service.status import build_service_row, list_problems

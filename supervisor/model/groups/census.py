@@ -33,8 +33,8 @@ from msgspec import Struct
 from hart.ident import Ident
 from supervisor.gossip.messages import MemberHealth
 from supervisor.model.groups.exposure import Exposure
-from supervisor.model.groups.network import NO_NETWORK, PrivateNetwork
 from supervisor.model.groups.web_table import WebTable
+from supervisor.model.private_network import NO_NETWORK, PrivateNetwork
 from supervisor.model.spec.spec import Bind, ServiceGroup
 from supervisor.model.spec.update_policy import Policy
 

@@ -37,7 +37,7 @@ from supervisor.model.groups.census import (
     update_census,
     with_service_address,
 )
-from supervisor.model.groups.network import NO_NETWORK, PrivateNetwork
+from supervisor.model.private_network import NO_NETWORK, PrivateNetwork
 
 HealthLookup = Callable[[MemberId], MemberHealth | None]
 

@@ -26,8 +26,8 @@ from msgspec import Struct
 
 from hart import bundle
 from steadlib.errors import ConflictError, ServiceError
-from supervisor.model.groups.network import NETWORK_SERVICE, PrivateNetwork
 from supervisor.model.lifecycle.events import ServiceState
+from supervisor.model.private_network import NETWORK_SERVICE, PrivateNetwork
 
 if TYPE_CHECKING:
     from supervisor.model.spec.spec import ServiceSpec

@@ -20,9 +20,9 @@ from stead.project.steps import backing_services, operators, private_network
 from stead.project.steps.cutover import Cutover
 from steadlib.errors import DeniedError, InputError, ServiceError, UnavailableError
 from supervisor.features.private_network.rules import Link
-from supervisor.model.groups.network import NETWORK_GROUP, NETWORK_SERVICE
 from supervisor.model.lock.ssh_keys import compute_fingerprint
 from supervisor.model.messages.lock import LockStatus, OperatorRow
+from supervisor.model.private_network import NETWORK_GROUP, NETWORK_SERVICE
 from supervisor.ring.lock.client import KEY_VARIABLE
 from tests.support.projects.fake_ring import FakeHost, FakeRing
 from tests.support.ring.operator_keys import write_key

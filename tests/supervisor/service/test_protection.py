@@ -8,7 +8,7 @@ from hart.root import Root
 from supervisor.api.feature_hooks import FeatureHooks
 from supervisor.model.groups.census import build_census
 from supervisor.model.groups.exposure import Exposure
-from supervisor.model.groups.network import NETWORK_GROUP
+from supervisor.model.private_network import NETWORK_GROUP
 from supervisor.service.protection import OPEN_PORTS, BaseFirewall, report_missing_feature
 from tests.support.ring.records import PEER, member
 from tests.support.supervisor.real_supervisor import install_package

@@ -20,7 +20,7 @@ from hart.keys.cache import KeyCache, generate_ring_key
 from hart.root import Root
 from hart.toml import dumps
 from supervisor.features.private_network.rules import STATUS_FILE
-from supervisor.model.groups.network import NETWORK_GROUP, NETWORK_SERVICE
+from supervisor.model.private_network import NETWORK_GROUP, NETWORK_SERVICE
 from tests.support.fleet.namespaces import Network, ip, network
 from tests.support.network_isolation import capture, entered, loopback_only
 from tests.support.release_builds import build_included

@@ -22,10 +22,10 @@ from steadlib.errors import ServiceError
 from supervisor.features.private_network.rules import Link, TunnelStatus, read_private_network
 from supervisor.features.projects.record import Member, Record
 from supervisor.gossip.keys.identity import MemberKey
-from supervisor.model.groups.network import NETWORK_GROUP, NETWORK_SERVICE, PrivateNetwork
 from supervisor.model.messages import config, service
 from supervisor.model.messages.lock import GetLock, LockStatus
 from supervisor.model.messages.service_status import GetStatus, ServiceRow
+from supervisor.model.private_network import NETWORK_GROUP, NETWORK_SERVICE, PrivateNetwork
 from supervisor.model.secrets import sealed
 
 PASSWORD = "password"

@@ -15,7 +15,7 @@ from msgspec.structs import replace
 from supervisor.gossip.messages import MemberHealth
 from supervisor.model.groups.census import Census, GroupMember
 from supervisor.model.groups.exposure import Exposure
-from supervisor.model.groups.network import PrivateNetwork
+from supervisor.model.private_network import PrivateNetwork
 
 
 class Peer(Struct, frozen=True, kw_only=True):

@@ -11,7 +11,7 @@ from ipaddress import ip_address
 from typing import Final
 
 from supervisor.model.groups.exposure import Rejection
-from supervisor.model.groups.network import INTERFACE
+from supervisor.model.private_network import INTERFACE
 
 # Public sources are not recorded, because port scans from the internet never cease.
 PRIVATE_SOURCES: Final = {

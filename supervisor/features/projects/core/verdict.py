@@ -25,7 +25,7 @@ from supervisor.features.symptoms.core.service_problems import (
     RELEASE_TOPIC,
     RESPONSES_TOPIC,
 )
-from supervisor.model.groups.network import NETWORK_SERVICE
+from supervisor.model.private_network import NETWORK_SERVICE
 from supervisor.model.verdict import Level
 
 RETURNED_TOPIC: Final = "returned host"

@@ -19,9 +19,9 @@ from supervisor.features.private_network.rules import (
 )
 from supervisor.features.private_network.tunnel import GROUP, NetworkCache
 from supervisor.model.groups.census import build_census
-from supervisor.model.groups.network import NETWORK_SERVICE
 from supervisor.model.lifecycle.events import ServiceState
 from supervisor.model.lifecycle.order import describe_unmet_dependency, stop_order, uses_tunnel
+from supervisor.model.private_network import NETWORK_SERVICE
 from tests.support.ring.census_cache import CensusHarness, make_service_fact
 from tests.support.ring.records import ME, PEER, THIRD, config, member
 from tests.support.supervisor.start_order import make_dependency_state, make_spec

@@ -33,7 +33,7 @@ from supervisor.model.groups.census import (
     with_service_address,
 )
 from supervisor.model.groups.exposure import TCP, UDP, Exposure, Port
-from supervisor.model.groups.network import NO_NETWORK
+from supervisor.model.private_network import NO_NETWORK
 from supervisor.model.spec.publication import Publication
 from supervisor.model.spec.spec import ServiceGroup
 
