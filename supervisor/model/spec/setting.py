@@ -191,6 +191,7 @@ def repeated(
 
 
 def table_of(
+    noun: str,
     metavar: str,
     parse_table: Callable[..., Mapping[str, T]],
     names: Sequence[str] | re.Pattern[str],
@@ -206,10 +207,10 @@ def table_of(
         entries = dict(current)
         for text in assignments:
             name, equals, value = text.partition("=")
-            subject, hint = f"option value {text!r}", "stead svc load --help"
+            subject, hint = f"{noun} {text!r}", "stead svc load --help"
             if not isinstance(names, re.Pattern) and name not in names:
                 hint = f"use one of {', '.join(names)}"
-                raise FormatError(subject, f"{name!r} is not a known name", next=hint)
+                raise FormatError(subject, f"{name!r} is not a known {noun}", next=hint)
             if not equals or (isinstance(names, re.Pattern) and not names.fullmatch(name)):
                 raise FormatError(subject, f"is not {metavar}", next=hint)
             try:

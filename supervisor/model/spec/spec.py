@@ -189,10 +189,11 @@ CONDITION: Final = one_of(Condition)
 BINDS: Final = list_of("NAME:SERVICE.GROUP", Bind.parse)
 BALANCERS: Final = list_of("KIND:NAME[,KEY=VALUE]", LoadBalancer.parse)
 SOURCES: Final = list_of("[PORT=]SOURCE", Publication.parse, unique=True)
-TIMEOUTS: Final = table_of("HOOK=SECONDS", parse_timeouts, TIMED_HOOKS, float)
-AMOUNTS: Final = table_of("NAME=AMOUNT", parse_limits, LIMITS, str, format_exact_amount)
-COUNTS: Final = table_of("PROCESS=N", parse_instances, PROCESS_NAME, int)
+TIMEOUTS: Final = table_of("hook timeout", "HOOK=SECONDS", parse_timeouts, TIMED_HOOKS, float)
+AMOUNTS: Final = table_of("limit", "NAME=AMOUNT", parse_limits, LIMITS, str, format_exact_amount)
+COUNTS: Final = table_of("instances", "PROCESS=N", parse_instances, PROCESS_NAME, int)
 HOSTS: Final = table_of(
+    "run-on",
     "PROCESS=HOST,HOST",
     parse_placement,
     PROCESS_NAME,
