@@ -50,8 +50,6 @@ from supervisor.cluster.census_sync import CensusSync
 from supervisor.cluster.rollout.driver import RolloutDriver
 from supervisor.cluster.rollout.observed import ObservedRollouts
 from supervisor.cluster.rollout.proposer import Proposer
-from supervisor.features.events.recorder import Recorder
-from supervisor.features.habitat import state_import
 from supervisor.gossip.keys.keyring import ring_id
 from supervisor.gossip.records.disk_store import RingStore, SavedState
 from supervisor.gossip.records.records import Records
@@ -144,9 +142,9 @@ async def adopt_and_start_services(host: Host) -> None:
         host.local_timeline.record(clock.wall(), EntryKind.MEMBERSHIP, text, code=EntryCode.PROBLEM)
     host.leases.resume()
     processes = await host.holder.list()
-    # Look for a previous Habitat run. Habitat cannot have been running if the holder has processes.
     if not processes:
-        host.sync.set_document_importer(state_import.begin_import(host))
+        for feature in load_features():
+            feature.on_cold_start(host)
     await takeover.take_over(host, processes)
     host.tasks.create_task(forward_holder_events(host), name="holder")
     manager.reconcile_all(host)
@@ -473,8 +471,9 @@ async def shut_down_on_request(
     """Wait for a stop request, then shut down the services, the holder and the supervisor."""
     reason = await host.stop_requests.get()
     host.journal.write("supervisor", "supervisor", f"stopping all services: {reason}")
-    with manager.isolate_errors(host, Recorder.name, "shutdown"):
-        host.parts[Recorder].announce(f"is stopping all services: {reason}")
+    with manager.isolate_errors(host, "announcement", "shutdown"):
+        for feature in load_features():
+            feature.announce_exit(host, f"is stopping all services: {reason}")
     all_stopped = await manager.stop_all(host, reason, within_s=host.lifecycle.stop_timeout_s)
     if all_stopped:
         outcome = "all services are down"

@@ -3,7 +3,11 @@
 The core never imports a feature by name. It loads these modules of each listed feature:
 
 - `handlers.py` or `handlers/` registers the feature's request handlers.
+- `routes.py` has `ROUTES`, which the HTTP gateway serves.
+- `options.py` has `check_settings`, which validates the options of `stead sup run`.
 - `hooks.py` has a class `Hooks`, which attaches everything else (see api/feature_hooks.py).
+
+`make fix` adds the commands in `cli.py` or `cli/` to the command index.
 """
 
 from importlib import import_module

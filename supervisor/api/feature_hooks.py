@@ -2,9 +2,12 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable
+from collections.abc import Iterable, Mapping
+from contextlib import AbstractContextManager, nullcontext
 from functools import cache
+from typing import TYPE_CHECKING, Literal
 
+from hart.ident import Ident
 from supervisor.api.host import Host
 from supervisor.base.part import HostPart
 from supervisor.cluster.census_sync import CensusSync
@@ -14,6 +17,11 @@ from supervisor.service.protection import (
     BaseFirewall,
     BaseTunnel,
 )
+
+if TYPE_CHECKING:
+    from aiohttp import web
+
+SecretAction = Literal["reuse readers", "apply", "remove"]
 
 
 class FeatureHooks:
@@ -30,6 +38,32 @@ class FeatureHooks:
     def create_parts(self, host: Host) -> Iterable[HostPart]:
         """Return the feature's background components."""
         return ()
+
+    def on_cold_start(self, host: Host) -> None:
+        """Act before the services start on a host on which none is running yet."""
+
+    def announce_exit(self, host: Host, text: str) -> None:
+        """Tell the other hosts of a shutdown or an upgrade that is about to begin."""
+
+    async def before_upgrade(self, host: Host) -> None:
+        """Save what the next supervisor needs. An upgrade does not close the parts."""
+
+    def record_command(
+        self, host: Host, fields: Mapping[str, object]
+    ) -> AbstractContextManager[None]:
+        """Return the context in which a command runs, unless it only reads."""
+        return nullcontext()
+
+    def check_secret_action(self, host: Host, group: str, name: str, action: SecretAction) -> None:
+        """Raise an error if the action would harm a secret that the feature manages."""
+
+    def list_retained_releases(self, host: Host) -> Iterable[Ident] | None:
+        """Return the releases that must stay installed, or None until they are known."""
+        return ()
+
+    async def serve_page(self, host: Host, request: web.BaseRequest) -> web.StreamResponse | None:
+        """Serve a request with the feature's own access control, or return None to decline it."""
+        return None
 
 
 @cache

@@ -20,6 +20,7 @@ from typing import TYPE_CHECKING, Final
 
 from steadlib.errors import SteadError, UnavailableError
 from steadlib.linux import procfs
+from supervisor.api.feature_hooks import load_features
 from supervisor.base import clock
 from supervisor.compat.other_version import (
     FIRST_VERSION,
@@ -27,7 +28,6 @@ from supervisor.compat.other_version import (
     compute_version_digests,
     digest_inputs,
 )
-from supervisor.features.events.recorder import Recorder
 from supervisor.holder.client.connection import HolderClient, HolderInfo
 
 if TYPE_CHECKING:
@@ -44,13 +44,15 @@ async def hand_over(host: Host) -> None:
     successor = await _wait_for_next_holder(host)
     if successor is None:
         return
-    host.parts[Recorder].announce("its supervisor is being upgraded; services keep running")
+    for feature in load_features():
+        feature.announce_exit(host, "its supervisor is being upgraded; services keep running")
     host.ring.announce_pause()
     host.leases.renew_all()
     await asyncio.sleep(min(host.ring.propagation_s, ANNOUNCE_MAX_S))
     host.leases.pause()
     _update_service_records(host, successor)
-    await host.parts[Recorder].close()
+    for feature in load_features():
+        await feature.before_upgrade(host)
 
 
 def _update_service_records(host: Host, successor: HolderInfo) -> None:

@@ -19,10 +19,10 @@ from stead.project.steps import authority, operators, removal, settings, tls_key
 from stead.project.steps.authority import PROXY_GROUP
 from steadlib.errors import ConflictError, DeniedError
 from supervisor.features.certificates import replacement
+from supervisor.features.certificates.certificate_watch import check_certificates
 from supervisor.features.certificates.keeper import CertificateKeeper
 from supervisor.features.certificates.pem import new_key
 from supervisor.features.projects.record import Member, Record
-from supervisor.features.symptoms.symptom_watch import check_certificates
 from supervisor.model.groups import facts
 from supervisor.model.messages.host_file import GetGroupVersions
 from tests.support.certificates.self_signed import certificate_for

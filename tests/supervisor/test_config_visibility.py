@@ -32,7 +32,7 @@ from hart.root import Root
 from steadlib.errors import SteadError
 from steadlib.messages import to_plain
 from supervisor.api.commands.table import REQUIRED_ROLES
-from supervisor.api.gateway.paths import ROUTES
+from supervisor.api.gateway.paths import list_routes
 from supervisor.base.control import client
 from supervisor.base.control.messages import OperatorRole
 from supervisor.model.messages.logs import LogQuery
@@ -344,7 +344,7 @@ def to_text(value: Any) -> str:
 def read_api(ring: Ring, role: OperatorRole | None) -> Readings:
     """Yield the response of every HTTP API route, with a token for `role` or without a token."""
     token = {"Authorization": f"Bearer {ring.tokens[role]}"} if role is not None else {}
-    for host, route in product(ring.hosts, ROUTES):
+    for host, route in product(ring.hosts, list_routes()):
         for name in SERVICES if "NAME" in route.path else ("",):
             parameters = {"NAME": name, "GROUP": "default", "ORG": "acme"}
             path = "/".join(

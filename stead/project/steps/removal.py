@@ -45,6 +45,7 @@ from steadlib.errors import (
 )
 from steadlib.listing import summarize_names
 from steadlib.polling import poll_until
+from supervisor.features.expulsion.messages import ExpelMember
 from supervisor.features.notifications import message
 from supervisor.features.projects.record import Member, Record
 from supervisor.features.projects.services import (
@@ -52,7 +53,6 @@ from supervisor.features.projects.services import (
     list_project_groups,
     select_project_services,
 )
-from supervisor.model.messages.access import ExpelMember
 from supervisor.model.messages.config import ChangeSecretReaders
 from supervisor.model.messages.ring import DepartRing, ListMembers
 from supervisor.model.messages.service import UnloadService

@@ -1,4 +1,4 @@
-"""Handle `stead sup status`, `sup term`, `host reboot` and remote `stead doctor` requests.
+"""Handle `stead sup status`, `sup term` and `host reboot`.
 
 The *holder* is the parent process of the supervisor and all services. Its *containment* is the way
 in which it tracks a service's processes, such as cgroups or sessions.
@@ -11,18 +11,13 @@ import os
 from typing import Final
 
 from steadlib.about import build
-from steadlib.background import run_in_thread
 from steadlib.errors import ConflictError, ErrorCode, UnavailableError
 from supervisor.api.commands.handlers import handler
 from supervisor.api.host import Host
 from supervisor.base import clock
 from supervisor.base.control.client import ProgressCallback
-from supervisor.base.finding import HostFinding
-from supervisor.features.doctor.doctor_probes import collect_facts
-from supervisor.features.doctor.rules import run_checks
 from supervisor.model.lifecycle.events import ServiceState
 from supervisor.model.messages.supervisor import (
-    ExamineHost,
     GetSupervisorStatus,
     ReserveTurns,
     SupervisorStatus,
@@ -34,14 +29,6 @@ from supervisor.service.turn import POLL_S
 
 # The other hosts take a moment to acknowledge any turn, which is not worth a message.
 QUIET_WAIT_S: Final = 5.0
-
-
-@handler()
-async def doctor(host: Host, request: ExamineHost, _: ProgressCallback) -> list[HostFinding]:
-    facts = await run_in_thread(
-        lambda: collect_facts(host.root, host.environ), name="examining this host", nice=0
-    )
-    return list(run_checks(facts))
 
 
 @handler()

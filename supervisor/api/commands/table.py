@@ -14,7 +14,7 @@ from __future__ import annotations
 
 import pkgutil
 from collections.abc import AsyncGenerator, Mapping
-from contextlib import nullcontext
+from contextlib import ExitStack
 from importlib import import_module
 from typing import Any, Final
 
@@ -22,12 +22,12 @@ from steadlib.errors import ErrorCode, NotFoundError, one_of
 from steadlib.messages import from_plain, to_plain
 from supervisor.api.commands import name_suggestions
 from supervisor.api.commands.handlers import HANDLERS, Handler, find_handler
+from supervisor.api.feature_hooks import load_features
 from supervisor.api.host import Host
 from supervisor.api.permits import granting_permits
 from supervisor.base.control.client import ProgressCallback
 from supervisor.base.control.messages import OperatorRole
 from supervisor.feature_list import import_from_features
-from supervisor.features.events import handlers
 from supervisor.model.lock.grants import LOCAL_TARGET
 from supervisor.model.lock.scopes import get_scope
 from supervisor.ring.lock.sessions import acting_as, build_signature_error
@@ -84,7 +84,9 @@ async def run_command(
     name = str(fields.get("command"))
     is_read_only = REQUIRED_ROLES.get(name) is OperatorRole.VIEW
     try:
-        with nullcontext() if is_read_only else handlers.record_command(host, fields):
+        with ExitStack() as recorders:
+            for feature in () if is_read_only else load_features():
+                recorders.enter_context(feature.record_command(host, fields))
             async with granting_permits(host, say):
                 return await run_handler(handler, host, fields, say)
     except NotFoundError as error:

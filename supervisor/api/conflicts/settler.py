@@ -15,13 +15,13 @@ from msgspec import Struct
 from msgspec.structs import replace
 
 from steadlib.errors import InputError, SteadError
+from supervisor.api.commands.rings.ring_key import replace_keys
 from supervisor.api.conflicts import resolution
 from supervisor.api.host import Host
 from supervisor.base import clock
 from supervisor.base.condition import ChangeWatch
 from supervisor.base.part import HostPart
 from supervisor.cluster.rollout.queued_request import start_delay_s
-from supervisor.features.expulsion.handlers import replace_keys
 from supervisor.gossip.concurrency import tables
 from supervisor.gossip.concurrency.conflicts import Conflict, list_open_conflicts
 from supervisor.gossip.keys.identity import member_id

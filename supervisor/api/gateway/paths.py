@@ -5,13 +5,14 @@ is a placeholder that matches any text. A route's name is used as a metrics labe
 contain client input.
 
 Access control is in access.py and operator commands are in control.py. The response bodies are
-built in views.py, habitat.py, ring/status.py and metrics.py.
+built in views.py and ring/status.py. A feature adds routes in its own routes.py.
 """
 
 from __future__ import annotations
 
 from collections.abc import Callable
 from dataclasses import dataclass
+from functools import cache
 from typing import TYPE_CHECKING, Any, Final
 
 from aiohttp import web
@@ -20,9 +21,9 @@ from msgspec import Struct
 from steadlib.messages import to_plain
 from supervisor.api.gateway import views
 from supervisor.api.gateway.counts import GatewayCounts
-from supervisor.api.gateway.responses import build_json_response, respond
+from supervisor.api.gateway.responses import build_json_response
 from supervisor.base import clock
-from supervisor.features.habitat import gateway
+from supervisor.feature_list import import_from_features
 from supervisor.model.template_rendering.disclosure import Disclosure
 from supervisor.ring import status
 
@@ -84,42 +85,13 @@ class Route(Struct, frozen=True):
         return placeholder_values
 
 
-def serve_metrics(request: ApiRequest) -> web.Response:
-    # Load the Prometheus library only on first use.
-    from supervisor.features.metrics.prometheus import CONTENT_TYPE, scrape
-
-    return respond(200, scrape(request.host, request.counts), {"Content-Type": CONTENT_TYPE})
-
-
-def serve_habitat_service(
-    request: ApiRequest, name: str, group: str, org: str = ""
-) -> web.Response:
-    return request.json_response(
-        gateway.describe_service(
-            request.host,
-            gateway.find_service(request.host, name, group, org),
-            request.to_wall_time,
-            request.disclosure,
-        )
-    )
-
-
-def serve_habitat_config(request: ApiRequest, name: str, group: str, org: str = "") -> web.Response:
-    return request.json_response(
-        gateway.describe_config(
-            gateway.find_service(request.host, name, group, org), request.disclosure
-        )
-    )
-
-
-def serve_habitat_health(request: ApiRequest, name: str, group: str, org: str = "") -> web.Response:
-    return request.health_response(
-        gateway.describe_health(gateway.find_service(request.host, name, group, org))
-    )
-
-
 ROUTES: Final = (
-    Route("/", "index", "", lambda request: request.json_response(INDEX)),
+    Route(
+        "/",
+        "index",
+        "",
+        lambda request: request.json_response({"stead": "supervisor", "paths": describe_paths()}),
+    ),
     Route(
         "/v1/ring",
         "ring",
@@ -156,45 +128,15 @@ ROUTES: Final = (
         "200 ok or warning, 503 critical or not ready, 500 unknown, 404 not loaded",
         lambda request, name: request.health_response(views.describe_health(request.host, name)),
     ),
-    Route("/metrics", "metrics", "metrics in Prometheus text format", serve_metrics),
-    Route(
-        "/services",
-        "habitat services",
-        "all services on this host, in Habitat's format",
-        lambda request: request.json_response(
-            gateway.describe_services(request.host, request.to_wall_time, request.disclosure)
-        ),
-    ),
-    Route("/services/NAME/GROUP", "habitat service", "a single service", serve_habitat_service),
-    Route(
-        "/services/NAME/GROUP/config",
-        "habitat config",
-        "a service's configuration",
-        serve_habitat_config,
-    ),
-    Route(
-        "/services/NAME/GROUP/health",
-        "habitat health",
-        "200 ok or warning, 503 critical, 500 unknown",
-        serve_habitat_health,
-    ),
-    Route("/services/NAME/GROUP/ORG", "habitat service", "", serve_habitat_service),
-    Route("/services/NAME/GROUP/ORG/config", "habitat config", "", serve_habitat_config),
-    Route("/services/NAME/GROUP/ORG/health", "habitat health", "", serve_habitat_health),
-    Route(
-        "/census",
-        "habitat census",
-        "service groups, in Habitat's format",
-        lambda request: request.json_response(gateway.describe_census(request.host)),
-    ),
-    Route(
-        "/butterfly",
-        "habitat butterfly",
-        "ring members, in Habitat's format",
-        lambda request: request.json_response(gateway.describe_gossip(request.host)),
-    ),
 )
-INDEX: Final[dict[str, object]] = {
-    "stead": "supervisor",
-    "paths": {route.path: route.description for route in ROUTES if route.description},
-}
+
+
+@cache
+def list_routes() -> tuple[Route, ...]:
+    """Return the core's routes, followed by those of the features."""
+    modules = import_from_features("routes")
+    return (*ROUTES, *(route for module in modules for route in module.ROUTES))
+
+
+def describe_paths() -> dict[str, str]:
+    return {route.path: route.description for route in list_routes() if route.description}

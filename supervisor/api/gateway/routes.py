@@ -8,37 +8,20 @@
 from __future__ import annotations
 
 from collections.abc import Callable
-from typing import TYPE_CHECKING, Final
+from typing import TYPE_CHECKING
 
 from aiohttp import web
 
 from steadlib.errors import NotFoundError, SteadError
+from supervisor.api.feature_hooks import load_features
 from supervisor.api.gateway.access import AccessControl
 from supervisor.api.gateway.control import handle_control_request, is_administrator
 from supervisor.api.gateway.counts import GatewayCounts
-from supervisor.api.gateway.paths import ROUTES, ApiRequest
+from supervisor.api.gateway.paths import ApiRequest, list_routes
 from supervisor.api.gateway.responses import build_problem_response
 
 if TYPE_CHECKING:
     from supervisor.api.host import Host
-
-# The first path segments that belong to the web interface.
-PAGE_SEGMENTS: Final = frozenset(
-    {
-        "groups",
-        "projects",
-        "pipelines",
-        "restore",
-        "hosts",
-        "incidents",
-        "events",
-        "sign-in",
-        "sign-out",
-        "actions",
-        "live",
-        "static",
-    }
-)
 
 
 class Router:
@@ -59,14 +42,10 @@ class Router:
                 route = "control"
                 self._counts.requests[route, response.status] += 1
                 return response
-            if is_page(request):
-                # Imported lazily because most supervisors never serve a page.
-                from supervisor.features.web_ui import pages
-
-                response = await pages.handle_request(self.host, request)
-                route = "page"
-                self._counts.requests[route, response.status] += 1
-                return response
+            for feature in load_features():
+                if (page := await feature.serve_page(self.host, request)) is not None:
+                    self._counts.requests["page", page.status] += 1
+                    return page
             self._access.check(request.method, request.headers)
             route, handler, path_args = find_route(request.path)
             response = handler(
@@ -96,7 +75,7 @@ class Router:
 
 def find_route(path: str) -> tuple[str, Callable[..., web.Response], list[str]]:
     """Return the metrics label, handler and placeholder values for a path."""
-    for route in ROUTES:
+    for route in list_routes():
         if (path_args := route.match(path.rstrip("/") or "/")) is not None:
             return route.name, route.handler, path_args
     return "unknown", raise_not_found, []
@@ -104,14 +83,3 @@ def find_route(path: str) -> tuple[str, Callable[..., web.Response], list[str]]:
 
 def raise_not_found(_: ApiRequest) -> web.Response:
     raise NotFoundError("this path", "does not exist", next="see / for the available paths")
-
-
-def is_page(request: web.BaseRequest) -> bool:
-    """Return whether a request is for a web page.
-
-    The path `/` also belongs to the API, so there the request headers decide.
-    """
-    first_segment = request.path.split("/")[1]
-    if first_segment:
-        return first_segment in PAGE_SEGMENTS
-    return "text/html" in request.headers.get("Accept", "") or "HX-Request" in request.headers

@@ -30,7 +30,6 @@ from supervisor.api.gateway.access import (
 from supervisor.api.gateway.counts import GatewayCounts
 from supervisor.api.gateway.port import listen
 from supervisor.base.part import HostPart
-from supervisor.features.notifications.core.expiry import CERTIFICATE
 from supervisor.gossip.messages import Address
 from supervisor.model.settings import format_listen_address
 
@@ -40,6 +39,8 @@ if TYPE_CHECKING:
     from supervisor.api.gateway.connection import Connections
     from supervisor.api.host import Host
 
+# The name of the gossip record that contains a gateway certificate's expiry time.
+CERTIFICATE: Final = "certificate"
 # The retry interval when the port is in use or the certificate is missing.
 GATEWAY_RETRY_S: Final = 10.0
 

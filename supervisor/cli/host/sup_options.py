@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Mapping, Sequence
+from collections.abc import Mapping
 from typing import TYPE_CHECKING, Any, Final
 
 import click
@@ -11,7 +11,7 @@ from hart.keys.cache import KeyCache
 from steadlib.cli.declare import Seconds
 from steadlib.errors import UsageError
 from supervisor.cli.sections import COMMON_SECTION, get_parameter_names, option_spec, with_options
-from supervisor.features.notifications.message import SECRET_VARIABLE, validate_webhook_url
+from supervisor.feature_list import import_from_features
 from supervisor.gossip.presets import PRESETS
 from supervisor.model.memory_reserve import parse_reserve, read_total_memory
 from supervisor.model.settings import (
@@ -385,7 +385,7 @@ def build_run_settings(
         "keep_latest_packages",
     )
     plain_settings.setdefault("update_period_s", PRESETS[ring.preset].update_period_s)
-    return Settings(
+    settings = Settings(
         root=root,
         ring=ring,
         http=build_http_settings(environ, **options),
@@ -393,29 +393,13 @@ def build_run_settings(
         **plain_settings,
         package_cleanup=not options["no_package_cleanup"],
         reserved_memory=parse_reserve(options["reserve_memory"], read_total_memory()),
-        notify=validate_notify_targets(options["notify"] or (), environ),
+        notify=tuple(options["notify"] or ()),
         allowed_secrets=tuple(options["allowed_secrets"] or ()),
         dns_programs=tuple(options["dns_programs"] or ()),
     )
-
-
-def validate_notify_targets(targets: Sequence[str], environ: Mapping[str, str]) -> tuple[str, ...]:
-    """Validate and return the notification targets.
-
-    Raise UsageError if a webhook is configured without a secret for signing its messages.
-    """
-    webhooks = [target for target in targets if target.startswith(("http:", "https:"))]
-    if webhooks and not environ.get(SECRET_VARIABLE):
-        advice = (
-            f"export {SECRET_VARIABLE}=whsec_$(head -c 24 /dev/urandom | base64), and configure "
-            "the same secret in the webhook receiver"
-        )
-        raise UsageError(
-            SECRET_VARIABLE, "is not set, but is required to sign webhook messages", next=advice
-        )
-    for webhook in webhooks:
-        validate_webhook_url(webhook, "--notify")
-    return tuple(targets)
+    for module in import_from_features("options"):
+        module.check_settings(settings, environ)
+    return settings
 
 
 def build_ring_settings(root: Root, environ: Mapping[str, str], **options: Any) -> RingSettings:

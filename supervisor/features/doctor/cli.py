@@ -26,8 +26,8 @@ from steadlib.errors import EXIT_DIFFERS
 from supervisor.base.finding import FindingLevel, HostFinding
 from supervisor.cli.options import choose_root, send
 from supervisor.features.doctor.doctor_probes import collect_facts
+from supervisor.features.doctor.messages import ExamineHost
 from supervisor.features.doctor.rules import run_checks
-from supervisor.model.messages.supervisor import ExamineHost
 
 # The line width when the output is not a terminal. It effectively disables wrapping.
 UNLIMITED_WIDTH = 1 << 20

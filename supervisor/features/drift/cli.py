@@ -20,8 +20,8 @@ from steadlib.cli.options import json_option, root_option
 from steadlib.errors import EXIT_DIFFERS
 from steadlib.limits import CHECK_FILE_MAX
 from supervisor.cli.options import send
+from supervisor.features.drift.messages import CheckRow, RunChecks, Verify
 from supervisor.features.drift.rules import RepairOutcome
-from supervisor.model.messages.supervisor import CheckRow, RunChecks, Verify
 
 
 @declare.command(

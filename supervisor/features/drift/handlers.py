@@ -15,13 +15,7 @@ from supervisor.base.control.client import ProgressCallback
 from supervisor.base.control.names import parse_service_name
 from supervisor.features.doctor.package_checks import check_service
 from supervisor.features.drift.drift_repair import DriftRepair
-from supervisor.model.messages.supervisor import (
-    CheckReport,
-    CheckRow,
-    DriftReport,
-    RunChecks,
-    Verify,
-)
+from supervisor.features.drift.messages import CheckReport, CheckRow, DriftReport, RunChecks, Verify
 from supervisor.service.instance import Service
 
 FINDINGS_MAX: Final = 1000  # The maximum number of findings in one response.

@@ -24,7 +24,7 @@ from msgspec import Struct
 from hart.file_list import CHANGED_SUFFIX, EXTRA_FILE_MESSAGE, NO_LIST_MESSAGE, Problem
 from steadlib.errors import EXIT_DIFFERS
 from steadlib.listing import summarize_names
-from supervisor.model.messages.supervisor import DriftRow
+from supervisor.features.drift.messages import DriftRow
 
 # After this many consecutive repairs, the service is assumed to write the file itself.
 MAX_CONSECUTIVE_REPAIRS: Final = 3

@@ -1,0 +1,1 @@
+"""The ring's history of starts, crashes, changes and commands (`stead events`)."""

@@ -16,7 +16,7 @@ from supervisor.base import clock
 from supervisor.base.control.names import normalize_group_name
 from supervisor.base.duration import parse_period
 from supervisor.cli.options import send
-from supervisor.features.incidents.messages import ListEvents
+from supervisor.features.events.messages import ListEvents
 from supervisor.model.timeline.core.entry import EntryKind
 
 COLUMNS = ("at", "kind", "group", "hosts", "what", "by")

@@ -1,4 +1,4 @@
-"""The events and incidents pages, and the recent events on group and host pages."""
+"""The events page, and the recent events on group and host pages."""
 
 from __future__ import annotations
 
@@ -11,8 +11,7 @@ from steadlib.errors import SteadError
 from steadlib.limits import EVENTS_SHOWN
 from supervisor.base import clock
 from supervisor.base.duration import parse_period
-from supervisor.features.incidents.messages import EventRow, ListEvents, ListIncidents
-from supervisor.features.symptoms.core.incidents import IncidentKind
+from supervisor.features.events.messages import EventRow, ListEvents
 from supervisor.features.web_base.context import PAGE_SIZE, PageContext
 from supervisor.model.timeline.core.entry import EntryKind
 
@@ -20,12 +19,6 @@ RECENT_EVENTS: Final = 8  # The number of events shown on a group or host page.
 # The number of ring events searched for those pages, which reload every second while the ring is
 # changing.
 EVENTS_SEARCHED: Final = 1500
-SILENCE_DURATIONS: Final = {
-    "1 hour": 3600,
-    "8 hours": 8 * 3600,
-    "1 day": 86_400,
-    "1 week": 7 * 86_400,
-}
 
 
 async def show(context: PageContext) -> tuple[str, dict[str, object]]:
@@ -65,16 +58,3 @@ async def fetch_recent_events(
         rows = await context.send(request)
         return rows[::-1]
     return []
-
-
-async def show_incidents(context: PageContext) -> tuple[str, dict[str, object]]:
-    """List incidents, with groups that are down first and silenced incidents last."""
-    reply = await context.send(ListIncidents())
-    rows = sorted(
-        reply.incidents, key=lambda row: (bool(row.silence), row.event != IncidentKind.GROUP_DOWN)
-    )
-    return "incidents.html", {
-        "incidents": rows[:PAGE_SIZE],
-        "silences": reply.silences,
-        "lengths": SILENCE_DURATIONS,
-    }

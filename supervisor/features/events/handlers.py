@@ -29,9 +29,9 @@ from supervisor.base.control.messages import Request
 from supervisor.base.control.names import parse_service_name
 from supervisor.base.text import coerce_timestamp
 from supervisor.features.events.core.cli_commands import SERVICE_COMMANDS, format_cli_command
+from supervisor.features.events.messages import EventRow, ListEvents
 from supervisor.features.events.recorder import Recorder
 from supervisor.features.events.ring_names import list_ring_names
-from supervisor.features.incidents.messages import EventRow, ListEvents
 from supervisor.model.timeline.core.entry import (
     EntryCode,
     EntryFilter,

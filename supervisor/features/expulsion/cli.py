@@ -19,7 +19,7 @@ from supervisor.cli.backing_services.passwords import store_secret
 from supervisor.cli.options import send
 from supervisor.cli.rings.ring_key import wait_option
 from supervisor.features.certificates.messages import RenewCertificates
-from supervisor.model.messages.access import ExpelMember, ExposedSecret
+from supervisor.features.expulsion.messages import ExpelMember, ExposedSecret
 
 NAMES_SHOWN = 20
 

@@ -8,15 +8,11 @@ from __future__ import annotations
 
 import re
 import shlex
-from collections.abc import Collection, Iterator
-from secrets import token_bytes
+from collections.abc import Iterator
 from typing import Final
 
-from msgspec.structs import replace
-
-from hart.keys.cache import generate_ring_key
 from hart.runtime.backing_services import BACKING_SERVICES
-from steadlib.errors import ConflictError, LimitError, NotFoundError
+from steadlib.errors import ConflictError, NotFoundError
 from steadlib.listing import summarize_names
 from supervisor.api import permits
 from supervisor.api.backing_services.sharing import get_backing_group
@@ -24,25 +20,23 @@ from supervisor.api.commands.configuration.config import format_author
 from supervisor.api.commands.handlers import handler
 from supervisor.api.commands.rings import ring_key, ring_token, sup_token
 from supervisor.api.commands.rings.revocation import wait_for_members
+from supervisor.api.commands.rings.ring_key import replace_keys
 from supervisor.api.host import Host
-from supervisor.base import clock
 from supervisor.base.control import progress
 from supervisor.base.control.client import ProgressCallback
 from supervisor.base.control.progress import reporting_published
 from supervisor.compat.older_members import is_older_member
 from supervisor.features.certificates.core import documents
+from supervisor.features.expulsion.messages import ExpelMember, ExposedSecret, MemberExpelled
 from supervisor.gossip.engine.core.record_exchange import has_left
-from supervisor.gossip.keys import expulsion, key_rotation
+from supervisor.gossip.keys import key_rotation
 from supervisor.gossip.keys.identity import member_id
-from supervisor.gossip.keys.key_rotation import IssuedKey
 from supervisor.gossip.messages import MemberId
 from supervisor.gossip.record_types import departed_key
-from supervisor.model.messages.access import ExpelMember, ExposedSecret, MemberExpelled
 from supervisor.model.secrets import removed_readers, sealed
 from supervisor.model.spec.spec import ServiceGroup
 from supervisor.ring.lock.core.trust import PERMIT_SECRET
 from supervisor.ring.lookup import find_member
-from supervisor.ring.write_retry import retry_on_stale_write
 
 MEMBER_ID_PATTERN: Final = re.compile(r"[0-9a-f]{32}")
 
@@ -154,40 +148,6 @@ def require_expellable(host: Host, member: MemberId, name: str) -> None:
             "because of an older version of Stead",
             next="upgrade them with stead sup upgrade, or remove them with stead ring depart",
         )
-
-
-@retry_on_stale_write
-async def replace_keys(
-    host: Host, *, expelled: Collection[MemberId], revokes_access: bool = False
-) -> IssuedKey:
-    """Replace all keys with a new one, which every known member but the expelled ones can fetch."""
-    ring = host.ring
-    keys = ring_key.get_current_keys(host)
-    live = set(ring_key.list_live_members(host))
-    # A member that was expelled earlier is a member again if it was given the key by hand.
-    readmitted = {
-        member
-        for member, uses in ring_key.get_key_usage(host).items()
-        if member in live and uses.primary == keys.primary and not keys.is_exposed
-    }
-    excluded = {*keys.expelled} - readmitted | {*expelled}
-    ring.absent_members.update(ring.members, host.records)
-    absent = ring.absent_members.select_eligible(keys).keys() - live - excluded
-    remaining = [*sorted(live - excluded), *sorted(absent)]
-    if len(live) > expulsion.ROSTER_MAX:
-        raise LimitError(
-            "the ring",
-            f"has more than {expulsion.ROSTER_MAX} members, which is the limit for an expulsion",
-            next='follow "Replace the key by hand" in SECURITY.md',
-        )
-    cache = ring_key.get_key_cache(host)
-    revision = key_rotation.next_revision(keys, cache.free_revision(ring.name, clock.wall()))
-    key = IssuedKey(revision, generate_ring_key(ring.name, revision).raw)
-    keys = expulsion.expel(keys, key, expelled, remaining[: expulsion.ROSTER_MAX])
-    if revokes_access:
-        keys = replace(keys, access_epoch=token_bytes(expulsion.EPOCH_SIZE))
-    await ring_key.store_keys(host, keys)
-    return key
 
 
 async def remove_from_readers(host: Host, member: MemberId) -> None:

@@ -1,1 +1,1 @@
-"""Migrate the state that Habitat's supervisor left on a host to Stead."""
+"""Serve Habitat's HTTP API, and import the state that its supervisor left on a host."""

@@ -1,1 +1,1 @@
-"""Monitor this host and the ring for symptoms of incidents."""
+"""List and silence the failures that the hosts report (`stead incident`)."""

@@ -26,12 +26,10 @@ from supervisor.features.events.ring_names import list_ring_names
 from supervisor.features.incidents.messages import (
     AddSilence,
     GetIncidentRules,
-    GetProjectProblems,
     IncidentList,
     IncidentRow,
     ListIncidents,
     NotificationRules,
-    Problem,
     RemoveSilence,
     SetIncidentRules,
     SilenceRow,
@@ -52,29 +50,14 @@ from supervisor.features.notifications.core.incident_rules import (
     warn_about_unused_exclusions,
 )
 from supervisor.features.notifications.message import validate_webhook_url
-from supervisor.features.projects.backup_state import BackupState
-from supervisor.features.projects.checks import RANKS, CheckKind
 from supervisor.features.projects.core import verdict
-from supervisor.features.projects.messages import (
-    ArchiverView,
-    CheckProject,
-    GetArchiverView,
-    ProjectReport,
-)
-from supervisor.features.projects.project_checks import load_projects
 from supervisor.features.projects.project_views import (
-    build_archiver_view,
-    build_view,
     view_projects,
 )
-from supervisor.features.projects.record import Record
 from supervisor.features.symptoms.core.incidents import Symptom
 from supervisor.features.symptoms.ring_symptoms import (
-    collect_all_symptoms,
-    get_rollout_statuses,
-    read_published_symptoms,
+    list_symptoms,
 )
-from supervisor.features.symptoms.symptom_watch import SymptomWatch
 from supervisor.model.verdict import Level
 from supervisor.ring.write_retry import retry_on_stale_write
 
@@ -111,50 +94,6 @@ async def update_rules(host: Host, transform: Callable[[IncidentRules], Incident
 @handler()
 async def show_incidents(host: Host, request: ListIncidents, _: ProgressCallback) -> IncidentList:
     return await list_incidents(host)
-
-
-@handler()
-async def list_project_problems(
-    host: Host, request: GetProjectProblems, _: ProgressCallback
-) -> list[Problem]:
-    report = await build_project_report(host, request.service)
-    return [
-        Problem(rank=check.rank, key=check.saw, text=check.saw)
-        for check in report.checks
-        if check.result is Level.FAILED and check.rank <= RANKS[CheckKind.JOB]
-    ]
-
-
-@handler()
-async def check_project(host: Host, request: CheckProject, _: ProgressCallback) -> ProjectReport:
-    return await build_project_report(host, request.service)
-
-
-async def build_project_report(host: Host, service: str) -> ProjectReport:
-    # What the other hosts have published may predate a fix, so the client asks each of them.
-    symptoms = await host.parts[SymptomWatch].check()
-    published_keys = {symptom.key for symptom in read_published_symptoms(host)}
-    symptoms += [symptom for symptom in list_symptoms(host) if symptom.key not in published_keys]
-    project = (await view_projects(host)).get(service)
-    project = project or build_view(host, service, Record(), BackupState())
-    checks = verdict.list_checks(symptoms, project, clock.wall())
-    return ProjectReport(checks=checks, backup=project.backup, losses=list(project.losses))
-
-
-@handler()
-async def show_archiver_view(
-    host: Host, request: GetArchiverView, _: ProgressCallback
-) -> ArchiverView:
-    records = {service: record for service, record, _ in await load_projects(host)}
-    return build_archiver_view(host, request.service, records.get(request.service, Record()))
-
-
-def list_symptoms(host: Host) -> list[Symptom]:
-    rollout_states = {
-        name: situation.state for name, situation in get_rollout_statuses(host.rollouts).items()
-    }
-    symptoms, _ = collect_all_symptoms(host, host.rollouts, rollout_states)
-    return symptoms
 
 
 async def list_incidents(host: Host) -> IncidentList:

@@ -1,16 +1,8 @@
-"""Messages about incidents, events, metrics and the releases that run in a ring.
+"""The requests and replies of the `stead incident` commands."""
 
-A ring is a cluster of supervisors. An incident is an ongoing problem, such as an unhealthy service,
-and a silence suppresses the notifications for matching incidents.
-"""
-
-from typing import Annotated
-
-from msgspec import UNSET, Meta, Struct, UnsetType, field
+from msgspec import Struct, field
 
 from supervisor.base.control.messages import Duration, OperatorRole, Request
-
-Count = Annotated[int, Meta(ge=0, le=10_000_000)]
 
 
 class IncidentRow(Struct, kw_only=True, omit_defaults=True):
@@ -56,26 +48,6 @@ class ListIncidents(Request[IncidentList], tag="incident list"):
     required_role = OperatorRole.VIEW
 
 
-class Problem(Struct, kw_only=True):
-    """A reason why a project is not healthy.
-
-    A problem with a lower `rank` may be the cause of those with a higher one. All hosts use the
-    same `key` for the same problem.
-    """
-
-    rank: int
-    key: str
-    text: str
-
-
-class GetProjectProblems(Request[list[Problem]], tag="project problems"):
-    """List the outages of a project. Only clients and hosts without `CheckProject` use this."""
-
-    required_role = OperatorRole.VIEW
-    service: str
-    members: list[str]  # The member IDs of the project's hosts.
-
-
 class AddSilence(Request[SilenceRow], tag="incident silence"):
     required_role = OperatorRole.OPERATE
     matchers: list[str] = []
@@ -111,77 +83,3 @@ class SetIncidentRules(Request[NotificationRules], tag="incident rules"):
     repeat_interval_s: Duration | None = None
     inhibit: bool | None = None
     pages: str | None = None
-
-
-class EventRow(Struct, kw_only=True):
-    """An event on several hosts, which occurred first at `at` and last at `until`."""
-
-    at: str
-    kind: str
-    group: str
-    hosts: list[str]
-    description: str = field(name="what")  # A description of the event.
-    by: str
-    rollout: str | UnsetType = UNSET
-    until: str
-    is_problem: bool | UnsetType = UNSET
-
-
-class ListEvents(Request[list[EventRow]], tag="events"):
-    required_role = OperatorRole.VIEW
-    groups: list[str] = []
-    hosts: list[str] = []
-    kinds: list[str] = []
-    since: float | None = None
-    until: float | None = None
-    limit: Count = field(name="most", default=50)  # The maximum number of events to return.
-    # Search only this many of the newest entries.
-    search_limit: Count | None = field(name="among", default=None)
-
-
-class Metrics(Struct, kw_only=True):
-    """The time series of a service, a host or the ring."""
-
-    host: str
-    subject: str = field(name="of")  # The subject that the metrics describe.
-    span: str  # The name of the time range, such as "hour".
-    start: str = field(name="from")
-    step_s: int
-    # The series by metric name. `series.from_wire` skips the values that it cannot read.
-    series_by_name: dict[str, object] = field(name="figures")
-    capacity: dict[str, int | float]
-    # The error that occurred while sampling, if any.
-    sampling_error: str | None = field(name="trouble")
-
-
-class GetMetrics(Request[Metrics], tag="figures"):
-    """Return the metrics for a service, the ring or (by default) the host."""
-
-    required_role = OperatorRole.VIEW
-    name: str = ""
-    ring: bool = False
-    span: str = "hour"
-
-
-class Placement(Struct, kw_only=True):
-    """One service on one host."""
-
-    host: str
-    member: str
-    group: str
-    state: str
-    since: str | None
-    reachable: bool
-
-
-class RunningRelease(Placement):
-    release: str
-
-
-class RunningReleases(Struct):
-    rows: list[RunningRelease]
-
-
-class ListRunningReleases(Request[RunningReleases], tag="pipeline running"):
-    required_role = OperatorRole.VIEW
-    package: str

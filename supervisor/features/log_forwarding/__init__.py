@@ -1,0 +1,1 @@
+"""Forward logs to the systemd journal and to CloudWatch."""

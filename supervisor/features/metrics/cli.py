@@ -15,9 +15,9 @@ from steadlib.cli.options import json_option, root_option
 from steadlib.errors import UsageError
 from supervisor.base import clock
 from supervisor.cli.options import send
-from supervisor.features.incidents.messages import GetMetrics, Metrics
 from supervisor.features.metrics.core.series import from_wire, summarize_series
 from supervisor.features.metrics.core.spans import SPANS
+from supervisor.features.metrics.messages import GetMetrics, Metrics
 
 COLUMNS: Final = ("metric", "now", "highest", "at", "graph")
 GRAPH_WIDTH: Final = 30  # The maximum width of a graph, in characters.

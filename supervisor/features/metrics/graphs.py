@@ -17,7 +17,6 @@ from msgspec import Struct
 from steadlib.compat import legacy_text
 from steadlib.errors import DeniedError, ErrorCode, NotFoundError, SteadError
 from supervisor.base import clock
-from supervisor.features.incidents.messages import GetMetrics
 from supervisor.features.metrics.core.graph import (
     Graph,
     build_graphs,
@@ -31,6 +30,7 @@ from supervisor.features.metrics.core.series import (
     sum_series,
 )
 from supervisor.features.metrics.core.spans import HOUR, SPANS, Span
+from supervisor.features.metrics.messages import GetMetrics
 from supervisor.features.metrics.sampler import Sampler
 from supervisor.features.web_base.context import PageContext
 from supervisor.features.web_base.rendering import format_hostnames

@@ -10,11 +10,11 @@ from supervisor.api.host import Host
 from supervisor.base import clock
 from supervisor.base.control.client import ProgressCallback
 from supervisor.base.control.names import parse_service_name
-from supervisor.features.incidents.messages import GetMetrics, Metrics
 from supervisor.features.metrics.core.rows import HOST, RING
 from supervisor.features.metrics.core.series import build_series
 from supervisor.features.metrics.core.spans import SPANS
 from supervisor.features.metrics.counters import read_host_usage
+from supervisor.features.metrics.messages import GetMetrics, Metrics
 from supervisor.features.metrics.sampler import Sampler
 from supervisor.features.metrics.store import read_cells
 

@@ -26,6 +26,7 @@ from steadlib.errors import InputError, SteadError, with_next
 from steadlib.limits import NOTIFY_KEPT_S, NOTIFY_POLL_S
 from steadlib.recovery import Recovery, classify_error
 from steadlib.wire import decode_map
+from supervisor.api.gateway.server import CERTIFICATE
 from supervisor.base import clock
 from supervisor.base.part import HostPart
 from supervisor.base.text import coerce_timestamp
@@ -47,7 +48,6 @@ from supervisor.features.notifications.core.events import (
     add_page_link,
     detect_events,
 )
-from supervisor.features.notifications.core.expiry import CERTIFICATE
 from supervisor.features.notifications.core.incident_rules import IncidentRules
 from supervisor.features.notifications.core.projects import add_project_details
 from supervisor.features.notifications.targets import Send

@@ -17,8 +17,8 @@ from steadlib.cli.options import json_option, root_option
 from steadlib.errors import NotFoundError, SteadError, with_next
 from steadlib.limits import PIPELINE_RELEASES, PIPELINE_RELEASES_MAX
 from supervisor.cli.options import choose_root, send
-from supervisor.features.incidents.messages import ListRunningReleases, RunningRelease
 from supervisor.features.pipeline.core import pipeline
+from supervisor.features.pipeline.messages import ListRunningReleases, RunningRelease
 from supervisor.service.depot.depot_access import Depots
 
 

@@ -10,8 +10,8 @@ from supervisor.api.commands.handlers import handler
 from supervisor.api.host import Host
 from supervisor.base import clock
 from supervisor.base.control.client import ProgressCallback
-from supervisor.features.incidents.messages import ListRunningReleases, RunningReleases
 from supervisor.features.pipeline.core import pipeline
+from supervisor.features.pipeline.messages import ListRunningReleases, RunningReleases
 
 
 @handler()

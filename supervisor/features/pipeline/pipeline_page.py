@@ -12,8 +12,8 @@ from typing import TYPE_CHECKING, Any
 
 from hart.ident import Ident
 from steadlib.errors import FormatError, NotFoundError
-from supervisor.features.incidents.messages import ListRunningReleases
 from supervisor.features.pipeline.core import pipeline
+from supervisor.features.pipeline.messages import ListRunningReleases
 from supervisor.service.error_isolation import LoopErrorBoundary
 
 if TYPE_CHECKING:

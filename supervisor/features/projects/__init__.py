@@ -1,1 +1,1 @@
-"""The state that a host stores for projects deployed with `stead up`."""
+"""The state and the checks of the projects that `stead up` has deployed to a host."""

@@ -1,0 +1,1 @@
+"""Simulate a rollout without changing anything (`stead simulate`)."""

@@ -12,7 +12,7 @@ from steadlib.cli.options import json_option, root_option
 from steadlib.errors import EXIT_DIFFERS
 from steadlib.listing import summarize_names
 from supervisor.cli.options import send
-from supervisor.model.messages.ring import RestoreSnapshot, SaveSnapshot
+from supervisor.features.snapshots.messages import RestoreSnapshot, SaveSnapshot
 
 
 @declare.command("ring snapshot save", "Save the state of all groups to an encrypted file")

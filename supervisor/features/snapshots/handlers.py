@@ -26,15 +26,15 @@ from supervisor.features.snapshots.content import (
     select_records,
 )
 from supervisor.features.snapshots.keeper import FORCE_ADVICE, SnapshotKeeper
-from supervisor.features.snapshots.rules import Verdict, decide_merge, find_diverged, find_newer
-from supervisor.gossip.keys.keyring import NONCE
-from supervisor.gossip.records.records import NO_REVISION
-from supervisor.model.messages.ring import (
+from supervisor.features.snapshots.messages import (
     RestoreSnapshot,
     SaveSnapshot,
     SnapshotRestored,
     SnapshotSaved,
 )
+from supervisor.features.snapshots.rules import Verdict, decide_merge, find_diverged, find_newer
+from supervisor.gossip.keys.keyring import NONCE
+from supervisor.gossip.records.records import NO_REVISION
 from supervisor.model.secrets import sealed
 from supervisor.ring import permits
 

@@ -32,7 +32,6 @@ from steadlib.files import write_atomic
 from steadlib.listing import summarize_names
 from supervisor.base import clock
 from supervisor.base.condition import ChangeWatch
-from supervisor.base.part import HostPart
 from supervisor.features.snapshots import transfer
 from supervisor.features.snapshots.content import (
     LINEAGE_KEY,
@@ -53,6 +52,7 @@ from supervisor.features.snapshots.rules import (
     plan_restore,
 )
 from supervisor.features.symptoms.core.incidents import RING_GROUP, IncidentKind, Symptom
+from supervisor.features.symptoms.symptom_watch import SymptomSource
 from supervisor.gossip.keys.keyring import NONCE, read_key_id
 from supervisor.gossip.records.records import NO_REVISION
 from supervisor.model.groups.census import ServiceFailure
@@ -81,7 +81,7 @@ NOTHING_SAVED_ADVICE: Final = (
 ATTEMPTS: Final = 3  # Other hosts may write between this host's read and its write.
 
 
-class SnapshotKeeper(HostPart):
+class SnapshotKeeper(SymptomSource):
     """The component that saves and restores the snapshot automatically."""
 
     name = "snapshot of the ring"
@@ -170,7 +170,7 @@ class SnapshotKeeper(HostPart):
             )
         return self._restored
 
-    def list_problems(self) -> list[Symptom]:
+    async def list_symptoms(self) -> list[Symptom]:
         if self._last_error is None:
             return []
         failure = ServiceFailure(

@@ -1,0 +1,1 @@
+"""Detect the failures of hosts and services, which become incidents and notifications."""

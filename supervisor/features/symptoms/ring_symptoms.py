@@ -12,6 +12,7 @@ from typing import TYPE_CHECKING
 
 from msgspec.structs import replace
 
+from supervisor.api.host import Host
 from supervisor.base import clock
 from supervisor.cluster.rollout.core.status import RolloutSituation, assess_rollout
 from supervisor.cluster.rollout.observed import ObservedRollouts
@@ -148,3 +149,11 @@ def iter_lost_host_symptoms(
             waiting=waiting.get(member_id, ()),
             isolation_warning=isolation_warning,
         )
+
+
+def list_symptoms(host: Host) -> list[Symptom]:
+    rollout_states = {
+        name: situation.state for name, situation in get_rollout_statuses(host.rollouts).items()
+    }
+    symptoms, _ = collect_all_symptoms(host, host.rollouts, rollout_states)
+    return symptoms

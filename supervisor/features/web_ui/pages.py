@@ -1,19 +1,19 @@
 """Route browser requests and build the main pages of the web interface.
 
     /                                     Incidents, rollouts, recent changes and all hosts
-    /projects/SERVICE                     An application deployed with `stead up` (project.py)
+    /projects/SERVICE                     An application deployed with `stead up`
     /groups                               The services of all hosts
     /groups/GROUP                         State, rollout and configuration (group.py)
     /groups/GROUP/configuration           The configuration form (configuration.py)
-    /pipelines/ORIGIN/NAME                A package's releases, from build to hosts (pipeline.py)
-    /restore                              Restore preview and the last restore (restore.py)
+    /pipelines/ORIGIN/NAME                A package's releases, from build to hosts
+    /restore                              Restore preview and the last restore
     /hosts/MEMBER                         A host's services, fetched from its supervisor
     /hosts/MEMBER/services/NAME           A service's decisions, log, runs and checks
     /hosts/MEMBER/services/NAME/lines     Log search; append /download for a file (logs.py)
     /hosts/MEMBER/services/NAME/log       Server-sent log lines (live.py)
     /live                                 Server-sent change events (live.py)
-    /incidents                            Current incidents and silences (events.py)
-    /events                               Past events (events.py)
+    /incidents                            Current incidents and silences
+    /events                               Past events
     /sign-in, /sign-out, /actions         Form submissions
 
 Every page requires an operator session. If a host does not respond, its page says so and shows what
@@ -37,11 +37,12 @@ from steadlib.errors import DeniedError, LimitError, NotFoundError, SteadError
 from steadlib.http.loopback import is_loopback
 from steadlib.web.same_site import check_same_site
 from supervisor.api.gateway.control import require_private_connection
-from supervisor.api.gateway.paths import INDEX
+from supervisor.api.gateway.paths import describe_paths
 from supervisor.api.gateway.request_body import read_body
 from supervisor.api.gateway.responses import build_problem_response
 from supervisor.base import clock
 from supervisor.base.journal import history
+from supervisor.features.drift.messages import RunChecks
 from supervisor.features.events import events_page
 from supervisor.features.fleet_summary import overview
 from supervisor.features.fleet_summary.groups import (
@@ -51,6 +52,7 @@ from supervisor.features.fleet_summary.groups import (
     build_group_line,
 )
 from supervisor.features.fleet_summary.overview import HostFilter
+from supervisor.features.incidents import incidents_page
 from supervisor.features.incidents.incident_lines import IncidentLine, build_incident_lines
 from supervisor.features.metrics import graphs
 from supervisor.features.pipeline import pipeline_page
@@ -81,7 +83,6 @@ from supervisor.model.messages.deploy import ListRollouts
 from supervisor.model.messages.logs import GetJournal, GetLogs, LogQuery
 from supervisor.model.messages.remote import GetCallOutcome
 from supervisor.model.messages.service_status import GetStatus, ServiceRow
-from supervisor.model.messages.supervisor import RunChecks
 from supervisor.model.settings import format_listen_address
 from supervisor.model.spec.spec import ServiceGroup
 from supervisor.ring.lookup import find_member
@@ -188,7 +189,7 @@ def _find_page(path: list[str]) -> Callable[[PageContext], Awaitable[Page]] | No
         case ["events"]:
             return events_page.show
         case ["incidents"]:
-            return events_page.show_incidents
+            return incidents_page.show_incidents
         case ["groups", name]:
             return lambda context: group.show(context, name)
         case ["projects", service]:
@@ -559,6 +560,6 @@ async def _sign_in(host: Host, request: web.BaseRequest, form: Mapping[str, str]
 def _render_sign_in_page(*, target: str, error: str = "", status: int = 200) -> web.Response:
     return render_page(
         "sign_in.html",
-        {"next": target, "error": error, "operator": "", "paths": INDEX["paths"]},
+        {"next": target, "error": error, "operator": "", "paths": describe_paths()},
         status,
     )

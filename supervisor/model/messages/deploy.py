@@ -1,4 +1,4 @@
-"""Requests and replies for `stead rollout` and `stead simulate`.
+"""Requests and replies for `stead rollout`.
 
 A rollout updates the members of a service group in health-checked batches. In all of these
 messages, `by` is the user who acted, `operator_reason` (sent as "why") is that user's reason, and
@@ -168,29 +168,6 @@ class RolloutHistory(Struct):
     rows: list[PastRollout]
 
 
-class RehearsalSummary(Struct, kw_only=True):
-    """The results of simulating a rollout several times."""
-
-    group: str
-    to: str
-    from_: str = field(name="from")
-    policy: str
-    members: int
-    results: list[str] = field(name="ends")  # The results of the simulated rollouts.
-    has_stuck_run: bool = field(name="wedges")  # Whether any run got stuck without a result.
-    # The shortest and the longest duration.
-    duration_range_s: list[int | float] | None = field(name="length_s")
-    lowest_serving: int  # The lowest number of serving members in any run.
-    # The highest number of unavailable members in any run.
-    most_unavailable: int = field(name="most_away")
-    runs: int
-    seed: int  # The random seed of the worst run.
-    reason: str = field(name="because")  # The explanation of the worst run's result.
-    worst_run_log: list[str] = field(name="story")  # The log of the worst run.
-    # The reason why a real rollout would be delayed.
-    delay_reason: str | UnsetType = field(name="waits_for", default=UNSET)
-
-
 class FreezeStatus(Struct):
     group: str | None
     frozen: str | None
@@ -229,13 +206,6 @@ class StartRollout(RolloutProposal[RolloutStatus], tag="deploy start"):
     despite: bool = False  # Accept a release that is in quarantine.
     # Whether the target becomes the last good state at once, which rules out a rollback.
     settled: bool = False
-
-
-class RehearseRollout(RolloutProposal[RehearsalSummary], tag="deploy rehearse"):
-    required_role = OperatorRole.VIEW
-    inject: list[str] = []  # The faults to simulate.
-    runs: Annotated[int, Meta(ge=1)] = 20
-    seed: Revision | None = None
 
 
 class PauseRollout(RolloutCommand[RolloutStatus], tag="deploy pause"):

@@ -4,7 +4,6 @@ from msgspec import UNSET, Struct, UnsetType, field
 
 from steadlib.limits import COMMAND_WAIT_S
 from supervisor.base.control.messages import Duration, OperatorRole, Request
-from supervisor.base.finding import HostFinding
 
 
 class SupervisorStatus(Struct, kw_only=True):
@@ -51,51 +50,3 @@ class ReserveTurns(Request[None], tag="reserve turns"):
 
     required_role = OperatorRole.ADMINISTER
     wait_s: Duration
-
-
-class ExamineHost(Request[list[HostFinding]], tag="doctor"):
-    required_role = OperatorRole.VIEW
-
-
-class DriftRow(Struct, kw_only=True):
-    """The result of comparing one item on disk with its expected state."""
-
-    outcome: str
-    kind: str
-    subject: str
-    path: str
-    reason: str = field(name="because")
-
-
-class DriftReport(Struct, kw_only=True):
-    services: list[str]
-    findings: list[DriftRow]
-
-
-class Verify(Request[DriftReport], tag="verify"):
-    required_role = OperatorRole.OPERATE
-    name: str | None = None
-    report_only: bool = False
-
-
-class CheckRow(Struct, kw_only=True):
-    """The result of running one of a package's checks."""
-
-    service: str
-    check: str
-    outcome: str
-    expected: str
-    found: str
-    seconds: float
-
-
-class CheckReport(Struct, kw_only=True):
-    services: list[str]
-    checks: list[CheckRow]
-
-
-class RunChecks(Request[CheckReport], tag="verify checks"):
-    required_role = OperatorRole.VIEW
-    name: str | None = None
-    # The contents of check files to run in place of the packages' own.
-    texts: list[str] | None = None

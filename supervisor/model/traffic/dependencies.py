@@ -7,7 +7,7 @@ from __future__ import annotations
 
 from typing import Final
 
-from supervisor.features.projects.services import list_project_groups
+from hart.runtime.backing_services import BACKING_SERVICES
 from supervisor.model.groups.census import Census, GroupMember
 from supervisor.model.spec.spec import ServiceSpec
 from supervisor.model.traffic.history import LATEST_REQUESTS, ResponseHistory
@@ -28,7 +28,7 @@ class Dependencies:
     def update(
         self, census: Census, spec: ServiceSpec, history: ResponseHistory, now: float
     ) -> None:
-        _application, *databases = list_project_groups(spec.name)
+        databases = [f"{spec.name}-{kind}.default" for kind in BACKING_SERVICES]
         groups = {*databases, *(bind.group for bind in spec.binds)} - {str(spec.service_group)}
         self.serving, self.is_down = [], False
         for group in sorted(groups):

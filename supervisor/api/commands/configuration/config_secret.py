@@ -39,17 +39,12 @@ from supervisor.api.commands.configuration.config_change import ConfigEdit
 from supervisor.api.commands.configuration.config_store import list_local_services
 from supervisor.api.commands.deploy_view import resolve_config_group
 from supervisor.api.commands.handlers import handler
+from supervisor.api.feature_hooks import SecretAction, load_features
 from supervisor.api.host import Host
 from supervisor.api.waiter import wait_for_change, warn_about_unpermitted
 from supervisor.base import clock
 from supervisor.base.control.client import ProgressCallback
 from supervisor.base.control.progress import reporting_published, warning
-from supervisor.features.certificates import account
-from supervisor.features.certificates.core.documents import (
-    ACCOUNT_SECRET,
-    DNS_SECRET,
-    find_managing_command,
-)
 from supervisor.gossip.keys.identity import member_id
 from supervisor.gossip.record_types import classify_key
 from supervisor.model.groups import secret_reports
@@ -105,6 +100,11 @@ def parse_secret_name(
     return group, name
 
 
+def check_with_features(host: Host, group: str, name: str, action: SecretAction) -> None:
+    for feature in load_features():
+        feature.check_secret_action(host, group, name, action)
+
+
 def format_readers(host: Host, readers: Iterable[sealed.PublicKey]) -> list[str]:
     """Return the sorted display names of the hosts that own these public keys."""
     names: list[str] = []
@@ -142,9 +142,8 @@ async def get_recipients(
 ) -> SecretRecipients:
     """Return the hosts for which the client must encrypt a secret."""
     group, name = parse_secret_name(host, request)
-    if name == ACCOUNT_SECRET and not request.hosts:
-        # This raises DeniedError if the readers differ from those that an operator chose.
-        account.load_trusted_account(host, group)
+    if not request.hosts:
+        check_with_features(host, group, name, "reuse readers")
     readers = sealed.choose_readers(
         find_public_keys(host, request.hosts),
         sealed.get_stored_secret(host.records, group, name),
@@ -264,12 +263,7 @@ def choose_fallback(host: Host, group: str, name: str) -> sealed.SealedSecret | 
 async def apply(host: Host, request: ApplySecret, say: ProgressCallback) -> ConfigResult:
     """Store an encrypted value and add a reference to it to the group's configuration."""
     group, name = parse_secret_name(host, request)
-    if command := find_managing_command(host.records, group, name):
-        raise ConflictError(
-            f"secret {name} of {group}",
-            "is managed with the group's certificates; changing it would stop their renewal",
-            next=command,
-        )
+    check_with_features(host, group, name, "apply")
     author = format_author(host, request)
     reference = SecretReference(RING, f"{group}/{name}")
 
@@ -586,11 +580,7 @@ def require_removable(host: Host, group: str, name: str) -> None:
             "does not exist",
             next=f"stead config secret-readers {group}",
         )
-    if name in (ACCOUNT_SECRET, DNS_SECRET) and find_managing_command(host.records, group, name):
-        reason = "is required to renew the group's certificates"
-        raise ConflictError(
-            f"secret {name} of {group}", reason, next=f"stead certificate authority {group} none"
-        )
+    check_with_features(host, group, name, "remove")
 
 
 async def remove_secret(host: Host, group: str, name: str, by: str) -> None:

@@ -11,17 +11,20 @@ Responses contain only IDs, revisions and fingerprints, never key material.
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterable
+from collections.abc import Callable, Collection, Iterable
+from secrets import token_bytes
 from typing import Final
 
+from msgspec.structs import replace
+
 from hart.keys.cache import KeyCache, KeyKind, KeyName, RingKey, generate_ring_key
-from steadlib.errors import ConflictError, InputError
+from steadlib.errors import ConflictError, InputError, LimitError
 from supervisor.api.commands.handlers import handler
 from supervisor.api.commands.rings import ring_token
 from supervisor.api.host import Host
 from supervisor.base import clock
 from supervisor.base.control.client import ProgressCallback
-from supervisor.gossip.keys import key_rotation
+from supervisor.gossip.keys import expulsion, key_rotation
 from supervisor.gossip.keys.key_rotation import DOCUMENT_KEY, IssuedKey, RingKeys, Uses
 from supervisor.gossip.messages import MemberHealth, MemberId
 from supervisor.gossip.records.records import NO_REVISION
@@ -342,3 +345,37 @@ async def wait_for_adoption(
         members=total,
         waiting_for=pending,
     )
+
+
+@retry_on_stale_write
+async def replace_keys(
+    host: Host, *, expelled: Collection[MemberId], revokes_access: bool = False
+) -> IssuedKey:
+    """Replace all keys with a new one, which every known member but the expelled ones can fetch."""
+    ring = host.ring
+    keys = get_current_keys(host)
+    live = set(list_live_members(host))
+    # A member that was expelled earlier is a member again if it was given the key by hand.
+    readmitted = {
+        member
+        for member, uses in get_key_usage(host).items()
+        if member in live and uses.primary == keys.primary and not keys.is_exposed
+    }
+    excluded = {*keys.expelled} - readmitted | {*expelled}
+    ring.absent_members.update(ring.members, host.records)
+    absent = ring.absent_members.select_eligible(keys).keys() - live - excluded
+    remaining = [*sorted(live - excluded), *sorted(absent)]
+    if len(live) > expulsion.ROSTER_MAX:
+        raise LimitError(
+            "the ring",
+            f"has more than {expulsion.ROSTER_MAX} members, which is the limit for an expulsion",
+            next='follow "Replace the key by hand" in SECURITY.md',
+        )
+    cache = get_key_cache(host)
+    revision = key_rotation.next_revision(keys, cache.free_revision(ring.name, clock.wall()))
+    key = IssuedKey(revision, generate_ring_key(ring.name, revision).raw)
+    keys = expulsion.expel(keys, key, expelled, remaining[: expulsion.ROSTER_MAX])
+    if revokes_access:
+        keys = replace(keys, access_epoch=token_bytes(expulsion.EPOCH_SIZE))
+    await store_keys(host, keys)
+    return key

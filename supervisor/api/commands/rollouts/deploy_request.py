@@ -6,6 +6,8 @@ resolved in a channel, which is a named set of releases in the depot (the packag
 
 from __future__ import annotations
 
+from typing import Any
+
 from hart.ident import Ident
 from steadlib.errors import ConflictError, FormatError, NotFoundError, UnavailableError
 from supervisor.api.commands.configuration.config import format_author
@@ -17,8 +19,8 @@ from supervisor.base.control.client import ProgressCallback
 from supervisor.base.control.progress import warning
 from supervisor.model.groups.config import ConfigId
 from supervisor.model.messages.deploy import (
-    RehearseRollout,
     RolloutCommand,
+    RolloutProposal,
     RolloutStatus,
     StartRollout,
 )
@@ -95,7 +97,7 @@ def refuse_new_secret_references(
 
 
 async def resolve_release(
-    host: Host, group: ServiceGroup, request: StartRollout | RehearseRollout, say: ProgressCallback
+    host: Host, group: ServiceGroup, request: RolloutProposal[Any], say: ProgressCallback
 ) -> Ident | None:
     """Return the full ident of the requested release.
 

@@ -9,8 +9,6 @@ from __future__ import annotations
 from collections.abc import Iterator, Mapping
 from typing import Final
 
-# The name of the gossip record that contains a gateway certificate's expiry time.
-CERTIFICATE: Final = "certificate"
 DAY_S: Final = 86_400.0
 WARN_S: Final = (14 * DAY_S, 2 * DAY_S)
 

@@ -18,7 +18,7 @@ from hart.ident import Ident
 from hart.version import ident_key
 from steadlib.listing import summarize_names
 from supervisor.features.fleet_summary.overview import ServiceLine, get_status_level
-from supervisor.features.incidents.messages import Placement, RunningRelease
+from supervisor.features.pipeline.messages import Placement, RunningRelease
 from supervisor.model.groups.census import Census
 
 

@@ -40,8 +40,8 @@ from supervisor.cluster.rollout.core.status import assess_rollout
 from supervisor.cluster.rollout.core.steps import LocalState, MemberReport, RevisionId, RolloutStep
 from supervisor.cluster.rollout.core.target import RolloutTarget
 from supervisor.cluster.rollout.core.transitions import apply_decision, refresh_report
+from supervisor.features.simulate.messages import RehearsalSummary
 from supervisor.gossip.messages import MemberHealth, MemberId
-from supervisor.model.messages.deploy import RehearsalSummary
 
 # A rollout that is still open after one day of virtual time is reported as never ending.
 SIMULATION_MAX_S: Final = 86_400.0

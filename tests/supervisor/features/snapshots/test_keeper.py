@@ -259,16 +259,15 @@ def test_hosts_that_cannot_reach_each_other_stop_rewriting_secrets(store, tmp_pa
 
 
 def test_persistent_store_error_becomes_an_incident(store, tmp_path):
-    keepers = []
-
     def create_keeper(host):
-        keepers.append(PARTS[0](host))
-        return keepers[0]
+        keeper = PARTS[0](host)
+        host.parts.extend([keeper])
+        return keeper
 
     store.is_down = True
     with new_host(
         tmp_path / "new",
-        parts=[create_keeper, lambda host: SymptomWatch(host, [keepers[0].list_problems])],
+        parts=[create_keeper, SymptomWatch],
     ) as host:
         host.wait(400)
         assert "S3: is down" in run(host, "incident", "list")

@@ -18,6 +18,7 @@ import pytest
 from hart.root import Root
 from steadlib.limits import RING_FACT_MAX
 from supervisor.base import clock
+from supervisor.features.certificates import certificate_watch
 from supervisor.features.certificates.keeper import CertificateKeeper
 from supervisor.features.certificates.pem import new_key
 from supervisor.features.notifications.core.events import Event
@@ -31,7 +32,6 @@ from supervisor.features.projects.protection_checks import (
     check_protection,
 )
 from supervisor.features.projects.record import Record
-from supervisor.features.symptoms import symptom_watch
 from supervisor.features.symptoms.core import findings
 from supervisor.features.symptoms.core.incidents import IncidentKind, Symptom
 from supervisor.features.symptoms.symptom_watch import SymptomWatch
@@ -83,7 +83,7 @@ class MonitoredHost:
 
 @pytest.fixture
 def monitor(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[MonitoredHost]:
-    monkeypatch.setattr(symptom_watch, "TRANSIENT_DELAY_S", 200.0)
+    monkeypatch.setattr(certificate_watch, "TRANSIENT_DELAY_S", 200.0)
     monitor = MonitoredHost(Root(tmp_path))
     exports = {"EXPORTS": "port=port\n"}
     install_package(

@@ -10,8 +10,8 @@ from stead.project.steps.authority import PROXY_GROUP
 from steadlib.errors import DeniedError
 from steadlib.messages import from_plain
 from supervisor.base import clock
+from supervisor.features.certificates.certificate_watch import check_certificates
 from supervisor.features.certificates.core.order_messages import OrderEvent
-from supervisor.features.symptoms.symptom_watch import check_certificates
 from supervisor.model.secrets import sealed
 
 CA = "https://ca.test/directory"

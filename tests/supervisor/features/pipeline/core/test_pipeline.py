@@ -12,12 +12,12 @@ from msgspec import structs
 from depot.messages import PipelineChannel, PipelineRelease
 from hart.ident import Ident
 from supervisor.base.clock import format_timestamp
-from supervisor.features.incidents.messages import RunningRelease
 from supervisor.features.pipeline.core.pipeline import (
     format_release_row,
     list_running_releases,
     merge_releases,
 )
+from supervisor.features.pipeline.messages import RunningRelease
 from supervisor.gossip.messages import MemberHealth
 from supervisor.model.groups.census import build_census
 from tests.support.ring.records import ME, PEER, member

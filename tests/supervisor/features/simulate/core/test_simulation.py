@@ -16,7 +16,7 @@ from supervisor.features.simulate.core.simulation import (
     simulate_rollout,
     summarize_runs,
 )
-from supervisor.model.messages.deploy import RehearsalSummary
+from supervisor.features.simulate.messages import RehearsalSummary
 from supervisor.model.spec.spec import ServiceGroup
 from supervisor.model.spec.update_policy import AbsentPolicy, Amount, Policy
 

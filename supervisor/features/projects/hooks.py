@@ -1,0 +1,13 @@
+"""Check this host's projects in the background."""
+
+from collections.abc import Iterator
+
+from supervisor.api.feature_hooks import FeatureHooks
+from supervisor.api.host import Host
+from supervisor.base.part import HostPart
+from supervisor.features.projects.project_watch import ProjectWatch
+
+
+class Hooks(FeatureHooks):
+    def create_parts(self, host: Host) -> Iterator[HostPart]:
+        yield ProjectWatch(host)
