@@ -36,7 +36,6 @@ from steadlib.files import make_dirs
 from steadlib.linux.account import can_switch_user
 from supervisor.api.commands import table
 from supervisor.api.feature_hooks import load_features
-from supervisor.api.gateway.server import Gateway, create_gateway
 from supervisor.api.host import Host
 from supervisor.api.parts import create_parts
 from supervisor.api.successor import hand_over
@@ -50,6 +49,7 @@ from supervisor.cluster.census_sync import CensusSync
 from supervisor.cluster.rollout.driver import RolloutDriver
 from supervisor.cluster.rollout.observed import ObservedRollouts
 from supervisor.cluster.rollout.proposer import Proposer
+from supervisor.features.gateway.server import Gateway, create_gateway
 from supervisor.gossip.keys.keyring import ring_id
 from supervisor.gossip.records.disk_store import RingStore, SavedState
 from supervisor.gossip.records.records import Records

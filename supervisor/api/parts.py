@@ -14,19 +14,19 @@ from supervisor.api.conflicts.settler import ConflictSettler
 from supervisor.api.feature_hooks import load_features
 from supervisor.api.lock.keeper import LockKeeper
 from supervisor.api.lock.state_marker import mark_locked_state
-from supervisor.api.package_cleanup import PackageCleaner
 from supervisor.base.part import FunctionPart, HostPart
 from supervisor.cluster.lease.electors import Electors
 from supervisor.cluster.rollout.alarm_reader import AlarmReader
 from supervisor.cluster.rollout.channel_poller import ChannelPoller
+from supervisor.features.package_cleanup.cleaner import PackageCleaner
 from supervisor.ring.admission.secret_permits import SecretPermits
 from supervisor.ring.key_fetch.fetcher import KeyFetcher
 from supervisor.service import channel_updates
 from supervisor.service.logs.compress import compress_periodically
 
 if TYPE_CHECKING:
-    from supervisor.api.gateway.server import Gateway
     from supervisor.api.host import Host
+    from supervisor.features.gateway.server import Gateway
 
 
 def create_parts(host: Host, gateway: Gateway | None) -> Iterator[HostPart]:

@@ -32,9 +32,9 @@ from hart.root import Root
 from steadlib.errors import SteadError
 from steadlib.messages import to_plain
 from supervisor.api.commands.table import REQUIRED_ROLES
-from supervisor.api.gateway.paths import list_routes
 from supervisor.base.control import client
 from supervisor.base.control.messages import OperatorRole
+from supervisor.features.gateway.paths import list_routes
 from supervisor.model.messages.logs import LogQuery
 from tests.support.ring.queries import EPHEMERAL_PORTS, get_ring_status, read_journal_entries
 from tests.support.supervisor.real_supervisor import (

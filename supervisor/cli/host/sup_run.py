@@ -19,12 +19,12 @@ from steadlib.cli.options import root_option
 from steadlib.errors import ConflictError, ErrorCode, ServiceError, UnavailableError, UsageError
 from steadlib.files import is_absent, make_dirs
 from steadlib.linux.account import can_switch_user, describe_missing_default_user
-from supervisor.api.gateway.access import check_gateway_settings
 from supervisor.cli.host.sup_options import RUN_OPTION_NAMES, build_run_settings, run_options
 from supervisor.cli.load_options import hidden_load_options, read_load_options
 from supervisor.cli.options import choose_root, send
 from supervisor.cli.sections import OTHER_SECTION
 from supervisor.cluster.rollout.core.document import key_of
+from supervisor.features.gateway.access import check_gateway_settings
 from supervisor.gossip.keys.keyring import ring_id
 from supervisor.gossip.records.disk_store import RingStore
 from supervisor.holder.upgrade import HANDOVER_VARIABLE, HandoverState, build_command

@@ -29,9 +29,9 @@ from hart.runtime.package_view import PackageView, build_pkg_context
 from hart.target import host_target
 from steadlib.errors import NotFoundError
 from steadlib.linux.account import get_current_account
-from supervisor.api.gateway.views import HealthResponse, get_public_exports
 from supervisor.base.text import to_serializable
 from supervisor.cluster.lease.core.lease import Phase
+from supervisor.features.gateway.views import HealthResponse, get_public_exports
 from supervisor.gossip.membership.members import RingMember
 from supervisor.gossip.messages import MemberHealth
 from supervisor.model.groups.census import Census, GroupMember

@@ -6,7 +6,7 @@ from typing import Final
 
 from aiohttp import web
 
-from supervisor.api.gateway.paths import ApiRequest, Route
+from supervisor.features.gateway.paths import ApiRequest, Route
 from supervisor.features.habitat import gateway
 
 

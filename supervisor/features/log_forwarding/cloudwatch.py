@@ -21,10 +21,10 @@ from steadlib.errors import SteadError
 from steadlib.limits import KIB
 from supervisor.base import clock
 from supervisor.base.part import HostPart
-from supervisor.features.log_forwarding.core import service_metrics
-from supervisor.features.log_forwarding.core.log_events import LogEvent, build_batch
-from supervisor.features.log_forwarding.core.service_metrics import ServiceReading
+from supervisor.features.log_forwarding import service_metrics
 from supervisor.features.log_forwarding.forwarding import ForwardedLogs, list_service_logs
+from supervisor.features.log_forwarding.log_events import LogEvent, build_batch
+from supervisor.features.log_forwarding.service_metrics import ServiceReading
 from supervisor.model.lifecycle.events import UP_STATES, ServiceHealth, ServiceState
 
 if TYPE_CHECKING:

@@ -21,8 +21,8 @@ from prometheus_client.core import (
 from prometheus_client.registry import Collector
 
 from supervisor.api.commands import deploy_view
-from supervisor.api.gateway.counts import GatewayCounts
 from supervisor.cluster.rollout.core.status import ROLLOUT_STATES
+from supervisor.features.gateway.counts import GatewayCounts
 from supervisor.gossip.messages import MemberHealth
 from supervisor.model.lifecycle.events import UP_STATES, ServiceHealth, ServiceState
 from supervisor.ring.status import (

@@ -6,8 +6,8 @@ from typing import Final
 
 from aiohttp import web
 
-from supervisor.api.gateway.paths import ApiRequest, Route
-from supervisor.api.gateway.responses import respond
+from supervisor.features.gateway.paths import ApiRequest, Route
+from supervisor.features.gateway.responses import respond
 
 
 def serve_metrics(request: ApiRequest) -> web.Response:

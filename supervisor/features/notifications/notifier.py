@@ -26,12 +26,12 @@ from steadlib.errors import InputError, SteadError, with_next
 from steadlib.limits import NOTIFY_KEPT_S, NOTIFY_POLL_S
 from steadlib.recovery import Recovery, classify_error
 from steadlib.wire import decode_map
-from supervisor.api.gateway.server import CERTIFICATE
 from supervisor.base import clock
 from supervisor.base.part import HostPart
 from supervisor.base.text import coerce_timestamp
 from supervisor.cluster.rollout.core.document import Mode
 from supervisor.cluster.rollout.observed import ObservedRollouts
+from supervisor.features.gateway.server import CERTIFICATE
 from supervisor.features.notifications.core import incident_rules
 from supervisor.features.notifications.core.alerts import Alert, update_alerts
 from supervisor.features.notifications.core.event_sender import (

@@ -17,7 +17,7 @@ from aiohttp import web
 
 from steadlib.cli.text_layout import SafeOutputDecoder
 from steadlib.errors import NotFoundError
-from supervisor.api.gateway.streaming_response import StreamingResponse
+from supervisor.features.gateway.streaming_response import StreamingResponse
 from supervisor.model.messages.logs import GetLogs, LogQuery
 
 if TYPE_CHECKING:

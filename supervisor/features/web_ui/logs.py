@@ -18,10 +18,10 @@ from aiohttp import web
 from steadlib.cli.text_layout import SafeOutputDecoder
 from steadlib.compat import legacy_text
 from steadlib.errors import ErrorCode, NotFoundError, SteadError
-from supervisor.api.gateway.streaming_response import StreamingResponse
 from supervisor.base import clock
 from supervisor.base.control.names import parse_service_name
 from supervisor.base.duration import parse_period
+from supervisor.features.gateway.streaming_response import StreamingResponse
 from supervisor.features.web_base.context import PageContext
 from supervisor.features.web_base.rendering import LOG_TEXT_MAX
 from supervisor.features.web_ui.hosts import get_host_line

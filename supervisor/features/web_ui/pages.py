@@ -36,10 +36,6 @@ from steadlib.cli.text_layout import SafeOutputDecoder
 from steadlib.errors import DeniedError, LimitError, NotFoundError, SteadError
 from steadlib.http.loopback import is_loopback
 from steadlib.web.same_site import check_same_site
-from supervisor.api.gateway.control import require_private_connection
-from supervisor.api.gateway.paths import describe_paths
-from supervisor.api.gateway.request_body import read_body
-from supervisor.api.gateway.responses import build_problem_response
 from supervisor.base import clock
 from supervisor.base.journal import history
 from supervisor.features.drift.messages import RunChecks
@@ -52,6 +48,10 @@ from supervisor.features.fleet_summary.groups import (
     build_group_line,
 )
 from supervisor.features.fleet_summary.overview import HostFilter
+from supervisor.features.gateway.control import require_private_connection
+from supervisor.features.gateway.paths import describe_paths
+from supervisor.features.gateway.request_body import read_body
+from supervisor.features.gateway.responses import build_problem_response
 from supervisor.features.incidents import incidents_page
 from supervisor.features.incidents.incident_lines import IncidentLine, build_incident_lines
 from supervisor.features.metrics import graphs

@@ -5,7 +5,7 @@ from __future__ import annotations
 import aiohttp
 from aiohttp import CookieJar
 
-from supervisor.api.gateway.server import Gateway
+from supervisor.features.gateway.server import Gateway
 from supervisor.features.web_base.context import COOKIE
 from tests.support.gateway.running_gateway import url
 

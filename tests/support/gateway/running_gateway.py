@@ -12,7 +12,7 @@ import aiohttp
 from prometheus_client.parser import text_string_to_metric_families
 
 from steadlib.server.tls import TlsFiles
-from supervisor.api.gateway.server import Gateway
+from supervisor.features.gateway.server import Gateway
 from tests.support.gateway.fake_host import FakeHost, fake_host
 
 LOOPBACK = ("127.0.0.1", 0)

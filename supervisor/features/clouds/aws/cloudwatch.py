@@ -7,7 +7,7 @@ from typing import Any, TypedDict
 
 from steadlib.clouds.aws.client import Aws
 from steadlib.errors import NotFoundError, SteadError
-from supervisor.features.log_forwarding.core.log_events import describe_rejected_events
+from supervisor.features.log_forwarding.log_events import describe_rejected_events
 from supervisor.model.cloud import AlarmFound
 
 

@@ -11,8 +11,8 @@ from typing import Any
 import pytest
 
 from steadlib.wire import encode
-from supervisor.api.gateway import connection, request_body, streaming_response
 from supervisor.base.control.client import ProgressCallback
+from supervisor.features.gateway import connection, request_body, streaming_response
 from tests.support.gateway.control_client import create_operator_token
 from tests.support.gateway.fake_host import FakeHost
 from tests.support.gateway.running_gateway import get, send_raw, serve_gateway

@@ -7,7 +7,7 @@ from __future__ import annotations
 
 import json
 
-from supervisor.features.log_forwarding.core.log_events import (
+from supervisor.features.log_forwarding.log_events import (
     BATCH_BYTES_MAX,
     BATCH_EVENTS_MAX,
     CLOUDWATCH_LINE_MAX,
@@ -16,7 +16,7 @@ from supervisor.features.log_forwarding.core.log_events import (
     describe_rejected_events,
     parse_timestamp_ms,
 )
-from supervisor.features.log_forwarding.core.service_metrics import (
+from supervisor.features.log_forwarding.service_metrics import (
     ServiceReading,
     format_metric_line,
 )

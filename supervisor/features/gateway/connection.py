@@ -19,7 +19,7 @@ from steadlib.limits import GATEWAY_CONNECTIONS
 from steadlib.server.connection import HttpConnection
 from steadlib.server.connection_slots import ConnectionSlot
 from steadlib.server.idle_connections import closing_idle_connections
-from supervisor.api.gateway.responses import build_problem_response
+from supervisor.features.gateway.responses import build_problem_response
 
 # The maximum number of long-lived connections for logs, pages and commands. The rest are reserved
 # for health checks and metrics scrapers.
@@ -120,6 +120,6 @@ class Connection(HttpConnection):
         )
 
 
-SILENT_LOGGER: Final = logging.getLogger("supervisor.api.gateway.connection")
+SILENT_LOGGER: Final = logging.getLogger("supervisor.features.gateway.connection")
 SILENT_LOGGER.addHandler(logging.NullHandler())
 SILENT_LOGGER.propagate = False  # aiohttp's log messages quote client input.

@@ -14,10 +14,10 @@ from msgspec.structs import replace
 
 from steadlib.errors import UnavailableError, UsageError
 from steadlib.server.tls import TlsFiles
-from supervisor.api.gateway import access, port, server
-from supervisor.api.gateway.access import is_loopback_name
-from supervisor.api.gateway.server import Gateway
 from supervisor.base import clock
+from supervisor.features.gateway import access, port, server
+from supervisor.features.gateway.access import is_loopback_name
+from supervisor.features.gateway.server import Gateway
 from supervisor.gossip.messages import MemberHealth
 from supervisor.model.lifecycle.events import Check
 from supervisor.model.messages.ring import DiscoveryStatus
@@ -497,7 +497,7 @@ async def is_closed(reader: asyncio.StreamReader) -> bool:
 async def test_client_that_does_not_read_is_disconnected_without_blocking_others(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr("supervisor.api.gateway.connection.GATEWAY_CONNECTION_S", 1.0)
+    monkeypatch.setattr("supervisor.features.gateway.connection.GATEWAY_CONNECTION_S", 1.0)
     async with serve_gateway(tmp_path) as (host, gateway):
         for number in range(20, 220):
             # The response totals 8 MB, which exceeds the socket buffers.

@@ -20,11 +20,11 @@ from steadlib.errors import DeniedError, SteadError, UsageError
 from steadlib.http.loopback import is_loopback
 from steadlib.limits import CONTROL_FRAME_MAX
 from steadlib.wire import decode_map
-from supervisor.api.gateway.access import get_bearer_token
-from supervisor.api.gateway.request_body import read_body
-from supervisor.api.gateway.streaming_response import StreamingResponse
 from supervisor.base.control.conversation import serve_request
 from supervisor.base.control.messages import OperatorRole
+from supervisor.features.gateway.access import get_bearer_token
+from supervisor.features.gateway.request_body import read_body
+from supervisor.features.gateway.streaming_response import StreamingResponse
 
 if TYPE_CHECKING:
     from supervisor.api.host import Host

@@ -14,11 +14,11 @@ from aiohttp import web
 
 from steadlib.errors import NotFoundError, SteadError
 from supervisor.api.feature_hooks import load_features
-from supervisor.api.gateway.access import AccessControl
-from supervisor.api.gateway.control import handle_control_request, is_administrator
-from supervisor.api.gateway.counts import GatewayCounts
-from supervisor.api.gateway.paths import ApiRequest, list_routes
-from supervisor.api.gateway.responses import build_problem_response
+from supervisor.features.gateway.access import AccessControl
+from supervisor.features.gateway.control import handle_control_request, is_administrator
+from supervisor.features.gateway.counts import GatewayCounts
+from supervisor.features.gateway.paths import ApiRequest, list_routes
+from supervisor.features.gateway.responses import build_problem_response
 
 if TYPE_CHECKING:
     from supervisor.api.host import Host

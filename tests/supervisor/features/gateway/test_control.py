@@ -15,11 +15,11 @@ from aiohttp import web
 
 from steadlib.errors import DeniedError, SteadError, UnavailableError
 from steadlib.wire import encode
-from supervisor.api.gateway.access import AccessControl
-from supervisor.api.gateway.control import require_private_connection
-from supervisor.api.gateway.server import Gateway
 from supervisor.base.control.client import encode_frame
 from supervisor.base.control.messages import OperatorRole
+from supervisor.features.gateway.access import AccessControl
+from supervisor.features.gateway.control import require_private_connection
+from supervisor.features.gateway.server import Gateway
 from supervisor.model.spec.spec import ServiceGroup
 from supervisor.ring.remote_commands.client import GatewayAddress, run_on_host
 from supervisor.ring.remote_commands.operators import TOKEN_FORMAT

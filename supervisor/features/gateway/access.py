@@ -27,7 +27,7 @@ from typing import Final
 from steadlib.errors import DeniedError, UsageError
 from steadlib.http.loopback import is_loopback
 from steadlib.server.tls import TlsFiles
-from supervisor.api.gateway.port import listen
+from supervisor.features.gateway.port import listen
 from supervisor.gossip.messages import Address
 from supervisor.model.settings import HttpSettings, format_listen_address
 

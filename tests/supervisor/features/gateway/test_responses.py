@@ -3,7 +3,7 @@
 import pytest
 
 from steadlib.errors import ConflictError, SteadError, StorageError, UnavailableError, UsageError
-from supervisor.api.gateway.responses import build_problem_response
+from supervisor.features.gateway.responses import build_problem_response
 
 
 @pytest.mark.parametrize(

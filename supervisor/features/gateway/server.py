@@ -21,23 +21,23 @@ from steadlib.server.connection_slots import ConnectionSlots
 from steadlib.server.listener import Listener, ProtocolFactory
 from steadlib.server.tls import ReloadingTls, TlsFiles
 from steadlib.wire import encode
-from supervisor.api.gateway.access import (
+from supervisor.base.part import HostPart
+from supervisor.features.gateway.access import (
     AccessControl,
     get_gateway_token,
     get_tls_files,
     refuse_open_access,
 )
-from supervisor.api.gateway.counts import GatewayCounts
-from supervisor.api.gateway.port import listen
-from supervisor.base.part import HostPart
+from supervisor.features.gateway.counts import GatewayCounts
+from supervisor.features.gateway.port import listen
 from supervisor.gossip.messages import Address
 from supervisor.model.settings import format_listen_address
 
 if TYPE_CHECKING:
     from ssl import SSLContext
 
-    from supervisor.api.gateway.connection import Connections
     from supervisor.api.host import Host
+    from supervisor.features.gateway.connection import Connections
 
 # The name of the gossip record that contains a gateway certificate's expiry time.
 CERTIFICATE: Final = "certificate"
@@ -175,9 +175,9 @@ class Gateway(HostPart):
         startup time.
         """
         if self._connections is None:
-            await import_in_thread("supervisor.api.gateway.connection")
-            from supervisor.api.gateway.connection import Connections
-            from supervisor.api.gateway.routes import Router
+            await import_in_thread("supervisor.features.gateway.connection")
+            from supervisor.features.gateway.connection import Connections
+            from supervisor.features.gateway.router import Router
 
             # Another connection may have done this during the import.
             if self._connections is None:

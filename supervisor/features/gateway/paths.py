@@ -19,11 +19,11 @@ from aiohttp import web
 from msgspec import Struct
 
 from steadlib.messages import to_plain
-from supervisor.api.gateway import views
-from supervisor.api.gateway.counts import GatewayCounts
-from supervisor.api.gateway.responses import build_json_response
 from supervisor.base import clock
 from supervisor.feature_list import import_from_features
+from supervisor.features.gateway import views
+from supervisor.features.gateway.counts import GatewayCounts
+from supervisor.features.gateway.responses import build_json_response
 from supervisor.model.template_rendering.disclosure import Disclosure
 from supervisor.ring import status
 

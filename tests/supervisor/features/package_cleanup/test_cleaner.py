@@ -12,7 +12,7 @@ import pytest
 
 from hart.ident import Ident
 from hart.installed.tree import InstalledTree
-from supervisor.api.package_cleanup import POLL_S, Demand, PackageCleaner
+from supervisor.features.package_cleanup.cleaner import POLL_S, Demand, PackageCleaner
 from tests.support.sim.fleet.checkers import PackageChecker
 from tests.support.sim.fleet.fleet import TIMESTAMP, Fleet, simulated_fleet
 from tests.support.sim.fleet.host import FleetHost
