@@ -49,7 +49,6 @@ from supervisor.cluster.census_sync import CensusSync
 from supervisor.cluster.rollout.driver import RolloutDriver
 from supervisor.cluster.rollout.observed import ObservedRollouts
 from supervisor.cluster.rollout.proposer import Proposer
-from supervisor.features.gateway.server import Gateway, create_gateway
 from supervisor.gossip.keys.keyring import ring_id
 from supervisor.gossip.records.disk_store import RingStore, SavedState
 from supervisor.gossip.records.records import Records
@@ -75,7 +74,7 @@ from supervisor.model.timeline.core.entry import EntryCode, EntryKind
 from supervisor.ring.admission.visitors import ConnectionDispatcher
 from supervisor.ring.keyfiles import load_initial_keyring
 from supervisor.ring.member import Ring
-from supervisor.ring.own_address import HostAddress
+from supervisor.ring.own_address import HostAddress, resolve_advertised_address
 from supervisor.ring.remote_commands.control import SHUTDOWN_GRACE_S, RemoteControl
 from supervisor.service import manager, takeover
 from supervisor.service.depot.depot_access import Depots
@@ -110,8 +109,8 @@ async def supervise(settings: Settings) -> None:
         tasks.create_task(exit_watchdog.in_time(), name="exit watchdog")
         with exit_on_startup_error():
             host = make_host(open_resources(settings, holder, tasks))
-            gateway = await open_gateway(host)
-            parts = tuple(create_parts(host, gateway))
+            listeners = [await feature.open_listener(host) for feature in load_features()]
+            parts = tuple(create_parts(host, filter(None, listeners)))
             host.parts.extend(parts)
             control = ControlServer(
                 settings.control_socket,
@@ -188,22 +187,6 @@ def exit_supervisor(host: Host, reason: str) -> None:
     host.tasks.create_task(raise_exit(), name="leave")
 
 
-async def open_gateway(host: Host) -> Gateway | None:
-    """Start the HTTP gateway, and make its address available to templates."""
-    gateway = create_gateway(host)
-    if gateway is not None:
-        await gateway.start()
-        if gateway.is_open:
-            host.firewall.hide_gateway(lambda: gateway.address)
-        listen_address, port = gateway.address
-        host.state.sys = replace(
-            host.sys,
-            http_gateway_ip=resolve_advertised_address(listen_address, host.sys.ip),
-            http_gateway_port=port,
-        )
-    return gateway
-
-
 def handle_address_change(host: Host) -> None:
     """Publish this host's new address, and make each service recheck its rendered files."""
     ip = host.ring.advertised.host
@@ -224,15 +207,6 @@ def handle_secret_change(host: HostResources, name: str) -> None:
     if (service := host.services.get(name)) is not None:
         with service.error_boundary.guard("secret handling"):
             service.on_secret_changed()
-
-
-def resolve_advertised_address(listen_address: str, host_address: str) -> str:
-    """Return the address at which other hosts can reach a listener.
-
-    A wildcard address is replaced with this host's own address.
-    """
-    # The wildcard address is only compared here. Nothing binds to it.
-    return host_address if listen_address in ("0.0.0.0", "::") else listen_address  # noqa: S104
 
 
 class OfflineContext(Struct, frozen=True, kw_only=True):

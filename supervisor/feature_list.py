@@ -2,16 +2,18 @@
 
 The core never imports a feature by name. It loads these modules of each listed feature:
 
-- `handlers.py` or `handlers/` registers the feature's request handlers.
-- `routes.py` has `ROUTES`, which the HTTP gateway serves.
-- `options.py` has `check_settings`, which validates the options of `stead sup run`.
-- `hooks.py` has a class `Hooks`, which attaches everything else (see api/feature_hooks.py).
+- `hooks.py` has a class `Hooks`, which the running supervisor calls (see api/feature_hooks.py).
+- `handlers.py` or `handlers/` registers request handlers.
+- `options.py` has `check_settings`, which validates the supervisor's options.
+- `launch.py` has `check_launch`, which examines the host before `stead sup run` starts.
 
+The gateway loads `routes.py` for more `ROUTES`, and `site.py` for pages with their own sign-in.
 `make fix` adds the commands in `cli.py` or `cli/` to the command index.
 """
 
 from importlib import import_module
-from importlib.util import find_spec
+from importlib.machinery import PathFinder
+from pathlib import Path
 from types import ModuleType
 from typing import Final
 
@@ -20,7 +22,9 @@ FEATURES: Final[tuple[str, ...]] = (
     "clouds",
     "firewall",
     "private_network",
+    "gateway",
     "restore",
+    "package_cleanup",
     "doctor",
     "drift",
     "target_watch",
@@ -45,5 +49,9 @@ FEATURES: Final[tuple[str, ...]] = (
 
 def import_from_features(module_name: str) -> list[ModuleType]:
     """Import the module with this name from each feature that has one."""
-    paths = (f"supervisor.features.{feature}.{module_name}" for feature in FEATURES)
-    return [import_module(path) for path in paths if find_spec(path) is not None]
+    directory = Path(__file__).with_name("features")
+    return [
+        import_module(f"supervisor.features.{feature}.{module_name}")
+        for feature in FEATURES
+        if PathFinder.find_spec(module_name, [str(directory / feature)]) is not None
+    ]

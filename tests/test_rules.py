@@ -31,6 +31,14 @@ PLANTED = {  # forbidden import: how import-linter reports it
         "supervisor/api/parts.py",
         "supervisor.features.clouds.aws.cloud",
     ): "supervisor.api.parts -> supervisor.features.clouds.aws.cloud",
+    (
+        "supervisor/daemon.py",
+        "supervisor.features.drift.rules",
+    ): "supervisor.daemon -> supervisor.features.drift.rules",
+    (
+        "supervisor/features/drift/cli.py",
+        "supervisor.features.habitat.routes",
+    ): "supervisor.features.drift.cli -> supervisor.features.habitat.routes",
     ("hart/ident.py", "depot.client.api"): "hart.ident -> depot.client.api",
     (
         "builder/plan/model.py",

@@ -5,9 +5,8 @@ from __future__ import annotations
 from collections.abc import Iterable, Mapping
 from contextlib import AbstractContextManager, nullcontext
 from functools import cache
-from typing import TYPE_CHECKING, Literal
+from typing import Literal
 
-from hart.ident import Ident
 from supervisor.api.host import Host
 from supervisor.base.part import HostPart
 from supervisor.cluster.census_sync import CensusSync
@@ -17,9 +16,6 @@ from supervisor.service.protection import (
     BaseFirewall,
     BaseTunnel,
 )
-
-if TYPE_CHECKING:
-    from aiohttp import web
 
 SecretAction = Literal["reuse readers", "apply", "remove"]
 
@@ -33,6 +29,10 @@ class FeatureHooks:
 
     def create_tunnel(self, host: HostResources) -> BaseTunnel | None:
         """Return the host's end of the private network, if this feature provides it."""
+        return None
+
+    async def open_listener(self, host: Host) -> HostPart | None:
+        """Start a server whose address the services' templates need, and return it as a part."""
         return None
 
     def create_parts(self, host: Host) -> Iterable[HostPart]:
@@ -56,14 +56,6 @@ class FeatureHooks:
 
     def check_secret_action(self, host: Host, group: str, name: str, action: SecretAction) -> None:
         """Raise an error if the action would harm a secret that the feature manages."""
-
-    def list_retained_releases(self, host: Host) -> Iterable[Ident] | None:
-        """Return the releases that must stay installed, or None until they are known."""
-        return ()
-
-    async def serve_page(self, host: Host, request: web.BaseRequest) -> web.StreamResponse | None:
-        """Serve a request with the feature's own access control, or return None to decline it."""
-        return None
 
 
 @cache

@@ -1,11 +1,12 @@
 """The background components (parts) that a supervisor runs alongside its services.
 
-To add a component, implement `HostPart` (supervisor/base/part.py) and yield it from `create_parts`.
+To add a component, implement `HostPart` (supervisor/base/part.py) and yield it from `create_parts`,
+or from a feature's hook of that name.
 """
 
 from __future__ import annotations
 
-from collections.abc import Iterator
+from collections.abc import Iterable, Iterator
 from functools import partial
 from typing import TYPE_CHECKING
 
@@ -18,7 +19,6 @@ from supervisor.base.part import FunctionPart, HostPart
 from supervisor.cluster.lease.electors import Electors
 from supervisor.cluster.rollout.alarm_reader import AlarmReader
 from supervisor.cluster.rollout.channel_poller import ChannelPoller
-from supervisor.features.package_cleanup.cleaner import PackageCleaner
 from supervisor.ring.admission.secret_permits import SecretPermits
 from supervisor.ring.key_fetch.fetcher import KeyFetcher
 from supervisor.service import channel_updates
@@ -26,10 +26,9 @@ from supervisor.service.logs.compress import compress_periodically
 
 if TYPE_CHECKING:
     from supervisor.api.host import Host
-    from supervisor.features.gateway.server import Gateway
 
 
-def create_parts(host: Host, gateway: Gateway | None) -> Iterator[HostPart]:
+def create_parts(host: Host, listeners: Iterable[HostPart] = ()) -> Iterator[HostPart]:
     """Yield the host's components in startup order.
 
     They are shut down in reverse order, so logs are shipped first, then leases are released, and
@@ -40,8 +39,7 @@ def create_parts(host: Host, gateway: Gateway | None) -> Iterator[HostPart]:
     yield host.sync
     yield host.leases
     yield host.firewall
-    if gateway is not None:
-        yield gateway
+    yield from listeners
     yield host.remote
     yield KeyFetcher(host.ring, host.random_source)
     yield ConflictSettler(host)
@@ -51,8 +49,6 @@ def create_parts(host: Host, gateway: Gateway | None) -> Iterator[HostPart]:
     yield host.rollout_driver
     yield ChannelPoller(host, host.rollouts, host.proposer)
     yield AlarmReader(host, host.rollouts)
-    if settings.package_cleanup:
-        yield PackageCleaner(host)
     yield Electors(host, host.leases)
     yield FunctionPart("log compressor", partial(compress_periodically, host))
     yield FunctionPart("state format", partial(mark_locked_state, host))

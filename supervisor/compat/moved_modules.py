@@ -4,7 +4,7 @@ MOVED = """
 supervisor -> steadlib: aside=background
 supervisor -> steadlib.compat: former_names=former_paths
 supervisor -> steadlib.server: doorway=listener tls
-supervisor -> supervisor.api: commands file_watch gateway host parts successor
+supervisor -> supervisor.api: commands file_watch host parts successor
 supervisor -> supervisor.api.commands: change_view=deploy_view
 supervisor -> supervisor.api.commands.configuration: config_view configuration=config
     file_commands=file
@@ -14,7 +14,6 @@ supervisor -> supervisor.api.commands.rollouts: deploy_commands=deploy deploy_re
     freeze_commands=deploy
 supervisor -> supervisor.api.commands.services: bundles=bundle declared=host_file job_commands=job
     loading=admission
-supervisor -> supervisor.api.gateway: gate=access gateway_view=views lag=counts
 supervisor -> supervisor.base: clock condition control critical_section duration
     ending=exit_watchdog exit_watchdog finding journal part plain=text pulse=condition text
 supervisor -> supervisor.base.control: control_server=server request=messages
@@ -28,8 +27,10 @@ supervisor -> supervisor.cli.rollouts: cli_deploy=rollout live=rollout_watch
 supervisor -> supervisor.cli.services: cli_job=job cli_logs=logs cli_svc=svc cli_why=why
 supervisor -> supervisor.cli.systemd: unit=systemd_unit
 supervisor -> supervisor.cluster: census_sync
+supervisor -> supervisor.features: gateway
 supervisor -> supervisor.features.doctor: checkup=doctor_probes cli_doctor=cli doctor=rules
 supervisor -> supervisor.features.drift: cli_verify=cli drift=rules upkeep=drift_repair
+supervisor -> supervisor.features.gateway: gate=access gateway_view=views lag=counts
 supervisor -> supervisor.features.log_forwarding: journald
 supervisor -> supervisor.features.metrics: metrics=prometheus
 supervisor -> supervisor.holder.client: attach=connection holder_client=connection holder_sockets
@@ -45,6 +46,7 @@ supervisor -> supervisor.service.depot: depot_access depot_answers=response_cach
     depots=depot_access
 supervisor -> supervisor.service.logs: logfile=reader logline=line packer=compress
 supervisor -> supervisor.service.run: port_owner_lookup
+supervisor.api -> supervisor.features.package_cleanup: package_cleanup=cleaner
 supervisor.api.commands -> supervisor.api.commands.configuration: config config_change config_secret
     config_view file
 supervisor.api.commands -> supervisor.api.commands.rings: lease ring ring_join_rules ring_key
@@ -70,7 +72,9 @@ supervisor.api.commands.monitoring -> supervisor.features.incidents: incident=ha
 supervisor.api.commands.monitoring -> supervisor.features.metrics: metrics=handlers
 supervisor.api.commands.rings -> supervisor.features.expulsion: ring_expel=handlers
 supervisor.api.commands.rollouts -> supervisor.features.pipeline: pipeline=handlers
-supervisor.api.gateway -> supervisor.api.gateway: lasting_response=streaming_response
+supervisor.api.gateway -> supervisor.features.gateway: access connection control counts
+    lasting_response=streaming_response paths port request_body responses routes=router server
+    streaming_response views
 supervisor.api.gateway -> supervisor.features.habitat: habitat=gateway
 supervisor.api.gateway -> supervisor.features.metrics: metrics=prometheus
 supervisor.api.gateway.pages -> supervisor.features.events: events=events_page
@@ -221,8 +225,8 @@ supervisor.fleet -> supervisor.features.pipeline.core: pipeline
 supervisor.fleet -> supervisor.model: service_level
 supervisor.fleet -> supervisor.model.groups: config_form
 supervisor.gateway -> steadlib.server: listener tls
-supervisor.gateway -> supervisor.api.gateway: access connection control counts
-    lasting_response=streaming_response paths port request_body responses routes server views
+supervisor.gateway -> supervisor.features.gateway: access connection control counts
+    lasting_response=streaming_response paths port request_body responses routes=router server views
 supervisor.gateway -> supervisor.features.habitat: habitat=gateway
 supervisor.gateway -> supervisor.features.metrics: metrics=prometheus
 supervisor.gateway.pages -> supervisor.features.events: events=events_page
@@ -294,8 +298,7 @@ supervisor.monitoring -> supervisor.features: incidents
 supervisor.monitoring -> supervisor.features.clouds.aws: event_bridge
 supervisor.monitoring -> supervisor.features.events: timeline_recorder=recorder
 supervisor.monitoring -> supervisor.features.events.core: document_entries
-supervisor.monitoring -> supervisor.features.log_forwarding: cloudwatch
-supervisor.monitoring -> supervisor.features.log_forwarding.core: log_events service_metrics
+supervisor.monitoring -> supervisor.features.log_forwarding: cloudwatch log_events service_metrics
 supervisor.monitoring -> supervisor.features.notifications: message notifier stored_webhook targets
     webhook
 supervisor.monitoring -> supervisor.features.notifications.core: alerts event_sender events expiry
@@ -306,7 +309,7 @@ supervisor.monitoring -> supervisor.features.symptoms: host_watch ring_signs=rin
 supervisor.monitoring -> supervisor.features.symptoms.core: host_troubles=host_problems
 supervisor.monitoring.capabilities -> supervisor.service.capabilities: firewall=probes probes rules
 supervisor.monitoring.core -> supervisor.features.events.core: document_entries
-supervisor.monitoring.core -> supervisor.features.log_forwarding.core: service_metrics
+supervisor.monitoring.core -> supervisor.features.log_forwarding: service_metrics
 supervisor.monitoring.core -> supervisor.features.notifications.core: alerts chat event_sender
     events expiry incident_rules refusal=error_response
 supervisor.monitoring.core -> supervisor.features.pipeline.core: release_report

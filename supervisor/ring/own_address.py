@@ -166,3 +166,12 @@ def bind_gossip_sockets(ring: RingSettings, say: Callable[[str, str], None]) -> 
             f"{format_listen_address(sockets.address)} instead",
         )
         return sockets
+
+
+def resolve_advertised_address(listen_address: str, host_address: str) -> str:
+    """Return the address at which other hosts can reach a listener.
+
+    A wildcard address is replaced with this host's own address.
+    """
+    # The wildcard address is only compared here. Nothing binds to it.
+    return host_address if listen_address in ("0.0.0.0", "::") else listen_address  # noqa: S104

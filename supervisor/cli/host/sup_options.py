@@ -443,7 +443,7 @@ def build_ring_settings(root: Root, environ: Mapping[str, str], **options: Any) 
 def build_http_settings(environ: Mapping[str, str], **options: Any) -> HttpSettings:
     """Build the HTTP gateway's settings from the parsed options.
 
-    `check_gateway_settings` in api/gateway/access.py later checks whether they are permitted.
+    features/gateway/launch.py later checks whether they are permitted.
     """
     if options["no_http"]:
         return HttpSettings(listen=None)

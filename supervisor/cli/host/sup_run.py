@@ -24,7 +24,7 @@ from supervisor.cli.load_options import hidden_load_options, read_load_options
 from supervisor.cli.options import choose_root, send
 from supervisor.cli.sections import OTHER_SECTION
 from supervisor.cluster.rollout.core.document import key_of
-from supervisor.features.gateway.access import check_gateway_settings
+from supervisor.feature_list import import_from_features
 from supervisor.gossip.keys.keyring import ring_id
 from supervisor.gossip.records.disk_store import RingStore
 from supervisor.holder.upgrade import HANDOVER_VARIABLE, HandoverState, build_command
@@ -68,7 +68,8 @@ def run(ident: str | None, root: str | None, **options: Any) -> None:
     supervisor_options = {name: options.pop(name) for name in RUN_OPTION_NAMES}
     settings = build_run_settings(choose_root(root), os.environ, supervisor_options)
     check_not_running(root)
-    check_gateway_settings(settings.http, os.environ)
+    for module in import_from_features("launch"):
+        module.check_launch(settings, os.environ)
     # With JSON logs, this notice is available from `svc status` and `doctor` instead.
     if not settings.json_logs:
         switches_user = can_switch_user() and not settings.own_user

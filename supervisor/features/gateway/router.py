@@ -13,7 +13,7 @@ from typing import TYPE_CHECKING
 from aiohttp import web
 
 from steadlib.errors import NotFoundError, SteadError
-from supervisor.api.feature_hooks import load_features
+from supervisor.feature_list import import_from_features
 from supervisor.features.gateway.access import AccessControl
 from supervisor.features.gateway.control import handle_control_request, is_administrator
 from supervisor.features.gateway.counts import GatewayCounts
@@ -31,6 +31,7 @@ class Router:
         self.host = host
         self._access = access
         self._counts = counts
+        self._sites = import_from_features("site")
 
     async def handle(self, request: web.BaseRequest) -> web.StreamResponse:
         """Handle a request, converting any error into a response."""
@@ -42,10 +43,11 @@ class Router:
                 route = "control"
                 self._counts.requests[route, response.status] += 1
                 return response
-            for feature in load_features():
-                if (page := await feature.serve_page(self.host, request)) is not None:
-                    self._counts.requests["page", page.status] += 1
-                    return page
+            for site in self._sites:
+                if site.is_page(request):
+                    response = await site.serve_page(self.host, request)
+                    self._counts.requests["page", response.status] += 1
+                    return response
             self._access.check(request.method, request.headers)
             route, handler, path_args = find_route(request.path)
             response = handler(

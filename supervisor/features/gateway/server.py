@@ -4,7 +4,7 @@ At most GATEWAY_CONNECTIONS connections are open at once. Each carries one reque
 GATEWAY_CONNECTION_S seconds, including the TLS handshake and the time that the client takes to
 read. Streaming responses (streaming_response.py) are exempt from the time limit.
 
-See routes.py for routing, access.py for access control and connection.py for connection handling.
+See router.py for routing, access.py for access control and connection.py for connection handling.
 """
 
 from __future__ import annotations

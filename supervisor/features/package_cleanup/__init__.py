@@ -1,0 +1,1 @@
+"""Remove the installed packages that no service, rollback or restore needs."""

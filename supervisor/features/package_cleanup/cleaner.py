@@ -17,10 +17,10 @@ from hart.ident import Ident
 from hart.installed import garbage
 from hart.installed.added_files import summarize_files
 from steadlib.errors import SteadError
-from supervisor.api.feature_hooks import load_features
 from supervisor.base import clock
 from supervisor.base.condition import sleep_until_tick
 from supervisor.base.part import HostPart
+from supervisor.features.restore.recorder import HistoryRecorder
 
 if TYPE_CHECKING:
     from supervisor.api.host import Host
@@ -65,10 +65,10 @@ class PackageCleaner(HostPart):
     def _collect_demand(self) -> Demand | None:
         """Return what this host needs, or None while the supervisor starts or stops."""
         host = self._host
-        retained = [feature.list_retained_releases(host) for feature in load_features()]
-        if None in retained or host.shutdown_reason:
+        retained = host.parts[HistoryRecorder].retained_releases
+        if retained is None or host.shutdown_reason:
             return None
-        releases: set[Ident | None] = {release for kept in retained for release in kept or ()}
+        releases: set[Ident | None] = {*retained}
         for service in host.services.values():
             releases.update(_iter_releases(service))
             if rollout := host.rollouts.get_rollout(service.spec.service_group):

@@ -120,7 +120,7 @@ class SimulatedSupervisor(SimulatedHost):
                 resources.depots = SimulatedDepots(resources.depots, self._depot)
             host = daemon.make_host(resources)
             # Commands can read all parts, but only some run.
-            host.parts.extend(create_parts(host, None))
+            host.parts.extend(create_parts(host))
             parts = [
                 host.sync,
                 host.leases,

@@ -2,13 +2,11 @@
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING, Final
+from typing import Final
 
-from supervisor.api.feature_hooks import FeatureHooks
+from aiohttp import web
+
 from supervisor.api.host import Host
-
-if TYPE_CHECKING:
-    from aiohttp import web
 
 # The first path segments that belong to the web interface.
 PAGE_SEGMENTS: Final = frozenset(
@@ -40,11 +38,8 @@ def is_page(request: web.BaseRequest) -> bool:
     return "text/html" in request.headers.get("Accept", "") or "HX-Request" in request.headers
 
 
-class Hooks(FeatureHooks):
-    async def serve_page(self, host: Host, request: web.BaseRequest) -> web.StreamResponse | None:
-        if not is_page(request):
-            return None
-        # Imported lazily because most supervisors never serve a page.
-        from supervisor.features.web_ui import pages
+async def serve_page(host: Host, request: web.BaseRequest) -> web.StreamResponse:
+    # Imported lazily because most supervisors never serve a page.
+    from supervisor.features.web_ui import pages
 
-        return await pages.handle_request(host, request)
+    return await pages.handle_request(host, request)
