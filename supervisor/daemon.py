@@ -4,7 +4,7 @@ Service processes are children of a separate holder process. At startup, the sup
 holder's existing processes before it starts any new ones.
 
 Each background component is a `HostPart`, or "part". A part may contribute facts, which are the
-records about this host that the supervisor publishes to the other hosts in its ring (cluster).
+records about this host that the supervisor publishes to the other hosts in its ring.
 
 If the connection to the holder is lost, the supervisor exits immediately. The services keep
 running, and the next holder adopts them. After an unexpected exception, the supervisor exits with 1

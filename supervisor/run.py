@@ -1,8 +1,7 @@
 """The entry point of the supervisor process.
 
-The holder, which is the parent process of the supervisor and all services, starts this module as
-`python -P -m supervisor.run --root ROOT …`. The arguments are defined in settings.py, and the
-supervisor itself is in daemon.py.
+The holder starts this module as `python -P -m supervisor.run --root ROOT …`. The arguments are
+defined in settings.py, and the supervisor itself is in daemon.py.
 
 Do not rename this module. Its name is part of the command line of holders that are already running.
 """

@@ -7,8 +7,10 @@ import re
 import shutil
 import subprocess
 import sys
+import tomllib
 from collections.abc import Iterator
 from dataclasses import dataclass
+from fnmatch import fnmatchcase
 from functools import cache
 from pathlib import Path
 
@@ -111,6 +113,40 @@ def test_the_parts_of_a_service_form_no_import_cycle_at_run_time() -> None:
     assert not graph.nominate_cycle_breakers("supervisor.service.jobs")
     graph.add_import(importer="supervisor.service.turn", imported="supervisor.service.instance")
     assert graph.nominate_cycle_breakers("supervisor.service")
+
+
+MODULE_DOCSTRING = re.compile(r'(?:#.*\n)*r?"""(?s:.*?)"""')
+NO_IO_CLAIM = re.compile(r"\b(?:no|not|never|without|free\s+of)\s+(?:\w+\s+){0,2}I/O")
+
+
+def has_unchecked_claim(module: str, text: str, pure_modules: list[str]) -> bool:
+    """Return whether a module claims to do no I/O, although it is in none of `pure_modules`."""
+    docstring = MODULE_DOCSTRING.match(text)
+    if not docstring or not NO_IO_CLAIM.search(docstring[0]):
+        return False
+    return not any(fnmatchcase(f"{module}.", f"{pure}.*") for pure in pure_modules)
+
+
+def test_the_contract_checks_every_module_that_claims_to_do_no_io() -> None:
+    linter = tomllib.loads((PROJECT / "pyproject.toml").read_text())["tool"]["importlinter"]
+    (pure_modules,) = (
+        contract["source_modules"]
+        for contract in linter["contracts"]
+        if "socket" in contract.get("forbidden_modules", ())
+    )
+    planted = '"""Read files. This module performs no\nI/O."""'
+    assert has_unchecked_claim("hart.core_dumps", planted, pure_modules)
+    assert not has_unchecked_claim("hart.core.dumps", planted, pure_modules)
+    files = {
+        ".".join(file.relative_to(PROJECT).with_suffix("").parts): file
+        for package in linter["root_packages"]
+        for file in (PROJECT / package).rglob("*.py")
+    }
+    assert [
+        module
+        for module, file in files.items()
+        if has_unchecked_claim(module, file.read_text(), pure_modules)
+    ] == []
 
 
 def test_locks_pin_by_hash_and_name_no_address() -> None:

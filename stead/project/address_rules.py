@@ -1,7 +1,4 @@
-"""Choose the ring address of each host, at which the other hosts of a project reach it.
-
-This module performs no I/O.
-"""
+"""Choose the ring address of each host, at which the other hosts of a project reach it."""
 
 from __future__ import annotations
 

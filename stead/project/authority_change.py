@@ -1,8 +1,7 @@
 """Decide whether `stead up` changes a project's certificate authority (CA).
 
-All projects in a ring (a cluster of hosts) share one reverse proxy, and therefore one CA. A project
-changes the CA only when its own `certificates` setting has changed, so two projects never switch it
-back and forth.
+All projects in a ring share one reverse proxy, and therefore one CA. A project changes the CA only
+when its own `certificates` setting has changed, so two projects never switch it back and forth.
 
 This module performs no I/O.
 """

@@ -3,8 +3,6 @@
 Anything in the service's data directory counts as data. The application's plan (its build recipe)
 can also declare data that does not exist yet, either by listing it in `data` or by passing the
 program a path in that directory.
-
-This module performs no I/O.
 """
 
 from __future__ import annotations

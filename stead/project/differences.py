@@ -1,7 +1,7 @@
 """Plan the requests that give a host the services of Stead that a project needs.
 
 Each function compares a host's snapshot with the desired state, and returns nothing if they agree.
-A service's `row` is None if it is not loaded. This module performs no I/O.
+A service's `row` is None if it is not loaded.
 """
 
 from __future__ import annotations

@@ -1,4 +1,4 @@
-"""Derive the addresses at which clients reach a project. This module performs no I/O."""
+"""Derive the addresses at which clients reach a project."""
 
 from __future__ import annotations
 

@@ -2,7 +2,7 @@
 
 Every change appends one state to the project record while the hosts are locked. A state contains
 the hash of its parent, so two hosts that were changed separately can be told apart from one that is
-merely behind. This module performs no I/O.
+merely behind.
 """
 
 from __future__ import annotations

@@ -1,8 +1,7 @@
 """Manage the connections, locks and shared record of a project's hosts during a command.
 
 The command starts an agent on each host over SSH, and sends it operations. The record is the
-project's state and deployment history, of which every host stores a copy. The hosts form a ring,
-which is a cluster of supervisors, the daemons that run the services.
+project's state and deployment history, of which every host stores a copy.
 """
 
 from __future__ import annotations

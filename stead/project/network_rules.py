@@ -1,7 +1,7 @@
 """Choose the addresses and endpoints of a project's private network, and edit its configuration.
 
 All projects of a ring share one configuration, in which each project has a network of its own.
-Hosts are identified by their member IDs. This module performs no I/O.
+Hosts are identified by their member IDs.
 """
 
 from __future__ import annotations

@@ -1,7 +1,4 @@
-"""Decide how a running PostgreSQL server gets the version and the extensions in stead.toml.
-
-This module performs no I/O.
-"""
+"""Decide how a running PostgreSQL server gets the version and the extensions in stead.toml."""
 
 from __future__ import annotations
 

@@ -1,7 +1,4 @@
-"""Describe a host's state before Stead is installed, and what the installation would change.
-
-This module performs no I/O.
-"""
+"""Describe a host's state before Stead is installed, and what the installation would change."""
 
 from __future__ import annotations
 

@@ -1,6 +1,6 @@
 """List what a deployment reads from each host before and after its rollout.
 
-These functions perform no I/O. A query that is missing here only costs another round trip.
+A query that is missing here only costs another round trip.
 """
 
 from __future__ import annotations

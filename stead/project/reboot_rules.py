@@ -1,7 +1,4 @@
-"""Decide in which order hosts reboot, what that interrupts, and when a host has recovered.
-
-This module performs no I/O.
-"""
+"""Decide in which order hosts reboot, what that interrupts, and when a host has recovered."""
 
 from __future__ import annotations
 

@@ -1,7 +1,6 @@
 """Decide the reverse proxy's rules for a project's domains, and judge the proxy's response.
 
-The rules are stored in the proxy's configuration, in the table `[sites.SERVICE]`. This module
-performs no I/O.
+The rules are stored in the proxy's configuration, in the table `[sites.SERVICE]`.
 """
 
 from __future__ import annotations

@@ -1,9 +1,8 @@
 """Keep what a command has read from its hosts, until something may have changed it.
 
-A host's snapshot holds its replies to a list of queries, which were all read in one round trip.
-An operation on any host clears all snapshots, because changes spread through the ring, unless this
+A host's snapshot holds its replies to a list of queries, which were all read in one round trip. An
+operation on any host clears all snapshots, because changes spread through the ring, unless this
 module knows that it has a narrower effect. A loop that waits for a change must clear them too.
-This module performs no I/O.
 """
 
 from __future__ import annotations

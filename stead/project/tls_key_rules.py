@@ -1,4 +1,4 @@
-"""Decide which hosts may read the keys of a project's certificates. This module performs no I/O."""
+"""Decide which hosts may read the keys of a project's certificates."""
 
 from __future__ import annotations
 

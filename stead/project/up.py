@@ -1,8 +1,7 @@
 """Run the steps of `stead up`, which `host add`, `host remove` and `restore` also use.
 
-A project's hosts form a ring, which is a cluster. The data host is the one host that stores the
-project's data. The project record holds the project's state and deployment history, and is stored
-on the hosts. A bind is a named dependency on another service.
+A project's hosts form a ring. The project record holds the project's state and deployment history,
+and is stored on the hosts.
 """
 
 from __future__ import annotations

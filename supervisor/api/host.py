@@ -1,7 +1,6 @@
 """The `Host` object, which holds a supervisor's resources and components.
 
-It is constructed in daemon.py. The *ring* is the cluster of supervisors that this host belongs to,
-and the *census* lists the members of each service group in it.
+It is constructed in daemon.py.
 """
 
 from __future__ import annotations

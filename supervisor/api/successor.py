@@ -1,7 +1,7 @@
 """Prepare the ring and the service records for the next supervisor when Stead's version changes.
 
-This happens when the holder (the parent process of all services) is replaced by another version.
-A service record is the file in which the supervisor keeps a service's state across restarts.
+This happens when the holder is replaced by another version. A service record is the file in which
+the supervisor keeps a service's state across restarts.
 
 - The other hosts learn that this one will be silent for a moment, and its leases are passed on.
 - The records contain digests of the inputs from which each service's files were rendered. The next

@@ -2,8 +2,6 @@
 
 Python's own codec implements IDNA 2003, which turns `straße` into `strasse`, a different domain.
 Browsers follow UTS 46 without transitional processing, and so does this module.
-
-This module performs no I/O.
 """
 
 from __future__ import annotations

@@ -4,8 +4,6 @@ A value is either a duration such as `1h30m`, or an ISO 8601 date, time of day, 
 is in UTC unless it is followed by an offset or a time zone name. A time of day refers to the
 current date in its time zone. A local time that is ambiguous or does not exist because of a
 daylight saving transition is rejected.
-
-This module performs no I/O.
 """
 
 from __future__ import annotations

@@ -1,8 +1,8 @@
 """The interface of host parts, the supervisor's long-running components.
 
 A part runs for the lifetime of the supervisor. It may publish *facts*, which are records about this
-host, to the ring (the cluster of supervisors). To add a part, subclass HostPart in a new module and
-register the class in supervisor/api/parts.py.
+host, to the ring. To add a part, subclass HostPart in a new module and register the class in
+supervisor/api/parts.py.
 """
 
 from __future__ import annotations

@@ -1,7 +1,4 @@
-"""Convert arbitrary values to forms that are safe for JSON, msgpack and terminals.
-
-This module performs no I/O.
-"""
+"""Convert arbitrary values to forms that are safe for JSON, msgpack and terminals."""
 
 from __future__ import annotations
 

@@ -1,7 +1,7 @@
 """Evaluate and format the rows of `stead svc status`.
 
 In JSON keys, "because" is the reason for a state, and "why" is the list of the supervisor's recent
-decisions. This module performs no I/O.
+decisions.
 """
 
 from __future__ import annotations

@@ -1,7 +1,4 @@
-"""Track recent changes to a large table so that readers do not have to scan the whole table.
-
-This module performs no I/O.
-"""
+"""Track recent changes to a large table so that readers do not have to scan the whole table."""
 
 from __future__ import annotations
 

@@ -1,8 +1,8 @@
 """The messages that ring members exchange, and the effects that a node returns to its driver.
 
-A ring is a cluster of supervisors, and a node is the protocol state machine of one member. The
-driver performs the node's I/O. Members replicate records, which are either facts, written only by
-the member that they describe, or documents, which any member can write.
+A node is the protocol state machine of one member. The driver performs the node's I/O. Members
+replicate records, which are either facts, written only by the member that they describe, or
+documents, which any member can write.
 
 The types are NamedTuples because a node creates and reads thousands of them per second. Times are
 in seconds on the caller's clock. Member IDs are 16 bytes long (see keys/identity.py). An address

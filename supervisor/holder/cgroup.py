@@ -5,7 +5,7 @@
 A new process adds itself to its cgroup (see `spawn.py`), which avoids a lock in v1.
 
 The file formats are described in admin-guide/cgroup-v2.rst and admin-guide/cgroup-v1/ in the Linux
-documentation. The functions above `ControlGroup` perform no I/O.
+documentation.
 """
 
 from __future__ import annotations

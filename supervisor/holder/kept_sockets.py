@@ -1,8 +1,7 @@
 """Keep listening sockets open so that connections are queued while a service restarts.
 
-The supervisor opens the sockets. The holder, the parent process of the supervisor and all services,
-only stores them and passes them to each process that is started with them (see `spawn.py`). It does
-not interpret their addresses.
+The supervisor opens the sockets. The holder only stores them and passes them to each process that
+is started with them (see `spawn.py`). It does not interpret their addresses.
 
 Sockets belong to the name under which a process is registered, and they outlive the process. After
 a crash, the new holder duplicates them from the running process, using the inode numbers in its

@@ -1,8 +1,8 @@
 """Copy a service's output from a named pipe to a log file.
 
-This code runs in the holder, the parent process of the supervisor and all services. The service
-keeps the pipe open for both reading and writing. If the holder dies, the service therefore gets no
-SIGPIPE and the buffered output survives until the next holder opens the pipe by name.
+The service keeps the pipe open for both reading and writing. If the holder dies, the service
+therefore gets no SIGPIPE and the buffered output survives until the next holder opens the pipe by
+name.
 
 Output is written as it arrives, with a UTC timestamp before each line. Partial lines are not
 buffered, so a killed holder loses at most the data of one read. The file is never fsynced, because

@@ -1,4 +1,4 @@
-"""The event loop of the holder, the parent process of the supervisor and all services.
+"""The event loop of the holder.
 
 The loop uses level-triggered epoll with one callback per file descriptor, and calls each callback
 at most once per iteration. Callbacks may add and remove watches. A new watch takes effect in the

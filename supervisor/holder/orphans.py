@@ -1,8 +1,7 @@
 """Find the processes that an exited service may have left behind on a host without cgroups.
 
-The holder, the parent process of the supervisor and all services, is a subreaper, so the orphans of
-the services that it started become its children. If it has no unexpected children, those services
-have no orphans.
+The holder is a subreaper, so the orphans of the services that it started become its children. If it
+has no unexpected children, those services have no orphans.
 
 Otherwise, /proc is scanned. Services that exit at about the same time share the results, so many
 simultaneous exits cost about as much as one. This is safe because only a service's own processes

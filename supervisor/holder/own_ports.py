@@ -1,8 +1,8 @@
 """Let a service's new instance bind the ports on which the old instance is still serving.
 
 This is for programs that open their own listening sockets. A seccomp filter suspends the program's
-bind() call and notifies the holder, the parent process of the supervisor and all services. The
-holder sets SO_REUSEPORT on the socket and then lets the call continue unchanged.
+bind() call and notifies the holder. The holder sets SO_REUSEPORT on the socket and then lets the
+call continue unchanged.
 
 - A port is shared only between instances of the same service. Binding a port that another program
   uses still fails.

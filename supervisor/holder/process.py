@@ -1,7 +1,7 @@
 """Adopt and signal a service process, collect its exit status and kill its leftover processes.
 
-This code runs in the holder, the parent process of the supervisor and all services. The holder
-gives each start of a service a unique start ID and stores a record of the process on disk.
+The holder gives each start of a service a unique start ID and stores a record of the process on
+disk.
 
 A process is identified by its boot ID, PID and start time, which are checked after a pidfd has been
 opened. A process that does not match its record is never signalled.

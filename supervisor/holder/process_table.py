@@ -1,8 +1,7 @@
 """Start, signal, adopt and remove service processes, and monitor their exits and logs.
 
-This code runs in the holder, the parent process of the supervisor and all services. The holder
-gives each start of a service a unique start ID and stores a record of the process on disk, so that
-a later holder can adopt it.
+The holder gives each start of a service a unique start ID and stores a record of the process on
+disk, so that a later holder can adopt it.
 
 Each service name has at most one main process. After that process exits, its leftover processes are
 killed only when it is forgotten or replaced. Until then it remains a zombie, so that its PID,

@@ -1,7 +1,7 @@
 """List a service instance's processes from its main PID and start ID, without asking the holder.
 
-The holder is the parent process of all services. It gives each instance a unique start ID, which
-the instance's processes inherit in their environment.
+The holder gives each instance a unique start ID, which the instance's processes inherit in their
+environment.
 
 If the instance has a cgroup, its processes are the cgroup's members. Otherwise, they are the main
 process, its descendants, and every process that is in its session or has its start ID in the

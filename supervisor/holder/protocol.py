@@ -1,7 +1,6 @@
 """Define the protocol between the supervisor and the holder, without third-party packages.
 
-The holder is the parent process of the supervisor and all services. It keeps services running while
-the supervisor restarts, and it identifies each start of a service by a unique start ID.
+The holder identifies each start of a service by a unique start ID.
 
 Messages are JSON objects, one per line, sent over the Unix stream socket `<state>/holder.sock`. The
 socket has mode 0600, and only the holder's user and root may connect. `<state>/LOCK` contains the

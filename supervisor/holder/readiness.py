@@ -1,7 +1,5 @@
 """Receive readiness notifications from services.
 
-This code runs in the holder, the parent process of the supervisor and all services.
-
 A service either sends a `READY=1` datagram to its notify socket (see sd_notify(3)) or writes a
 newline to a file descriptor (see "Service startup notifications" in the s6 documentation).
 

@@ -1,7 +1,7 @@
 """Store a record on disk for each service process before the process is allowed to run.
 
-The records are written by the holder, the parent process of the supervisor and all services. After
-a crash or an upgrade, the next holder uses them to adopt the running processes.
+The records are written by the holder. After a crash or an upgrade, the next holder uses them to
+adopt the running processes.
 
 During a zero-downtime update, two instances of a service run at once. The current instance has the
 plain service name, such as `web`, and the other has a suffix, as in `web._next`.

@@ -1,7 +1,6 @@
 """Serve the holder's control socket with non-blocking I/O.
 
-The holder is the parent process of the supervisor and all services, and the supervisor is the main
-client of this socket.
+The supervisor is the main client of this socket.
 
 Only the holder's user and root may connect, which is checked with SO_PEERCRED. A connection is
 closed if the client sends an invalid request or an overlong line, or stops reading. Other

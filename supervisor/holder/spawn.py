@@ -1,7 +1,6 @@
 """Fork and exec a process, holding it back until its record is on disk.
 
-This code runs in the holder, the parent process of the supervisor and all services. Between fork
-and exec, the child blocks on a pipe called the gate:
+Between fork and exec, the child blocks on a pipe called the gate:
 
     1. The holder forks and opens a pidfd.
     2. The child joins its cgroup, applies its limits, closes inherited descriptors and waits.

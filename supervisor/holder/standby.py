@@ -1,10 +1,9 @@
 """Run a standby process that handles intercepted bind() calls while no holder is running.
 
-The holder, the parent process of the supervisor and all services, intercepts bind() so that two
-instances of a service can share a port (see `own_ports.py`). The standby is a fork of the holder.
-The holder sends it a duplicate of each seccomp descriptor. When their connection closes, the
-standby starts handling the calls. When the next holder connects, the standby sends it all
-descriptors and becomes passive again.
+The holder intercepts bind() so that two instances of a service can share a port (see
+`own_ports.py`). The standby is a fork of the holder. The holder sends it a duplicate of each
+seccomp descriptor. When their connection closes, the standby starts handling the calls. When the
+next holder connects, the standby sends it all descriptors and becomes passive again.
 
 - Only one process handles calls at a time. A second one would block in the kernel while trying to
   receive a notification that the first has already taken.

@@ -1,7 +1,5 @@
 """Run the supervisor as a child of the holder and restart it when it crashes.
 
-The holder is the small parent process that keeps services running while the supervisor restarts.
-
 A supervisor that had taken over the services is restarted immediately. Only repeated failures
 during startup cause a delay (see `compute_restart_backoff()`). Hooks that it leaves running are
 killed, because no other process would enforce their timeouts.

@@ -1,8 +1,8 @@
 """Upgrade the holder in place with exec, so that the services remain its children.
 
-The holder is the parent process of the supervisor and all services. The old version checks the new
-program, drains the log pipes, blocks signals and calls exec. The new version reads the handover
-state, takes over the lock and the pipes, adopts the recorded processes and unblocks signals.
+The old version checks the new program, drains the log pipes, blocks signals and calls exec. The new
+version reads the handover state, takes over the lock and the pipes, adopts the recorded processes
+and unblocks signals.
 
 Because the process stays the same, it keeps its PID, its children's exit statuses, its lock, its
 systemd unit and its cgroup. Descriptors are passed as a mapping from names to numbers, and any that

@@ -3,8 +3,6 @@
 The SDKs run the `credential_process` of a config file, which prints a file that the supervisor
 renews. Unlike a container credentials endpoint, this needs no server and no token, and it keeps
 working while the supervisor restarts.
-
-This module performs no I/O.
 """
 
 from __future__ import annotations

@@ -110,7 +110,7 @@ class Instances(Protocol):
 
 
 class DiscoveryRing(Protocol):
-    """The view of the ring, the gossip cluster of supervisors, that a discovery source needs."""
+    """The view of the ring that a discovery source needs."""
 
     def alone(self) -> bool:
         """Return True if no other member is known to be alive."""

@@ -1,7 +1,4 @@
-"""Map a service's verdict to the level that determines its color, order and exit code.
-
-This module performs no I/O.
-"""
+"""Map a service's verdict to the level that determines its color, order and exit code."""
 
 from __future__ import annotations
 

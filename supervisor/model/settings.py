@@ -1,7 +1,6 @@
 """The settings of `stead sup run`, which the holder passes to every supervisor process.
 
-The holder is the parent process that starts the supervisor and restarts it after a crash. This
-module defines the unit and bounds of each setting. The command line is their only source, so a
+This module defines the unit and bounds of each setting. The command line is their only source, so a
 supervisor that the holder restarts behaves like the first one.
 
 Secrets are never passed as arguments. The ring key is in the key cache, and the gateway token is in

@@ -1,7 +1,7 @@
 """Judge a service's condition for commands, metrics, incidents and pages.
 
 A published member tells only how its process is doing. A status row, which comes from the service's
-own host, adds its spec, quarantine and job runs. This module performs no I/O.
+own host, adds its spec, quarantine and job runs.
 """
 
 from __future__ import annotations

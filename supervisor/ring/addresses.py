@@ -12,8 +12,6 @@ service only a few times.
 
 `stead up` can store a preferred address. It takes effect at once, and outranks the default route
 for as long as the host has it.
-
-This module performs no I/O.
 """
 
 from __future__ import annotations

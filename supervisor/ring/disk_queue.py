@@ -3,8 +3,6 @@
 The queue holds the versions that the ring retains, whatever their order of arrival, so a slow disk
 cannot cause unbounded memory growth. The newest version of every document is written before any
 history, because a restart needs it most.
-
-This module performs no I/O and only waits on an asyncio event.
 """
 
 from __future__ import annotations

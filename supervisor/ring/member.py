@@ -7,13 +7,13 @@ The ring replicates two kinds of record. A fact describes one host, and only tha
 document, such as a group's configuration, can be written by any host. A member's generation is a
 counter that lets its peers tell a newer run of the member from an older one.
 
-The gossip `Node` is a state machine without I/O. Its methods return effects, such as packets to
-send. The `Driver` performs the network effects and passes the others to `Ring._on_effect()`.
+The gossip `Node` is a state machine. Its methods return effects, such as packets to send. The
+`Driver` performs the network effects and passes the others to `Ring._on_effect()`.
 
 - A document written on this host is saved to disk before it is published. A document from another
   member is saved when it arrives.
-- If this process loses its identity to a clone, it exits. The holder, which is the parent process
-  of all services, restarts it with a new key while the services keep running.
+- If this process loses its identity to a clone, it exits. The holder restarts it with a new key
+  while the services keep running.
 - A member that has left or been removed stays out of the ring, even across restarts, until the user
   runs `stead ring join`.
 - An error in the ring never terminates the supervisor.

@@ -1,4 +1,4 @@
-"""Detect whether a host may be isolated from its ring. This module performs no I/O."""
+"""Detect whether a host may be isolated from its ring."""
 
 from __future__ import annotations
 

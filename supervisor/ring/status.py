@@ -4,9 +4,8 @@ Members are identified by a 32-digit ID and a name. Times are reported both as a
 elapsed seconds. Record bodies are only shown on request on the local host, and never over HTTP.
 Every list has a maximum length and reports how many entries it omits.
 
-A record is either a fact, which describes one host and is written only by that host, or a
-document, which any host can write.
-This module performs no I/O.
+A record is either a fact, which describes one host and is written only by that host, or a document,
+which any host can write.
 """
 
 from __future__ import annotations

@@ -1,10 +1,9 @@
 """Recover a service whose spec or record is damaged, or explain why it cannot start.
 
-The spec is the file with the service's settings. The record is the file in which the supervisor
-stores the service's state, including the release that it runs.
-Recovery never guesses. A release is not started merely because it is installed, since it may be
-quarantined or only staged. An unreadable spec is never replaced with a default. A running process
-is left alone, and the files on disk are assumed to be the ones it was started with.
+The record is the file in which the supervisor stores the service's state, including the release
+that it runs. Recovery never guesses. A release is not started merely because it is installed, since
+it may be quarantined or only staged. An unreadable spec is never replaced with a default. A running
+process is left alone, and the files on disk are assumed to be the ones it was started with.
 """
 
 from __future__ import annotations

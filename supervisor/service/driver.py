@@ -2,9 +2,8 @@
 
 - A single consumer handles the events in order. Slow operations run in tasks that post their
   results to the queue. The results of cancelled operations are discarded.
-- Only the holder (the parent process of all services) starts processes. The service's record, its
-  state file, is written before and after each start, so that the next supervisor can find the
-  process (see storage/record.py).
+- Only the holder starts processes. The service's record, its state file, is written before and
+  after each start, so that the next supervisor can find the process (see storage/record.py).
 - `service.error_boundary.guard()` reports and suppresses unexpected errors (error_isolation.py).
 - `service.overlap` keeps the old instance serving during a zero-downtime update.
 - A new release or configuration is on trial until the service has served with it for a while.

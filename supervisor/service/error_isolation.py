@@ -52,8 +52,7 @@ def report(
     `redact` redacts sensitive values from both.
     """
     if isinstance(error, UnavailableError) and error.error_code == ErrorCode.HOLDER_UNAVAILABLE:
-        # This is not a bug. The holder, the supervisor's parent process, was killed, and the next
-        # supervisor will continue.
+        # This is not a bug. The holder was killed, and the next supervisor will continue.
         message = f"{operation}: {error.thing}: {error.cause}"
         host.journal.write(kind, subject, message, level="warning")
         return message

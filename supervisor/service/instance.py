@@ -4,10 +4,10 @@ Other components read this state directly and change it through methods or event
 the events.
 
 A service's spec holds its settings, and its record is its persistent state on this host. A new
-release or configuration is on trial until the service has served with it for a while. A process
-is adopted if a previous supervisor started it. The holder is the parent process of all services.
-See lifecycle/state.py for the state transitions, template_rendering/core/restart_or_reload.py for
-what happens after files change, and lifecycle/release_choice.py for how a release is chosen.
+release or configuration is on trial until the service has served with it for a while. A process is
+adopted if a previous supervisor started it. See lifecycle/state.py for the state transitions,
+template_rendering/core/restart_or_reload.py for what happens after files change, and
+lifecycle/release_choice.py for how a release is chosen.
 """
 
 from __future__ import annotations

@@ -1,8 +1,7 @@
 """Manage all the services on this host.
 
-Services are created from spec files, which hold their settings, and are stopped in dependency
-order (see lifecycle/order.py). Processes that a previous supervisor started are adopted from the
-holder, the parent process of all services.
+Services are created from spec files, which hold their settings, and are stopped in dependency order
+(see lifecycle/order.py). Processes that a previous supervisor started are adopted from the holder.
 
 The spec directory defines the desired state, and spec/spec.py decides how to reconcile a
 difference. A service is unloaded once its spec is gone and it is down. Running processes are

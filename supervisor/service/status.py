@@ -1,7 +1,4 @@
-"""Build the status of a service for both text and JSON output.
-
-This module performs no I/O.
-"""
+"""Build the status of a service for both text and JSON output."""
 
 from __future__ import annotations
 

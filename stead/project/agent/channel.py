@@ -1,7 +1,4 @@
-"""The agent's side of `stead.project.agent_protocol.protocol`, over stdin and stdout.
-
-The agent is the process that a project command, the client, starts on each host over SSH.
-"""
+"""The agent's side of `stead.project.agent_protocol.protocol`, over stdin and stdout."""
 
 from __future__ import annotations
 

@@ -1,7 +1,4 @@
-"""Agent operations that remove a project's files, or Stead itself, from a host.
-
-The agent is the process that a project command starts on each host over SSH.
-"""
+"""Agent operations that remove a project's files, or Stead itself, from a host."""
 
 from __future__ import annotations
 

@@ -1,7 +1,7 @@
 """Agent operations that run programs and transfer files.
 
-The agent is the process that a project command starts on each host over SSH. These are the only
-operations that a build machine needs. In a request, `home` is the user's build directory.
+These are the only operations that a build machine needs. In a request, `home` is the user's build
+directory.
 """
 
 from __future__ import annotations

@@ -1,8 +1,4 @@
-"""Send the agent's requests, and forward the client's, to the local supervisor.
-
-The agent is the process that a project command, the client, starts on each host over SSH. The
-supervisor is the daemon that runs the host's services.
-"""
+"""Send the agent's requests, and forward the client's, to the local supervisor."""
 
 import time
 from collections.abc import Mapping

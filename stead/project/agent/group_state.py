@@ -1,8 +1,8 @@
 """Export and revert the configuration, secrets and uploaded files of a service group.
 
-A service group is the instances of one service across hosts, and the cluster (the ring) stores its
-state. An export is meant for backups and contains the secrets in plain text. A checkpoint leaves
-the secrets encrypted, so it also covers those that this host cannot decrypt.
+The ring stores a group's state. An export is meant for backups and contains the secrets in plain
+text. A checkpoint leaves the secrets encrypted, so it also covers those that this host cannot
+decrypt.
 """
 
 from __future__ import annotations

@@ -1,8 +1,4 @@
-"""Agent operations that manage a host's signing keys, ring keys and certificate keys.
-
-The agent is the process that a project command starts on each host over SSH. A ring key encrypts
-the traffic between the hosts of a cluster, which is called a ring.
-"""
+"""Agent operations that manage a host's signing keys, ring keys and certificate keys."""
 
 import json
 import os

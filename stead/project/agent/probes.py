@@ -1,7 +1,4 @@
-"""Agent operations that send a test request to the host's reverse proxy or to a webhook.
-
-The agent is the process that a project command starts on each host over SSH.
-"""
+"""Agent operations that send a test request to the host's reverse proxy or to a webhook."""
 
 from __future__ import annotations
 

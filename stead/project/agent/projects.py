@@ -1,8 +1,7 @@
 """Agent operations that manage a project's record, packages, keys and backing services.
 
-The agent is the process that a project command starts on each host over SSH. A project's record is
-the `record.json` file in which each host stores the project's state, such as its deployments. A
-backing service is a server, such as a database, that the application depends on.
+A project's record is the `record.json` file in which each host stores the project's state, such as
+its deployments. A backing service is a server, such as a database, that the application depends on.
 """
 
 from __future__ import annotations

@@ -1,7 +1,6 @@
 """Agent operations that store and read the secrets of a service group.
 
-The agent is the process that a project command starts on each host over SSH. The ring (cluster)
-replicates each secret, encrypted for its readers, which are the hosts that may decrypt it.
+The ring replicates each secret, encrypted for its readers, which are the hosts that may decrypt it.
 """
 
 from __future__ import annotations

@@ -1,7 +1,4 @@
-"""Agent operations that read logs and run jobs. Both survive a restart of the supervisor.
-
-The agent is the process that a project command starts on each host over SSH.
-"""
+"""Agent operations that read logs and run jobs. Both survive a restart of the supervisor."""
 
 import secrets
 import time

@@ -1,8 +1,4 @@
-"""Agent operations that set up a host's lock, service user, systemd unit and supervisor.
-
-The agent is the process that a project command starts on each host over SSH. The supervisor is the
-daemon that runs the host's services. Supervisors form a cluster, the ring, by sharing a ring key.
-"""
+"""Agent operations that set up a host's lock, service user, systemd unit and supervisor."""
 
 from __future__ import annotations
 
@@ -97,7 +93,7 @@ def get_build_id(_: GetBuild) -> str:
 
 
 def upgrade_supervisor(_: UpgradeSupervisor) -> None:
-    """Switch the supervisor and its parent process, the holder, to this version.
+    """Switch the supervisor and the holder to this version.
 
     Services keep running.
     """

@@ -1,7 +1,6 @@
 """The request types for agent operations.
 
-The agent is the process that a project command starts on each host over SSH. The handlers in
-`stead/project/agent/` implement and document the operations.
+The handlers in `stead/project/agent/` implement and document the operations.
 
 These fields have the same meaning in all requests:
 
@@ -9,7 +8,7 @@ These fields have the same meaning in all requests:
 - `group` is a service group, such as `web.default`.
 - `ident` is a package identifier, and `origin` is the namespace of a package.
 - `home` is the user's build directory, and `source` is the directory of the source code.
-- `url` and `token` give access to a depot (package server).
+- `url` and `token` give access to a depot.
 - `by` names the user who makes the change.
 - `readers` lists the hosts that may decrypt a secret.
 - `place` is the location of the backups, and `snapshot` is the ID of a backup.

@@ -1,7 +1,6 @@
 """The reply types of agent operations.
 
-The agent is the process that a project command starts on each host over SSH. Fields that old agents
-do not send have defaults. This module performs no I/O.
+Fields that old agents do not send have defaults.
 """
 
 from typing import Any, Final

@@ -2,8 +2,6 @@
 
 Each new backup gets a sequence number one greater than the highest in its repository. The order
 therefore does not depend on the host's clock, which may have been wrong when the backup was made.
-
-This module performs no I/O.
 """
 
 from __future__ import annotations

@@ -1,7 +1,4 @@
-"""Parse a backup location, which is a local directory, an SFTP server or a bucket.
-
-This module performs no I/O.
-"""
+"""Parse a backup location, which is a local directory, an SFTP server or a bucket."""
 
 from __future__ import annotations
 

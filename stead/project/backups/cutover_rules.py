@@ -2,7 +2,7 @@
 
 A cutover stops the application, swaps in the restored data and settings, and starts the application
 again. The host with the restored data is the coordinator. It chooses one of two outcomes and
-publishes the decision in the ring, which is the cluster of the project's hosts:
+publishes the decision in the ring:
 
 - Committed: the restore's release became ready with the restored data and may have accepted
   writes. Nothing is undone after this point, and nothing irreversible happens before it.
@@ -10,8 +10,6 @@ publishes the decision in the ring, which is the cluster of the project's hosts:
 
 The hosts can reach an outcome without the client, so an interrupted `stead restore` does not leave
 the site down.
-
-This module performs no I/O.
 """
 
 from __future__ import annotations

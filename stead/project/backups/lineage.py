@@ -8,8 +8,6 @@ moved, and everything that older versions of Stead wrote, is generation 0.
 A generation's number is the UTC time at which it began, in the form of a release number, but it is
 always higher than every generation that the command has seen. The clock therefore only orders the
 generations of hosts that know nothing of each other.
-
-This module performs no I/O.
 """
 
 from __future__ import annotations

@@ -4,7 +4,7 @@ A *chain* is an unbroken stream of the log from one server to one host. Its entr
 and *pieces*, which are runs of log segments. A piece is saved repeatedly while it grows. Its last
 segment may be incomplete, so the next piece begins with that segment again.
 
-Times are Unix times by the database server's clock. This module performs no I/O.
+Times are Unix times by the database server's clock.
 """
 
 from __future__ import annotations

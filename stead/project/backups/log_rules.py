@@ -1,7 +1,6 @@
 """Decide when an archiver saves PostgreSQL's log, takes a base backup or begins a new chain.
 
-log_catalog.py defines the terms. An LSN is a position in the log, in bytes. This module performs no
-I/O.
+log_catalog.py defines the terms. An LSN is a position in the log, in bytes.
 """
 
 from __future__ import annotations

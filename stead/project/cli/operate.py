@@ -2,7 +2,7 @@
 
 Each is a shortcut that runs lower-level commands on the hosts of the project in the current
 directory. The project record holds the project's state and deployment history, and is stored on the
-hosts. The data host is the one host that stores the project's data.
+hosts.
 """
 
 from __future__ import annotations

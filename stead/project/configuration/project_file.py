@@ -3,8 +3,6 @@
 The top-level keys configure the `production` environment. Every other environment has its own table
 and inherits all top-level settings except those that name hosts, domains or an AWS role. The file
 is committed to version control, so it must not contain secrets.
-
-This module performs no I/O.
 """
 
 from __future__ import annotations

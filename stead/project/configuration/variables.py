@@ -1,12 +1,9 @@
 """Convert the arguments and input files of `stead set` to configuration keys.
 
 An uppercase name is an environment variable and belongs in the `env` table. Each value of a secret
-is stored in the ring (the cluster of hosts) under its own name, `DOTTED_KEY.vTIME`. The
-configuration refers to it as `{secret = "ring:GROUP/KEY.vTIME"}`. Changing a secret
-therefore changes the configuration, so the change is rolled out with health checks and can be
-rolled back.
-
-This module performs no I/O.
+is stored in the ring under its own name, `DOTTED_KEY.vTIME`. The configuration refers to it as
+`{secret = "ring:GROUP/KEY.vTIME"}`. Changing a secret therefore changes the configuration, so the
+change is rolled out with health checks and can be rolled back.
 """
 
 from __future__ import annotations

@@ -1,7 +1,7 @@
 """Adapt the SQL of another server's dump, so that it loads into the application's database.
 
 The result runs as the application's account, which thus owns every object. Only one statement or
-row is held in memory. This module performs no I/O.
+row is held in memory.
 """
 
 from __future__ import annotations

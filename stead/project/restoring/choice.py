@@ -1,7 +1,7 @@
 """Choose the backup, the part of PostgreSQL's log and the sources that a restore uses.
 
 A source is a location as one host sees it. The freshest data wins, and of the sources that have it,
-one that needs no transfer. This module performs no I/O.
+one that needs no transfer.
 """
 
 from __future__ import annotations

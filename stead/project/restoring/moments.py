@@ -1,6 +1,6 @@
 """Parse and format the moment of a restore, and look up moments in a project's history.
 
-A moment is a Unix time on the clock of the data host, or LATEST. This module performs no I/O.
+A moment is a Unix time on the clock of the data host, or LATEST.
 """
 
 from __future__ import annotations

@@ -1,7 +1,4 @@
-"""Build the options and the remote command line for `ssh`.
-
-This module performs no I/O.
-"""
+"""Build the options and the remote command line for `ssh`."""
 
 from __future__ import annotations
 

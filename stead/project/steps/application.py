@@ -3,9 +3,8 @@
 Hosts that already have the application loaded are updated by a rollout, a health-checked update in
 batches. The application is then loaded on the remaining hosts.
 
-A release is one build of a package. A package's family is its ident without a version, such as
-`acme/web`. A service that was loaded with a fully qualified ident is pinned, and takes no part in
-rollouts. A bind is a named dependency on another service, such as a database.
+A package's family is its ident without a version, such as `acme/web`. A service that was loaded
+with a fully qualified ident is pinned, and takes no part in rollouts.
 
 `hosts.configured` are the reachable hosts in stead.toml, and `hosts.connected` adds the reachable
 hosts that were removed from it. `hosts.running` are the connected hosts that have the application

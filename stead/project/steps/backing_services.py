@@ -1,7 +1,7 @@
 """Set up an application's backing services, such as its database, on the data host.
 
-The data host is the one host that stores the project's data. An application declares a backing
-service as a bind (a named dependency) in its plan, or else receives DATABASE_URL.
+An application declares a backing service as a bind (a named dependency) in its plan, or else
+receives DATABASE_URL.
 """
 
 from __future__ import annotations

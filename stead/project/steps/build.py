@@ -1,7 +1,6 @@
 """Build a project's packages, either locally or on a Linux host over SSH.
 
-A plan is a package's build recipe. The build is run by an agent, a `stead agent` process on the
-build machine.
+The build is run by an agent, a `stead agent` process on the build machine.
 """
 
 from __future__ import annotations

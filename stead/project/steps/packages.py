@@ -1,8 +1,8 @@
 """Distribute packages from the builder or from other hosts, and remove old packages.
 
 The builder is the machine that builds the packages, and an artifact is a package's archive. If the
-project has a depot (package server), hosts install from it. Otherwise, the first few hosts, the
-archive holders, keep the archives for hosts that join later.
+project has a depot, hosts install from it. Otherwise, the first few hosts, the archive holders,
+keep the archives for hosts that join later.
 """
 
 from __future__ import annotations

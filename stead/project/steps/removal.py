@@ -2,8 +2,8 @@
 
 Their secrets are deleted, but their data is kept.
 
-The hosts form a ring, a cluster that shares an encryption key. The project record is the project's
-state as stored on the hosts, and lists its hosts. A former host is in one of these states:
+The project record is the project's state as stored on the hosts, and lists its hosts. A former host
+is in one of these states:
 
 - Leaving: it is reachable.
 - Lost: it is unreachable. Once the project continues without it, it is marked as `departed`.

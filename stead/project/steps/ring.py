@@ -1,8 +1,6 @@
 """Start the supervisors on all hosts and join them into a single ring.
 
-A supervisor is the daemon that runs a host's services. A ring is a cluster of supervisors that
-share an encryption key, the ring key. That key passes through this process but is never stored on
-the user's machine.
+The ring key passes through this process but is never stored on the user's machine.
 """
 
 from __future__ import annotations

@@ -1,10 +1,9 @@
 """Read and write the configuration and secrets of a project's service groups.
 
-A service group is the instances of one service across hosts. Its configuration and each of its
-secrets are documents that the ring (the cluster of hosts) replicates by gossip. A secret is
-encrypted for its readers, which are the hosts that may decrypt it.
-Values are sent to a host over stdin, never on a command line. Functions that store secrets expect
-them in their stored form (see `supervisor.model.secrets.stored_form`) and preserve every byte.
+A group's configuration and each of its secrets are documents that the ring replicates by gossip. A
+secret is encrypted for its readers, which are the hosts that may decrypt it. Values are sent to a
+host over stdin, never on a command line. Functions that store secrets expect them in their stored
+form (see `supervisor.model.secrets.stored_form`) and preserve every byte.
 """
 
 from __future__ import annotations

@@ -4,7 +4,7 @@ The rules that determine the status are in rollout/core/status.py.
 
 A rollout is *open* until it has a result. `host.proposer` starts rollouts, and queues the requests
 that must wait for a rollback to finish. `host.census` lists each group's members on all hosts of
-the ring (the cluster).
+the ring.
 """
 
 from __future__ import annotations

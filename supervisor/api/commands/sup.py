@@ -1,7 +1,7 @@
 """Handle `stead sup status`, `sup term` and `host reboot`.
 
-The *holder* is the parent process of the supervisor and all services. Its *containment* is the way
-in which it tracks a service's processes, such as cgroups or sessions.
+The holder's *containment* is the way in which it tracks a service's processes, such as cgroups or
+sessions.
 """
 
 from __future__ import annotations

@@ -163,7 +163,7 @@ def _build_not_running_error(socket: str | Path) -> UnavailableError:
 
 
 def is_locked_by_holder(state_dir: Path) -> bool:
-    """Return whether the holder, the supervisor's parent process, has locked the state directory.
+    """Return whether the holder has locked the state directory.
 
     A running holder either has a supervisor or is about to start one.
     """

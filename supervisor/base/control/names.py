@@ -1,7 +1,4 @@
-"""Parse service and group names in the forms that users and Habitat write.
-
-This module performs no I/O.
-"""
+"""Parse service and group names in the forms that users and Habitat write."""
 
 from __future__ import annotations
 

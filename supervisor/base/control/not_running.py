@@ -3,9 +3,8 @@
 The supervisor may be failing to start, starting, stopping, or running under a different root
 directory. Details that cannot be determined are omitted.
 
-Only the holder (the supervisor's parent process) of the given root is contacted. Other supervisors
-are detected from the command lines of the current user's processes, or of all processes when
-running as root.
+Only the holder of the given root is contacted. Other supervisors are detected from the command
+lines of the current user's processes, or of all processes when running as root.
 """
 
 from __future__ import annotations

@@ -36,8 +36,7 @@ class ControlServer:
 
     async def start(self) -> None:
         make_dirs(self.path.parent)
-        # The holder (the supervisor's parent process) runs only one supervisor at a time, so any
-        # existing socket file is stale.
+        # The holder runs only one supervisor at a time, so any existing socket file is stale.
         listener = bind(self.path)
         self._server = await asyncio.start_unix_server(self._accept, sock=listener)
 

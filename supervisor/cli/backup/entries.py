@@ -1,7 +1,7 @@
 """Parse, render and compare the tables of a host file that appear only in backups.
 
-A host file is the TOML document of `stead export` and `stead apply`. The ring is the cluster of
-supervisors. These tables hold the state that services and their configuration depend on:
+A host file is the TOML document of `stead export` and `stead apply`. These tables hold the state
+that services and their configuration depend on:
 
     [key]                    the host's keys, by file name
     [channel_state]          the signed release list of each channel signed or followed here
@@ -15,8 +15,6 @@ supervisors. These tables hold the state that services and their configuration d
 Entries are restored in this order, before configuration and services. Existing keys, channel
 states, accounts and documents are never replaced. A secret that this host cannot read is left
 unchanged, because other hosts still have it.
-
-This module performs no I/O.
 """
 
 from __future__ import annotations

@@ -1,7 +1,4 @@
-"""The `stead sup status`, `term`, `unit` and `install` commands, which manage the supervisor.
-
-The holder is the small parent process of the supervisor and of all services.
-"""
+"""The `stead sup status`, `term`, `unit` and `install` commands, which manage the supervisor."""
 
 from __future__ import annotations
 

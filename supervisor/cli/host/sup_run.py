@@ -1,8 +1,4 @@
-"""The `stead sup run` command, which validates the settings and execs the holder process.
-
-The holder is the small parent process that starts the supervisor and keeps services running while
-the supervisor restarts.
-"""
+"""The `stead sup run` command, which validates the settings and execs the holder process."""
 
 from __future__ import annotations
 

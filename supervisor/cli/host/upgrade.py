@@ -1,8 +1,7 @@
 """Switch a running host to another version of Stead, for `stead sup upgrade`.
 
-The holder (the parent process of all services) execs the new version and then starts a new
-supervisor. If the new version cannot take over, the holder rejects it before anything changes.
-Services keep running and are not notified.
+The holder execs the new version and then starts a new supervisor. If the new version cannot take
+over, the holder rejects it before anything changes. Services keep running and are not notified.
 
 The command waits until the new supervisor responds. If the wait times out, the error explains how
 to roll back.

@@ -1,7 +1,7 @@
 """The `stead ring status`, `members`, `records` and `depart` commands.
 
-A ring is a cluster of supervisors, its members. They replicate two kinds of records: documents,
-which any member can write, and facts, which describe one member and are written only by it.
+A ring's members replicate two kinds of records: documents, which any member can write, and facts,
+which describe one member and are written only by it.
 """
 
 from __future__ import annotations

@@ -1,4 +1,4 @@
-"""The `stead ring join` command, which connects this supervisor to a ring (a cluster).
+"""The `stead ring join` command, which connects this supervisor to a ring.
 
 With --explain, the command lists the hosts that the discovery sources, such as DNS or EC2, find.
 """

@@ -27,8 +27,7 @@ from supervisor.model.messages.service import RunOnce, RunResult
 from supervisor.model.settings import Settings
 from supervisor.service.logs.query import LogReader, find_logs
 
-# How long `run-once` waits for a crashed supervisor. The holder, which is the supervisor's parent
-# process, restarts it within 30 seconds.
+# How long `run-once` waits for a crashed supervisor. The holder restarts it within 30 seconds.
 SUPERVISOR_OUTAGE_S: Final = 60.0
 
 

@@ -10,8 +10,6 @@ The rollback finishes first, and the request then starts from the last good stat
   starts it. Otherwise, another host does after a delay.
 - `id` becomes the rollout's ID. Two hosts that start the request therefore write the same rollout,
   and the request's record can be deleted at any time afterwards.
-
-This module performs no I/O.
 """
 
 from __future__ import annotations

@@ -1,8 +1,7 @@
 """Collect information about this host for `stead doctor`.
 
 The probes are read-only and finish in a bounded time. Their results are collected in a `Facts`
-object, which rules.py evaluates. The holder is the parent process of the supervisor and all
-services.
+object, which rules.py evaluates.
 """
 
 from __future__ import annotations

@@ -1,7 +1,7 @@
 """Evaluate the host checks of `stead doctor`.
 
-This module performs no I/O. doctor_probes.py collects the facts that the checks examine. The holder
-is the parent process of the supervisor and all services. The root is Stead's data directory.
+This module performs no I/O. doctor_probes.py collects the facts that the checks examine. The root
+is Stead's data directory.
 
 Each finding states the problem, its consequence and the fix, preferably as a command. A fact that
 could not be determined is not a problem. The level `bad` means that something is broken or will

@@ -1,6 +1,6 @@
 """Handle `stead events` and record operator commands as events.
 
-Any member of the ring (the cluster of supervisors) can respond, using its own list of events.
+Any member of the ring can respond, using its own list of events.
 """
 
 from __future__ import annotations

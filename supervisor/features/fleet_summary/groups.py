@@ -1,6 +1,6 @@
 """Summarize the ring's service groups and rank them by their need for attention.
 
-This module performs no I/O. It uses only what this host knows about the ring.
+This module uses only what this host knows about the ring.
 """
 
 from __future__ import annotations

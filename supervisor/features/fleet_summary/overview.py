@@ -1,11 +1,11 @@
 """Summarize the ring's hosts and services, listing those that need attention first.
 
-This module performs no I/O. It uses only what this host already knows, so the overview is available
-even if other hosts are down. Hosts without services are included.
+This module uses only what this host already knows, so the overview is available even if other hosts
+are down. Hosts without services are included.
 
-The census lists the members of each service group. A `Sys` holds the details that a host publishes
-about itself, such as its name, zone and version. `StatusLevel` is ordered from worst to best, and
-`MemberHealth` from alive to departed. A host counts as reachable up to `SUSPECT`.
+A `Sys` holds the details that a host publishes about itself, such as its name, zone and version.
+`StatusLevel` is ordered from worst to best, and `MemberHealth` from alive to departed. A host
+counts as reachable up to `SUSPECT`.
 """
 
 from __future__ import annotations

@@ -7,7 +7,7 @@
     /census                       Service groups and their members
     /butterfly                    Ring members and the names of the data stored in the ring
 
-The *ring* is the cluster of supervisors, and Butterfly is Habitat's name for its gossip protocol.
+Butterfly is Habitat's name for its gossip protocol.
 - Field names, types and status codes match Habitat's. A field that has no equivalent in Stead gets
   the empty value that Habitat would return.
 - Configuration is redacted according to the caller's role (see template_rendering/disclosure.py).

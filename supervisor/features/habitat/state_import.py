@@ -1,7 +1,7 @@
 """Import Habitat's state if its supervisor ran the services more recently than Stead.
 
 A *spec* is the file that says which package to run, and a *record* is the file in which Stead keeps
-a service's runtime state. The *ring* is the cluster of supervisors, and a *depot* serves packages.
+a service's runtime state.
 - To tell which ran last, the modification time of Habitat's `data/MEMBER_ID.rst` is compared with
   the one saved by the last import (MARKER_FILE). If there is no marker, it is compared with the
   modification times of Stead's service records.

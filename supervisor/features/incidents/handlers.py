@@ -2,7 +2,7 @@
 
 An incident is an ongoing problem, such as an unhealthy service, and groups the *symptoms* that
 hosts report. A silence suppresses the notifications that its matchers select. Any member of the
-ring (the cluster of supervisors) can respond.
+ring can respond.
 """
 
 from __future__ import annotations

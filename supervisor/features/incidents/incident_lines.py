@@ -1,7 +1,7 @@
 """Summarize the current incidents in one row per group.
 
 An incident is an ongoing problem, such as an unhealthy service. The rows are built from the same
-`Symptom` objects as notifications. This module performs no I/O.
+`Symptom` objects as notifications.
 """
 
 from __future__ import annotations

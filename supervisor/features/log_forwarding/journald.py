@@ -5,8 +5,7 @@ killed, about one second of lines is sent twice. If journald is unavailable or r
 error is reported once and sending is retried.
 
 The format follows systemd's "Native Journal Protocol". A field whose value contains a newline is
-encoded as the name, a newline, the length in 8 bytes, the value and another newline. The encoding
-functions perform no I/O.
+encoded as the name, a newline, the length in 8 bytes, the value and another newline.
 """
 
 from __future__ import annotations

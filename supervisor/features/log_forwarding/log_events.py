@@ -1,4 +1,4 @@
-"""Convert log lines into batches for CloudWatch Logs. This module performs no I/O.
+"""Convert log lines into batches for CloudWatch Logs.
 
 According to the AWS documentation for PutLogEvents, a batch must be in chronological order and is
 limited to 1,048,576 bytes, 10,000 events and a span of 24 hours.

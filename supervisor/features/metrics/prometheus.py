@@ -1,9 +1,8 @@
 """Export the host's metrics in the Prometheus text format.
 
-This module keeps no counters. On each scrape it reads those of the services, the ring (the cluster
-of supervisors) and the gateway (this HTTP server). Label values are fixed strings or the names of
-local services, never client input, so the number of series is bounded. Each metric is documented by
-its HELP line.
+This module keeps no counters. On each scrape it reads those of the services, the ring and the
+gateway (this HTTP server). Label values are fixed strings or the names of local services, never
+client input, so the number of series is bounded. Each metric is documented by its HELP line.
 """
 
 from __future__ import annotations

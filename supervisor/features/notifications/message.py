@@ -1,4 +1,4 @@
-"""Format and sign notification messages. This module performs no I/O.
+"""Format and sign notification messages.
 
     {"type": "rollout halted", "timestamp": "2026-01-31T12:00:00Z", "text": "...",
      "data": {"ring": "...", "group": "...", ...}}

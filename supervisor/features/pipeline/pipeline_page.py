@@ -1,7 +1,6 @@
 """The pipeline page, which tracks a package's releases from build to hosts.
 
-The page never waits for an unreachable depot, which is the package server (see
-supervisor/service/depot/response_cache.py).
+The page never waits for an unreachable depot (see supervisor/service/depot/response_cache.py).
 """
 
 from __future__ import annotations

@@ -1,7 +1,4 @@
-"""Track the state of a project's backups and decide when to warn about them.
-
-This module performs no I/O.
-"""
+"""Track the state of a project's backups and decide when to warn about them."""
 
 from __future__ import annotations
 

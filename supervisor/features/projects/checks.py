@@ -1,6 +1,6 @@
 """The results of a project's checks, and which failure explains which.
 
-`stead status`, the alerts and the project page share these rules. This module performs no I/O.
+`stead status`, the alerts and the project page share these rules.
 """
 
 from __future__ import annotations

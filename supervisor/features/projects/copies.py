@@ -1,6 +1,6 @@
 """Track the copies that outlive a project's data host, and estimate what would be lost with it.
 
-Times are Unix times, and 0 means never. This module performs no I/O.
+Times are Unix times, and 0 means never.
 """
 
 from __future__ import annotations

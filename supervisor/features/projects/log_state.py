@@ -1,7 +1,4 @@
-"""How far a host's archive of PostgreSQL's write-ahead log reaches.
-
-This module performs no I/O.
-"""
+"""How far a host's archive of PostgreSQL's write-ahead log reaches."""
 
 from __future__ import annotations
 

@@ -7,8 +7,6 @@ If the copies differ, the one with the highest `generation` is used, so that a h
 restore never decides (see stead/project/backups/lineage.py). Within a generation, the highest
 `revision` is used. Each change increments the revision, and raises it to the current Unix time if
 that is larger, which also orders the records of hosts that do not know each other.
-
-This module performs no I/O.
 """
 
 from __future__ import annotations

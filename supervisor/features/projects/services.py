@@ -1,7 +1,7 @@
 """List the services and groups of a project, and check whether a service is healthy.
 
 A project is an application that `stead up` deploys, together with its backup job, its archiver and
-its backing services, such as databases. This module performs no I/O.
+its backing services, such as databases.
 """
 
 from __future__ import annotations

@@ -3,7 +3,7 @@
 Configuration values are redacted for the caller. A value is shown only if the schemas of both
 releases allow it. If either release is not installed on this host, all values are hidden. Domains
 and paths are always shown, because they are also public in the *census*, the list of each group's
-members that all hosts of the cluster (the *ring*) share.
+members that all hosts of the ring share.
 
 `CurrentGroup` and `GroupPlan` in core/plan.py explain their fields.
 """

@@ -1,10 +1,9 @@
 """Execute the ring's restore by starting the steps that are due and storing their results.
 
 A restore returns service groups to what they ran at an earlier time, with one step per group. It is
-stored as a document that all hosts of the ring (the cluster of supervisors) share.
-The host that last wrote the restore document drives the restore. While that host is unreachable or
-runs a Stead version without restores, the host that records the groups' histories takes over. The
-rules are in core/document.py.
+stored as a document that all hosts of the ring share. The host that last wrote the restore document
+drives the restore. While that host is unreachable or runs a Stead version without restores, the
+host that records the groups' histories takes over. The rules are in core/document.py.
 """
 
 from __future__ import annotations

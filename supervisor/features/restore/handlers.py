@@ -1,9 +1,9 @@
 """Handle `stead rollout restore`. Any member of the ring can respond.
 
 A restore returns service groups to the releases and configurations that they ran at an earlier
-*moment*. It is stored as a document in the ring (the cluster of supervisors), with one step per
-group. The steps run in numbered *stages*, which follow the dependencies between the groups. A
-restore is *open* until it has a result.
+*moment*. It is stored as a document in the ring, with one step per group. The steps run in numbered
+*stages*, which follow the dependencies between the groups. A restore is *open* until it has a
+result.
 - Nothing is changed if any group is blocked or if the planned changes differ from the preview that
   the caller saw.
 - A new restore replaces the previous one and takes over its rollouts, so repeating the command

@@ -1,10 +1,9 @@
 """Record each group's history in the ring and keep its past releases on this host.
 
 A history lists the releases and configurations that a service group has run, so that a restore can
-return to them. The ring is the cluster of supervisors, whose shared data consists of *records*.
-One host writes the histories for the whole ring. It is the first reachable host whose Stead version
-supports them. Concurrent writers are harmless, because readers add any missing entries (see
-core/history.py).
+return to them. The ring's shared data consists of *records*. One host writes the histories for the
+whole ring. It is the first reachable host whose Stead version supports them. Concurrent writers are
+harmless, because readers add any missing entries (see core/history.py).
 
 Every host saves a list of its own groups' past releases, so that `pkg uninstall` keeps them. It
 also publishes which of them it does not have.

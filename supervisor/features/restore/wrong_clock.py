@@ -8,7 +8,6 @@ its plausible neighbors. The time between those neighbors is a *gap*, in which t
 unknown.
 
 The corrected history is never stored, because the reader's own clock may be the one that is wrong.
-This module performs no I/O.
 """
 
 from __future__ import annotations

@@ -1,10 +1,8 @@
 """The contents of a ring snapshot and its encrypted file format.
 
-A ring is a cluster of supervisors, which share *documents* such as group configurations. A snapshot
-holds these documents with their original revisions and signatures. Restoring it is therefore like
-syncing with a member that was offline, and never overwrites a later revision.
-
-This module performs no I/O.
+A ring's members share *documents* such as group configurations. A snapshot holds these documents
+with their original revisions and signatures. Restoring it is therefore like syncing with a member
+that was offline, and never overwrites a later revision.
 """
 
 from __future__ import annotations

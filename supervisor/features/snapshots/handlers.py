@@ -1,7 +1,7 @@
 """Handle `stead ring snapshot save` and `restore`.
 
-A snapshot is an encrypted file with the state that the ring (the cluster of supervisors) shares.
-Both commands accept only local requests, because a snapshot contains secrets.
+A snapshot is an encrypted file with the state that the ring shares. Both commands accept only local
+requests, because a snapshot contains secrets.
 """
 
 from __future__ import annotations

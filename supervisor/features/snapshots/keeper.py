@@ -1,9 +1,8 @@
 """Sync the ring with its snapshot in an object store (`stead sup run --ring-snapshot`).
 
-The ring is the cluster of supervisors. Its snapshot preserves their shared state, so that new hosts
-can take over after all hosts are lost.
-Every host reads the snapshot after a change, and writes it only if something is missing. Writes are
-conditional, so a host cannot overwrite a version that it has not read.
+A snapshot preserves the ring's shared state, so that new hosts can take over after all hosts are
+lost. Every host reads the snapshot after a change, and writes it only if something is missing.
+Writes are conditional, so a host cannot overwrite a version that it has not read.
 
 A host without any state starts no services until it has either read the snapshot or found a ring
 that is serving. A host with existing state starts its services immediately, but rejects changes to

@@ -1,8 +1,8 @@
 """Decide when a snapshot may be restored and what must be rewritten for new hosts.
 
-A snapshot preserves the shared records of a ring, which is a cluster of supervisors. The *lineage*
-record is written once per ring, and so shows which ring a snapshot belongs to. A ring is *serving*
-if any of its services is. This module performs no I/O.
+A snapshot preserves the shared records of a ring. The *lineage* record is written once per ring,
+and so shows which ring a snapshot belongs to. A ring is *serving* if any of its services is. This
+module performs no I/O.
 """
 
 from __future__ import annotations

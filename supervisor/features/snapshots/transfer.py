@@ -1,7 +1,7 @@
 """Take a snapshot of this host's ring, or restore a snapshot into the ring.
 
-The ring is the cluster of supervisors, whose shared state consists of *records*. Each secret is
-*sealed* (encrypted) for a set of hosts, its *readers*. content.py describes the snapshot's fields.
+The ring's shared state consists of *records*. Each secret is *sealed* (encrypted) for a set of
+hosts, its *readers*. content.py describes the snapshot's fields.
 """
 
 from __future__ import annotations

@@ -2,8 +2,6 @@
 
 A form names the affected hosts in both its confirmation prompt and its result. Each form has an ID,
 so submitting it twice runs the command only once.
-
-This module performs no I/O.
 """
 
 from __future__ import annotations

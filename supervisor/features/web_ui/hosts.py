@@ -1,7 +1,7 @@
 """Describe the ring's hosts for the web pages, as this member sees them.
 
-Every host gets a short summary. Full rows are built only for the hosts that a page displays.
-The ring is the cluster of supervisors, and a *fact* is a record that a host publishes about itself.
+Every host gets a short summary. Full rows are built only for the hosts that a page displays. A
+*fact* is a record that a host publishes about itself.
 """
 
 from __future__ import annotations

@@ -17,7 +17,7 @@
     /sign-in, /sign-out, /actions         Form submissions
 
 Every page requires an operator session. If a host does not respond, its page says so and shows what
-the ring (the cluster of supervisors) knows about that host. MEMBER is a host's ID in the ring.
+the ring knows about that host. MEMBER is a host's ID in the ring.
 """
 
 from __future__ import annotations

@@ -2,7 +2,7 @@
 
 Signing in exchanges an operator token for a separate session token (see
 ring/remote_commands/operators.py), so the browser never stores the original. The session token is
-kept in an HttpOnly cookie and is valid on every host of the ring (the cluster of supervisors).
+kept in an HttpOnly cookie and is valid on every host of the ring.
 
 A session ends after OPERATOR_SESSION_S seconds, when the original token expires or is revoked, or
 when the operator signs out. A host of a locked ring cannot create sessions, so the cookie holds the

@@ -3,8 +3,6 @@
 A conflict record has up to three revisions. The first contains the displaced version. The second
 says that the conflict is resolved, and keeps only the lineage, which the document's next write
 takes over. The third is the tombstone that follows once the document includes that lineage.
-
-This module performs no I/O.
 """
 
 from __future__ import annotations

@@ -1,7 +1,7 @@
 """The lineage of a document: a version vector of the requested writes that a version has seen.
 
 A *stamp* identifies one write by a slot and a revision. A slot belongs to one process, and each
-write in a slot has seen the earlier ones. This module performs no I/O.
+write in a slot has seen the earlier ones.
 """
 
 from __future__ import annotations

@@ -4,7 +4,7 @@ The result depends only on the stored records, and is signed with a key that eve
 hosts that hold the same versions therefore derive the same record.
 
 A locked ring accepts no merged version, because no operator has approved it. There, every displaced
-request becomes a conflict. This module performs no I/O.
+request becomes a conflict.
 """
 
 from __future__ import annotations

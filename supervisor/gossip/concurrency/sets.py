@@ -2,7 +2,7 @@
 
 An *entry* is one element of the set, or one of the document's other fields. Each entry has the
 stamp of the write that last changed it. An entry that only one version has is new if the other
-version has not seen that stamp, and was removed otherwise. This module performs no I/O.
+version has not seen that stamp, and was removed otherwise.
 """
 
 from __future__ import annotations

@@ -5,7 +5,7 @@ of each ID, so no lineage is needed. A full table evicts its oldest rows.
 
 No host may merge versions in a locked ring. There, each write creates a *shard*, such as
 `ring/revoked/3f9c0a12…`, with all rows that the writer knows. Readers combine the shards, and
-forget one that adds nothing to another. This module performs no I/O.
+forget one that adds nothing to another.
 """
 
 from __future__ import annotations

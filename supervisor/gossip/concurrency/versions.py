@@ -1,4 +1,4 @@
-"""Read stored versions of documents together with their lineage. This module performs no I/O."""
+"""Read stored versions of documents together with their lineage."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Add a lineage to the documents that this host writes. This module performs no I/O."""
+"""Add a lineage to the documents that this host writes."""
 
 from __future__ import annotations
 

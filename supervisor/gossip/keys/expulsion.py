@@ -8,8 +8,6 @@ The key document describes the latest expulsion in these fields:
     replaced       the IDs of the keys that they have removed
     access_epoch   a random value; tokens and join rules that do not contain it are invalid
     is_exposed     whether a concurrent expulsion has given the key to an expelled member
-
-This module performs no I/O.
 """
 
 from __future__ import annotations

@@ -4,8 +4,6 @@ A member ID is the fingerprint of the member's public key. Addresses and names a
 because they can be reused. Signed data includes the ring ID and the message type, so that a
 signature is not valid in any other context. The fields of an announcement are range-checked
 together with its signature.
-
-This module performs no I/O.
 """
 
 from __future__ import annotations

@@ -24,8 +24,7 @@ The document is encrypted like any other packet, so an attacker who has an old k
 traffic also obtains the new key. An expulsion replaces the keys without that risk (see
 expulsion.py).
 
-This module performs no I/O. See ring/keyfiles.py for key files and commands/rings/ring_key.py for
-the commands.
+See ring/keyfiles.py for key files and commands/rings/ring_key.py for the commands.
 """
 
 from __future__ import annotations

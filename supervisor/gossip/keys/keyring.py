@@ -11,7 +11,7 @@ data, so a message is only valid for its own ring, key and purpose.
 An empty keyring writes an all-zero key ID followed by plaintext, which only other empty keyrings
 accept. The driver restricts such traffic to the loopback interface.
 
-A rejection carries only a one-word reason, which is used for counters. This module performs no I/O.
+A rejection carries only a one-word reason, which is used for counters.
 """
 
 from __future__ import annotations

@@ -1,4 +1,4 @@
-"""Split a sequence of items into chunks of bounded size. This module performs no I/O."""
+"""Split a sequence of items into chunks of bounded size."""
 
 from __future__ import annotations
 

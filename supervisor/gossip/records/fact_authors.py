@@ -1,6 +1,6 @@
 """Track which members publish a given fact, without scanning all members on each query.
 
-A fact is a replicated record that a member publishes about itself. This module performs no I/O.
+A fact is a replicated record that a member publishes about itself.
 """
 
 from __future__ import annotations

@@ -11,7 +11,7 @@ below its live facts, a single record that replaces all of the tombstones (see r
 Using two steps lets the republished facts spread before the floor invalidates their old versions. A
 peer that receives the floor first lacks those facts until the new versions arrive.
 
-This module performs no I/O. engine/core/record_exchange.py signs and publishes the facts.
+engine/core/record_exchange.py signs and publishes the facts.
 """
 
 from __future__ import annotations

@@ -24,9 +24,9 @@ The two sides take turns, so each buffers at most one frame from the other. A fr
 turn (such as a replay), malformed or over a limit ends the conversation. This is reported as an
 `AbortReason` in the returned `Turn`, never as an exception.
 
-This module performs no I/O and does not modify the member or record tables. The caller verifies
-signatures and merges the received content in the order given, which is announcements, claims and
-then records, because facts about unknown members are rejected.
+This module does not modify the member or record tables. The caller verifies signatures and merges
+the received content in the order given, which is announcements, claims and then records, because
+facts about unknown members are rejected.
 
 The design follows memberlist's push/pull, which SWIM (section 4.3) omits, but exchanges digests
 instead of the full state. See stream_messages.py for the frames, engine/core/node.py for

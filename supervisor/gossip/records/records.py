@@ -26,9 +26,8 @@ the ring. One is the set of quotas in steadlib/limits.py. The other is that the 
 document may advance by at most RING_REVISION_STEP at a time. Members that follow the protocol never
 reach either limit.
 
-This module performs no I/O and does not interpret record bodies. See membership/broadcast_queue.py
-and push_pull.py for replication, disk_store.py for persistence, and concurrency/ for what happens
-to a write that loses.
+This module does not interpret record bodies. See membership/broadcast_queue.py and push_pull.py for
+replication, disk_store.py for persistence, and concurrency/ for what happens to a write that loses.
 """
 
 from __future__ import annotations

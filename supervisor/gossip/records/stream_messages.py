@@ -5,8 +5,8 @@ validates every type, length and range, and raises only Refused. Entries and IDs
 concatenated fixed-size byte strings, so a frame has few values and only their length needs
 checking. Frames built here fit in RING_FRAME_MAX with room for the codec's envelope.
 
-This module performs no I/O. See push_pull.py for the message sequence, wire/codec.py for encryption
-and engine/core/streams.py for frame numbering.
+See push_pull.py for the message sequence, wire/codec.py for encryption and engine/core/streams.py
+for frame numbering.
 """
 
 from __future__ import annotations

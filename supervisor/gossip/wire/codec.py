@@ -5,7 +5,7 @@ is invalid, the whole message is rejected. `decode` and `decode_frame` raise no 
 Refused. A datagram fits in DATAGRAM_MAX bytes as long as its items fit in PACKET_ROOM. Interpreting
 the values and verifying signatures is left to the caller.
 
-This module performs no I/O. The source of random nonces is passed in.
+The source of random nonces is passed in.
 """
 
 from __future__ import annotations

@@ -5,8 +5,6 @@ than the window are rejected like duplicates.
 
 When the table is full, the sender that has been silent for longest is evicted. Replaying its old
 packets is harmless, because membership/members.py and records/records.py ignore outdated content.
-
-This module performs no I/O.
 """
 
 from __future__ import annotations

@@ -1,7 +1,6 @@
 """Send requests to the holder over its Unix socket and receive its events.
 
-The holder is the parent process of the supervisor and all services, and it keeps services running
-while the supervisor restarts. It gives each start of a service a unique start ID.
+The holder gives each start of a service a unique start ID.
 
 A connection can have any number of pending requests. Each reply carries the ID of its request.
 

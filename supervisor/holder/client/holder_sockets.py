@@ -1,7 +1,7 @@
 """Pass listening sockets to the holder and retrieve them again.
 
-The holder is the parent process of the supervisor and all services. It keeps a service's listening
-sockets open across restarts, so that no connection is refused.
+The holder keeps a service's listening sockets open across restarts, so that no connection is
+refused.
 
 Each request uses its own blocking connection, because asyncio cannot send file descriptors. Only
 one request runs at a time, because the holder accepts only a few connections.

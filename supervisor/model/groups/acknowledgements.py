@@ -7,8 +7,6 @@ Only members on reachable hosts are waited for. A member is `accepted` if the ve
 its schema and templates, and `rendered` if it is running with that version. A member that failed is
 listed with the reason. A member that reports a newer version does not count as having accepted this
 one.
-
-This module performs no I/O.
 """
 
 from __future__ import annotations

@@ -1,15 +1,12 @@
 """Encode and read the fact with which a host announces that it may be terminated soon.
 
-A fact is a replicated record that a host publishes about itself. This one exists only while the
-host is at risk:
+This fact exists only while the host is at risk:
 
     member/<id>/at-risk     {"because": reason}
 
 A host at risk continues to serve. Where possible, other hosts take over the tasks that only one
 member performs: leading a group, acting for a whole rollout, and querying the depot or AWS on
 behalf of the others. If every host is at risk, the fact has no effect.
-
-This module performs no I/O.
 """
 
 from __future__ import annotations

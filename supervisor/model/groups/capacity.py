@@ -1,12 +1,10 @@
 """Warn when a service group or the ring approaches a size limit.
 
-The ring is the cluster of supervisors. A group's members are the instances of one service.
+A group's members are the instances of one service.
 
 A warning appears at 90% of the limit and suggests a command. Departed members are never counted,
 and unreachable members are counted only where they use up capacity. Rollouts that exceed a limit
 are rejected in rollout/core/proposal.py.
-
-This module performs no I/O.
 """
 
 from __future__ import annotations

@@ -1,7 +1,5 @@
 """The census, which lists every service group with its members and its leader.
 
-A ring is a cluster of supervisors, and a service group is a set of instances of one service.
-
 - A member is one service on one host. It is published by that host's supervisor.
 - A bind, which is a service's dependency on another group, uses only serving members on hosts that
   are alive or suspect, and sees only their exported values. A member is serving if it is ready and
@@ -15,7 +13,7 @@ A ring is a cluster of supervisors, and a service group is a set of instances of
   cluster/lease/).
 
 facts.py defines the published form of a member, and census_cache.py updates the census from the
-ring. This module performs no I/O.
+ring.
 """
 
 from __future__ import annotations

@@ -11,8 +11,6 @@ describes itself or one of its services. A host's health is its state in the rin
 - The members of a rebooted host are inactive or withdrawn until their packages are prepared. Their
   earlier state is kept in `Census.rebooting` meanwhile.
 - Members that this host reaches through the private network get their tunnel addresses.
-
-This module performs no I/O.
 """
 
 from __future__ import annotations

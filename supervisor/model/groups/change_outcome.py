@@ -1,7 +1,4 @@
-"""The outcome of a release, configuration, file, secret, start or stop, and its exit code.
-
-This module performs no I/O.
-"""
+"""The outcome of a release, configuration, file, secret, start or stop, and its exit code."""
 
 from __future__ import annotations
 

@@ -1,7 +1,7 @@
 """Read and encode the configuration that has been applied to service groups.
 
-The ring, the cluster of supervisors, replicates the configuration in the document
-`group/<service.group>/config`, which has these keys:
+The ring replicates the configuration in the document `group/<service.group>/config`, which has
+these keys:
 
     text          the configuration as TOML
     by, at, why   the user who applied it, the Unix time and the reason
@@ -22,8 +22,6 @@ The ring, the cluster of supervisors, replicates the configuration in the docume
   member can apply.
 - A member uses a `rolled` document only after a rollout has pinned the member to that version. Any
   other document applies to all members at once.
-
-This module performs no I/O.
 """
 
 from __future__ import annotations

@@ -1,7 +1,4 @@
-"""Compare two configurations key by key without revealing redacted values.
-
-This module performs no I/O.
-"""
+"""Compare two configurations key by key without revealing redacted values."""
 
 from __future__ import annotations
 

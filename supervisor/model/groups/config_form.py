@@ -1,7 +1,7 @@
 """Present a configuration as form fields, and convert the user's input into a `ConfigEdit`.
 
-This module performs no I/O. It works only on the redacted configuration that the user is allowed to
-see, so no field contains a secret.
+This module works only on the redacted configuration that the user is allowed to see, so no field
+contains a secret.
 
 An edit includes only the keys that differ from what was shown, so a redacted value is preserved
 unless the user replaces it. A new value that contains `***` is rejected, because it is most likely

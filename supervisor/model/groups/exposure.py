@@ -1,7 +1,7 @@
 """The closed ports of an isolated service, and the clients that may connect to them.
 
 A host publishes this in the service's fact, because only a client's host can tell which of its
-users opens a connection. This module performs no I/O.
+users opens a connection.
 """
 
 from __future__ import annotations

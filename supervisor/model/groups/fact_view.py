@@ -5,7 +5,7 @@ it. Facts are therefore stored unchecked, and filtered here on every read. A rea
 result must read again when the member's facts or the operator list change.
 
 The census (census_cache.py) applies the same check to service facts. tests/test_fact_view.py keeps
-all other code from building a fact's key. This module performs no I/O.
+all other code from building a fact's key.
 """
 
 from __future__ import annotations

@@ -16,8 +16,6 @@ settings that it supports but older versions of Stead ignore.
 The keys of a fact are shared with older versions of Stead, so some keep older names. For example,
 "because" is a reason, "trouble" is a failure and "knows" lists the supported features. census.py
 describes each value.
-
-This module performs no I/O.
 """
 
 from __future__ import annotations

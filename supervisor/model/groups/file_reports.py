@@ -5,8 +5,6 @@ reason means that the member is using the file. A report on a later revision als
 earlier ones.
 
 Only running members report, and older versions of Stead do not.
-
-This module performs no I/O.
 """
 
 from __future__ import annotations

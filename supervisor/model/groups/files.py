@@ -1,7 +1,7 @@
 """Read and encode the files that are distributed to a service group.
 
-The ring, the cluster of supervisors, replicates each file in the document
-`group/<service.group>/file/<name>`, which has these keys:
+The ring replicates each file in the document `group/<service.group>/file/<name>`, which has these
+keys:
 
     data     the content as bytes
     by, at   the user who uploaded it, and the Unix time
@@ -13,7 +13,7 @@ The ring, the cluster of supervisors, replicates each file in the document
 - Names are case-sensitive, as they are on disk.
 - A file with an unreadable body is reported and is not distributed.
 
-This module performs no I/O. config_files/group_files.py writes the files to disk.
+config_files/group_files.py writes the files to disk.
 """
 
 from __future__ import annotations

@@ -13,8 +13,6 @@ rendered again a moment later, and the service would restart each time.
   on this host waits longer (FIRST_JOIN_S) for the peers named with `--join`, because the newest
   release on disk may be one that the group has just rolled back. A host that has just created the
   ring skips this longer wait (see storage/new_ring.py).
-
-This module performs no I/O.
 """
 
 from __future__ import annotations

@@ -7,8 +7,6 @@ replicated record that a host publishes about itself.
 - The time of the last run is updated only every few minutes, so that a frequent job causes little
   ring traffic.
 - Jobs whose last run failed are listed first. Jobs that do not fit into the fact are omitted.
-
-This module performs no I/O.
 """
 
 from __future__ import annotations

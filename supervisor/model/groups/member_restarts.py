@@ -2,8 +2,6 @@
 
 - A host that is suspected or has shut down usually returns, and its return would undo the restart.
 - A member that keeps coming and going must not keep other services from working.
-
-This module performs no I/O.
 """
 
 from __future__ import annotations

@@ -11,8 +11,6 @@ group. Each host publishes the state of its own hooks in the replicated record (
 - Once a member has run the hook for a release, the others skip it.
 - Members that cannot reach each other both run the hook. No quorum is required, because a single
   host must be able to start.
-
-This module performs no I/O.
 """
 
 from __future__ import annotations

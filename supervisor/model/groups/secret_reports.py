@@ -1,7 +1,7 @@
 """Encode and count the members' reports on the secrets that the ring stores.
 
 A report names a value only by its *stamp*, the time at which it was stored. A secret's *location*
-has the form GROUP/KEY. This module performs no I/O.
+has the form GROUP/KEY.
 """
 
 from __future__ import annotations

@@ -20,8 +20,6 @@ host looks like a partition, so both sides may then restart, and only FAILOVER_S
 
 A rollout orders its own turns (see rollout/core/decide.py) and has priority. Its member announces
 the step ROLLOUT, waiting members give up their places, and it begins once no other turn is left.
-
-This module performs no I/O.
 """
 
 from __future__ import annotations

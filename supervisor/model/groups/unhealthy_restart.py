@@ -7,8 +7,6 @@
   therefore restart one at a time, and only while at least half of the other members are serving.
   Members on unreachable hosts count as not serving. The only member of a group may always restart.
 - Repeated restarts use the same backoff as other failures.
-
-This module performs no I/O.
 """
 
 from __future__ import annotations

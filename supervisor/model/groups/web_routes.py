@@ -14,8 +14,6 @@ The routes come from the census, which lists the members of each service group. 
   group in batches.
 - A group without members keeps the domains in its configuration, so that requests for a stopped
   service do not reach a different service.
-
-This module performs no I/O.
 """
 
 from __future__ import annotations

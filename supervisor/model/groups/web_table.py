@@ -10,8 +10,6 @@
   service.
 - Domains are normalized to the form used in certificates and requests, which is lowercase with
   Punycode for non-ASCII names.
-
-This module performs no I/O.
 """
 
 from __future__ import annotations

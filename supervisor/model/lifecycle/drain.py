@@ -17,8 +17,7 @@ connect before then.
 - The reason shown for the state lists the remaining steps.
 
 The settings come from `[drain]` in service.toml. See state.py for the transitions,
-service/driver.py for the propagation delay and balancers/load_balancer.py for deregistration. This
-module performs no I/O.
+service/driver.py for the propagation delay and balancers/load_balancer.py for deregistration.
 """
 
 from __future__ import annotations

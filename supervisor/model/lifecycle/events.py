@@ -1,8 +1,8 @@
 """The states, events and effects of the service state machine in state.py.
 
 The driver (service/driver.py) feeds events to the state machine and executes the effects that it
-returns. The holder is the parent process that starts and owns all service processes. The census
-lists the serving members of each group, and a bind is a service's dependency on another group.
+returns. The census lists the serving members of each group, and a bind is a service's dependency on
+another group.
 """
 
 from __future__ import annotations

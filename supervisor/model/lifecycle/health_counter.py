@@ -5,8 +5,7 @@ A process becomes unhealthy after `failures` consecutive failed checks and recov
 first passed check. An unknown result, such as a timeout or a check that could not run, counts as a
 failure.
 
-probes.py interprets the responses, and state.py handles unhealthy services. This module performs no
-I/O.
+probes.py interprets the responses, and state.py handles unhealthy services.
 """
 
 from __future__ import annotations

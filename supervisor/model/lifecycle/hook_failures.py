@@ -4,7 +4,7 @@ The first failure in a series is logged. After that, only a failure with a diffe
 eventual success are logged. Numbers, such as times, are ignored when reasons are compared.
 
 Probe hooks and hooks that the state machine waits for are not tracked, because the service's state
-already shows their results. This module performs no I/O.
+already shows their results.
 """
 
 from __future__ import annotations

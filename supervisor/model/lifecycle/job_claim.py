@@ -8,8 +8,6 @@ The claim is a replicated record:
   run. The next leader takes over any unclaimed run.
 - The other hosts advance their schedule to the claim.
 - A host ignores its own claim, because its history already records the runs that it started.
-
-This module performs no I/O.
 """
 
 from __future__ import annotations

@@ -1,7 +1,7 @@
 """Keep the run history of a job and decide when the job runs next.
 
-A job is a process that runs to completion, on request or on a schedule. The holder, which is the
-parent process of all services and outlives a supervisor restart, starts the job's process.
+A job is a process that runs to completion, on request or on a schedule. The holder, which outlives
+a supervisor restart, starts the job's process.
 
 The history is stored in `<root>/sup/default/jobs/<name>.toml`, with the keys "anchor", "reached",
 "queued", "skipped" and "runs" (see JobHistory). All times are Unix times.
@@ -15,8 +15,6 @@ unfinished run:
 - A `begun` run whose process is known to the holder continues.
 - A `begun` run without a process never started, provided that the holder is still the same.
   Otherwise its result is unknown.
-
-This module performs no I/O.
 """
 
 from __future__ import annotations

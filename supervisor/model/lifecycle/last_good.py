@@ -10,8 +10,6 @@ trial (see service/auto_rollback/configuration.py).
   fails too, it rolls back to `last_stable`.
 - A service that fails in the `last_stable` state has nothing to roll back to, so an attempted fix
   is not reverted.
-
-This module performs no I/O.
 """
 
 from __future__ import annotations

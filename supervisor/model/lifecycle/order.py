@@ -12,8 +12,6 @@
   first.
 - The private network starts before the services that use it, and stops last.
 - A dependency cycle is rejected with an error that lists its services.
-
-This module performs no I/O.
 """
 
 from __future__ import annotations

@@ -24,7 +24,7 @@ instance, it passes through FINISHING before it stops.
 - When the service is stopped, the instance that receives requests is stopped with all of its hooks.
   The other instance is signaled immediately.
 
-This module performs no I/O. supervisor/service/zero_downtime/overlap.py carries out the decisions.
+supervisor/service/zero_downtime/overlap.py carries out the decisions.
 """
 
 from __future__ import annotations

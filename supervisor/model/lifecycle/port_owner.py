@@ -8,7 +8,7 @@
   process has been running for a short time, because a port conflict makes most programs exit
   sooner.
 
-This module performs no I/O. port_owner_lookup.py reads the kernel's tables.
+port_owner_lookup.py reads the kernel's tables.
 """
 
 from __future__ import annotations

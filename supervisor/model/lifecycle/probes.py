@@ -5,14 +5,14 @@ A package declares them with the `[ready]` and `[health]` tables of service.toml
 
 - A table selects exactly one of the kinds in hart/runtime/probes.py, and takes precedence over the
   hook. A table without a kind only sets the hook's intervals.
-- The `notify` and `fd` kinds run no probe. Instead, the service notifies the holder, the parent
-  process of all services (see supervisor/holder/readiness.py).
+- The `notify` and `fd` kinds run no probe. Instead, the service notifies the holder (see
+  supervisor/holder/readiness.py).
 - An ambiguous response has the result "unknown", which counts as a failure.
 - The first health check runs immediately, because the service is not used until then. It is
   followed by one random delay (Habitat's "splay"), so that services that start together are not
   always checked together.
 
-This module performs no I/O. service/run/probe.py runs the probes.
+service/run/probe.py runs the probes.
 """
 
 from __future__ import annotations

@@ -7,8 +7,6 @@ They are declared as `[process.NAME]` in service.toml (see hart/runtime/processe
   replaced when the release or the files change.
 - A job that is running during an update finishes on the old release. Its next run uses the new one.
 - A process that fails is restarted individually. The service counts as unhealthy in the meantime.
-
-This module performs no I/O.
 """
 
 from __future__ import annotations

@@ -7,7 +7,7 @@
 - A request is repeated only after it has had time to take effect, because the load balancer's
   listing may be several seconds old.
 
-This module performs no I/O. The caller supplies the time.
+The caller supplies the time.
 """
 
 from __future__ import annotations

@@ -1,8 +1,7 @@
 """Decide which release a service runs and when it is updated.
 
-Releases come from a channel, such as `stable`, in the depot, which is the package server. The
-channel's head is its newest release. An ident is a package identifier, which is fully qualified if
-it names one release.
+Releases come from a channel, such as `stable`, in the depot. The channel's head is its newest
+release. An ident is a package identifier, which is fully qualified if it names one release.
 
 - The release is chosen once and recorded. A crash, restart or reboot never changes it.
 - A new release is on trial until it has been ready for TRIAL_S, and healthy if it has a health
@@ -14,8 +13,6 @@ it names one release.
   response.
 - The channel's newest release is tracked for every service, regardless of its update strategy, so
   that it can be shown to users.
-
-This module performs no I/O.
 """
 
 from __future__ import annotations

@@ -3,8 +3,6 @@
 A supervisor stalls when it is paused, swapped out or blocked on disk I/O. Its services may keep
 running in the meantime, so its last observations are stale. Code that waits for a deadline reads
 the clock at least every STALL_POLL_S and treats a much longer gap as a stall.
-
-This module performs no I/O.
 """
 
 from __future__ import annotations

@@ -34,9 +34,8 @@ Each step finishes or is cancelled before the next begins. Requests to start or 
 state and are never queued. Every decision is reported with its reason, and `svc status` shows the
 most recent ones.
 
-This module performs no I/O. It takes time and randomness as arguments and returns effects, which
-service/driver.py carries out. Restarts for configuration changes are decided in
-core/restart_or_reload.py.
+This module takes time and randomness as arguments and returns effects, which service/driver.py
+carries out. Restarts for configuration changes are decided in core/restart_or_reload.py.
 """
 
 from __future__ import annotations

@@ -6,7 +6,7 @@ from enum import StrEnum
 
 
 class Traffic(StrEnum):
-    """The traffic that may reach a host's services. The ring is the cluster of supervisors."""
+    """The traffic that may reach a host's services."""
 
     ALL = "all"
     RING = "ring"  # Requests from other members, but not from load balancers.

@@ -3,8 +3,6 @@
 The host that runs the command creates a key pair in memory and sends the public key in a
 *challenge*. The operator signs a *grant* for that key, which names the request and the documents
 that it may write. The host signs those documents with the private key, and then forgets the key.
-
-This module performs no I/O.
 """
 
 from __future__ import annotations

@@ -1,7 +1,6 @@
 """The list of operators that a locked ring obeys, and the rule by which one list replaces another.
 
 A host trusts either a signed list or a *pin*, which is a list that root has stored on the host.
-This module performs no I/O.
 """
 
 from __future__ import annotations

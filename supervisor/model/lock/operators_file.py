@@ -1,11 +1,11 @@
 """Parse the file that lists a ring's operators.
 
+For example:
+
     ssh-ed25519 AAAA… ann
     role=operate groups=web.*,api.default ssh-ed25519 AAAA… ci
     any-host web.default
     permitted-hosts db.default
-
-This module performs no I/O.
 """
 
 from __future__ import annotations

@@ -1,7 +1,4 @@
-"""Which documents each command may write in a locked ring, and which role each document needs.
-
-This module performs no I/O.
-"""
+"""Which documents each command may write in a locked ring, and which role each document needs."""
 
 from __future__ import annotations
 

@@ -1,7 +1,7 @@
 """Parse SSH public keys, and verify the signatures that `ssh-keygen -Y sign` makes.
 
 A key is represented as in `authorized_keys`, without its comment. The library is imported lazily,
-because only locked rings need it. This module performs no I/O.
+because only locked rings need it.
 """
 
 from __future__ import annotations

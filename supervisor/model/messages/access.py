@@ -1,7 +1,7 @@
 """Messages about access to a ring: its keys, join tokens, join rules and operator tokens.
 
-A ring is a cluster of supervisors that share an encryption key. Join tokens and join rules admit
-new hosts, and operator tokens authorize users. Each `Request[T]` is answered with a `T`.
+Join tokens and join rules admit new hosts, and operator tokens authorize users. Each `Request[T]`
+is answered with a `T`.
 """
 
 from typing import Annotated

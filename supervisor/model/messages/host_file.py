@@ -1,7 +1,7 @@
 """Requests and replies for `stead apply`, `stead export` and backups.
 
-A spec is the TOML file with a service's settings. A document is a replicated record, such as a
-service group's configuration, one of its files or one of its secrets.
+A document is a replicated record, such as a service group's configuration, one of its files or one
+of its secrets.
 """
 
 from msgspec import Struct

@@ -1,4 +1,4 @@
-"""Messages about the members, records and snapshots of a ring, the cluster of supervisors.
+"""Messages about the members, records and snapshots of a ring.
 
 Members replicate records, which are facts (written by a member about itself) or documents (written
 by any member). An `omitted_count` or `left_out` field is the number of rows that were omitted from

@@ -1,6 +1,6 @@
 """Requests and replies for `stead svc status`. Fields are declared in output order.
 
-In every row, `because` explains the state. A spec is the TOML file with a service's settings.
+In every row, `because` explains the state.
 """
 
 from typing import Final

@@ -7,7 +7,7 @@ from supervisor.base.control.messages import Duration, OperatorRole, Request
 
 
 class SupervisorStatus(Struct, kw_only=True):
-    """The status of a supervisor and of its holder, the parent process of all services."""
+    """The status of a supervisor and of its holder."""
 
     root: str
     version: str

@@ -1,7 +1,7 @@
 """Limit the readers that have disappeared without evidence of their termination.
 
 Such a host may only be switched off. It can be dropped if reader rules have admitted it, because
-they admit it again when it returns. This module performs no I/O.
+they admit it again when it returns.
 """
 
 from __future__ import annotations

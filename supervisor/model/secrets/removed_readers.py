@@ -2,7 +2,6 @@
 
 The ring stores each removal as a row of `group/<service.group>/removed-readers`. Adding the host
 again undoes only the removals that are known at that time, so a concurrent removal stays in effect.
-This module performs no I/O other than generating random numbers.
 """
 
 from __future__ import annotations

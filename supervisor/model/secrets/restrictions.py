@@ -3,7 +3,7 @@
 A restriction is the secret `tls-hosts.DOMAIN` of the reverse proxy's group. It has no value: its
 readers are the only hosts that may order and decrypt the secret `certificate.DOMAIN`. Storing it as
 a secret means that a locked ring requires an operator's signature for it, and that removed and
-expelled hosts lose it. This module performs no I/O.
+expelled hosts lose it.
 """
 
 from __future__ import annotations

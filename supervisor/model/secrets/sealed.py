@@ -1,7 +1,7 @@
 """Encrypt a group's secrets in the ring so that only certain hosts can read them.
 
-The ring is the cluster of supervisors, and it replicates its records to every host. Each secret is
-a record `group/<service.group>/secret/<key>`, which has these keys:
+The ring replicates its records to every host. Each secret is a record
+`group/<service.group>/secret/<key>`, which has these keys:
 
     box           the value, encrypted with its own random key, the *data key*
     readers       maps each reader's public key to the data key in a sealed box
@@ -23,8 +23,6 @@ a record `group/<service.group>/secret/<key>`, which has these keys:
   so it must also be rotated at its source.
 - The group, key and readers are encrypted together with the value. A secret therefore cannot be
   moved to another group, and only a reader can change its readers.
-
-This module performs no I/O other than generating random numbers.
 """
 
 from __future__ import annotations

@@ -4,8 +4,6 @@ A group's configuration comes from other hosts, so this host's operator decides 
 and environment variables it may read. A permission is `file:/PATH`, `file:/DIR/` (including
 everything below it), `env:NAME` or `env:PREFIX*`. Access to AWS secrets is controlled by the host's
 IAM role.
-
-This module performs no I/O.
 """
 
 from __future__ import annotations

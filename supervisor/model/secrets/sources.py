@@ -23,7 +23,7 @@ class Sources:
     """The sources from which this host can read secrets.
 
     `allowed` holds the operator's `--allow-secret` permissions. `read_ring_secret` returns a secret
-    that is stored in the ring, the cluster of supervisors.
+    that is stored in the ring.
     """
 
     clouds: Clouds

@@ -4,8 +4,6 @@ Every version of Stead strips a byte order mark and one trailing newline when it
 `steadlib.text.decode_secret_line`). Changing that would alter the values that running services get
 from existing secrets. A value that would lose either character is therefore stored with an extra
 one. Backups, restores and changes of a secret's readers copy the stored form unchanged.
-
-This module performs no I/O.
 """
 
 from __future__ import annotations

@@ -8,8 +8,7 @@ A fractional timeout is rounded up, and the exact value is stored in `shutdown_t
 Habitat and older versions of Stead ignore that key and may change the rounded value, so the exact
 value is used only while the two agree.
 
-Both fields also accept a plain number of seconds, as written by users and older versions. This
-module performs no I/O.
+Both fields also accept a plain number of seconds, as written by users and older versions.
 """
 
 from __future__ import annotations

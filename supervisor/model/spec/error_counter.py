@@ -1,7 +1,4 @@
-"""Read a Prometheus counter that a rollout watches for a service without the reverse proxy.
-
-This module performs no I/O.
-"""
+"""Read a Prometheus counter that a rollout watches for a service without the reverse proxy."""
 
 from __future__ import annotations
 

@@ -14,8 +14,6 @@ group, binds and limits.
   the spec is rewritten.
 - An unknown time zone is accepted here and checked when the job is due (see
   steadlib/schedules/schedule.py).
-
-This module performs no I/O.
 """
 
 from __future__ import annotations

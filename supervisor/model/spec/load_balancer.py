@@ -5,8 +5,6 @@
 The same syntax is used on the command line, in spec files and in status output. Each cloud provider
 defines its kinds in its `balancer_kinds.py`, and balancers/load_balancer.py implements their
 behavior.
-
-This module performs no I/O.
 """
 
 from __future__ import annotations

@@ -1,7 +1,4 @@
-"""Parse the values of `--publish`, which have the form `[PORT=]SOURCE`.
-
-This module performs no I/O.
-"""
+"""Parse the values of `--publish`, which have the form `[PORT=]SOURCE`."""
 
 from __future__ import annotations
 

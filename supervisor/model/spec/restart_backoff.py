@@ -4,8 +4,6 @@ The delay doubles with each consecutive failure, from `min_s` up to `max_s`, wit
 failure count, which is kept in supervisor/model/lifecycle/state.py, is reset after `cooldown_s` of
 uptime. After CRASH_LOOP_FAILURES failures, the service is reported as crash-looping but the delays
 stay the same.
-
-This module performs no I/O.
 """
 
 from __future__ import annotations

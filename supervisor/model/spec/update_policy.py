@@ -1,7 +1,7 @@
 """Parse a group's rollout settings from a spec, the command line or the ring.
 
 A rollout updates the members of a service group in health-checked batches. The settings can also
-arrive from other hosts in the ring, the cluster of supervisors. This module performs no I/O.
+arrive from other hosts in the ring.
 """
 
 from __future__ import annotations

@@ -11,7 +11,7 @@
   gap. For a repeated time, the first occurrence is used.
 - Windows never delay a rollback.
 
-This module performs no I/O. The caller supplies the time.
+The caller supplies the time.
 """
 
 from __future__ import annotations

@@ -1,9 +1,9 @@
 """A marker file that `stead aws bootstrap` writes when this host creates a new ring.
 
-A ring is a cluster of supervisors. A supervisor that joins one normally waits to learn which
-releases the other hosts run. In a new ring, no other host can have a last good state, so there is
-nothing to wait for. The supervisor consumes the marker on its next start. An old marker is ignored,
-because other hosts may have joined the ring since it was written.
+A supervisor that joins one normally waits to learn which releases the other hosts run. In a new
+ring, no other host can have a last good state, so there is nothing to wait for. The supervisor
+consumes the marker on its next start. An old marker is ignored, because other hosts may have joined
+the ring since it was written.
 """
 
 from __future__ import annotations

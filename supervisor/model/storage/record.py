@@ -1,8 +1,7 @@
 """The service record, which preserves a service's state across supervisor restarts.
 
-The record is stored in `<root>/sup/default/running/<name>.toml` with mode 0600. The holder, the
-parent process that keeps services running while the supervisor restarts, identifies each process by
-a start ID.
+The record is stored in `<root>/sup/default/running/<name>.toml` with mode 0600. The holder
+identifies each process by a start ID.
 
 The release is written before a process starts, and the start ID afterwards. If the supervisor exits
 between the two writes, its successor finds a process whose start ID is not in the record. It can

@@ -162,7 +162,7 @@ class RecordStore:
         self._write(self.current, durable=True)
 
     def adopt_process(self, start_id: str) -> None:
-        """Adopt the process that runs under the service's name in the holder, its parent process.
+        """Adopt the process that runs under the service's name in the holder.
 
         After an interrupted update, this can be either of the two instances.
         """

@@ -7,8 +7,6 @@ a newer one was rejected.
 
 Only configuration and template errors cause a fallback. A missing bind or a full disk does not make
 a document invalid.
-
-This module performs no I/O.
 """
 
 from __future__ import annotations

@@ -3,8 +3,6 @@
 A report refers to the newest version that the service has read, so `config apply` can tell when all
 members have read it. Failures and delays are reported with a reason. A version is `rendered` once
 the running process has been started or reconfigured with it and is serving.
-
-This module performs no I/O.
 """
 
 from __future__ import annotations

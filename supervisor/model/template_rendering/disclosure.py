@@ -9,8 +9,6 @@ socket and operators with the `administer` role.
 
 Exports are the configuration values that a service shares with other hosts. Each member publishes
 which of its exports are public, because other hosts may not have its package.
-
-This module performs no I/O.
 """
 
 from __future__ import annotations

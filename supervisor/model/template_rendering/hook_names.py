@@ -1,7 +1,4 @@
-"""The names of the hooks that a package can have, including load balancer hooks.
-
-This module performs no I/O.
-"""
+"""The names of the hooks that a package can have, including load balancer hooks."""
 
 from __future__ import annotations
 

@@ -742,8 +742,7 @@ def find_non_finite(value: Any, key: str = "") -> str | None:
 def hook_environment(prepared: PreparedRelease) -> dict[str, str]:
     """Return the service's environment with STEAD_START_ID added, for running a hook.
 
-    The holder, the supervisor's parent process, uses that variable to find hooks left behind by a
-    supervisor that has exited.
+    The holder uses that variable to find hooks left behind by a supervisor that has exited.
     """
     environment = dict(prepared.env)
     if start_id := os.environ.get("STEAD_START_ID"):

@@ -1,8 +1,7 @@
 """Render a prepared release with its configuration, group members and binds.
 
-The census lists the members of each service group in the ring. A bind is a dependency on another
-group, whose members the templates can read. Like release.py, this module never writes files or
-starts processes.
+A bind is a dependency on another group, whose members the templates can read. Like release.py, this
+module never writes files or starts processes.
 """
 
 from __future__ import annotations

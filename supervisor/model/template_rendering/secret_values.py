@@ -9,7 +9,7 @@ unchanged, and a starting service waits.
 A file counts as secret if it renders differently with different secret values. This works no matter
 how a template encodes them.
 
-This module performs no I/O. The secrets are read in supervisor/model/secrets/.
+The secrets are read in supervisor/model/secrets/.
 """
 
 from __future__ import annotations

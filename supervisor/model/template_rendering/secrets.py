@@ -4,8 +4,6 @@ Secrets are the values that the service's schema marks as secret, and those that
 because a configuration refers to them. They are redacted for all readers (see secret_values.py).
 Values that the schema does not declare are hidden only from readers without access to secrets (see
 disclosure.py).
-
-This module performs no I/O.
 """
 
 from __future__ import annotations

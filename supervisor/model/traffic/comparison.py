@@ -7,8 +7,6 @@ responses. Its counters restart whenever `round` changes. There are two ways to 
   They are the *control*. An outage or a malicious client affects both sides alike.
 - `BaselineComparison` gives the candidate all requests, and compares its responses with those
   before the update. It leaves the errors to judge.py, which also sees those of other hosts.
-
-This module performs no I/O.
 """
 
 from __future__ import annotations

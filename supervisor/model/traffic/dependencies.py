@@ -1,7 +1,4 @@
-"""Track the services whose outage would explain another service's errors.
-
-This module performs no I/O.
-"""
+"""Track the services whose outage would explain another service's errors."""
 
 from __future__ import annotations
 

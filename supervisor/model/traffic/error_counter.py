@@ -1,7 +1,4 @@
-"""Judge a Prometheus counter that a rollout watches for a service without the reverse proxy.
-
-This module performs no I/O.
-"""
+"""Judge a Prometheus counter that a rollout watches for a service without the reverse proxy."""
 
 from __future__ import annotations
 

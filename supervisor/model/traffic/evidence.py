@@ -6,8 +6,6 @@ ratio by which the actual distribution of the errors is more likely if the new i
 This is a sequential probability ratio test with a mixture of alternatives. However often it is
 evaluated, the evidence against a good instance exceeds N with a probability of at most 1/N (Ville's
 inequality).
-
-This module performs no I/O.
 """
 
 from __future__ import annotations

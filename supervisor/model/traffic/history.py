@@ -1,7 +1,4 @@
-"""Keep a service's recent responses, in a window that is sized by requests as well as by time.
-
-This module performs no I/O.
-"""
+"""Keep a service's recent responses, in a window that is sized by requests as well as by time."""
 
 from __future__ import annotations
 

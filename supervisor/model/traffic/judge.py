@@ -6,8 +6,6 @@ hosts or phases. A failure takes two steps:
 1. The update is *suspected* when its error rate is probably higher than that of the old release.
 2. After a pause, in which a brief disturbance ends, a sequential test on new requests confirms or
    dismisses the suspicion. It is also dismissed if the old instances have begun to fail too.
-
-This module performs no I/O.
 """
 
 from __future__ import annotations

@@ -1,7 +1,7 @@
 """Decide when a service has begun to fail many requests, and when it has recovered.
 
 Both decisions are cumulative sum (CUSUM) tests. They depend on the number of requests and not on
-time, so they work at any request rate. This module performs no I/O.
+time, so they work at any request rate.
 """
 
 from __future__ import annotations

@@ -9,7 +9,7 @@ The proxy writes a JSON object with one entry for each service group:
     split                             During an update: `id`, and the counters of the `candidate`
                                       and the `control` (see `TrafficSplit`).
 
-Older proxies write only `requests` and `errors`. This module performs no I/O.
+Older proxies write only `requests` and `errors`.
 """
 
 from __future__ import annotations

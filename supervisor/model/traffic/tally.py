@@ -1,7 +1,4 @@
-"""The responses that a host has counted for a rollout, which it publishes in its report.
-
-This module performs no I/O.
-"""
+"""The responses that a host has counted for a rollout, which it publishes in its report."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""The request for the key document and its response. This module performs no I/O.
+"""The request for the key document and its response.
 
 The two hosts share no key, so they rely on their identity keys. The request needs no signature,
 because only the identity that it names can decrypt the response.

@@ -7,8 +7,6 @@ Each frame is encrypted with the ring key and has this content:
 The initiator sends its nonce in the first frame and leaves the receiver's nonce empty. The
 responder replies with its own nonce, and only then is the request sent. A recorded request is
 therefore invalid in any other conversation. Long messages are split across several frames.
-
-This module performs no I/O.
 """
 
 from __future__ import annotations

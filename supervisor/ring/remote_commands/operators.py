@@ -10,8 +10,6 @@ invalid together with the parent.
 
 Expired sessions are removed at the next change. Expired tokens are only removed when the document
 is full, because the clock of the host that makes the change may be wrong.
-
-This module performs no I/O.
 """
 
 from __future__ import annotations

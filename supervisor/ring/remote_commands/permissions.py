@@ -3,8 +3,6 @@
 Each request type declares its role in supervisor/model/messages/. A higher role is required if the
 request reveals secrets, runs commands or loads a package. A command that declares no role cannot be
 run remotely.
-
-This module performs no I/O.
 """
 
 from __future__ import annotations

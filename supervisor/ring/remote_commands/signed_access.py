@@ -1,4 +1,4 @@
-"""Decide what tokens and signatures allow in a locked ring. This module performs no I/O.
+"""Decide what tokens and signatures allow in a locked ring.
 
 Any host that receives a token could use it, so a token only allows viewing, pausing and rolling
 back. Everything else needs a signature that names the host.

@@ -4,9 +4,9 @@ A job is a service that runs to completion, on a schedule or on request. It is d
 runs. A run is recorded on disk before it starts. If that write fails, the run does not start.
 Scheduling is handled in job_scheduler.py.
 
-A run is first requested and then started (`BEGUN`) in the holder, the parent process of all
-services. It counts as open, or unfinished, until its outcome is recorded. The history's `anchor` is
-the time from which the next due time is computed.
+A run is first requested and then started (`BEGUN`) in the holder. It counts as open, or unfinished,
+until its outcome is recorded. The history's `anchor` is the time from which the next due time is
+computed.
 """
 
 from __future__ import annotations

@@ -1,7 +1,6 @@
 """Run the init and release hooks in the holder, so that they outlive the supervisor.
 
-The holder is the parent process of the supervisor and all services. These hooks may spend an hour
-migrating a database.
+These hooks may spend an hour migrating a database.
 
 - The holder tracks a hook as `SERVICE@init.MARK`, where MARK is a hash of the release and the
   hook's script. A new supervisor that finds such a hook waits for it to exit. It uses the result if

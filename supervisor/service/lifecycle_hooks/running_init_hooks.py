@@ -1,9 +1,8 @@
 """Track the init and release hooks that the holder runs for this host's services.
 
-The holder is the parent process of the supervisor and all services, so the hooks survive a
-supervisor restart. A new supervisor finds them in the holder and tells them apart from service
-processes. They stay unclaimed until their service takes them over. See init_hook.py for how a
-single hook is run.
+The hooks are children of the holder, so they survive a supervisor restart. A new supervisor finds
+them in the holder and tells them apart from service processes. They stay unclaimed until their
+service takes them over. See init_hook.py for how a single hook is run.
 """
 
 from __future__ import annotations

@@ -9,7 +9,7 @@ handled in `holder/log_rotation.py`.
 - Compression uses at most half of the disk space that logging keeps free. A file that does not fit
   stays uncompressed and is reported once.
 - A hook's rotated log is compressed after a delay, because the hook may still be writing to it. The
-  holder, the parent process that writes the services' own logs, never writes to a rotated file.
+  holder, which writes the services' own logs, never writes to a rotated file.
 """
 
 from __future__ import annotations

@@ -1,11 +1,9 @@
 """Parse log lines and format them as text or JSON.
 
-The holder, the parent process of all services, prefixes each line with a UTC timestamp. A line
-without a timestamp, such as a continuation or a line written by another program, inherits that of
-the previous line. Timestamps share one format, so they are compared as strings. A line that is a
-JSON object remains an object in JSON output.
-
-This module performs no I/O.
+The holder prefixes each line with a UTC timestamp. A line without a timestamp, such as a
+continuation or a line written by another program, inherits that of the previous line. Timestamps
+share one format, so they are compared as strings. A line that is a JSON object remains an object in
+JSON output.
 """
 
 from __future__ import annotations

@@ -197,8 +197,7 @@ def describe_exit(code: int | None, signum: int | None = None, cause: str = "") 
     """Describe how a process exited.
 
     Pass either a `subprocess` return code, which is negative for a signal, or the code and signal
-    reported by the holder, the parent process of all services. `cause` is any further detail from
-    the holder.
+    reported by the holder. `cause` is any further detail from the holder.
     """
     if cause:
         return f"{describe_exit(code, signum)}: {cause}"

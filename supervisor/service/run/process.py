@@ -1,8 +1,8 @@
 """Start and signal a service's process through the holder, and clean up after it exits.
 
-The holder is the parent process of the supervisor and all services. It gives each process a unique
-start ID. A process is identified by that ID and never by its PID, which may be reused. Its exit is
-reported only once, even if both the start response and an event mention it.
+The holder gives each process a unique start ID. A process is identified by that ID and never by its
+PID, which may be reused. Its exit is reported only once, even if both the start response and an
+event mention it.
 
 The PID file in the service directory exists for hooks, and the supervisor does not rely on it. See
 steadlib/linux/leftover_processes.py for how leftover child processes are handled.

@@ -1,8 +1,8 @@
 """Manage the listening sockets that Stead provides to a service.
 
-This module opens the sockets, and the holder, the parent process of all services, keeps them.
-During an update, the old and the new instance share the ports. A port is opened only once and
-stays open while no process is running, so connections queue up in the meantime.
+This module opens the sockets, and the holder keeps them. During an update, the old and the new
+instance share the ports. A port is opened only once and stays open while no process is running, so
+connections queue up in the meantime.
 
 The functions take the path of the holder's socket, and `holder_name`, the name under which the
 holder tracks an instance.

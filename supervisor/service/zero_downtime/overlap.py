@@ -6,9 +6,8 @@ lifecycle/overlap.py.
 - `Service` starts the new instance in the usual way. This module keeps the old instance's process
   and its record, the saved state of the process. That record is the authoritative one on disk while
   the old instance serves.
-- The holder is the parent process of all services. There, the instance that receives requests has
-  the plain service name, so that every version of Stead can find it. The other instance has the
-  suffix `NEXT_SUFFIX` or `FORMER_SUFFIX`.
+- In the holder, the instance that receives requests has the plain service name, so that every
+  version of Stead can find it. The other instance has the suffix `NEXT_SUFFIX` or `FORMER_SUFFIX`.
 - If a previous supervisor left two instances, the one with a suffix is stopped.
 - The pre-stop hook and load balancer deregistration are skipped as long as another instance
   receives the requests.

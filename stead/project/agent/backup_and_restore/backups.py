@@ -1,7 +1,6 @@
 """Agent operations that manage the key, location and state of a project's backups.
 
-The agent is the process that a project command starts on each host over SSH. A project is
-identified by `service`, the name of its application's service. Backups are created by
+A project is identified by `service`, the name of its application's service. Backups are created by
 `backup_job.py`. Restores are prepared by `staging.py` and applied by `cutover.py`.
 
 In requests and in the stored state, the backup location is called `place`.

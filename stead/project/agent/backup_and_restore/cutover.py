@@ -2,8 +2,8 @@
 
 `stead.project.backups.cutover_rules` describes the protocol. To settle a cutover means to either
 complete it or roll it back. One host, the coordinator, decides the outcome and announces it to the
-others as a file in the ring, the cluster of the project's hosts, which replicates it by gossip.
-Each host keeps a journal file with everything that it needs for a rollback.
+others as a file in the ring, which replicates it by gossip. Each host keeps a journal file with
+everything that it needs for a rollback.
 
 The client is the `stead restore` command, which holds a lock on each host. Normally it settles each
 host when it finishes. If the client disconnects, the host's lock is released, and the next process

@@ -2,8 +2,6 @@
 
 A summary has one entry per database object and does not depend on the order of rows. Definitions
 are not compared, because a server may print a definition differently after parsing it again.
-
-This module performs no I/O.
 """
 
 from __future__ import annotations

@@ -1,6 +1,6 @@
 """The worker that builds a package. Its output is shown to the user as is.
 
-A worker is a child process that runs one operation. A plan is a package's build recipe.
+A worker is a child process that runs one operation.
 """
 
 from dataclasses import replace

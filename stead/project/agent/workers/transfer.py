@@ -1,6 +1,6 @@
 """The worker that installs packages and runs their install hooks, or uploads them to a depot.
 
-A worker is a child process that runs one operation. A depot is a package server.
+A worker is a child process that runs one operation.
 """
 
 import asyncio

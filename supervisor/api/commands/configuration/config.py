@@ -9,12 +9,11 @@
 - A group without members accepts any document without nan or inf. Members validate the document
   when they start.
 
-A *document* is one version of a group's configuration, stored in the ring (the cluster of
-supervisors). A document reaches the members either all at once or in batches, through a rollout.
-`host.proposer` starts rollouts, and `host.census` lists each group's members.
-See config_change.py for how the new document is built, config_store.py for its validation,
-config_wait.py for the members' results, config_fallback.py for what a member does if it cannot use
-a version, and config_view.py for displaying configuration.
+A *document* is one version of a group's configuration, stored in the ring. A document reaches the
+members either all at once or in batches, through a rollout. `host.proposer` starts rollouts, and
+`host.census` lists each group's members. See config_change.py for how the new document is built,
+config_store.py for its validation, config_wait.py for the members' results, config_fallback.py for
+what a member does if it cannot use a version, and config_view.py for displaying configuration.
 """
 
 from __future__ import annotations

@@ -3,8 +3,6 @@
 The new values are merged into the document unless the request replaces it entirely. If no value
 differs, the current document is kept. A caller without access to secrets cannot add or move a
 secret reference, because the service could reveal the secret in its log.
-
-This module performs no I/O other than reading the clock.
 """
 
 from __future__ import annotations

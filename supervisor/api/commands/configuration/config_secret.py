@@ -1,7 +1,6 @@
 """Handle `config apply --secret` and `config secret-readers`.
 
-The ring (the cluster of supervisors) stores each secret encrypted for specific hosts, which are
-called its readers.
+The ring stores each secret encrypted for specific hosts, which are called its readers.
 
 - The command-line client encrypts the value, so this process and the ring receive only ciphertext.
 - The operator chooses the readers and is shown who they are.

@@ -1,8 +1,8 @@
 """Handle `config show`, `config history` and `config diff`.
 
-These commands display a group's configuration, the source of each value, and earlier versions.
-A configuration is merged from *layers*, such as the package's defaults and the group's document,
-which is stored in the ring (the cluster of supervisors).
+These commands display a group's configuration, the source of each value, and earlier versions. A
+configuration is merged from *layers*, such as the package's defaults and the group's document,
+which is stored in the ring.
 
 - The caller's role determines which values are visible (see disclosure.py).
 - If the group has no service on this host, the schema comes from the package that other hosts run,

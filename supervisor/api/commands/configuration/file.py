@@ -1,8 +1,8 @@
 """Handle `file upload`, `file list` and `file remove`.
 
-The ring (the cluster of supervisors) distributes uploaded files to the services of a group,
-including members that join later. Each upload gets a number, which the ring calls the file's
-*revision* and users see as its *version*.
+The ring distributes uploaded files to the services of a group, including members that join later.
+Each upload gets a number, which the ring calls the file's *revision* and users see as its
+*version*.
 
 - An invalid name or size is rejected first. Each receiving host validates the name again (see
   groups/files.py).

@@ -1,8 +1,8 @@
 """Handle the `stead lease` commands, which manage a group's leader election.
 
 A lease is the time-limited right to lead a group. Each new leader gets a higher *token*, and
-`host.leases.leader` returns the leader's member ID and token. Any member of the ring (the cluster
-of supervisors) can respond, and the general rules in table.py apply.
+`host.leases.leader` returns the leader's member ID and token. Any member of the ring can respond,
+and the general rules in table.py apply.
 
 - The first electorate (the set of voting members) is accepted as given. After that it can change by
   only one member at a time, and only once a majority has adopted the previous change.

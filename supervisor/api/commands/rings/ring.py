@@ -1,7 +1,6 @@
 """Handle `stead ring status`, `members`, `records`, `join` and `depart`.
 
-A ring is a cluster of supervisors, its *members*, which share state as replicated *records*. The
-general rules in table.py apply.
+A ring's members share state as replicated *records*. The general rules in table.py apply.
 
 - A member is identified by its name, its ID or a prefix of its ID. An ambiguous name is rejected
   with a list of the candidates.

@@ -1,8 +1,7 @@
 """Handle `stead ring join-rules apply` and `show` (see ring/admission/core/rules.py).
 
-Join rules determine which new hosts may enter the ring (the cluster of supervisors). The *join
-document* holds the key by whose fingerprint a new host recognizes the ring. The general rules in
-table.py apply.
+Join rules determine which new hosts may enter the ring. The *join document* holds the key by whose
+fingerprint a new host recognizes the ring. The general rules in table.py apply.
 """
 
 from __future__ import annotations

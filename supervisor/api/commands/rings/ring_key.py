@@ -1,10 +1,8 @@
 """Handle `stead ring key list`, `add`, `use` and `remove` (see gossip/keys/key_rotation.py).
 
-A ring is a cluster of supervisors, whose traffic is encrypted with a shared key. Members accept
-several keys, but encrypt with only one, the *primary*.
-The general rules in table.py apply. A change is either rejected before it has any effect or
-confirmed once all reachable members have adopted it. After RING_KEYS_WAIT_S seconds, the response
-lists the members that have not.
+Members accept several keys, but encrypt with only one, the *primary*. The general rules in table.py
+apply. A change is either rejected before it has any effect or confirmed once all reachable members
+have adopted it. After RING_KEYS_WAIT_S seconds, the response lists the members that have not.
 
 Responses contain only IDs, revisions and fingerprints, never key material.
 """

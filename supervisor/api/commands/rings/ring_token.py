@@ -1,8 +1,8 @@
 """Handle `stead ring token create`, `list` and `revoke` (see ring/admission/core/tokens.py).
 
-A join token lets a new host enter the ring (the cluster of supervisors) and receive its key. The
-*join document* lists the tokens, and holds the seed from which the ring's fingerprint is derived.
-It also lists the cloud identity documents that hosts have used, as specially marked tokens.
+A join token lets a new host enter the ring and receive its key. The *join document* lists the
+tokens, and holds the seed from which the ring's fingerprint is derived. It also lists the cloud
+identity documents that hosts have used, as specially marked tokens.
 
 The general rules in table.py apply.
 """

@@ -2,9 +2,9 @@
 
 A rollout updates a service group from its `base` to its `target`, each of which is a release and a
 configuration version. It is *open* until it has a result, and its *roster* lists the participating
-members. `host.proposer` writes rollouts to the ring (the cluster of supervisors), and `host.census`
-lists each group's members. A *revision* is one stored state of the rollout itself, and is unrelated
-to configuration versions. A release is *quarantined* after its rollout has been rolled back.
+members. `host.proposer` writes rollouts to the ring, and `host.census` lists each group's members.
+A *revision* is one stored state of the rollout itself, and is unrelated to configuration versions.
+A release is *quarantined* after its rollout has been rolled back.
 
 Any member of the ring can handle these commands, and the general rules in table.py apply. A command
 writes a new revision of the group's rollout by compare-and-set. If it fails because of a conflict,

@@ -1,7 +1,7 @@
 """Resolve the release, configuration and policy arguments of `stead rollout start`.
 
 A release is named by an ident, `origin/name/version/release`. An ident without the last parts is
-resolved in a channel, which is a named set of releases in the depot (the package server).
+resolved in a channel, which is a named set of releases in the depot.
 """
 
 from __future__ import annotations

@@ -1,7 +1,6 @@
 """Validate a service and install its package before its spec is written.
 
-A spec is the file that tells the supervisor which package to run and with which options. The ring
-is the cluster of supervisors, which stores the release that each service group should run.
+The ring stores the release that each service group should run.
 - With `force`, the given options update the existing spec and all other settings are preserved.
   (Habitat resets them.)
 - A service is named after its package unless the request gives another name.

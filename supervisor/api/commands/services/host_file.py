@@ -1,8 +1,8 @@
 """Handle the requests that `stead apply` and `stead export` send to the supervisor.
 
-The handlers report this host's state, validate services, and return the data that the ring (the
-cluster of supervisors) stores for them. A *spec* holds the settings of one loaded service, and a
-*recorded* release is the one that a backup names. A *host file* is the input of `stead apply`.
+The handlers report this host's state, validate services, and return the data that the ring stores
+for them. A *spec* holds the settings of one loaded service, and a *recorded* release is the one
+that a backup names. A *host file* is the input of `stead apply`.
 
 - Applying a file uses this module only to install missing packages on request. All other changes
   use the ordinary commands, which cli/host/host_plan.py selects on the client side.

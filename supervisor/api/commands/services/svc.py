@@ -3,10 +3,10 @@
 The general rules in table.py apply. A command that waits for a service gives up early if success is
 unlikely, and suggests what to run next.
 
-A *spec* is the file that tells the supervisor which package to run and how. Commands write the
-spec, and `reconcile_all` then brings the services in line with it. A *bundle* is a package that
-lists several services. `service.machine` is a service's state machine, and `service.overlap`
-manages zero-downtime restarts, in which the old and the new instance run together.
+Commands write the spec, and `reconcile_all` then brings the services in line with it. A *bundle* is
+a package that lists several services. `service.machine` is a service's state machine, and
+`service.overlap` manages zero-downtime restarts, in which the old and the new instance run
+together.
 """
 
 from __future__ import annotations

@@ -1,7 +1,6 @@
 """Handle the `certificate` commands, which manage certificates for a group's reverse proxies.
 
-- The operator's request is stored in the ring (the cluster of supervisors) before the response is
-  sent.
+- The operator's request is stored in the ring before the response is sent.
 - The group's own hosts contact the certificate authority (CA), so this host does not have to be a
   member.
 - The response is sent once a certificate has been issued or the reason for the failure is known.

@@ -2,8 +2,6 @@
 
 An instance never takes the volume from another instance. It waits until the stack terminates its
 predecessor, so an update that is rolled back leaves the volume where it was.
-
-This module performs no I/O.
 """
 
 from __future__ import annotations

@@ -8,8 +8,6 @@ signature.
 
 Only a single signer with SHA-256 and RSA is supported, and anything else is rejected. Certificates
 embedded in the message are ignored. The caller supplies AWS's certificate for the region.
-
-This module performs no I/O.
 """
 
 from __future__ import annotations

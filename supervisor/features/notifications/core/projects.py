@@ -1,7 +1,4 @@
-"""Add the project, commit and deployer to the events of applications deployed with `stead up`.
-
-This module performs no I/O.
-"""
+"""Add the project, commit and deployer to the events of applications deployed with `stead up`."""
 
 from __future__ import annotations
 

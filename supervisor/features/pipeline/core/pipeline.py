@@ -1,8 +1,7 @@
 """Combine a package's releases in the depot with the hosts that run them.
 
-This module performs no I/O. Releases are listed newest first. A running release is always shown,
-even if it is old or unknown to the depot. If either the depot or the ring is unavailable, the rows
-contain only the other's data.
+Releases are listed newest first. A running release is always shown, even if it is old or unknown to
+the depot. If either the depot or the ring is unavailable, the rows contain only the other's data.
 """
 
 from __future__ import annotations

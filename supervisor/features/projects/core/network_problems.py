@@ -1,7 +1,4 @@
-"""Turn a project's faulty tunnel links and rejected connections into symptoms.
-
-This module performs no I/O.
-"""
+"""Turn a project's faulty tunnel links and rejected connections into symptoms."""
 
 from __future__ import annotations
 

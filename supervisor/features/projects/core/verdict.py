@@ -1,7 +1,4 @@
-"""Turn the symptoms that affect a project into checks, each with the project's own remedy.
-
-This module performs no I/O.
-"""
+"""Turn the symptoms that affect a project into checks, each with the project's own remedy."""
 
 from __future__ import annotations
 

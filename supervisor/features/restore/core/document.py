@@ -1,7 +1,7 @@
 """The `ring/restore` document, which stores the ring's last restore and its progress.
 
 A restore returns service groups to the releases and configurations that they ran at an earlier
-time. The ring is the cluster of supervisors, and a document is a record that all of them share.
+time. A document is a record that all hosts share.
 - A restore has one step per group, and the steps are arranged in stages. A stage starts when all
   earlier stages are done. No step starts after a failure.
 - Each step's rollout ID is chosen in advance. Any host can therefore continue the restore, and two

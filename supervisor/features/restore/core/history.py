@@ -5,7 +5,7 @@ number, so one rollout spans a range of revisions. A group's configurations are 
 by *version*.
 
 The history is retained for longer than the rollout and configuration documents themselves. It is
-stored in the ring (the cluster of supervisors) under `ring/history/<service.group>` in this format:
+stored in the ring under `ring/history/<service.group>` in this format:
 
     {lines, packed: zlib of {noted, begins, newest, rollouts, configs, sightings}}
 

@@ -1,7 +1,4 @@
-"""Detect a service that passes its health check, but fails requests or keeps crashing.
-
-This module performs no I/O.
-"""
+"""Detect a service that passes its health check, but fails requests or keeps crashing."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""The state machine of one member of the ring, the gossip cluster of supervisors.
+"""The state machine of one member of the ring.
 
 The node takes events, time and randomness as input and returns effects, which are instructions such
 as "send this packet". It is run by a driver or by a simulator. The protocol is SWIM with the

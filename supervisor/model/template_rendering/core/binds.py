@@ -1,8 +1,7 @@
 """Resolve a service's binds to group members.
 
 A bind is a named dependency on another service group, whose members become available to the
-service's templates. The census lists the members of every group. A release uses only the binds that
-it declares.
+service's templates. A release uses only the binds that it declares.
 
 If a bind has no serving member, a starting service waits in strict mode and omits the bind in
 relaxed mode. If the members do not export what the package needs, the service is reported as
