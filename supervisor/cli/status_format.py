@@ -22,7 +22,7 @@ from supervisor.model.lifecycle.events import BACKOFF_STATES
 from supervisor.model.messages.service_status import INVALID_SPEC, ServiceRow
 from supervisor.model.service_level import StatusLevel, get_service_level
 from supervisor.model.verdict import (
-    Verdict,
+    ServiceVerdict,
     judge_main_process,
     judge_process,
     label_state,
@@ -259,7 +259,7 @@ def get_version(ident: str) -> str:
 def iter_reasons(row: ServiceRow) -> Iterator[str]:
     """Yield the problems and notices of a service, starting with the main cause."""
     level = get_service_level(row)
-    is_healthy = judge_main_process(row) is Verdict.HEALTHY
+    is_healthy = judge_main_process(row) is ServiceVerdict.HEALTHY
     if level in (StatusLevel.FAILED, StatusLevel.PENDING) and not is_healthy:
         yield describe_state_reason(row)
         yield from (f"| {line}" for line in row.last_lines)

@@ -7,7 +7,7 @@ from typing import Final
 
 from supervisor.model.messages.service_status import ServiceRow
 from supervisor.model.verdict import (
-    Verdict,
+    ServiceVerdict,
     judge_service,
 )
 
@@ -27,17 +27,17 @@ class StatusLevel(IntEnum):
 
 
 LEVELS: Final = {
-    Verdict.UNREACHABLE: StatusLevel.FAILED,
-    Verdict.INVALID_SPEC: StatusLevel.FAILED,
-    Verdict.CRASH_LOOPING: StatusLevel.FAILED,
-    Verdict.BACKOFF: StatusLevel.FAILED,
-    Verdict.UNHEALTHY: StatusLevel.FAILED,
-    Verdict.QUARANTINED: StatusLevel.FAILED,
-    Verdict.JOB_FAILED: StatusLevel.FAILED,
-    Verdict.PENDING: StatusLevel.PENDING,
-    Verdict.NOTICE: StatusLevel.NOTICE,
-    Verdict.HEALTHY: StatusLevel.WELL,
-    Verdict.STOPPED: StatusLevel.STOPPED,
+    ServiceVerdict.UNREACHABLE: StatusLevel.FAILED,
+    ServiceVerdict.INVALID_SPEC: StatusLevel.FAILED,
+    ServiceVerdict.CRASH_LOOPING: StatusLevel.FAILED,
+    ServiceVerdict.BACKOFF: StatusLevel.FAILED,
+    ServiceVerdict.UNHEALTHY: StatusLevel.FAILED,
+    ServiceVerdict.QUARANTINED: StatusLevel.FAILED,
+    ServiceVerdict.JOB_FAILED: StatusLevel.FAILED,
+    ServiceVerdict.PENDING: StatusLevel.PENDING,
+    ServiceVerdict.NOTICE: StatusLevel.NOTICE,
+    ServiceVerdict.HEALTHY: StatusLevel.WELL,
+    ServiceVerdict.STOPPED: StatusLevel.STOPPED,
 }
 
 

@@ -29,7 +29,7 @@ class Level(StrEnum):
     PASSED = "passed"
 
 
-class Verdict(StrEnum):
+class ServiceVerdict(StrEnum):
     UNREACHABLE = "unreachable"
     INVALID_SPEC = "invalid spec"
     CRASH_LOOPING = "crash-looping"
@@ -43,57 +43,59 @@ class Verdict(StrEnum):
     STOPPED = "stopped"
 
 
-PROCESS_FAILURES: Final = frozenset({Verdict.CRASH_LOOPING, Verdict.BACKOFF, Verdict.UNHEALTHY})
-VERDICTS_BY_STATE: Final[dict[str, Verdict]] = {
-    ServiceState.CRASH_LOOPING: Verdict.CRASH_LOOPING,
-    ServiceState.BACKOFF: Verdict.BACKOFF,
-    ServiceState.DOWN: Verdict.STOPPED,
+PROCESS_FAILURES: Final = frozenset(
+    {ServiceVerdict.CRASH_LOOPING, ServiceVerdict.BACKOFF, ServiceVerdict.UNHEALTHY}
+)
+VERDICTS_BY_STATE: Final[dict[str, ServiceVerdict]] = {
+    ServiceState.CRASH_LOOPING: ServiceVerdict.CRASH_LOOPING,
+    ServiceState.BACKOFF: ServiceVerdict.BACKOFF,
+    ServiceState.DOWN: ServiceVerdict.STOPPED,
 }
 
 
-def judge_process(state: str, health: str | None, *, keeps_failing: bool = False) -> Verdict:
+def judge_process(state: str, health: str | None, *, keeps_failing: bool = False) -> ServiceVerdict:
     """Judge a process. `keeps_failing` identifies a crash loop even during a restart."""
     if state == ServiceState.READY and health == ServiceHealth.UNHEALTHY:
-        return Verdict.UNHEALTHY
+        return ServiceVerdict.UNHEALTHY
     if keeps_failing:
-        return Verdict.CRASH_LOOPING
+        return ServiceVerdict.CRASH_LOOPING
     if state == ServiceState.READY and health == ServiceHealth.HEALTHY:
-        return Verdict.HEALTHY
-    return VERDICTS_BY_STATE.get(state, Verdict.PENDING)
+        return ServiceVerdict.HEALTHY
+    return VERDICTS_BY_STATE.get(state, ServiceVerdict.PENDING)
 
 
-def judge_member(member: GroupMember) -> Verdict:
+def judge_member(member: GroupMember) -> ServiceVerdict:
     if not member.is_reachable:
-        return Verdict.UNREACHABLE
+        return ServiceVerdict.UNREACHABLE
     health = member.health or ServiceHealth.HEALTHY  # Older versions do not publish their health.
     return judge_process(member.state, health, keeps_failing=member.failing)
 
 
-def judge_main_process(row: ServiceRow) -> Verdict:
+def judge_main_process(row: ServiceRow) -> ServiceVerdict:
     keeps_failing = row.state != ServiceState.READY and row.failures >= CRASH_LOOP_FAILURES
     return judge_process(row.state, row.health, keeps_failing=keeps_failing)
 
 
-def judge_service(row: ServiceRow) -> Verdict:
+def judge_service(row: ServiceRow) -> ServiceVerdict:
     if row.spec_error:
-        return Verdict.INVALID_SPEC
+        return ServiceVerdict.INVALID_SPEC
     if row.desired != "up":
-        return Verdict.STOPPED
+        return ServiceVerdict.STOPPED
     verdict = judge_main_process(row)
     if verdict in PROCESS_FAILURES:
         return verdict
     finished_runs = [run for run in row.runs or () if run.ended]
     if any(run.interrupted or run.outcome in FAILED_JOB_OUTCOMES for run in finished_runs[-1:]):
-        return Verdict.JOB_FAILED
+        return ServiceVerdict.JOB_FAILED
     if row.quarantined:
-        return Verdict.QUARANTINED
+        return ServiceVerdict.QUARANTINED
     # A job is pending only while it has an unmet requirement.
     is_pending = (
-        row.state == ServiceState.WAITING if row.schedule else verdict is not Verdict.HEALTHY
+        row.state == ServiceState.WAITING if row.schedule else verdict is not ServiceVerdict.HEALTHY
     )
     if is_pending:
-        return Verdict.PENDING
-    return Verdict.NOTICE if list_notes(row) else Verdict.HEALTHY
+        return ServiceVerdict.PENDING
+    return ServiceVerdict.NOTICE if list_notes(row) else ServiceVerdict.HEALTHY
 
 
 def list_notes(row: ServiceRow) -> list[str]:
@@ -103,9 +105,9 @@ def list_notes(row: ServiceRow) -> list[str]:
 
 
 def is_serving(row: ServiceRow) -> bool:
-    return row.ready and judge_main_process(row) is not Verdict.UNHEALTHY
+    return row.ready and judge_main_process(row) is not ServiceVerdict.UNHEALTHY
 
 
-def label_state(state: str, verdict: Verdict) -> str:
+def label_state(state: str, verdict: ServiceVerdict) -> str:
     """Return the word to display for a process, in which a failure takes precedence."""
     return str(verdict) if verdict in PROCESS_FAILURES else state

@@ -40,7 +40,7 @@ from supervisor.features.certificates.core.order_messages import (
     OrderRequest,
 )
 from supervisor.features.certificates.core.problems import build_problem
-from supervisor.features.certificates.core.schedule import CertificateRequest, Problem
+from supervisor.features.certificates.core.schedule import CertificateRequest, RequestFailure
 from supervisor.gossip.messages import Record
 from supervisor.model.secrets import sealed
 
@@ -66,7 +66,7 @@ BeginOrder = Callable[
 class RefusedError(Exception):
     """The CA did not issue the certificate."""
 
-    def __init__(self, problem: Problem) -> None:
+    def __init__(self, problem: RequestFailure) -> None:
         super().__init__(problem.reason)
         self.problem = problem
 
@@ -219,7 +219,7 @@ class Attempt:
         text = sealed.read(self._host.records, own_key, f"{self._group}/{DNS_SECRET}")
         return documents.parse_dns_settings(text)
 
-    def _build_problem(self, kind: str, detail: str, **details: str) -> Problem:
+    def _build_problem(self, kind: str, detail: str, **details: str) -> RequestFailure:
         return build_problem(kind, detail, group=self._group, name=self._domain, **details)
 
     async def _publish_challenges(self, responses: Mapping[str, str]) -> None:
@@ -265,7 +265,7 @@ class Attempt:
             sealed.record_key(self._group, key), secret.encode_body(), expect=None
         )
 
-    async def _record_failure(self, problem: Problem) -> None:
+    async def _record_failure(self, problem: RequestFailure) -> None:
         failed = schedule.mark_failed(
             self._claim, problem, clock.wall(), self._host.random_source.random()
         )

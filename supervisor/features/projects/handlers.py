@@ -14,7 +14,7 @@ from supervisor.features.projects.messages import (
     CheckProject,
     GetArchiverView,
     GetProjectProblems,
-    Problem,
+    ProjectProblem,
     ProjectReport,
 )
 from supervisor.features.projects.project_checks import load_projects
@@ -32,10 +32,10 @@ from supervisor.model.verdict import Level
 @handler()
 async def list_project_problems(
     host: Host, request: GetProjectProblems, _: ProgressCallback
-) -> list[Problem]:
+) -> list[ProjectProblem]:
     report = await build_project_report(host, request.service)
     return [
-        Problem(rank=check.rank, key=check.saw, text=check.saw)
+        ProjectProblem(rank=check.rank, key=check.saw, text=check.saw)
         for check in report.checks
         if check.result is Level.FAILED and check.rank <= RANKS[CheckKind.JOB]
     ]

@@ -38,7 +38,7 @@ class GetArchiverView(Request[ArchiverView], tag="project archiver"):
     service: str
 
 
-class Problem(Struct, kw_only=True):
+class ProjectProblem(Struct, kw_only=True):
     """A reason why a project is not healthy.
 
     A problem with a lower `rank` may be the cause of those with a higher one. All hosts use the
@@ -50,7 +50,7 @@ class Problem(Struct, kw_only=True):
     text: str
 
 
-class GetProjectProblems(Request[list[Problem]], tag="project problems"):
+class GetProjectProblems(Request[list[ProjectProblem]], tag="project problems"):
     """List the outages of a project. Only clients and hosts without `CheckProject` use this."""
 
     required_role = OperatorRole.VIEW

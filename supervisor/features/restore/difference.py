@@ -23,8 +23,8 @@ from supervisor.cluster.rollout.freeze import describe_freeze
 from supervisor.features.restore.core.history import UnknownState
 from supervisor.features.restore.core.plan import (
     CurrentGroup,
+    GroupAction,
     GroupPlan,
-    Verdict,
     parse_config,
     plan_group,
 )
@@ -201,7 +201,7 @@ def _build_notes(
         notes.append(NOT_INSTALLED_NOTE)
     if changed_key_count > RESTORE_KEYS_SHOWN:
         notes.append(f"{changed_key_count - RESTORE_KEYS_SHOWN} more keys differ")
-    if plan.verdict is Verdict.LEFT and published_routes:
+    if plan.verdict is GroupAction.LEFT and published_routes:
         notes.append(f"the group keeps its routes: {', '.join(published_routes)}")
     return notes
 
@@ -213,7 +213,7 @@ def build_row(
     current_state = plan.current.state
     past_state = plan.past_state
     current_config, past_config = _read_configs(plan)
-    should_compare = past_state is not None and plan.verdict is not Verdict.UNCHANGED
+    should_compare = past_state is not None and plan.verdict is not GroupAction.UNCHANGED
     # The current and the past release, whose schemas mark the secrets. None means not installed.
     prepared_releases: list[PreparedRelease | None] = []
     if should_compare and past_state is not None:

@@ -47,7 +47,12 @@ from supervisor.features.restore.core import document, history
 from supervisor.features.restore.core.document import Restore, RestoreStep, StepState
 from supervisor.features.restore.core.history import UnknownState
 from supervisor.features.restore.core.moment import parse_moment
-from supervisor.features.restore.core.plan import GroupPlan, Verdict, compute_digest, format_names
+from supervisor.features.restore.core.plan import (
+    GroupAction,
+    GroupPlan,
+    compute_digest,
+    format_names,
+)
 from supervisor.features.restore.driver import RestoreDriver, format_title, refresh_progress
 from supervisor.features.restore.messages import (
     GetRestore,
@@ -91,7 +96,7 @@ class RestorePlan(Struct, frozen=True, kw_only=True):
         blocked_error = self._check_blocked_groups(subject)
         if blocked_error is not None:
             return blocked_error
-        if all(plan.verdict is Verdict.LEFT for plan in self.group_plans):
+        if all(plan.verdict is GroupAction.LEFT for plan in self.group_plans):
             cause = (
                 f"{self.group_plans[0].current.group}: {self.group_plans[0].reason}"
                 if self.group_plans
@@ -105,7 +110,7 @@ class RestorePlan(Struct, frozen=True, kw_only=True):
         reasons_by_group = {
             str(plan.current.group): plan.reason
             for plan in self.group_plans
-            if plan.verdict is Verdict.BLOCKED
+            if plan.verdict is GroupAction.BLOCKED
         }
         if not reasons_by_group:
             return None
@@ -278,7 +283,7 @@ async def show_difference(
     obstacle = plan.obstacle
     # Blocked groups come first, then the changed groups by stage, and then all others.
     rows.sort(
-        key=lambda row: (row.action != Verdict.BLOCKED, row.stage is None, row.stage, row.group)
+        key=lambda row: (row.action != GroupAction.BLOCKED, row.stage is None, row.stage, row.group)
     )
     return RestoreDifference(
         at=clock.format_timestamp(plan.moment),
@@ -375,7 +380,7 @@ def _build_step(
     group = group_plan.current.group
     current_rollout = group_plan.current.latest_rollout
     current_rollout_id = current_rollout.id if current_rollout is not None else ""
-    if group_plan.verdict is Verdict.AT_ONCE:
+    if group_plan.verdict is GroupAction.AT_ONCE:
         rollout_id = ""  # The configuration is applied without a rollout.
     elif group_plan.joins_rollout:
         rollout_id = current_rollout_id

@@ -32,7 +32,12 @@ from supervisor.features.snapshots.messages import (
     SnapshotRestored,
     SnapshotSaved,
 )
-from supervisor.features.snapshots.rules import Verdict, decide_merge, find_diverged, find_newer
+from supervisor.features.snapshots.rules import (
+    MergeDecision,
+    decide_merge,
+    find_diverged,
+    find_newer,
+)
 from supervisor.gossip.keys.keyring import NONCE
 from supervisor.gossip.records.records import NO_REVISION
 from supervisor.model.secrets import sealed
@@ -128,7 +133,7 @@ async def restore_file(host: Host, path: Path, *, force: bool) -> tuple[Snapshot
             f"may have hosts with newer state: {ring.incomplete_reason}",
             next=FORCE_ADVICE.format(command=f"stead ring snapshot restore {path}"),
         )
-    if decide_merge(snapshot, ring) is Verdict.UNRELATED:
+    if decide_merge(snapshot, ring) is MergeDecision.UNRELATED:
         cause = "already has services or settings and shares no history with the snapshot"
         raise ConflictError(
             f"ring {host.ring.name}",

@@ -43,9 +43,9 @@ from supervisor.features.snapshots.content import (
 )
 from supervisor.features.snapshots.rules import (
     LAUNCH_WAIT_S,
+    MergeDecision,
     RestoreProgress,
     RingView,
-    Verdict,
     compute_recheck_interval_s,
     must_await_store,
     plan_restore,
@@ -351,13 +351,13 @@ class SnapshotKeeper(SymptomSource):
             has_restored_secrets=self._has_restored_secrets,
         )
         plan = plan_restore(stored, ring, progress)
-        if plan.verdict is Verdict.WAIT:
+        if plan.verdict is MergeDecision.WAIT:
             raise UnavailableError(
                 "the ring",
                 f"may still have hosts: {ring.incomplete_reason}",
                 next=FORCE_ADVICE.format(command="stead ring snapshot restore"),
             )
-        if plan.verdict is Verdict.UNRELATED:
+        if plan.verdict is MergeDecision.UNRELATED:
             raise ConflictError(
                 self._url,
                 "shares no history with this ring, so it was neither restored nor overwritten",

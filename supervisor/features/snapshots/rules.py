@@ -32,7 +32,7 @@ RECHECK_MIN_S: Final = 10.0
 LAUNCH_WAIT_S: Final = 60.0
 
 
-class Verdict(Enum):
+class MergeDecision(Enum):
     MERGE = auto()
     WAIT = auto()  # There may be a running ring that this host has not reached yet.
     UNRELATED = auto()  # The ring has a different history, so revisions cannot be compared.
@@ -66,7 +66,7 @@ class RestoreProgress(Struct, frozen=True, kw_only=True):
 class RestorePlan(Struct, frozen=True):
     """The decision whether to merge a snapshot, and which revisions to write afterward."""
 
-    verdict: Verdict
+    verdict: MergeDecision
     restores_releases: bool = False
     restores_secrets: bool = False
     removes_former_hosts: bool = False
@@ -84,25 +84,25 @@ def is_related(snapshot: Snapshot, ring: RingView) -> bool:
     )
 
 
-def decide_merge(snapshot: Snapshot, ring: RingView) -> Verdict:
+def decide_merge(snapshot: Snapshot, ring: RingView) -> MergeDecision:
     """Decide whether to merge a snapshot into the ring.
 
     A merge must not happen too early, because it is followed by writing new revisions of secrets.
     """
     if not is_related(snapshot, ring) and (ring.records or ring.is_serving):
-        return Verdict.UNRELATED
+        return MergeDecision.UNRELATED
     if ring.incomplete_reason and not ring.is_serving:
-        return Verdict.WAIT
-    return Verdict.MERGE
+        return MergeDecision.WAIT
+    return MergeDecision.MERGE
 
 
 def plan_restore(snapshot: Snapshot, ring: RingView, progress: RestoreProgress) -> RestorePlan:
     """Decide what a host restores from the snapshot that it has just read."""
     verdict = decide_merge(snapshot, ring)
-    if verdict is Verdict.WAIT and ring.records and not progress.is_new:
+    if verdict is MergeDecision.WAIT and ring.records and not progress.is_new:
         # Catching up is safe, because it writes no new revisions.
-        return RestorePlan(Verdict.MERGE)
-    if verdict is not Verdict.MERGE or progress.is_stopping:
+        return RestorePlan(MergeDecision.MERGE)
+    if verdict is not MergeDecision.MERGE or progress.is_stopping:
         return RestorePlan(verdict)
     return RestorePlan(
         verdict,

@@ -28,7 +28,7 @@ from supervisor.model.service_level import (
     get_service_level,
 )
 from supervisor.model.verdict import (
-    Verdict,
+    ServiceVerdict,
     judge_main_process,
     judge_service,
     label_state,
@@ -71,8 +71,8 @@ def format_state(row: ServiceRow) -> str:
     A scheduled job whose last run failed gets its own label, because otherwise only the color would
     show the failure.
     """
-    if row.state == "scheduled" and judge_service(row) is Verdict.JOB_FAILED:
-        return str(Verdict.JOB_FAILED)
+    if row.state == "scheduled" and judge_service(row) is ServiceVerdict.JOB_FAILED:
+        return str(ServiceVerdict.JOB_FAILED)
     return label_state(row.state, judge_main_process(row))
 
 

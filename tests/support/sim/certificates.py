@@ -18,8 +18,8 @@ from supervisor.features.certificates.core import schedule
 from supervisor.features.certificates.core.schedule import (
     CertificateRequest,
     DomainState,
-    Problem,
     ProblemKind,
+    RequestFailure,
     Stage,
 )
 
@@ -76,10 +76,10 @@ class CertificateAuthority:
     issued: dict[str, list[float]] = field(default_factory=lambda: defaultdict(list))
     rate_limited: int = 0  # The number of orders that exceeded a rate limit.
 
-    def order_certificate(self, name: str, now: float) -> Problem | None:
+    def order_certificate(self, name: str, now: float) -> RequestFailure | None:
         """Issue a certificate and return None, or return the reason for the failure."""
         if self.is_down:
-            return Problem(kind=ProblemKind.UNAVAILABLE, reason="no answer")
+            return RequestFailure(kind=ProblemKind.UNAVAILABLE, reason="no answer")
         limits = (
             ([at for at, _ in self.orders], 300, 3 * HOUR),
             (self.failures[name], 5, HOUR),
@@ -89,7 +89,7 @@ class CertificateAuthority:
             recent = [at for at in times if now - at < within_s]
             if len(recent) >= limit:
                 self.rate_limited += 1
-                return Problem(
+                return RequestFailure(
                     kind=ProblemKind.RATE_LIMIT,
                     reason="too many",
                     retry_after_s=recent[0] + within_s - now,
@@ -97,7 +97,7 @@ class CertificateAuthority:
         self.orders.append((now, name))
         if name in self.invalid_domains:
             self.failures[name].append(now)
-            return Problem(kind=ProblemKind.NAME, reason="another server answers")
+            return RequestFailure(kind=ProblemKind.NAME, reason="another server answers")
         self.issued[name].append(now)
         return None
 

@@ -42,8 +42,8 @@ from supervisor.base.domain_names import to_ascii
 from supervisor.base.text import coerce_timestamp, one_line
 from supervisor.features.certificates.core.schedule import (
     CertificateRequest,
-    Problem,
     ProblemKind,
+    RequestFailure,
     Stage,
 )
 from supervisor.gossip.messages import Record
@@ -254,14 +254,14 @@ def read_request(record: Record | None) -> CertificateRequest | None:
     )
 
 
-def _parse_problem(fields: Any) -> Problem | None:
+def _parse_problem(fields: Any) -> RequestFailure | None:
     if not isinstance(fields, dict):
         return None
     try:
         kind = ProblemKind(str(fields.get("trouble")))
     except ValueError:
         kind = ProblemKind.REFUSED
-    return Problem(
+    return RequestFailure(
         kind=kind,
         reason=one_line(fields.get("because"), FACT_REASON_MAX),
         next_step=one_line(fields.get("next"), FACT_REASON_MAX),

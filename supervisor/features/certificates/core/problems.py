@@ -14,7 +14,11 @@ from __future__ import annotations
 import shlex
 
 from steadlib.backoff import parse_retry_after
-from supervisor.features.certificates.core.schedule import RETRY_AFTER_MAX_S, Problem, ProblemKind
+from supervisor.features.certificates.core.schedule import (
+    RETRY_AFTER_MAX_S,
+    ProblemKind,
+    RequestFailure,
+)
 
 UNAVAILABLE_TYPES = frozenset({"away", "serverInternal", "badNonce"})
 
@@ -28,8 +32,8 @@ def build_problem(
     retry_after: str = "",
     date: str = "",
     advice: str = "",
-) -> Problem:
-    """Build the Problem that explains an error to the operator.
+) -> RequestFailure:
+    """Build the RequestFailure that explains an error to the operator.
 
     `detail` is the CA's message, and `retry_after` and `date` are headers of its response. `advice`
     is the suggestion from a DNS provider's error.
@@ -94,7 +98,7 @@ def build_problem(
         case _:
             problem_kind = ProblemKind.REFUSED
             reason = "the CA rejected the request"
-    return Problem(
+    return RequestFailure(
         kind=problem_kind,
         reason=f"{reason}: {detail}" if detail != reason else reason,
         next_step=next_step,

@@ -84,7 +84,7 @@ CROSS_DOMAIN_DELAYS: Final = {
 CROSS_DOMAIN_DELAY_MAX_S: Final = max(max(pause) for pause in CROSS_DOMAIN_DELAYS.values())
 
 
-class Problem(Struct, frozen=True, kw_only=True):
+class RequestFailure(Struct, frozen=True, kw_only=True):
     """The cause of a failed request and the command that fixes it.
 
     `retry_after_s` is the delay that the CA requested.
@@ -118,7 +118,7 @@ class CertificateRequest(Struct, frozen=True, kw_only=True):
     changed_at: float = 0.0
     is_forced: bool = False
     failures: int = 0
-    problem: Problem | None = None
+    problem: RequestFailure | None = None
     retry_delay_s: float = 0.0
     challenge_responses: Mapping[str, str] | None = None
     expires_at: float = 0.0
@@ -287,7 +287,7 @@ def mark_claimed(
 
 
 def mark_failed(
-    request: CertificateRequest, problem: Problem, wall_s: float, jitter: float
+    request: CertificateRequest, problem: RequestFailure, wall_s: float, jitter: float
 ) -> CertificateRequest:
     """Return the request as failed. `jitter` is a random number in [0, 1)."""
     failures = request.failures + 1

@@ -13,7 +13,7 @@ from typing import Final
 from supervisor.model.groups.census import Census, GroupMember, MemberKey
 from supervisor.model.timeline.core.entry import Entry, EntryCode, EntryKind
 from supervisor.model.verdict import (
-    Verdict,
+    ServiceVerdict,
     judge_member,
 )
 
@@ -88,9 +88,11 @@ def iter_changed_members(
 def get_stable_state(member: GroupMember) -> str:
     """Return a member's stable state, or "" if it is in transition or unknown."""
     verdict = judge_member(member)
-    if member.serving and verdict not in (Verdict.UNREACHABLE, Verdict.CRASH_LOOPING):
+    if member.serving and verdict not in (ServiceVerdict.UNREACHABLE, ServiceVerdict.CRASH_LOOPING):
         return "serves"
-    return str(verdict) if verdict in (Verdict.CRASH_LOOPING, Verdict.UNHEALTHY) else ""
+    return (
+        str(verdict) if verdict in (ServiceVerdict.CRASH_LOOPING, ServiceVerdict.UNHEALTHY) else ""
+    )
 
 
 def is_new_instance(old: GroupMember | None, new: GroupMember | None) -> bool:
@@ -112,7 +114,7 @@ def classify_change(
     if new_state != "serves":
         if new_state == old_state:
             return None
-        if new_state == Verdict.UNHEALTHY:
+        if new_state == ServiceVerdict.UNHEALTHY:
             kind, description = EntryKind.HEALTH, "is unhealthy"
         else:
             kind, description = EntryKind.CRASH, "keeps crashing"

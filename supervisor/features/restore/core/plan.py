@@ -37,7 +37,7 @@ from supervisor.model.spec.spec import ServiceGroup
 TimeFormatter = Callable[[float], str]
 
 
-class Verdict(StrEnum):
+class GroupAction(StrEnum):
     """What a restore does with a group."""
 
     ROLLOUT = "rollout"  # The group is restored in batches.
@@ -102,7 +102,7 @@ class GroupPlan(Struct, frozen=True, kw_only=True):
     """
 
     current: CurrentGroup
-    verdict: Verdict
+    verdict: GroupAction
     past_state: RolloutTarget | None = None
     reason: str = ""
     notes: tuple[str, ...] = ()
@@ -110,10 +110,10 @@ class GroupPlan(Struct, frozen=True, kw_only=True):
 
     @property
     def changes_group(self) -> bool:
-        return self.verdict in (Verdict.ROLLOUT, Verdict.AT_ONCE)
+        return self.verdict in (GroupAction.ROLLOUT, GroupAction.AT_ONCE)
 
     def as_blocked(self, reason: str) -> GroupPlan:
-        return replace(self, verdict=Verdict.BLOCKED, reason=reason)
+        return replace(self, verdict=GroupAction.BLOCKED, reason=reason)
 
 
 def plan_group(
@@ -133,26 +133,26 @@ def plan_group(
     if all(member.host_health is MemberHealth.DEPARTED for member in current.members):
         return GroupPlan(
             current=current,
-            verdict=Verdict.LEFT,
+            verdict=GroupAction.LEFT,
             reason="the group has no members now, and a restore does not load services",
         )
     if isinstance(past_state, UnknownState):
         if past_state.reason is UnknownReason.NOT_SEEN and recorded:
             return GroupPlan(
                 current=current,
-                verdict=Verdict.LEFT,
+                verdict=GroupAction.LEFT,
                 reason=(
                     "the group did not exist at that time, and a restore does not unload services"
                 ),
             )
         return GroupPlan(
             current=current,
-            verdict=Verdict.BLOCKED,
+            verdict=GroupAction.BLOCKED,
             reason=explain_unknown(past_state, format_time),
         )
     current_state = current.state
     text = current.history.get_config_text(past_state.config)
-    plan = GroupPlan(current=current, verdict=Verdict.ROLLOUT, past_state=past_state)
+    plan = GroupPlan(current=current, verdict=GroupAction.ROLLOUT, past_state=past_state)
     if parse_config(text) is None:
         return plan.as_blocked(
             f"configuration version {past_state.config} is no longer stored or cannot be read"
@@ -164,7 +164,7 @@ def plan_group(
     ):
         return replace(
             plan,
-            verdict=Verdict.UNCHANGED,
+            verdict=GroupAction.UNCHANGED,
             notes=tuple(_describe_deviating_members(current, past_state)),
         )
     if not current.uses_rollouts:
@@ -182,7 +182,7 @@ def _plan_without_rollout(plan: GroupPlan, past_state: RolloutTarget) -> GroupPl
     note = (
         "the group does not use the rolling strategy, so all members get the configuration at once"
     )
-    return replace(plan, verdict=Verdict.AT_ONCE, notes=(note,))
+    return replace(plan, verdict=GroupAction.AT_ONCE, notes=(note,))
 
 
 def _plan_rollout(

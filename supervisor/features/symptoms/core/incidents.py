@@ -31,7 +31,7 @@ from supervisor.model.lifecycle.job_runs import INTERRUPTED
 from supervisor.model.verdict import (
     PROCESS_FAILURES,
     Level,
-    Verdict,
+    ServiceVerdict,
     judge_member,
 )
 
@@ -238,7 +238,7 @@ def detect_symptoms(
         for member in members:
             # `failing` marks a crash loop, which is a separate kind of incident.
             is_unhealthy_member = member.is_reachable and is_broken(member) and not member.failing
-            if judge_member(member) is Verdict.CRASH_LOOPING:  # This includes its retries.
+            if judge_member(member) is ServiceVerdict.CRASH_LOOPING:  # This includes its retries.
                 symptoms.append(build_member_symptom(IncidentKind.CRASH_LOOP, member))
             elif is_unhealthy_member and not is_reported_as_group:
                 symptoms.append(
@@ -254,7 +254,7 @@ def detect_symptoms(
 
 
 def is_unhealthy(member: GroupMember) -> bool:
-    return judge_member(member) is Verdict.UNHEALTHY
+    return judge_member(member) is ServiceVerdict.UNHEALTHY
 
 
 def is_broken(member: GroupMember) -> bool:

@@ -23,7 +23,7 @@ from supervisor.gossip.messages import MemberHealth
 from supervisor.model.groups.census import ServiceFailure, Sys, build_census
 from supervisor.model.groups.jobs import JobReport
 from supervisor.model.service_level import LEVELS, StatusLevel
-from supervisor.model.verdict import Verdict
+from supervisor.model.verdict import ServiceVerdict
 from tests.support.ring.records import ME, PEER, THIRD, member
 
 NAMES = {ME.id.hex(): "web-1", PEER.id.hex(): "web-2", THIRD.id.hex(): "db-1"}
@@ -141,4 +141,4 @@ def test_service_level_follows_its_published_state() -> None:
 
 
 def test_every_verdict_has_a_level() -> None:
-    assert set(LEVELS) == set(Verdict)
+    assert set(LEVELS) == set(ServiceVerdict)

@@ -20,7 +20,7 @@ from steadlib.limits import RING_CONFIG_KEPT
 from supervisor.base import clock
 from supervisor.cluster.rollout.core.target import RolloutTarget
 from supervisor.features.restore.core.document import RESTORE_KEY
-from supervisor.features.restore.core.plan import CurrentGroup, GroupPlan, Verdict
+from supervisor.features.restore.core.plan import CurrentGroup, GroupAction, GroupPlan
 from supervisor.features.restore.difference import find_secrets_obstacle
 from supervisor.features.restore.driver import RestoreDriver
 from supervisor.features.restore.recorder import read_history
@@ -351,7 +351,7 @@ def test_deleted_secret_blocks_the_restore(tmp_path: Path) -> None:
         )
         plan = GroupPlan(
             current=present,
-            verdict=Verdict.ROLLOUT,
+            verdict=GroupAction.ROLLOUT,
             past_state=RolloutTarget(release=None, config=1),
         )
         assert (

@@ -13,10 +13,10 @@ from supervisor.cluster.rollout.core.document import Mode
 from supervisor.cluster.rollout.core.handover import vacate_if_orphaned
 from supervisor.features.snapshots.content import LINEAGE_KEY, Snapshot
 from supervisor.features.snapshots.rules import (
+    MergeDecision,
     RestorePlan,
     RestoreProgress,
     RingView,
-    Verdict,
     must_await_store,
     plan_restore,
 )
@@ -37,7 +37,7 @@ EMPTY_RING = RingView(
 )
 RELATED_RING = replace(EMPTY_RING, records=SNAPSHOT.records)
 FULL_RESTORE = RestorePlan(
-    Verdict.MERGE, restores_releases=True, restores_secrets=True, removes_former_hosts=True
+    MergeDecision.MERGE, restores_releases=True, restores_secrets=True, removes_former_hosts=True
 )
 
 
@@ -46,23 +46,27 @@ FULL_RESTORE = RestorePlan(
     [
         (EMPTY_RING, {"is_new": True}, FULL_RESTORE),
         # While host b is missing, an empty or new host waits.
-        (replace(EMPTY_RING, incomplete_reason="b"), {}, RestorePlan(Verdict.WAIT)),
-        (replace(RELATED_RING, incomplete_reason="b"), {"is_new": True}, RestorePlan(Verdict.WAIT)),
+        (replace(EMPTY_RING, incomplete_reason="b"), {}, RestorePlan(MergeDecision.WAIT)),
+        (
+            replace(RELATED_RING, incomplete_reason="b"),
+            {"is_new": True},
+            RestorePlan(MergeDecision.WAIT),
+        ),
         # A host with existing state merges records, and secrets too if it is already serving.
-        (replace(RELATED_RING, incomplete_reason="b"), {}, RestorePlan(Verdict.MERGE)),
+        (replace(RELATED_RING, incomplete_reason="b"), {}, RestorePlan(MergeDecision.MERGE)),
         (
             replace(RELATED_RING, incomplete_reason="b", is_serving=True),
             {},
-            RestorePlan(Verdict.MERGE, restores_secrets=True),
+            RestorePlan(MergeDecision.MERGE, restores_secrets=True),
         ),
         # A ring with its own services or records ignores an unrelated snapshot.
-        (replace(EMPTY_RING, is_serving=True), {}, RestorePlan(Verdict.UNRELATED)),
-        (replace(EMPTY_RING, records={CONFIG}), {}, RestorePlan(Verdict.UNRELATED)),
+        (replace(EMPTY_RING, is_serving=True), {}, RestorePlan(MergeDecision.UNRELATED)),
+        (replace(EMPTY_RING, records={CONFIG}), {}, RestorePlan(MergeDecision.UNRELATED)),
         # The snapshot's author is a member, so the ring is related.
         (replace(EMPTY_RING, is_serving=True, members={b"me", b"author"}), {}, FULL_RESTORE),
         (replace(EMPTY_RING, records={CONFIG}, members={b"author"}), {}, FULL_RESTORE),
         # A stopping host only merges records, and one-time steps are not repeated.
-        (RELATED_RING, {"is_stopping": True}, RestorePlan(Verdict.MERGE)),
+        (RELATED_RING, {"is_stopping": True}, RestorePlan(MergeDecision.MERGE)),
         (
             RELATED_RING,
             {"has_restored_releases": True},

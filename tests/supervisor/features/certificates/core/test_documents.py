@@ -17,8 +17,8 @@ from supervisor.features.certificates.core.documents import (
 )
 from supervisor.features.certificates.core.schedule import (
     CertificateRequest,
-    Problem,
     ProblemKind,
+    RequestFailure,
     Stage,
 )
 from supervisor.gossip.messages import Record, RecordVersion
@@ -39,7 +39,7 @@ def test_request_round_trips() -> None:
         changed_at=1e9,
         is_forced=True,
         failures=3,
-        problem=Problem(kind=ProblemKind.NAME, reason="wrong", next_step="mend it"),
+        problem=RequestFailure(kind=ProblemKind.NAME, reason="wrong", next_step="mend it"),
         retry_delay_s=60.0,
         challenge_responses={TOKEN: f"{TOKEN}.digest"},
         expires_at=2e9,

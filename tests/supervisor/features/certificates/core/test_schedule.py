@@ -16,8 +16,8 @@ from supervisor.features.certificates.core import schedule
 from supervisor.features.certificates.core.schedule import (
     CertificateRequest,
     DomainState,
-    Problem,
     ProblemKind,
+    RequestFailure,
     Stage,
     choose_domain,
     rank_hosts,
@@ -43,7 +43,10 @@ def make_state(
 
 def make_failed_state(kind: ProblemKind, age_s: float = 0.0, **fields: Any) -> DomainState:
     failed = schedule.mark_failed(
-        CertificateRequest(**fields), Problem(kind=kind, reason="planted"), wall_s=0.0, jitter=0.0
+        CertificateRequest(**fields),
+        RequestFailure(kind=kind, reason="planted"),
+        wall_s=0.0,
+        jitter=0.0,
     )
     return DomainState(request=failed, age_s=age_s)
 
@@ -143,7 +146,7 @@ def test_failed_order_is_retried_by_another_host_with_backoff(kind: ProblemKind)
 
 def test_retry_after_is_honored_within_limits() -> None:
     def wait_s(retry_after_s: float) -> float:
-        problem = Problem(
+        problem = RequestFailure(
             kind=ProblemKind.RATE_LIMIT, reason="planted", retry_after_s=retry_after_s
         )
         return schedule.mark_failed(
