@@ -2,28 +2,33 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator
+from collections.abc import Iterable, Iterator
+from typing import NamedTuple
 
 from msgspec import Struct, field
 
 from steadlib.errors import ConflictError
 from steadlib.listing import summarize_names
 from supervisor.api.host import Host
-from supervisor.api.lock import tokens
 from supervisor.api.permits import list_terminated_keys
+from supervisor.base import clock
 from supervisor.gossip.concurrency import tables
+from supervisor.gossip.concurrency.tables import identify_revocation
 from supervisor.gossip.concurrency.writes import draft_write
 from supervisor.gossip.keys.identity import member_id
 from supervisor.gossip.messages import Record
 from supervisor.gossip.records.records import NO_REVISION
-from supervisor.model.lock.operator_list import OperatorList, matches_any
+from supervisor.model.lock.operator_list import Operator, OperatorList, matches_any
 from supervisor.model.lock.operators_file import CLOSED_GROUPS_KEYWORD, OPEN_GROUPS_KEYWORD
 from supervisor.model.lock.scopes import get_key_group
 from supervisor.model.secrets import sealed
 from supervisor.ring import permit_secret
+from supervisor.ring.admission.admission import read_join_document
+from supervisor.ring.admission.core import tokens
 from supervisor.ring.lock.core import handover, list_documents, progress, replacement_hosts
 from supervisor.ring.lock.core.authority import Authority, read_authority
 from supervisor.ring.lock.core.trust import PERMIT_SECRET
+from supervisor.ring.remote_commands import operators
 
 
 class Proposal(Struct):
@@ -36,7 +41,7 @@ class Proposal(Struct):
     pages: list[bytes] = field(default_factory=list)
     documents: list[Record] = field(default_factory=list)
     replaced: dict[str, Record | None] = field(default_factory=dict)
-    ended_tokens: list[tokens.IssuedToken] = field(default_factory=list)
+    ended_tokens: list[IssuedToken] = field(default_factory=list)
     removals: list[str] = field(default_factory=list)
     warnings: list[str] = field(default_factory=list)
 
@@ -71,9 +76,7 @@ def require_proposed(host: Host, proposal: Proposal, signed: OperatorList) -> No
     An older client asks for a draft without saying which operators it wants.
     """
     proposed, previous = proposal.wanted, _find_previous_operators(host)
-    ended = {
-        token for token in tokens.list_tokens(host) if tokens.is_ended(token, previous, signed)
-    }
+    ended = {token for token in list_tokens(host) if is_token_ended(token, previous, signed)}
     if not ended <= set(proposal.ended_tokens) or not set(proposed.open_groups) <= set(
         signed.open_groups
     ):
@@ -105,8 +108,8 @@ def _find_previous_operators(host: Host) -> OperatorList:
 
 def _revoke_tokens(host: Host, proposal: Proposal) -> None:
     previous, wanted = _find_previous_operators(host), proposal.wanted
-    valid = list(tokens.list_tokens(host))
-    if ended := [token for token in valid if tokens.is_ended(token, previous, wanted)]:
+    valid = list(list_tokens(host))
+    if ended := [token for token in valid if is_token_ended(token, previous, wanted)]:
         proposal.ended_tokens = ended
         proposal.removals += [f"revoke the {token.description}" for token in ended]
         rows = {token.revocation_id: b"" for token in ended}
@@ -205,3 +208,40 @@ def _store_authorities(host: Host, proposal: Proposal) -> dict[str, Authority]:
                 f"withdraw the permits for {group} of terminated hosts: {summarize_names(names)}"
             )
     return authorities
+
+
+class IssuedToken(NamedTuple):
+    """A token of either kind. `issuer` is empty unless an operator has signed for it."""
+
+    description: str
+    revocation_id: bytes
+    issuer: bytes
+    user: str = ""
+
+
+def list_tokens(host: Host) -> Iterator[IssuedToken]:
+    """Yield the tokens that are still valid. A session ends with its token."""
+    for public_id, token in sorted(host.remote.get_trusted_tokens().items()):
+        if not token.parent_id and clock.wall() < token.expires_at:
+            row_id = identify_revocation(operators.DOCUMENT, public_id)
+            yield IssuedToken(f"token {public_id} ({token.name})", row_id, token.issuer, token.name)
+    document = read_join_document(host.ring)
+    for token_id, entry in sorted(document.tokens.items()) if document is not None else ():
+        if not entry.is_identity_document and not entry.explain_unusable(clock.wall()):
+            row_id = identify_revocation(tokens.DOCUMENT, token_id)
+            description = f"join token {tokens.abbreviate_id(token_id)}"
+            yield IssuedToken(description, row_id, entry.issuer)
+
+
+def is_token_ended(token: IssuedToken, before: OperatorList, after: OperatorList) -> bool:
+    """Return whether a token's issuer is no longer an administrator, or its user is removed."""
+    issuers = {operator.id for operator in after.operators if operator.is_administrator}
+    removed = [entry for entry in before.operators if after.find_operator(entry.key) is None]
+    users = _list_user_names(removed) - _list_user_names(after.operators)
+    return token.issuer not in (b"", *issuers) or token.user in users
+
+
+def _list_user_names(people: Iterable[Operator]) -> set[str]:
+    """Return the names, also without the machine that `ssh-keygen` adds, as in `ann@laptop`."""
+    names = {operator.name for operator in people}
+    return (names | {name.partition("@")[0] for name in names}) - {""}

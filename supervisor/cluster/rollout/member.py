@@ -37,7 +37,6 @@ from supervisor.cluster.rollout.freeze import describe_freeze
 from supervisor.cluster.rollout.left_out import PermitWatch
 from supervisor.cluster.rollout.observed import ObservedRollouts
 from supervisor.cluster.rollout.preparation import RolloutPreparation
-from supervisor.cluster.rollout.step_down import LeaderStepDown
 from supervisor.cluster.rollout.traffic_watch import TrafficWatch
 from supervisor.gossip.messages import MemberId
 from supervisor.model.lifecycle.events import UP_STATES, ServiceState
@@ -46,12 +45,17 @@ from supervisor.model.lifecycle.stalls import StallAllowance, measure_stall
 from supervisor.model.spec.spec import ServiceGroup, Strategy
 from supervisor.model.spec.update_policy import TrafficCheck
 from supervisor.model.spec.windows import explain_closed_windows
+from supervisor.model.template_rendering.core.restart_or_reload import (
+    FileAction,
+    choose_file_action,
+)
 
 if TYPE_CHECKING:
     from supervisor.cluster.rollout.traffic_gate import TrafficGate
     from supervisor.service.host import HostResources
     from supervisor.service.host_interfaces import CensusSyncPort
     from supervisor.service.instance import Service
+
 
 # The delay before a switching member publishes a new reason for waiting. Most states during a
 # restart are shorter than this.
@@ -638,3 +642,38 @@ def _explain_spec_conflicts(service: Service | None, rollout: Rollout | None) ->
     return mismatch_reason, explain_opt_out(
         service.spec, rollout.desired, is_first_start=is_first_start
     )
+
+
+class LeaderStepDown:
+    """One attempt to hand over before a switch. A failed election only delays the switch."""
+
+    def __init__(self) -> None:
+        self._has_begun = False
+
+    def reset(self) -> None:
+        self._has_begun = False
+
+    def advance(self, service: Service, destination: RolloutTarget) -> str:
+        """Step down if the switch will stop a leader, and return why the switch must wait."""
+        handover = service.handover
+        if not self._has_begun and handover.is_leader and _restarts(service, destination):
+            self._has_begun = handover.begin("a rollout restarts the service")
+        return "handing over the leadership" if self._has_begun and handover.is_in_progress else ""
+
+
+def _restarts(service: Service, destination: RolloutTarget) -> bool:
+    """Return whether switching to a state is known to stop the service's process."""
+    prepared, run = service.run.prepared, service.records.current.run
+    if prepared is None or destination.release not in (None, service.release):
+        return True
+    try:
+        document, *_ = service.host.group_configs.candidates(
+            service.spec.service_group,
+            pinned_version=destination.config,
+            pinned_hash=destination.config_hash,
+        )
+        rendering = service.configuration.render_dry_run(prepared, document)
+    except SteadError:  # A new secret may be unread. A restart for it hands over by itself.
+        return False
+    verdict = choose_file_action(run.applied, rendering.digests, run.basis, rendering.inputs)
+    return verdict.action is FileAction.RESTART

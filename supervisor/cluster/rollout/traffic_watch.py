@@ -8,16 +8,20 @@ member's turn, the counts come from traffic_gate.py, which can tell the instance
 from __future__ import annotations
 
 import asyncio
+import shutil
+from pathlib import Path
 from typing import TYPE_CHECKING, Final
 
 from msgspec.structs import replace
 
+from steadlib.limits import MIB
 from supervisor.base import clock
 from supervisor.cluster.rollout.core.document import ROLLBACK_MODES, Result, Rollout
 from supervisor.cluster.rollout.core.steps import ACTIVE_STEPS, MemberReport, RunningState
-from supervisor.cluster.rollout.other_causes import OtherCauses
-from supervisor.model.groups.census import REACHABLE
+from supervisor.model.groups.census import REACHABLE, GroupMember
+from supervisor.model.groups.web_table import choose_web_port
 from supervisor.model.traffic import evidence
+from supervisor.model.traffic.dependencies import Dependencies
 from supervisor.model.traffic.judge import UnconfirmedOutage, UpdateJudge
 from supervisor.model.traffic.responses import Responses
 from supervisor.model.traffic.tally import Tally, pool
@@ -29,6 +33,7 @@ if TYPE_CHECKING:
     from supervisor.cluster.rollout.observed import ObservedRollouts
     from supervisor.service.host import HostResources
     from supervisor.service.instance import Service
+
 
 POLL_S: Final = 0.5
 IDLE_POLL_S: Final = 5.0  # This applies after WATCH_S, or after QUIET_S without requests.
@@ -43,6 +48,9 @@ FAILED_SLOWDOWN: Final = 30  # The other hosts still need the counts to notice a
 LAG_S: Final = 1.0  # The time in which a published error reaches another host's judge.
 OUTAGE_MAX_S: Final = 30.0  # An outage becomes an incident after this time.
 RECONNECT_S: Final = 15.0  # How long a service may keep failing after its database has returned.
+
+CONNECT_TIMEOUT_S: Final = 1.0
+RETRY_S: Final = 5.0
 
 
 class TrafficWatch:
@@ -252,3 +260,65 @@ class TrafficWatch:
 
 def _has_watch_time_passed(rollout: Rollout) -> bool:
     return not rollout.open and clock.wall() - rollout.ended_at >= WATCH_S
+
+
+async def accepts_connections(member: GroupMember) -> bool:
+    try:
+        async with asyncio.timeout(CONNECT_TIMEOUT_S):
+            port = choose_web_port(member.exports)
+            _, writer = await asyncio.open_connection(member.sys.ip, port)
+    except OSError:
+        return False
+    writer.close()
+    return True
+
+
+def is_disk_full(path: Path) -> bool:
+    try:
+        return shutil.disk_usage(path).free < MIB
+    except OSError:
+        return False
+
+
+class OtherCauses:
+    """The checks for a full disk, and for a dependency that is down or cannot be reached.
+
+    The ring takes seconds to notice a lost host, and does not notice a broken route to it, so this
+    host also connects to the dependencies. It does so rarely, because databases log such probes.
+    """
+
+    def __init__(self, host: HostResources, service: Service) -> None:
+        self._host, self._service = host, service
+        self._dependencies = Dependencies()
+        self._probed: set[str] = set()
+        self._reached: set[str] = set()
+        # A group may never accept probes. It explains errors once, while the ring checks its host.
+        self._doubted: set[str] = set()
+        self._retry_at: float | None = None  # This is None if the last probe found no problem.
+
+    async def check(self, *, has_new_errors: bool) -> bool:
+        """Return whether there is such a cause."""
+        service = self._service
+        history = self._host.request_counters.get_history(str(service.spec.service_group))
+        self._dependencies.update(service.host.census, service.spec, history, clock.now())
+        groups = {str(member.group) for member in self._dependencies.serving}
+        is_retry_due = self._retry_at is not None and clock.now() >= self._retry_at
+        if has_new_errors or is_retry_due or groups - self._probed:
+            self._probed |= groups
+            has_cause = await self._probe(has_new_errors=has_new_errors)
+            self._retry_at = clock.now() + RETRY_S if has_cause else None
+        return self._dependencies.is_down or self._retry_at is not None
+
+    async def _probe(self, *, has_new_errors: bool) -> bool:
+        host = self._host
+        for member in self._dependencies.serving:
+            if member.sys.member_id == host.sys.member_id:
+                continue
+            if await accepts_connections(member):
+                self._reached.add(str(member.group))
+            elif str(member.group) in self._reached or self._service.host.tunnel.problem:
+                return True
+            elif has_new_errors and str(member.group) not in self._doubted:
+                self._doubted.add(str(member.group))
+                return True
+        return await asyncio.to_thread(is_disk_full, host.root.service(self._service.name) / "data")

@@ -20,13 +20,15 @@ from collections.abc import Iterable, Iterator
 from contextlib import suppress
 from dataclasses import replace
 from itertools import chain, islice
+from pathlib import Path
 from typing import TYPE_CHECKING, Final
 
 from steadlib.errors import SteadError
+from steadlib.limits import MIB
 from supervisor.base import clock
 from supervisor.base.part import HostPart
+from supervisor.base.rotating_file import RotatingFile
 from supervisor.cluster.rollout.observed import ObservedRollouts
-from supervisor.features.events import entry_file
 from supervisor.features.events.core import document_entries
 from supervisor.features.events.core.service_changes import ServiceChanges
 from supervisor.gossip.change_log import ChangeReader
@@ -36,10 +38,11 @@ from supervisor.model.groups.fact_view import list_fact_keys, read_host_fact
 from supervisor.model.groups.jobs import read_host_jobs
 from supervisor.model.spec.spec import ServiceGroup
 from supervisor.model.timeline.core import own_entries
-from supervisor.model.timeline.core.entry import Entry, EntryCode, EntryFilter, EntryKind
+from supervisor.model.timeline.core.entry import Entry, EntryCode, EntryFilter, EntryKind, parse
 
 if TYPE_CHECKING:
     from supervisor.service.host_interfaces import HostPort
+
 
 BUFFERED_ENTRIES_MAX: Final = 2000  # The maximum number of buffered entries. The newest are kept.
 MIN_CHECK_INTERVAL_S: Final = 1.0  # This limits the checks while the ring keeps changing.
@@ -54,6 +57,8 @@ AFTER_CHANGE_S: Final = 0.05  # A short delay that lets a crashed service be res
 WRITE_RETRY_S: Final = 60.0  # The interval at which a failed write is retried if nothing changes.
 SYNC_TIMEOUT_S: Final = 60.0  # The maximum wait for the ring's state before recording starts.
 OWN_ENTRIES_KEY: Final = ""  # Stands in for a record key, because own entries are read locally.
+# The file is rotated at this size, which holds about 7,000 events. One older file is kept.
+EVENTS_MAX: Final = 1 * MIB
 
 
 class Recorder(HostPart):
@@ -135,7 +140,7 @@ class Recorder(HostPart):
         self._buffer(self._collect_new_entries())
         async with self._write_lock:
             candidates = islice(
-                chain(self._unwritten[::-1], entry_file.read(self._host.settings.events_path)),
+                chain(self._unwritten[::-1], read_entries(self._host.settings.events_path)),
                 search_limit,
             )
             newest_matches = islice(filter(entry_filter.matches, candidates), limit)
@@ -148,7 +153,7 @@ class Recorder(HostPart):
         """
         with suppress(SteadError, OSError):
             path = self._host.settings.events_path
-            ids = {entry.id for entry in entry_file.read(path) if entry.id}
+            ids = {entry.id for entry in read_entries(path) if entry.id}
             last_write = min(path.stat().st_mtime, clock.wall())
             return ids, last_write - CATCH_UP_MARGIN_S
         return set(), 0.0
@@ -162,9 +167,7 @@ class Recorder(HostPart):
             batch, self._unwritten = self._unwritten, []
             if batch:
                 try:
-                    await asyncio.to_thread(
-                        entry_file.append, self._host.settings.events_path, batch
-                    )
+                    await asyncio.to_thread(append_entries, self._host.settings.events_path, batch)
                 except OSError:
                     self._unwritten = [*batch, *self._unwritten]
 
@@ -274,3 +277,13 @@ class Recorder(HostPart):
             job.group == member.group and not job.process
             for job in read_host_jobs(self._host.records, bytes.fromhex(member.sys.member_id))
         )
+
+
+def append_entries(path: Path, entries: Iterable[Entry]) -> None:
+    """Append entries, or raise OSError."""
+    RotatingFile(path, EVENTS_MAX).append(b"".join(entry.to_json_line() for entry in entries))
+
+
+def read_entries(path: Path) -> Iterator[Entry]:
+    """Return the undamaged entries, newest first."""
+    return filter(None, map(parse, RotatingFile(path, EVENTS_MAX).read(newest_first=True)))

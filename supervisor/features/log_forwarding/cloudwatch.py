@@ -12,24 +12,26 @@ later.
 from __future__ import annotations
 
 import asyncio
+import json
 from contextlib import suppress
 from pathlib import Path
 from typing import TYPE_CHECKING, Final
+
+from msgspec import Struct
 
 from steadlib.clouds.registry import Feature
 from steadlib.errors import SteadError
 from steadlib.limits import KIB
 from supervisor.base import clock
 from supervisor.base.part import HostPart
-from supervisor.features.log_forwarding import service_metrics
 from supervisor.features.log_forwarding.forwarding import ForwardedLogs, list_service_logs
 from supervisor.features.log_forwarding.log_events import LogEvent, build_batch
-from supervisor.features.log_forwarding.service_metrics import ServiceReading
 from supervisor.model.lifecycle.events import UP_STATES, ServiceHealth, ServiceState
 
 if TYPE_CHECKING:
     from supervisor.service.host_interfaces import HostPort
     from supervisor.service.instance import Service
+
 
 # The polling interval, which results in at most 720 API calls per hour for each log.
 CLOUDWATCH_POLL_S: Final = 5.0
@@ -42,6 +44,9 @@ CLOUDWATCH_READ_BYTES: Final = 512 * KIB
 CLOUDWATCH_SHUTDOWN_S: Final = 5.0  # The timeout for sending the final lines at shutdown.
 # This name cannot collide with a service group, whose name always contains a dot.
 DECISIONS_STREAM = "decisions"
+NAMESPACE: Final = "Stead"
+# These dimensions allow alarms on a whole group or on a single host.
+DIMENSIONS: Final = (("ring", "group"), ("ring", "group", "host"))
 
 
 class CloudWatch(HostPart):
@@ -132,7 +137,7 @@ class CloudWatch(HostPart):
         ]
         ring, host = self._host.settings.ring.name, self._host.sys.hostname
         lines = [
-            service_metrics.format_metric_line(
+            format_metric_line(
                 reading,
                 ring=ring,
                 host=host,
@@ -163,4 +168,49 @@ def read_service_metrics(service: Service) -> ServiceReading:
         ready=machine.state is ServiceState.READY,
         healthy=machine.known_health is ServiceHealth.HEALTHY,
         restarts=machine.restarts_after_failures,
+    )
+
+
+# --- Format the state of services in CloudWatch's embedded metric format
+#
+# CloudWatch extracts the metrics from log lines. See "Specification: Embedded metric format" in the
+# CloudWatch user guide.
+
+
+class ServiceReading(Struct, frozen=True, kw_only=True):
+    """A snapshot of one service's state.
+
+    `restarts` is the number of restarts caused by failures since the service was loaded.
+    """
+
+    group: str
+    up: bool
+    ready: bool
+    healthy: bool
+    restarts: int
+
+
+def format_metric_line(
+    reading: ServiceReading, *, ring: str, host: str, at_ms: int, restarts_before: int
+) -> str:
+    """Format a reading as a log line that counts the restarts since the previous line."""
+    values = {
+        "up": int(reading.up),
+        "ready": int(reading.ready),
+        "healthy": int(reading.healthy),
+        "restarts": max(0, reading.restarts - restarts_before),
+    }
+    directive = {
+        "Namespace": NAMESPACE,
+        "Dimensions": [list(names) for names in DIMENSIONS],
+        "Metrics": [{"Name": name, "Unit": "Count"} for name in values],
+    }
+    return json.dumps(
+        {
+            "_aws": {"Timestamp": at_ms, "CloudWatchMetrics": [directive]},
+            "ring": ring or "none",
+            "group": reading.group,
+            "host": host,
+            **values,
+        }
     )

@@ -1,7 +1,7 @@
 """Watch the responses and crashes of this host's services.
 
 core/service_problems.py decides what counts as a problem. Only what has happened since a service's
-last update is considered, so that a fix resolves the incident. update_symptoms.py reports the
+last update is considered, so that a fix resolves the incident. ring_symptoms.py reports the
 errors that began with an update.
 """
 

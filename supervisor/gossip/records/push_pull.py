@@ -39,7 +39,7 @@ import math
 from collections.abc import Callable, Iterable, Iterator
 from enum import StrEnum, auto
 from itertools import chain
-from typing import Any, Final, NamedTuple, Protocol
+from typing import Any, Final, Generic, NamedTuple, Protocol, TypeVar
 
 from steadlib.limits import MIB, RING_FETCH_KEYS
 from supervisor.gossip.keys.keyring import Refused
@@ -53,7 +53,6 @@ from supervisor.gossip.messages import (
 )
 from supervisor.gossip.record_types import departed_key
 from supervisor.gossip.records import stream_messages
-from supervisor.gossip.records.chunks import ChunkReader
 from supervisor.gossip.records.digest import HASH_SIZE, bucket_of
 from supervisor.gossip.records.records import Records
 from supervisor.gossip.records.stream_messages import (
@@ -81,6 +80,7 @@ RING_SYNC_BUCKET_ENTRIES_MAX: Final = 16_384
 # The maximum number of records requested per conversation, at 32 bytes each. This covers the facts
 # of 1,024 members and all documents.
 RING_SYNC_REQUESTS_MAX: Final = 400_000
+T = TypeVar("T")
 
 
 class MemberView(Protocol):
@@ -577,3 +577,42 @@ FRAME_HANDLERS: Final[
     (True, SyncState.GIVE, Give): SyncConversation.handle_give_with_requests,
     (True, SyncState.GO_GIVE, Go): SyncConversation.send_next_give,
 }
+
+
+class ChunkReader(Generic[T]):
+    """A reader that consumes a possibly lazy iterable one chunk at a time.
+
+    `size` returns the size of an item in bytes. `budget` limits the total size of all chunks, and
+    items beyond it are left for a later transfer.
+    """
+
+    __slots__ = ("_budget", "_items", "_next", "_size")
+
+    def __init__(self, items: Iterable[T], size: Callable[[T], int], budget: int) -> None:
+        self._items = iter(items)
+        self._size = size
+        self._budget = budget
+        self._next = next(self._items, None)
+
+    def take(self, room: int) -> list[T]:
+        """Return the next items that fit in `room` bytes.
+
+        At least one item is returned if any remain, since no single item is larger than a frame.
+        """
+        chunk: list[T] = []
+        while self._next is not None:
+            size = self._size(self._next)
+            if size > self._budget:
+                self._next = None
+            elif chunk and size > room:
+                break
+            else:
+                room -= size
+                self._budget -= size
+                chunk.append(self._next)
+                self._next = next(self._items, None)
+        return chunk
+
+    @property
+    def has_more(self) -> bool:
+        return self._next is not None and self._size(self._next) <= self._budget

@@ -10,8 +10,8 @@ from builder.plan.source import LockSource
 from builder.source.lock_files import python
 from builder.source.lock_files.interpreter import Interpreter
 from builder.source.lock_files.locked import LockFetch
+from builder.source.lock_files.python import check_python_conflict
 from builder.source.lock_files.python_formats.package import LockedPackage
-from builder.source.lock_files.requires_python import check_python_conflict
 from builder.source.scheme import FetchContext
 from steadlib.errors import PlanError, UnavailableError
 

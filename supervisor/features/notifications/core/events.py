@@ -18,7 +18,8 @@ from urllib.parse import quote
 from msgspec import Struct, field
 from msgspec.structs import replace
 
-from supervisor.features.notifications.core.expiry import iter_expiring
+DAY_S: Final = 86_400.0
+WARN_S: Final = (14 * DAY_S, 2 * DAY_S)
 
 
 class EventKind(StrEnum):
@@ -200,3 +201,22 @@ def add_page_link(event: Event, base_url: str) -> Event:
 def format_utc_timestamp(at: float) -> str:
     """Format a Unix timestamp as ISO 8601 in UTC."""
     return datetime.fromtimestamp(at, UTC).strftime("%Y-%m-%dT%H:%M:%SZ")
+
+
+# --- Detect gateway certificates and operator tokens that are about to expire
+#
+# An event is raised each time the remaining lifetime crosses one of the WARN_S thresholds. A
+# credential that was issued with a shorter lifetime does not trigger that threshold.
+
+
+def iter_expiring(
+    expiry_times: Mapping[str, float], before_s: float, now_s: float
+) -> Iterator[tuple[str, float]]:
+    """Yield (name, expiry time) for each credential that crossed a threshold since `before_s`.
+
+    `expiry_times` maps names to expiry times as they were known at `before_s`. Times are Unix
+    timestamps.
+    """
+    for name, expires_at in expiry_times.items():
+        if any(before_s < expires_at - threshold_s <= now_s for threshold_s in WARN_S):
+            yield name, expires_at

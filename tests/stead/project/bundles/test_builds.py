@@ -9,7 +9,7 @@ from unittest.mock import Mock
 import pytest
 
 from stead.bundle.parts import PROXY, TUNNEL
-from stead.project.bundles import build_host, builds
+from stead.project.bundles import builds
 from stead.project.configuration.project_file import Login
 from steadlib import about
 from steadlib.errors import BuildError
@@ -30,7 +30,7 @@ def test_only_a_complete_archive_from_a_build_host_is_cached(
 ) -> None:
     def provide(script: str) -> bytes:
         """Run a shell script in place of the remote worker, and return the resulting archive."""
-        monkeypatch.setattr(build_host, "prepare_worker", lambda *_: ["sh", "-c", script])
+        monkeypatch.setattr(builds, "prepare_worker", lambda *_: ["sh", "-c", script])
         pipes = {"stdin": subprocess.PIPE, "stdout": subprocess.PIPE}
         ssh = Mock(
             login=Login.parse("web1"),

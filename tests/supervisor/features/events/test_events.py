@@ -13,7 +13,7 @@ import pytest
 
 from hart.root import Root
 from steadlib.wire import encode
-from supervisor.features.events import entry_file
+from supervisor.features.events import recorder
 from supervisor.features.events.core.cli_commands import format_cli_command
 from supervisor.features.events.core.service_changes import ServiceChanges
 from supervisor.features.events.recorder import Recorder
@@ -166,13 +166,13 @@ def test_filter_includes_events_of_related_hosts_and_groups():
 
 
 def test_file_is_bounded_and_only_a_truncated_line_is_lost(tmp_path, monkeypatch):
-    monkeypatch.setattr(entry_file, "EVENTS_MAX", 1000)
+    monkeypatch.setattr(recorder, "EVENTS_MAX", 1000)
     path = tmp_path / "events.jsonl"
     for number in range(1, 100):
-        entry_file.append(path, [replace(STARTED, at=float(number))])
+        recorder.append_entries(path, [replace(STARTED, at=float(number))])
     path.write_bytes(path.read_bytes()[:-9])  # Truncate event 99.
-    entry_file.append(path, [STARTED])
-    assert [item.at for item in entry_file.read(path)][:3] == [100, 98, 97]
+    recorder.append_entries(path, [STARTED])
+    assert [item.at for item in recorder.read_entries(path)][:3] == [100, 98, 97]
     # There are two files, each of which may exceed 1,000 bytes by one line.
     assert sum(item.stat().st_size for item in tmp_path.iterdir()) < 2200
 
@@ -231,7 +231,7 @@ def test_events_survive_a_supervisor_restart_and_a_full_disk(tmp_path, monkeypat
         host.exit("web", code=3)
         host.wait(15)
         with monkeypatch.context() as patch:
-            patch.setattr(entry_file, "append", fail_with_enospc)
+            patch.setattr(recorder, "append_entries", fail_with_enospc)
             assert host.stead("svc", "stop", "other").returncode == NOT_FOUND_EXIT_CODE
             host.stead("svc", "stop", "web")
             assert list_events("--kind=stop") == [("stop", "stopped", "")]

@@ -7,6 +7,10 @@ from __future__ import annotations
 
 import json
 
+from supervisor.features.log_forwarding.cloudwatch import (
+    ServiceReading,
+    format_metric_line,
+)
 from supervisor.features.log_forwarding.log_events import (
     BATCH_BYTES_MAX,
     BATCH_EVENTS_MAX,
@@ -15,10 +19,6 @@ from supervisor.features.log_forwarding.log_events import (
     build_batch,
     describe_rejected_events,
     parse_timestamp_ms,
-)
-from supervisor.features.log_forwarding.service_metrics import (
-    ServiceReading,
-    format_metric_line,
 )
 
 TIMESTAMP = b"2026-01-31T12:00:00.001Z "

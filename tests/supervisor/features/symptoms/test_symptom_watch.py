@@ -25,9 +25,9 @@ from supervisor.features.notifications.core.events import Event
 from supervisor.features.notifications.message import describe_event
 from supervisor.features.notifications.notifier import Notifier
 from supervisor.features.projects.copies import HEARTBEAT_FILE
-from supervisor.features.projects.project_checks import CHANGE_GRACE_S
-from supervisor.features.projects.protection_checks import (
+from supervisor.features.projects.project_checks import (
     ACCESS_TOPIC,
+    CHANGE_GRACE_S,
     ISOLATION_TOPIC,
     check_protection,
 )

@@ -34,6 +34,7 @@ from supervisor.gossip.records.digest import bucket_of
 from supervisor.gossip.records.push_pull import (
     RING_SYNC_FRAMES,
     AbortReason,
+    ChunkReader,
     SyncConversation,
     SyncState,
     Turn,
@@ -772,3 +773,38 @@ def test_conversation_with_one_mutated_value_terminates_without_raising(
         recipient = (one, opener) if side is two else (two, other)
         pending += [(*recipient, frame) for frame in turn.write]
     assert not pending
+
+
+def read_chunks(items: list[str], chunk_size: int, budget: int) -> list[list[str]]:
+    reader, chunks = ChunkReader(iter(items), len, budget), list[list[str]]()
+    while reader.has_more:
+        chunks.append(reader.take(chunk_size))
+    assert reader.take(chunk_size) == []
+    return chunks
+
+
+@given(st.lists(st.text(min_size=1, max_size=9)), st.integers(1, 20), st.integers(0, 200))
+def test_items_within_the_budget_are_returned_once_and_in_order(
+    items: list[str], chunk_size: int, budget: int
+) -> None:
+    """No chunk is empty, and only a single oversized item may exceed the chunk size.
+
+    Reading stops at the first item beyond the budget.
+    """
+    chunks = read_chunks(items, chunk_size, budget)
+    returned = [item for chunk in chunks for item in chunk]
+    assert returned == items[: len(returned)]
+    assert sum(map(len, returned)) <= budget
+    assert len(returned) == len(items) or sum(map(len, items[: len(returned) + 1])) > budget
+    assert all(
+        chunk and (len(chunk) == 1 or sum(map(len, chunk)) <= chunk_size) for chunk in chunks
+    )
+
+
+def test_chunks_are_filled_greedily() -> None:
+    assert read_chunks(["aa", "bb", "c", "dddddd", "e"], chunk_size=5, budget=100) == [
+        ["aa", "bb", "c"],
+        ["dddddd"],
+        ["e"],
+    ]
+    assert read_chunks([], chunk_size=5, budget=100) == []

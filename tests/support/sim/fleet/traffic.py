@@ -11,7 +11,7 @@ from random import Random
 from unittest.mock import AsyncMock, patch
 
 from supervisor.api import parts
-from supervisor.cluster.rollout import other_causes, traffic_gate
+from supervisor.cluster.rollout import traffic_gate, traffic_watch
 from supervisor.model.traffic.responses import BUCKETS, GroupCounters, SplitResponses
 from supervisor.service import request_counters
 from supervisor.service.host import HostResources
@@ -137,7 +137,7 @@ def visited_site(directory, *, rate, hosts=1, overlap=False, clients=BUCKETS, se
             patch.object(request_counters, "read_counter_files", site.read_files),
             patch.object(HostResources, "refresh_request_counters", refresh),
             patch.object(traffic_gate, "find_page_error", AsyncMock(return_value="")),
-            patch.object(other_causes, "accepts_connections", site.accepts_connections),
+            patch.object(traffic_watch, "accepts_connections", site.accepts_connections),
             patch.object(parts, "create_sender", return_value=site.notify),
         ):
             site.proxies = {host: Proxy() for host in fleet.add_hosts(hosts)}

@@ -6,7 +6,9 @@ is still saved while the server is down.
 
 from __future__ import annotations
 
+import math
 import secrets
+import shutil
 import threading
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager, nullcontext, suppress
@@ -17,15 +19,23 @@ import msgspec
 from msgspec import Struct
 from msgspec.structs import replace
 
-from stead.project.agent.backup_and_restore.log_archive import retention, server, transfers
+from stead.project.agent.backup_and_restore.log_archive import server, transfers
 from stead.project.agent.backup_and_restore.log_archive.host import ArchiveHost
+from stead.project.agent.backup_and_restore.log_archive.repository import LogRepository
 from stead.project.agent.backup_and_restore.log_archive.transfers import Transfer
+from stead.project.agent.programs import compute_reserve
 from stead.project.backups.backup_location import DEFAULT_LOCATION
-from stead.project.backups.log_catalog import list_recoveries
-from stead.project.backups.log_rules import RECEIVER_FAILURES_MAX, Chain, Mark, ServerAddress
+from stead.project.backups.log_catalog import LogEntry, choose_expired, list_recoveries
+from stead.project.backups.log_rules import (
+    RECEIVER_FAILURES_MAX,
+    Chain,
+    Mark,
+    ServerAddress,
+    is_too_large,
+)
 from steadlib.cli.console import say, warn
 from steadlib.errors import ServiceError, SteadError, StorageError, UnavailableError, with_next
-from steadlib.files import write_atomic
+from steadlib.files import walk, write_atomic
 from supervisor.base import clock
 from supervisor.features.projects.log_state import LOG_STATE_FILE, LogState
 
@@ -238,7 +248,7 @@ class Archiver:
             chain = replace(chain, saved_version="")  # A repair may have removed the last piece.
         with suppress(StorageError):  # Only expiry can end a shortage of space.
             chain = self._spool.save(chain, repository)
-        entries = retention.remove_expired(
+        entries = remove_expired(
             repository, chain.generation, has_garbage=self._has_garbage, lacks_room=self._lacks_room
         )
         if chain.base is not None and not any(
@@ -275,3 +285,45 @@ def archive_log(
 ) -> None:
     """Archive the log of a project's server until `stop` is set."""
     Archiver(ArchiveHost(service), find_server).run(stop)
+
+
+def remove_expired(
+    repository: LogRepository, generation: int, *, has_garbage: bool, lacks_room: bool
+) -> list[LogEntry]:
+    """Return the entries that remain.
+
+    `has_garbage` means that a transfer has left unused data, and `lacks_room` that a base backup
+    did not fit.
+    """
+    prunes = has_garbage or _needs_space(repository, remaining_s=math.inf)
+    entries = _expire(repository, generation, prunes=prunes)
+    while len(recoveries := list_recoveries(entries)) > 1 and (
+        lacks_room or _needs_space(repository, remaining_s=clock.wall() - recoveries[1].base.at)
+    ):
+        previous, entries = entries, _expire(repository, generation, prunes=True, is_early=True)
+        lacks_room = False
+        if entries == previous:
+            break
+    return entries
+
+
+def _expire(
+    repository: LogRepository, generation: int, *, prunes: bool, is_early: bool = False
+) -> list[LogEntry]:
+    entries, data_generations = repository.list_contents()
+    expired = set(choose_expired(entries, clock.wall(), generation, needs_space=is_early))
+    remaining = [entry for entry in entries if entry not in expired]
+    unused = {data_id for data_id, found in data_generations.items() if found <= generation}
+    unused -= {entry.data_id for entry in remaining}
+    repository.remove(unused | {entry.id for entry in expired}, frees_space=prunes or bool(unused))
+    return remaining
+
+
+def _needs_space(repository: LogRepository, *, remaining_s: float) -> bool:
+    for directory in repository.directories:
+        usage = shutil.disk_usage(directory)
+        size = sum(entry.stat().st_size for _, entry in walk(directory))
+        return is_too_large(
+            size, usage.total, usage.free - compute_reserve(usage.total), remaining_s
+        )
+    return False
