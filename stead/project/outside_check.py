@@ -17,9 +17,9 @@ from stead.project.endpoints import Endpoint
 from stead.project.hosts import Host, Hosts, map_concurrently
 from stead.project.visitor import Visit
 from steadlib.errors import SteadError
+from supervisor.features.doctor.capabilities.messages import GetCapabilities
 from supervisor.features.projects.checks import Check, CheckKind, build_closed_port_check
 from supervisor.features.projects.services import PUBLIC_SOURCES
-from supervisor.model.messages.capabilities import GetCapabilities
 from supervisor.model.verdict import Level
 
 # RFC 2606 reserves these names, so public DNS does not lead to anyone's site.

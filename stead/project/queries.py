@@ -12,11 +12,11 @@ from stead.project.configuration.project_file import BACKUPS_DISABLED
 from stead.project.hosts import Host, Hosts, Query
 from stead.project.tls_key_rules import list_certificate_names
 from supervisor.features.certificates.messages import ChangeCertificateHosts, ListCertificates
+from supervisor.features.doctor.capabilities.messages import GetCapabilities
 from supervisor.features.notifications.message import SECRETS_GROUP
 from supervisor.features.private_network.rules import STATUS_FILE
 from supervisor.features.projects.messages import CheckProject
 from supervisor.features.projects.services import WEB_SERVER
-from supervisor.model.messages.capabilities import GetCapabilities
 from supervisor.model.messages.config import ChangeSecretReaders
 from supervisor.model.messages.deploy import GetRollout
 from supervisor.model.messages.host_file import GetHostState

@@ -9,12 +9,12 @@ from msgspec.structs import replace
 from stead.project.hosts import Host, Hosts, map_concurrently
 from steadlib.errors import ErrorCode, SteadError
 from supervisor.base.finding import FindingLevel, HostFinding
+from supervisor.features.doctor.capabilities.messages import GetCapabilities, HostCapabilities
+from supervisor.features.doctor.capabilities.rules import Requirements, compare
 from supervisor.features.projects.checks import Check, CheckKind
 from supervisor.features.projects.services import WEB_SERVER, select_project_services
-from supervisor.model.messages.capabilities import GetCapabilities, HostCapabilities
 from supervisor.model.messages.service_status import ServiceRow
 from supervisor.model.verdict import Level
-from supervisor.service.capabilities.rules import Requirements, compare
 
 
 def list_host_warnings(hosts: Hosts) -> list[str]:

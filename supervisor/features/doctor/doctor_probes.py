@@ -40,8 +40,9 @@ from supervisor.base import clock
 from supervisor.base.control import client
 from supervisor.base.control.not_running import find_running_roots
 from supervisor.features.certificates.messages import CertificateList, ListCertificates
+from supervisor.features.doctor.capabilities.messages import GetCapabilities
+from supervisor.features.doctor.capabilities.probes import probe_host
 from supervisor.features.doctor.rules import PORTS, Disk, Facts, KeyFile, Port
-from supervisor.model.messages.capabilities import GetCapabilities
 from supervisor.model.messages.ring import GetRingStatus
 from supervisor.model.messages.service_status import GetStatus, ServiceRow
 from supervisor.model.messages.supervisor import GetSupervisorStatus
@@ -49,7 +50,6 @@ from supervisor.model.settings import Settings, get_own_version
 from supervisor.model.spec.spec import PUBLIC_DEPOT, ServiceSpec
 from supervisor.model.storage.spec_store import SpecDir
 from supervisor.ring.reach import describe_low_reachability
-from supervisor.service.capabilities.probes import probe_host
 
 # The timeout for the depot's response. It is short because the user is waiting.
 DEPOT_TIMEOUT_S: Final = 5.0

@@ -21,10 +21,10 @@ from steadlib.cli.duration import describe_duration
 from steadlib.limits import GIB, HOLDER_SERVICES_MAX, MIB, UNIX_SOCKET_PATH_MAX
 from steadlib.sizes import format_size
 from supervisor.base.finding import FindingLevel, HostFinding
-from supervisor.model.messages.capabilities import HostCapabilities
+from supervisor.features.doctor.capabilities.messages import HostCapabilities
+from supervisor.features.doctor.capabilities.rules import Requirements, compare
 from supervisor.model.messages.service_status import ServiceRow
 from supervisor.ring.addresses import is_usable
-from supervisor.service.capabilities.rules import Requirements, compare
 
 PLAUSIBLE_TIME_RANGE: Final = (
     datetime(2025, 1, 1, tzinfo=UTC).timestamp(),

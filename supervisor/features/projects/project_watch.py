@@ -10,6 +10,7 @@ from typing import TYPE_CHECKING, Final
 from steadlib.errors import SteadError
 from steadlib.files import write_atomic
 from supervisor.base import clock
+from supervisor.features.doctor.capabilities.probes import find_firewall
 from supervisor.features.projects import project_views
 from supervisor.features.projects.archive_checks import check_archivers, load_archives
 from supervisor.features.projects.core.verdict import PORT_TOPIC
@@ -21,7 +22,6 @@ from supervisor.features.symptoms.symptom_watch import SymptomSource
 from supervisor.gossip.membership.members import RingMember
 from supervisor.gossip.messages import MemberHealth
 from supervisor.model.groups.census import ServiceFailure
-from supervisor.service.capabilities.probes import find_firewall
 from supervisor.service.host_interfaces import HostPort
 
 if TYPE_CHECKING:

@@ -14,16 +14,16 @@ from typing import TYPE_CHECKING, Final
 
 from steadlib.errors import SteadError
 from supervisor.base.part import HostPart
-from supervisor.gossip.messages import MemberHealth, MemberId
-from supervisor.model.cloud import CloudInstance, Instances
-from supervisor.model.groups.fact_view import read_host_fact
-from supervisor.model.spec.load_balancer import LoadBalancer
-from supervisor.service.balancers.core.stale_targets import (
+from supervisor.features.target_watch.core.stale_targets import (
     FACT,
     HostTargets,
     find_orphaned_targets,
     strip_balancer_options,
 )
+from supervisor.gossip.messages import MemberHealth, MemberId
+from supervisor.model.cloud import CloudInstance, Instances
+from supervisor.model.groups.fact_view import read_host_fact
+from supervisor.model.spec.load_balancer import LoadBalancer
 
 if TYPE_CHECKING:
     from supervisor.service.host_interfaces import HostPort

@@ -29,6 +29,7 @@ from msgspec.structs import replace
 from steadlib.errors import ConfigError, FormatError, SteadError, with_next
 from steadlib.limits import BALANCER_TIMEOUT_S
 from supervisor.base.text import one_line
+from supervisor.features.target_watch.core.stale_targets import strip_balancer_options
 from supervisor.model.lifecycle.events import Event, ServiceState
 from supervisor.model.lifecycle.registration import LoadBalancerResult
 from supervisor.model.lifecycle.traffic import Traffic
@@ -37,7 +38,6 @@ from supervisor.model.spec.load_balancer import LoadBalancer
 from supervisor.model.spec.restart_backoff import get_restart_delay
 from supervisor.model.template_rendering.core.context import collect_exports
 from supervisor.model.template_rendering.hook_names import LB_IN, LB_OUT, balancer_kind
-from supervisor.service.balancers.core.stale_targets import strip_balancer_options
 from supervisor.service.balancers.registrar import Registrar
 from supervisor.service.part import ServicePart
 from supervisor.service.run.hook_runner import HookOutcome

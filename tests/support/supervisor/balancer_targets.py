@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from supervisor.service.balancers.core.stale_targets import (
+from supervisor.features.target_watch.core.stale_targets import (
     HostTargets,
 )
 

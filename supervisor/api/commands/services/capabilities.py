@@ -17,12 +17,12 @@ from supervisor.api.commands.handlers import handler
 from supervisor.api.host import Host
 from supervisor.base.control import progress
 from supervisor.base.control.client import ProgressCallback
+from supervisor.features.doctor.capabilities.messages import GetCapabilities, HostCapabilities
+from supervisor.features.doctor.capabilities.probes import find_replaced_library, probe_host
 from supervisor.holder.cgroup import describe_missing_limits, read_free_shared_memory
 from supervisor.holder.processtree import iter_instance_pids
-from supervisor.model.messages.capabilities import GetCapabilities, HostCapabilities
 from supervisor.model.spec.spec import ServiceSpec
 from supervisor.model.template_rendering.release import choose_account
-from supervisor.service.capabilities.probes import find_replaced_library, probe_host
 from supervisor.service.isolation.notices import list_isolation_gaps
 from supervisor.service.status import list_unenforced_settings
 

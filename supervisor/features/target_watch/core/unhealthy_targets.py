@@ -18,6 +18,10 @@ from typing import Final
 from steadlib.errors import InputError
 from steadlib.limits import RING_FACT_MAX
 from steadlib.wire import decode_map, encode
+from supervisor.features.target_watch.core.stale_targets import (
+    HostTargets,
+    assign_responsible_members,
+)
 from supervisor.gossip.messages import MemberId
 from supervisor.model.lifecycle.registration import (
     RegistrationStep,
@@ -26,7 +30,6 @@ from supervisor.model.lifecycle.registration import (
     next_register_step,
 )
 from supervisor.model.spec.load_balancer import LoadBalancer
-from supervisor.service.balancers.core.stale_targets import HostTargets, assign_responsible_members
 
 FACT: Final = "unhealthy-targets"
 

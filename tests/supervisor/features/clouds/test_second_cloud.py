@@ -15,12 +15,12 @@ from hart.root import Root
 from steadlib.errors import FormatError
 from supervisor.cluster.rollout.alarm_reader import AlarmReader
 from supervisor.cluster.rollout.core.alarms import AlarmState
+from supervisor.features.target_watch.core.stale_targets import HostTargets
 from supervisor.features.target_watch.stale_target_cleanup import StaleTargetCleaner
 from supervisor.gossip.messages import MemberHealth
 from supervisor.model.cloud import Clouds
 from supervisor.model.secrets.sources import Sources
 from supervisor.model.spec.load_balancer import LoadBalancer
-from supervisor.service.balancers.core.stale_targets import HostTargets
 from tests.support.ring.joining import (
     LOCAL,
     get_gossip_address,

@@ -10,10 +10,10 @@ from steadlib.clouds.aws.client import DEFAULT_TARGET, Aws
 from supervisor.features.clouds.aws.balancers.target_groups import TargetGroups
 from supervisor.features.clouds.aws.balancers.target_health import Target
 from supervisor.features.clouds.aws.cloud import AwsCloud
+from supervisor.features.target_watch.core.stale_targets import HostTargets
 from supervisor.features.target_watch.stale_target_cleanup import StaleTargetCleaner
 from supervisor.gossip.messages import MemberHealth
 from supervisor.model.cloud import Clouds
-from supervisor.service.balancers.core.stale_targets import HostTargets
 from tests.support.aws.fake_aws import ACCOUNT
 from tests.support.aws.fixtures import aws, aws_proxy, imds  # noqa: F401  fixtures
 from tests.support.aws.target_groups import TargetGroups as FakeTargetGroups

@@ -7,7 +7,7 @@ the orphaned targets, and only after the crashed host's cloud instance has termi
 import pytest
 
 from steadlib.limits import RING_FACT_MAX
-from supervisor.service.balancers.core.stale_targets import (
+from supervisor.features.target_watch.core.stale_targets import (
     HostTargets,
     find_orphaned_targets,
     strip_balancer_options,

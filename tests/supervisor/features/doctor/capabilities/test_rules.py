@@ -4,9 +4,9 @@ import pytest
 from msgspec.structs import replace
 
 from supervisor.base.finding import FindingLevel
-from supervisor.model.messages.capabilities import HostCapabilities
+from supervisor.features.doctor.capabilities.messages import HostCapabilities
+from supervisor.features.doctor.capabilities.rules import Requirements, compare
 from supervisor.model.messages.service_status import ServiceRow
-from supervisor.service.capabilities.rules import Requirements, compare
 
 WEB = ServiceRow(service="web", state="ready")
 # `less` lists the requested restrictions that the host could not apply.

@@ -7,8 +7,8 @@ from types import SimpleNamespace
 import pytest
 
 from supervisor.api.commands.services import capabilities
-from supervisor.model.messages.capabilities import GetCapabilities, HostCapabilities
-from supervisor.service.capabilities import probes
+from supervisor.features.doctor.capabilities import probes
+from supervisor.features.doctor.capabilities.messages import GetCapabilities, HostCapabilities
 
 UNIT = {"etc/systemd/system/stead.service": "[Service]\nExecStart=/hab/bin/stead sup run\n"}
 

@@ -13,7 +13,7 @@ from typing import Final
 from hart.installed.c_library import get_host_glibc, get_host_glibcxx
 from steadlib.linux import procfs
 from steadlib.linux.needrestart import NEEDRESTART_PATH
-from supervisor.model.messages.capabilities import Firewall, HostCapabilities
+from supervisor.features.doctor.capabilities.messages import Firewall, HostCapabilities
 
 UNIT_FILES: Final = ("etc/systemd/system/stead.service", "usr/lib/systemd/system/stead.service")
 SELINUX_MODES: Final = {"1": "enforcing", "0": "permissive"}

@@ -13,7 +13,7 @@ from msgspec import Struct
 
 from steadlib.compat import legacy_text
 from supervisor.base.finding import FindingLevel, HostFinding
-from supervisor.model.messages.capabilities import HostCapabilities
+from supervisor.features.doctor.capabilities.messages import HostCapabilities
 from supervisor.model.messages.service_status import ServiceRow
 
 OK: Final = FindingLevel.OK

@@ -1,1 +1,0 @@
-"""Decision logic for load balancer targets."""
