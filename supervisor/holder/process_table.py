@@ -165,10 +165,6 @@ class ProcessTable:
         )
         self._thrashing_guard.watch()
 
-    def get_child_pids(self) -> set[int]:
-        """Return the PIDs of the holder's own children whose exit status is still needed."""
-        return {process.pid for process in self._processes.values() if process.is_child}
-
     def list_running_services(self) -> list[str]:
         return [service for service, process in self._processes.items() if process.running]
 

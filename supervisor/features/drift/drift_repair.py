@@ -16,7 +16,7 @@ from __future__ import annotations
 
 import asyncio
 import time
-from collections.abc import Callable, Iterator, Mapping
+from collections.abc import Iterator, Mapping
 from functools import partial
 from typing import TYPE_CHECKING, Final
 
@@ -54,7 +54,6 @@ VERIFY_BYTES: Final = 512 * MIB
 VERIFY_SHARE: Final = 0.2
 # A package that appears unchanged is rehashed after this time, to detect silent disk corruption.
 REHASH_INTERVAL_S: Final = 24 * 3600.0
-Say = Callable[[str], None]
 # The delay before the first check. By then, the supervisor has loaded its services and rendered
 # their files.
 FIRST_CHECK_DELAY_S: Final = 10.0

@@ -29,16 +29,11 @@ from supervisor.base.control.messages import Request
 from supervisor.base.control.names import parse_service_name
 from supervisor.base.text import coerce_timestamp
 from supervisor.features.events.core.cli_commands import SERVICE_COMMANDS, format_cli_command
+from supervisor.features.events.core.selection import EntryFilter, MergedEvent, folded
 from supervisor.features.events.messages import EventRow, ListEvents
 from supervisor.features.events.recorder import Recorder
 from supervisor.features.events.ring_names import list_ring_names
-from supervisor.model.timeline.core.entry import (
-    EntryCode,
-    EntryFilter,
-    EntryKind,
-    MergedEvent,
-    folded,
-)
+from supervisor.model.timeline.core.entry import EntryCode, EntryKind
 
 # The number of entries to read per output row. A rollout's row merges one entry from each host.
 ENTRIES_PER_ROW: Final = 50

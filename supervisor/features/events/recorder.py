@@ -30,6 +30,7 @@ from supervisor.base.part import HostPart
 from supervisor.base.rotating_file import RotatingFile
 from supervisor.cluster.rollout.observed import ObservedRollouts
 from supervisor.features.events.core import document_entries
+from supervisor.features.events.core.selection import EntryFilter
 from supervisor.features.events.core.service_changes import ServiceChanges
 from supervisor.gossip.change_log import ChangeReader
 from supervisor.gossip.messages import MemberHealth, MemberId
@@ -38,7 +39,7 @@ from supervisor.model.groups.fact_view import list_fact_keys, read_host_fact
 from supervisor.model.groups.jobs import read_host_jobs
 from supervisor.model.spec.spec import ServiceGroup
 from supervisor.model.timeline.core import own_entries
-from supervisor.model.timeline.core.entry import Entry, EntryCode, EntryFilter, EntryKind, parse
+from supervisor.model.timeline.core.entry import Entry, EntryCode, EntryKind, parse
 
 if TYPE_CHECKING:
     from supervisor.service.host_interfaces import HostPort

@@ -18,12 +18,11 @@ from supervisor.features.target_watch.core.stale_targets import (
     FACT,
     HostTargets,
     find_orphaned_targets,
-    strip_balancer_options,
 )
 from supervisor.gossip.messages import MemberHealth, MemberId
 from supervisor.model.cloud import CloudInstance, Instances
 from supervisor.model.groups.fact_view import read_host_fact
-from supervisor.model.spec.load_balancer import LoadBalancer
+from supervisor.model.spec.load_balancer import LoadBalancer, strip_balancer_options
 
 if TYPE_CHECKING:
     from supervisor.service.host_interfaces import HostPort

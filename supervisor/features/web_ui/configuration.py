@@ -27,14 +27,14 @@ from steadlib.errors import ConflictError, SteadError, UnavailableError, UsageEr
 from supervisor.features.metrics.graphs import is_unknown_command
 from supervisor.features.web_base.context import PageContext
 from supervisor.features.web_base.rendering import format_hostnames, render_page, see_other
-from supervisor.features.web_ui.group import query_member
-from supervisor.model.groups.config_form import (
+from supervisor.features.web_ui.config_edit import (
     ConfigEdit,
     build_edit_from_fields,
     build_edit_from_text,
     format_config,
-    format_inline_toml,
 )
+from supervisor.features.web_ui.group import query_member
+from supervisor.model.groups.config_form import format_inline_toml
 from supervisor.model.messages.config import (
     ApplyConfig,
     ConfigForm,

@@ -43,7 +43,6 @@ from steadlib.messages import from_plain, to_plain
 from steadlib.wire import decode_map, encode
 from supervisor.gossip.keys.keyring import KEY_SIZE, Keyring, key_id
 from supervisor.gossip.messages import MemberId, Record
-from supervisor.gossip.record_types import fact_prefix
 
 # The number of removed key IDs to remember. This covers five years of monthly rotation.
 REMOVED_KEY_IDS_MAX: Final = 64
@@ -203,11 +202,6 @@ def collect_key_usage(facts: Iterable[tuple[MemberId, bytes | None]]) -> dict[Me
         if body is not None and (uses := _parse_key_usage(body)) is not None:
             usage_by_member[member] = uses
     return usage_by_member
-
-
-def fact_key(member: MemberId) -> str:
-    """Return the record key under which a member publishes its key usage."""
-    return f"{fact_prefix(member)}{FACT}"
 
 
 def _parse_key_usage(body: bytes) -> Uses | None:

@@ -22,7 +22,6 @@ from msgspec import Struct
 
 from steadlib.linux.listeners import Listener
 
-WILDCARD_ADDRESSES: Final = frozenset({"0.0.0.0", "::"})  # noqa: S104  compared, not bound
 # The port forwarders of container runtimes.
 FORWARDERS: Final = frozenset(
     {"docker-proxy", "rootlessport", "rootlesskit", "slirp4netns", "pasta", "passt", "gvproxy"}

@@ -159,3 +159,14 @@ def _check_option(kind: BalancerKind, key: str, value: str) -> str:
         except ValueError:
             return "an IP address"
     return ""
+
+
+def strip_balancer_options(text: str) -> str:
+    """Return the load balancer's identifier without any per-service options.
+
+    Return an empty string if this version of Stead does not recognize the load balancer.
+    """
+    try:
+        return str(LoadBalancer.parse(text).without_service_options)
+    except FormatError:
+        return ""

@@ -2,9 +2,7 @@
 
 from __future__ import annotations
 
-from supervisor.features.target_watch.core.stale_targets import (
-    HostTargets,
-)
+from supervisor.features.target_watch.core.stale_targets import HostTargets
 
 A, B, C, D = (bytes([number]) * 16 for number in range(1, 5))
 WEB = "aws-target-group:web"

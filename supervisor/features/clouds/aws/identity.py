@@ -21,16 +21,15 @@ from steadlib.clouds.aws import caller_identity
 from steadlib.clouds.aws.client import Aws, CallTarget
 from steadlib.clouds.aws.metadata import read_identity
 from steadlib.errors import DeniedError, FormatError
-from supervisor.features.clouds.aws.join.core.selector import GROUP_TAG
-from supervisor.features.clouds.aws.signed_document import ERROR_SUBJECT, parse_signed_document
-from supervisor.ring.admission.core.rules import (
+from supervisor.features.clouds.aws.join.core.rule_matching import (
     HostIdentity,
-    HostRule,
-    JoinRules,
     ProofKind,
     find_candidate_rules,
     require_matching_rule,
 )
+from supervisor.features.clouds.aws.join.core.selector import GROUP_TAG
+from supervisor.features.clouds.aws.signed_document import ERROR_SUBJECT, parse_signed_document
+from supervisor.ring.admission.core.rules import HostRule, JoinRules
 
 # How long after an instance starts its identity document is accepted. This leaves time for a slow
 # installation.

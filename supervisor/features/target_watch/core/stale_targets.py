@@ -21,7 +21,7 @@ from typing import Final
 
 from msgspec import Struct
 
-from steadlib.errors import FormatError, InputError
+from steadlib.errors import InputError
 from steadlib.limits import RING_FACT_MAX
 from steadlib.wire import decode_map, encode
 from supervisor.gossip.messages import MemberId
@@ -67,17 +67,6 @@ class HostTargets(Struct, frozen=True, kw_only=True):
         except (InputError, KeyError, TypeError, ValueError):
             return None
         return cls(**location, targets=tuple(targets))
-
-
-def strip_balancer_options(text: str) -> str:
-    """Return the load balancer's identifier without any per-service options.
-
-    Return an empty string if this version of Stead does not recognize the load balancer.
-    """
-    try:
-        return str(LoadBalancer.parse(text).without_service_options)
-    except FormatError:
-        return ""
 
 
 def assign_responsible_members(

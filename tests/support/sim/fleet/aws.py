@@ -17,10 +17,11 @@ from steadlib.clouds.aws.metadata import InstanceIdentity
 from steadlib.errors import ConflictError, DeniedError, NotFoundError, SteadError, UnavailableError
 from supervisor.features.clouds.aws.cloud import AwsCloud
 from supervisor.features.clouds.aws.identity import admit
+from supervisor.features.clouds.aws.join.core.rule_matching import HostIdentity, ProofKind
 from supervisor.features.clouds.aws.join.core.selector import GROUP_TAG
 from supervisor.features.clouds.aws.scaling.auto_scaling import LAUNCHING, TERMINATING
 from supervisor.features.clouds.aws.scaling.core.notices import TARGET_STATE_PATH
-from supervisor.ring.admission.core.rules import HostIdentity, JoinRules, ProofKind
+from supervisor.ring.admission.core.rules import JoinRules
 from tests.support.sim.fleet import balancer
 from tests.support.sim.fleet.balancer import Balancer
 from tests.support.sim.world import World

@@ -22,7 +22,8 @@ from steadlib.clouds.aws.client import Aws
 from steadlib.errors import DeniedError, NotFoundError
 from supervisor.base import clock
 from supervisor.features.clouds.aws.identity import admit, identify_by_document
-from supervisor.ring.admission.core.rules import HostIdentity, HostRule, ProofKind
+from supervisor.features.clouds.aws.join.core.rule_matching import HostIdentity, ProofKind
+from supervisor.ring.admission.core.rules import HostRule
 from tests.support.aws.fake_aws import ACCOUNT, AwsProxy, MetadataService, serving
 from tests.support.aws.identity_document import document, get_signing_identity, sign_document
 from tests.support.aws.instances import Instances

@@ -6,7 +6,7 @@ from types import SimpleNamespace
 
 import pytest
 
-from supervisor.api.commands.services import capabilities
+from supervisor.features.doctor import handlers
 from supervisor.features.doctor.capabilities import probes
 from supervisor.features.doctor.capabilities.messages import GetCapabilities, HostCapabilities
 
@@ -79,9 +79,9 @@ def test_a_replaced_library_in_the_supervisor_or_holder_makes_a_reboot_due(
     monkeypatch, stale_pid, is_due
 ) -> None:
     """The holder (PID 7) is the parent process of the services. PID 0 matches neither process."""
-    monkeypatch.setattr(capabilities, "probe_host", HostCapabilities)
+    monkeypatch.setattr(handlers, "probe_host", HostCapabilities)
     monkeypatch.setattr(
-        capabilities,
+        handlers,
         "find_replaced_library",
         lambda pids: "libc.so.6" if stale_pid() in pids else "",
     )
@@ -91,5 +91,5 @@ def test_a_replaced_library_in_the_supervisor_or_holder_makes_a_reboot_due(
         settings=SimpleNamespace(reserved_memory=0),
         sys=SimpleNamespace(ip="127.0.0.1"),
     )
-    result = asyncio.run(capabilities.capabilities(host, GetCapabilities(), print))
+    result = asyncio.run(handlers.capabilities(host, GetCapabilities(), print))
     assert result.is_reboot_due is is_due

@@ -7,11 +7,8 @@ the orphaned targets, and only after the crashed host's cloud instance has termi
 import pytest
 
 from steadlib.limits import RING_FACT_MAX
-from supervisor.features.target_watch.core.stale_targets import (
-    HostTargets,
-    find_orphaned_targets,
-    strip_balancer_options,
-)
+from supervisor.features.target_watch.core.stale_targets import HostTargets, find_orphaned_targets
+from supervisor.model.spec.load_balancer import strip_balancer_options
 from tests.support.supervisor.balancer_targets import WEB, A, B, C, D, make_host_targets
 
 

@@ -3,16 +3,14 @@
 import pytest
 
 from steadlib.errors import DeniedError, FormatError, LimitError
-from supervisor.ring.admission.core.rules import (
+from supervisor.features.clouds.aws.join.core.rule_matching import (
     HostIdentity,
-    HostRule,
-    JoinRules,
     ProofKind,
     explain_mismatch,
     find_candidate_rules,
-    read_rules,
     require_matching_rule,
 )
+from supervisor.ring.admission.core.rules import HostRule, JoinRules, read_rules
 
 ACCOUNT = "123456789012"
 HOST = HostIdentity(

@@ -15,14 +15,13 @@ from hart.config.layers import dotted, merge
 from hart.config.schema import Schema
 from steadlib.errors import FormatError
 from supervisor.api.commands.configuration.config_change import remove_keys
-from supervisor.model.groups.config_form import (
+from supervisor.features.web_ui.config_edit import (
     ConfigEdit,
     build_edit_from_fields,
     build_edit_from_text,
-    build_form_fields,
-    flatten_leaves,
     format_config,
 )
+from supervisor.model.groups.config_form import build_form_fields, flatten_leaves
 from supervisor.model.spec.spec import ServiceGroup
 
 PROPERTIES = {
