@@ -78,10 +78,10 @@ builder.sandbox -> builder.execution.sandbox: bubblewrap devices gate host isola
 builder.sandbox -> builder.steps: step_cache
 builder.source.lock -> builder.source.lock_files: build_tools bun bundler cargo client composer deno
     go interpreter locked maven maven_wrapper=maven npm npm_installed=npm pnpm python
-    requires_python yarn
+    requires_python=python yarn
 builder.source.lock.python_formats -> builder.source.lock_files.python_formats: package poetry
     pylock requirements uv
-builder.source.lock_files -> builder.source.lock_files: maven_wrapper=maven
+builder.source.lock_files -> builder.source.lock_files: maven_wrapper=maven requires_python=python
 builder.steps.private -> builder.steps.secret_removal: public_copies=redact_copies public_part
     withdrawn=private_files
 builder.workspace -> builder.workspace: changes=run screen=run

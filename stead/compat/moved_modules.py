@@ -14,6 +14,9 @@ stead.project -> stead.project.ssh_transport: connection old_agent ssh ssh_argum
 stead.project.agent -> stead.compat: legacy_clients missing_proxy old_laptops=legacy_clients
 stead.project.agent -> stead.project.agent.backup_and_restore: backup_job backups cutover restic
     staging
+stead.project.agent.backup_and_restore.log_archive ->
+    stead.project.agent.backup_and_restore.log_archive: retention=archiver
+stead.project.bundles -> stead.project.bundles: build_host=builds
 stead.project.steps -> stead.project.health: health=inside
 stead.project.steps -> stead.project.restoring: restore
 stead.project.steps -> stead.project.steps: needs=backing_services

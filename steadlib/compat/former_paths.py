@@ -27,7 +27,7 @@ def read_moved_modules(package: str) -> dict[str, str]:
     moved = {}
     for entry in table.replace("\n ", " ").strip().splitlines():
         packages, names = entry.split(":")
-        former_package, current_package = packages.split(" -> ")
+        former_package, _, current_package = packages.split()
         for name in names.split():
             former_name, _, current_name = name.partition("=")
             current_path = f"{current_package}.{current_name or former_name}"

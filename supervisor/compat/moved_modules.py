@@ -88,6 +88,7 @@ supervisor.api.gateway.pages -> supervisor.features.web_ui: actions configuratio
     logs pages session
 supervisor.api.habitat -> supervisor.features.habitat: former_run=state_import ring_file
     state_import
+supervisor.api.lock -> supervisor.api.lock: tokens=proposal
 supervisor.api.needs -> supervisor.api.backing_services: sharing unbound
 supervisor.api.restore -> supervisor.features.restore: commands=handlers difference driver recorder
     wrong_clock
@@ -98,9 +99,9 @@ supervisor.aws -> supervisor.features.clouds.aws: checks depot_key permissions r
     signed_document
 supervisor.aws.balancers -> supervisor.features.clouds.aws.balancers: cloud_map dns_record entries
     own_address target_groups target_health
-supervisor.aws.balancers -> supervisor.features.target_watch.core: unhealthy_targets
+supervisor.aws.balancers -> supervisor.features.target_watch.core: left_targets=stale_targets
+    unhealthy_targets
 supervisor.aws.balancers -> supervisor.service.balancers: registrar
-supervisor.aws.balancers -> supervisor.service.balancers.core: left_targets=stale_targets
 supervisor.aws.doctor -> stead.aws.doctor: probes
 supervisor.aws.doctor -> stead.aws.doctor.core: findings permission_probes ring_rules
 supervisor.aws.join -> supervisor.features.clouds.aws.join: source
@@ -109,9 +110,9 @@ supervisor.aws.join -> supervisor.features.clouds.aws.join.core: candidates inst
 supervisor.aws.scaling -> supervisor.features.clouds.aws.scaling.core: launch notices refresh
 supervisor.aws.template -> stead.aws.template: depot_host depot_storage fleet hosts network roles
     stack user_data yaml_text
-supervisor.balancers -> supervisor.features.target_watch.core: unhealthy_targets
+supervisor.balancers -> supervisor.features.target_watch.core: left_targets=stale_targets
+    unhealthy_targets
 supervisor.balancers -> supervisor.service.balancers: registrar
-supervisor.balancers -> supervisor.service.balancers.core: left_targets=stale_targets
 supervisor.base.journal -> supervisor.base.journal: quotes=redaction
 supervisor.certificates -> supervisor.features.certificates: account acme_order attempt
     internal_order keeper order_process pem service_files
@@ -194,7 +195,7 @@ supervisor.cluster.certificates.core -> supervisor.features.certificates.core: c
 supervisor.cluster.certificates.dns_providers -> supervisor.features.certificates.dns_providers:
     challenge_record cloud_zones cloudflare program provider rfc2136 table visibility
 supervisor.cluster.rollout -> supervisor.cluster.rollout: kept_request=queued_request
-    request_keeper=request_queue
+    other_causes=traffic_watch request_keeper=request_queue step_down=member
 supervisor.cluster.rollout.core -> supervisor.cluster.rollout.core: places=positions
 supervisor.cluster.rollout.core -> supervisor.features.simulate.core: simulation
 supervisor.cluster.rollout.core -> supervisor.model.groups: packed_document=packed_rollout
@@ -245,10 +246,11 @@ supervisor.gossip -> supervisor.gossip.membership: awareness=local_health belief
     detector=failure_detector greetings=join members news=broadcast_queue relay=indirect_ping
     rounds=gossip_rounds speaker=packet_sender suspicion=suspicion_timer
 supervisor.gossip -> supervisor.gossip.records: digest facts=fact_tombstones frames=stream_messages
-    parcels=chunks statefile=checksummed_file store=disk_store sync=push_pull
+    parcels=push_pull statefile=checksummed_file store=disk_store sync=push_pull
 supervisor.gossip -> supervisor.gossip.wire: budget=receive_budget codec replay sockets
 supervisor.gossip.discovery -> supervisor.gossip.discovery: sources=all_sources
 supervisor.gossip.engine -> supervisor.gossip.engine.core: node record_exchange streams
+supervisor.gossip.records -> supervisor.gossip.records: chunks=push_pull
 supervisor.groups -> supervisor.model.groups: acknowledgements at_risk capacity census census_cache
     config config_diff facts file_reports files first_sync jobs release_hooks secret_turn=turns
     unhealthy_restart web_routes web_table
@@ -280,6 +282,7 @@ supervisor.maintenance -> supervisor.features.target_watch: left_targets=stale_t
 supervisor.model.groups -> supervisor.features.private_network: network_cache=tunnel
 supervisor.model.groups -> supervisor.model.groups: secret_turn=turns
 supervisor.model.messages -> supervisor.features.certificates: certificate=messages
+supervisor.model.messages -> supervisor.features.doctor.capabilities: capabilities=messages
 supervisor.model.messages -> supervisor.features.incidents: monitoring=messages
 supervisor.model.messages -> supervisor.features.restore: restore=messages
 supervisor.model.projects -> supervisor.features.projects: backup_state checks copies log_state
@@ -291,27 +294,29 @@ supervisor.model.render.core -> supervisor.model.template_rendering.core: binds 
     restart_or_reload
 supervisor.model.secrets -> supervisor.model.secrets: certificate_hosts=restrictions
 supervisor.model.template_rendering -> supervisor.compat: other_version
-supervisor.model.timeline -> supervisor.features.events: entry_file
+supervisor.model.timeline -> supervisor.features.events: entry_file=recorder
 supervisor.model.timeline.core -> supervisor.features.events.core: cli_commands service_changes
     typed_commands=cli_commands
 supervisor.monitoring -> supervisor.features: incidents
 supervisor.monitoring -> supervisor.features.clouds.aws: event_bridge
 supervisor.monitoring -> supervisor.features.events: timeline_recorder=recorder
 supervisor.monitoring -> supervisor.features.events.core: document_entries
-supervisor.monitoring -> supervisor.features.log_forwarding: cloudwatch log_events service_metrics
+supervisor.monitoring -> supervisor.features.log_forwarding: cloudwatch log_events
+    service_metrics=cloudwatch
 supervisor.monitoring -> supervisor.features.notifications: message notifier stored_webhook targets
     webhook
-supervisor.monitoring -> supervisor.features.notifications.core: alerts event_sender events expiry
-    incident_rules
+supervisor.monitoring -> supervisor.features.notifications.core: alerts event_sender events
+    expiry=events incident_rules
 supervisor.monitoring -> supervisor.features.pipeline: release_reporter
 supervisor.monitoring -> supervisor.features.pipeline.core: release_report
 supervisor.monitoring -> supervisor.features.symptoms: host_watch ring_signs=ring_symptoms
 supervisor.monitoring -> supervisor.features.symptoms.core: host_troubles=host_problems
-supervisor.monitoring.capabilities -> supervisor.service.capabilities: firewall=probes probes rules
+supervisor.monitoring.capabilities -> supervisor.features.doctor.capabilities: firewall=probes
+    probes rules
 supervisor.monitoring.core -> supervisor.features.events.core: document_entries
-supervisor.monitoring.core -> supervisor.features.log_forwarding: service_metrics
+supervisor.monitoring.core -> supervisor.features.log_forwarding: service_metrics=cloudwatch
 supervisor.monitoring.core -> supervisor.features.notifications.core: alerts chat event_sender
-    events expiry incident_rules refusal=error_response
+    events expiry=events incident_rules refusal=error_response
 supervisor.monitoring.core -> supervisor.features.pipeline.core: release_report
 supervisor.monitoring.core -> supervisor.features.symptoms.core: findings
     host_troubles=host_problems incidents
@@ -321,11 +326,12 @@ supervisor.monitoring.fleet -> supervisor.features.fleet_summary: groups overvie
 supervisor.monitoring.fleet -> supervisor.features.pipeline.core: pipeline
 supervisor.monitoring.fleet -> supervisor.model: service_level
 supervisor.monitoring.fleet -> supervisor.model.groups: config_form
-supervisor.monitoring.incidents -> supervisor.features.projects: archive_checks network_checks
-    port_watch project_checks project_views protection_checks
-supervisor.monitoring.incidents -> supervisor.features.symptoms: failed_joins
+supervisor.monitoring.incidents -> supervisor.features.projects: archive_checks
+    network_checks=project_checks port_watch=project_watch project_checks project_views
+    protection_checks=project_checks
+supervisor.monitoring.incidents -> supervisor.features.symptoms: failed_joins=symptom_watch
     finding_watch=symptom_watch host_watch ring_signs=ring_symptoms ring_symptoms service_watch
-    unapplied_changes update_symptoms waits
+    unapplied_changes=symptom_watch update_symptoms=ring_symptoms waits
 supervisor.monitoring.incidents.core -> supervisor.features.projects.core: network_problems verdict
 supervisor.monitoring.incidents.core -> supervisor.features.symptoms.core: findings host_problems
     incidents service_problems
@@ -335,7 +341,7 @@ supervisor.monitoring.metrics.core -> supervisor.features.metrics.core: graph
 supervisor.monitoring.notifications -> supervisor.features.notifications: message notifier
     stored_webhook targets webhook
 supervisor.monitoring.notifications.core -> supervisor.features.notifications.core: alerts chat
-    error_response event_sender events expiry incident_rules projects
+    error_response event_sender events expiry=events incident_rules projects
 supervisor.needs -> supervisor.api.backing_services: sharing unbound
 supervisor.project -> stead.project: commit consent=confirmation hosts places=local_state
     survey=preflight up wishes=desired_state
@@ -400,8 +406,8 @@ supervisor.service -> supervisor.service.lifecycle_hooks: hooks init_hook own_ho
     release_hook running_init_hooks
 supervisor.service -> supervisor.service.run: hook_runner probe process
 supervisor.service -> supervisor.service.zero_downtime: overlap
-supervisor.service.balancers.core -> supervisor.features.target_watch.core: unhealthy_targets
-supervisor.service.balancers.core -> supervisor.service.balancers.core: left_targets=stale_targets
+supervisor.service.balancers.core -> supervisor.features.target_watch.core:
+    left_targets=stale_targets stale_targets unhealthy_targets
 supervisor.service.depot -> supervisor.service.depot: depot_answers=response_cache
 supervisor.service.firewall -> supervisor.features.firewall: driver observation table
 supervisor.service.firewall.core -> supervisor.features.firewall.core: clients peers ports
@@ -417,7 +423,7 @@ supervisor.spec -> supervisor.model.spec: durations format load_balancer restart
     update_policy windows
 supervisor.storage -> supervisor.model.storage: announced_services new_ring record record_store
     spec_store
-supervisor.timeline -> supervisor.features.events: entry_file
+supervisor.timeline -> supervisor.features.events: entry_file=recorder
 supervisor.timeline -> supervisor.features.events.core: service_changes typed_commands=cli_commands
 supervisor.timeline -> supervisor.model.timeline.core: entry own_entries
 """
