@@ -81,10 +81,7 @@ from supervisor.service.depot.depot_access import Depots
 from supervisor.service.error_isolation import ErrorBoundary, LoopErrorBoundary
 from supervisor.service.host import HostResources, HostState
 from supervisor.service.lifecycle_hooks.running_init_hooks import InitHookRegistry
-from supervisor.service.protection import (
-    BaseFirewall,
-    BaseTunnel,
-)
+from supervisor.service.protection import BaseFirewall, BaseTunnel
 
 SETTLE_TIMEOUT_S = 1.0  # How long to wait at startup for adopted services to update their state.
 

@@ -7,10 +7,7 @@ from collections.abc import Callable, Iterator
 from dataclasses import asdict
 from pathlib import Path
 
-from builder.detect.monorepo.former_plan import (
-    GENERATED_HOOK_HEADER,
-    merge_former_values,
-)
+from builder.detect.monorepo.former_plan import GENERATED_HOOK_HEADER, merge_former_values
 from builder.detect.monorepo.plan_location import find_plan, get_plan_directory
 from builder.detect.plan_text import GeneratedPlan
 from builder.plan.folder import read_text

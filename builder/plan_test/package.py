@@ -12,13 +12,7 @@ from __future__ import annotations
 from dataclasses import replace
 from pathlib import Path
 
-from builder.build import (
-    build_place,
-    choose_origin,
-    choose_release,
-    load,
-    resolve_deps,
-)
+from builder.build import build_place, choose_origin, choose_release, load, resolve_deps
 from builder.execution.options import Options
 from builder.execution.process import interruptible
 from builder.execution.reporter import Reporter

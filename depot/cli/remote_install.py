@@ -6,10 +6,7 @@ from contextlib import ExitStack, nullcontext
 from pathlib import Path
 from typing import Self
 
-from depot.cli.options import (
-    resolve_target,
-    run_with_depot,
-)
+from depot.cli.options import resolve_target, run_with_depot
 from depot.client import artifacts
 from depot.client.api import Depot
 from depot.client.artifacts import KeyMissingError

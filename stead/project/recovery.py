@@ -58,11 +58,7 @@ from steadlib.cli.console import say, warn
 from steadlib.errors import ConflictError, SteadError
 from steadlib.listing import summarize_names
 from supervisor.base import clock
-from supervisor.features.projects.record import (
-    Deployment,
-    Record,
-    Restore,
-)
+from supervisor.features.projects.record import Deployment, Record, Restore
 from supervisor.features.projects.services import select_project_services
 
 

@@ -61,12 +61,7 @@ from steadlib.errors import ConflictError, NotFoundError, ServiceError, Unavaila
 from steadlib.spelling import did_you_mean
 from supervisor.base import clock
 from supervisor.features.projects.backup_state import BackupState
-from supervisor.features.projects.record import (
-    Deployment,
-    Member,
-    Record,
-    replaces_newer_commit,
-)
+from supervisor.features.projects.record import Deployment, Member, Record, replaces_newer_commit
 from supervisor.model.spec.spec import JobMode
 
 

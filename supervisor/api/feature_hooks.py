@@ -12,10 +12,7 @@ from supervisor.base.part import HostPart
 from supervisor.cluster.census_sync import CensusSync
 from supervisor.feature_list import import_from_features
 from supervisor.service.host import HostResources
-from supervisor.service.protection import (
-    BaseFirewall,
-    BaseTunnel,
-)
+from supervisor.service.protection import BaseFirewall, BaseTunnel
 
 SecretAction = Literal["reuse readers", "apply", "remove"]
 

@@ -20,10 +20,7 @@ from supervisor.model.spec.spec import ServiceGroup
 from supervisor.ring.remote_commands.control import RemoteControl
 from supervisor.service.host import HostResources
 from supervisor.service.lifecycle_hooks.running_init_hooks import InitHookRegistry
-from supervisor.service.protection import (
-    BaseFirewall,
-    BaseTunnel,
-)
+from supervisor.service.protection import BaseFirewall, BaseTunnel
 
 
 @dataclass(kw_only=True)

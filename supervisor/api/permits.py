@@ -16,11 +16,7 @@ from supervisor.gossip.keys.identity import member_id
 from supervisor.gossip.messages import MemberId
 from supervisor.ring.lock.core.authority import list_recorded_groups, read_authority
 from supervisor.ring.lock.core.handover import list_update_settings
-from supervisor.ring.lock.core.loaded_groups import (
-    LoadedGroups,
-    Updates,
-    decide_delegation,
-)
+from supervisor.ring.lock.core.loaded_groups import LoadedGroups, Updates, decide_delegation
 from supervisor.ring.lock.sessions import get_signer
 from supervisor.ring.permit_secret import name_hosts
 from supervisor.service.instance import Service

@@ -21,12 +21,7 @@ from supervisor.base.journal.history import JournalEntry, JournalLine, collapse_
 from supervisor.model.lifecycle.events import BACKOFF_STATES
 from supervisor.model.messages.service_status import INVALID_SPEC, ServiceRow
 from supervisor.model.service_level import StatusLevel, get_service_level
-from supervisor.model.verdict import (
-    ServiceVerdict,
-    judge_main_process,
-    judge_process,
-    label_state,
-)
+from supervisor.model.verdict import ServiceVerdict, judge_main_process, judge_process, label_state
 
 # The columns of piped output, which scripts may parse.
 PIPED_COLUMNS: Final = (

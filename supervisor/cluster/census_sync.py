@@ -28,9 +28,7 @@ from supervisor.model.groups.facts import encode_facts
 from supervisor.model.groups.first_sync import is_sync_complete
 from supervisor.model.storage.new_ring import consume_new_ring_marker
 from supervisor.ring.lock_notices import explain_hold
-from supervisor.service.protection import (
-    BaseTunnel,
-)
+from supervisor.service.protection import BaseTunnel
 
 if TYPE_CHECKING:
     from supervisor.service.host import HostResources

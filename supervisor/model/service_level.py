@@ -6,10 +6,7 @@ from enum import IntEnum
 from typing import Final
 
 from supervisor.model.messages.service_status import ServiceRow
-from supervisor.model.verdict import (
-    ServiceVerdict,
-    judge_service,
-)
+from supervisor.model.verdict import ServiceVerdict, judge_service
 
 
 class StatusLevel(IntEnum):

@@ -10,13 +10,7 @@ import struct
 from collections.abc import Iterator
 from typing import Final
 
-from steadlib.linux.netlink import (
-    DUMP,
-    REQUEST,
-    pack_attributes,
-    parse_attributes,
-    query_kernel,
-)
+from steadlib.linux.netlink import DUMP, REQUEST, pack_attributes, parse_attributes, query_kernel
 from supervisor.model.private_network import INTERFACE
 from supervisor.ring.addresses import InterfaceAddress, Network
 

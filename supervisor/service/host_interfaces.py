@@ -35,10 +35,7 @@ if TYPE_CHECKING:
     from supervisor.service.depot.depot_access import Depots
     from supervisor.service.instance import Service
     from supervisor.service.lifecycle_hooks.running_init_hooks import InitHookRegistry
-    from supervisor.service.protection import (
-        BaseFirewall,
-        BaseTunnel,
-    )
+    from supervisor.service.protection import BaseFirewall, BaseTunnel
     from supervisor.service.request_counters import RequestCounters
 
 

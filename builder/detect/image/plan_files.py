@@ -31,11 +31,7 @@ from builder.detect.docker_and_procfile.compose_roles import is_started, sort_by
 from builder.detect.docker_and_procfile.dockerfile import Stage
 from builder.detect.image import environment
 from builder.detect.image.caveats import list_caveats
-from builder.detect.image.composition import (
-    FILE_NAME,
-    Composition,
-    classify_mount,
-)
+from builder.detect.image.composition import FILE_NAME, Composition, classify_mount
 from builder.detect.plan_text import GeneratedPlan, render_connections, report_required_service
 from builder.image.core.configuration import choose_port, convert_healthcheck, quote_command
 from builder.image.core.documents import Healthcheck

@@ -23,10 +23,7 @@ from builder.plan.accepted_version import INCLUDED_ORIGIN, parse_version, satisf
 from builder.plan.runtime_series import DATABASE_PACKAGES, ONE_NUMBER_SERIES, get_series
 from builder.runtimes.included import provide
 from builder.runtimes.included.conda_program import solve_program
-from builder.runtimes.included.versions import (
-    Program,
-    choose_program_version,
-)
+from builder.runtimes.included.versions import Program, choose_program_version
 from builder.source import deb
 from builder.source.scheme import FetchContext
 from hart.ident import Ident

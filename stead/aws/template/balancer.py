@@ -8,13 +8,7 @@ from __future__ import annotations
 from collections.abc import Mapping
 from typing import Final
 
-from stead.aws.template.elements import (
-    Resource,
-    ResourceAttributes,
-    attribute,
-    ref,
-    resource,
-)
+from stead.aws.template.elements import Resource, ResourceAttributes, attribute, ref, resource
 from stead.aws.template.fleet import Fleet, build_tags
 from stead.aws.template.hosts import build_listener
 from stead.aws.template.network import get_vpc_id, list_subnet_ids

@@ -10,14 +10,7 @@ from __future__ import annotations
 from typing import Any, Final
 
 from stead.aws.template.bucket import build_retained_bucket
-from stead.aws.template.elements import (
-    IamScope,
-    Parameter,
-    Resource,
-    attribute,
-    ref,
-    resource,
-)
+from stead.aws.template.elements import IamScope, Parameter, Resource, attribute, ref, resource
 from stead.aws.template.fleet import Fleet, build_tags
 from stead.aws.template.network import build_ingress_rule, build_security_group
 from stead.aws.template.roles import build_parameter_scope

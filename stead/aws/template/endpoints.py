@@ -6,12 +6,7 @@ fleet's options require. The S3 endpoint is free.
 
 from __future__ import annotations
 
-from stead.aws.template.elements import (
-    Resource,
-    attribute,
-    ref,
-    resource,
-)
+from stead.aws.template.elements import Resource, attribute, ref, resource
 from stead.aws.template.fleet import Fleet
 from stead.aws.template.network import (
     VPC_CIDR,

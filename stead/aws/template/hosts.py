@@ -9,14 +9,7 @@ from __future__ import annotations
 from collections.abc import Mapping
 from typing import Final
 
-from stead.aws.template.elements import (
-    Parameter,
-    Resource,
-    Value,
-    attribute,
-    ref,
-    resource,
-)
+from stead.aws.template.elements import Parameter, Resource, Value, attribute, ref, resource
 from stead.aws.template.endpoints import build_interface_endpoints, build_s3_endpoint
 from stead.aws.template.fleet import (
     DEFAULT_INSTANCE_TYPES,

@@ -20,13 +20,7 @@ from ipaddress import IPv4Network
 from typing import Any, Final
 
 from depot.routes import DEFAULT_PORT as DEPOT_PORT
-from stead.aws.template.elements import (
-    Resource,
-    Value,
-    attribute,
-    ref,
-    resource,
-)
+from stead.aws.template.elements import Resource, Value, attribute, ref, resource
 from stead.aws.template.fleet import Fleet, build_tags
 from supervisor.gossip.discovery.source import DEFAULT_PORT as RING_PORT
 

@@ -32,11 +32,7 @@ from steadlib.linux.account import HABITAT_USER
 from steadlib.linux.program import run_program
 from steadlib.linux.service_user import NO_LOGIN, list_service_users
 from supervisor.cli.options import send
-from supervisor.cli.systemd.host_setup import (
-    USER_COMMENT,
-    SystemPaths,
-    run_system_command,
-)
+from supervisor.cli.systemd.host_setup import USER_COMMENT, SystemPaths, run_system_command
 from supervisor.cli.systemd.systemd_unit import find_unit_root
 from supervisor.features.firewall.table import Table
 from supervisor.features.private_network import routes

@@ -28,16 +28,9 @@ from stead.project.confirmation import confirm_plan
 from stead.project.hosts import Host, Hosts, map_concurrently
 from stead.project.preflight import PROGRAM
 from stead.project.ssh_transport.old_agent import format_logs_command
-from stead.project.steps import (
-    application,
-    operators,
-    states,
-)
+from stead.project.steps import application, operators, states
 from steadlib.cli import declare
-from steadlib.cli.console import (
-    show_lines,
-    show_outcome,
-)
+from steadlib.cli.console import show_lines, show_outcome
 from steadlib.cli.options import json_option
 from steadlib.cli.text_layout import escape_controls
 from steadlib.errors import NotFoundError, UsageError
@@ -45,10 +38,7 @@ from steadlib.spelling import did_you_mean
 from supervisor.base import clock
 from supervisor.base.duration import normalize_time
 from supervisor.cli.options import seconds_option
-from supervisor.features.projects.services import (
-    WEB_SERVER,
-    select_project_services,
-)
+from supervisor.features.projects.services import WEB_SERVER, select_project_services
 from supervisor.model.messages.service import StopService
 
 host_option = click.option("--host", metavar="HOST", help="Use only this host of the project.")

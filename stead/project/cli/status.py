@@ -16,19 +16,9 @@ from stead.project.health.examination import (
     list_service_names,
 )
 from stead.project.hosts import Host, Hosts
-from stead.project.steps import (
-    application,
-    refresh,
-    web,
-)
+from stead.project.steps import application, refresh, web
 from steadlib.cli import declare
-from steadlib.cli.console import (
-    say,
-    show_fields,
-    show_json,
-    show_rows,
-    warn,
-)
+from steadlib.cli.console import say, show_fields, show_json, show_rows, warn
 from steadlib.cli.duration import describe_duration
 from steadlib.cli.options import json_option
 from steadlib.errors import EXIT_DIFFERS, NotFoundError
@@ -41,9 +31,7 @@ from supervisor.features.projects.checks import (
     CheckKind,
     judge_project,
 )
-from supervisor.features.projects.services import (
-    is_service_healthy,
-)
+from supervisor.features.projects.services import is_service_healthy
 from supervisor.model.messages.deploy import GetRollout, RolloutState
 from supervisor.model.verdict import Level
 

@@ -11,11 +11,7 @@ from typing import Final
 import msgspec
 
 from hart.runtime.backing_services import BACKING_SERVICES
-from stead.project.agent_protocol.operations import (
-    ReadFile,
-    SetBackupCredentials,
-    SurveyCopy,
-)
+from stead.project.agent_protocol.operations import ReadFile, SetBackupCredentials, SurveyCopy
 from stead.project.agent_protocol.protocol import PROJECTS_DIR
 from stead.project.backups.backup_location import DEFAULT_LOCATION, BackupPlace
 from stead.project.differences import plan_archiver
@@ -26,14 +22,8 @@ from steadlib.errors import NotFoundError, SteadError
 from steadlib.polling import poll_until
 from supervisor.features.projects.backup_state import BackupState
 from supervisor.features.projects.copies import COPY_STATE_FILE, PORT_TAKEN_FILE, CopyState
-from supervisor.features.projects.services import (
-    get_archiver_name,
-    has_foreign_archiver,
-)
-from supervisor.model.messages.service import (
-    StartService,
-    StopService,
-)
+from supervisor.features.projects.services import get_archiver_name, has_foreign_archiver
+from supervisor.model.messages.service import StartService, StopService
 
 COPY_WAIT_S: Final = 120.0
 START_TIMEOUT_S: Final = 60

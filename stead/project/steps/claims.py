@@ -15,10 +15,7 @@ from stead.project.agent_protocol.replies import Claim
 from stead.project.configuration.project_file import PROJECT_FILE
 from stead.project.hosts import Host, Hosts, map_concurrently
 from steadlib.errors import ConflictError, UnavailableError
-from supervisor.features.projects.services import (
-    ARCHIVER_SUFFIX,
-    list_project_groups,
-)
+from supervisor.features.projects.services import ARCHIVER_SUFFIX, list_project_groups
 
 Claims = Mapping[Host, Collection[Claim]]
 

@@ -16,13 +16,7 @@ from stead.project import reboot_rules, running_jobs
 from stead.project.hosts import Host, Hosts, map_concurrently
 from stead.project.ssh_transport.ssh import Ssh
 from stead.project.steps import private_network
-from steadlib.errors import (
-    ConflictError,
-    ErrorCode,
-    ServiceError,
-    SteadError,
-    UnavailableError,
-)
+from steadlib.errors import ConflictError, ErrorCode, ServiceError, SteadError, UnavailableError
 from steadlib.polling import poll_until
 from supervisor.model.messages.supervisor import ReserveTurns
 

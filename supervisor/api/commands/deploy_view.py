@@ -31,11 +31,7 @@ from supervisor.cluster.rollout.core import alarms, status
 from supervisor.cluster.rollout.core.document import Mode, Result, Rollout
 from supervisor.cluster.rollout.core.steps import RolloutStep
 from supervisor.model.groups.acknowledgements import Tally
-from supervisor.model.groups.change_outcome import (
-    ROLLOUT_CODES,
-    ChangeOutcome,
-    ChangeState,
-)
+from supervisor.model.groups.change_outcome import ROLLOUT_CODES, ChangeOutcome, ChangeState
 from supervisor.model.messages.deploy import Quarantine, RolloutStatus, RolloutSummary
 from supervisor.model.spec.spec import ServiceGroup
 from supervisor.model.template_rendering.secret_values import redact_secrets

@@ -15,10 +15,7 @@ from msgspec.structs import replace
 from steadlib.errors import ConflictError, TrustError
 from steadlib.listing import summarize_names
 from supervisor.api.commands.handlers import handler
-from supervisor.api.commands.rings.revocation import (
-    CONFIRMATION_WAIT_S,
-    wait_for_members,
-)
+from supervisor.api.commands.rings.revocation import CONFIRMATION_WAIT_S, wait_for_members
 from supervisor.api.host import Host
 from supervisor.api.lock.keeper import LockKeeper
 from supervisor.api.lock.proposal import Proposal, build_proposal, require_proposed

@@ -27,10 +27,7 @@ from supervisor.model.spec.update_policy import Policy, TrafficCheck
 from supervisor.model.template_rendering.release import build_web_table
 from supervisor.model.traffic.comparison import BaselineComparison, SplitComparison
 from supervisor.model.traffic.dependencies import Dependencies
-from supervisor.model.traffic.error_counter import (
-    Increase,
-    describe_counter_regression,
-)
+from supervisor.model.traffic.error_counter import Increase, describe_counter_regression
 from supervisor.model.traffic.evidence import MIN_REQUESTS
 from supervisor.model.traffic.responses import NO_SPLIT_RESPONSES, SplitResponses
 

@@ -58,10 +58,7 @@ from supervisor.model.messages.service_status import IsolationNotice
 from supervisor.model.spec.spec import ServiceSpec
 from supervisor.service.host import HostResources
 from supervisor.service.host_interfaces import CensusSyncPort
-from supervisor.service.protection import (
-    UNFILTERED_USERS,
-    BaseFirewall,
-)
+from supervisor.service.protection import UNFILTERED_USERS, BaseFirewall
 
 CHECK_PERIOD_S: Final = 1.0  # The longest time for which a new port or a flushed table is open.
 UPDATE_PAUSE_S: Final = 0.1  # Changes in the census within this time share one update.

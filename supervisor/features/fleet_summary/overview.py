@@ -22,11 +22,7 @@ from supervisor.model.groups.census import Census, GroupMember, Sys
 from supervisor.model.groups.jobs import JobReport
 from supervisor.model.messages.ring import MemberRow
 from supervisor.model.service_level import LEVELS, StatusLevel
-from supervisor.model.verdict import (
-    judge_member,
-    judge_process,
-    label_state,
-)
+from supervisor.model.verdict import judge_member, judge_process, label_state
 
 
 class ServiceLine(Struct, frozen=True, kw_only=True):

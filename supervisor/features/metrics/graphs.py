@@ -23,12 +23,7 @@ from supervisor.features.metrics.core.graph import (
     format_step_times,
     locate_times,
 )
-from supervisor.features.metrics.core.series import (
-    Series,
-    from_wire,
-    parse_measurement,
-    sum_series,
-)
+from supervisor.features.metrics.core.series import Series, from_wire, parse_measurement, sum_series
 from supervisor.features.metrics.core.spans import HOUR, SPANS, Span
 from supervisor.features.metrics.messages import GetMetrics
 from supervisor.features.metrics.sampler import Sampler

@@ -22,10 +22,7 @@ from supervisor.model.private_network import (
 from supervisor.model.spec.spec import ServiceGroup
 from supervisor.service.host import HostResources
 from supervisor.service.host_interfaces import HostPort
-from supervisor.service.protection import (
-    NETWORK_CONFIG_KEY,
-    BaseTunnel,
-)
+from supervisor.service.protection import NETWORK_CONFIG_KEY, BaseTunnel
 
 GROUP: Final = ServiceGroup.parse(NETWORK_GROUP)
 

@@ -14,11 +14,7 @@ import msgspec
 
 from steadlib.limits import RING_FACT_MAX
 from supervisor.base import clock
-from supervisor.features.projects.archive_checks import (
-    Archives,
-    describe_own_copy,
-    load_archives,
-)
+from supervisor.features.projects.archive_checks import Archives, describe_own_copy, load_archives
 from supervisor.features.projects.backup_state import BackupState
 from supervisor.features.projects.copies import Copy, estimate_losses
 from supervisor.features.projects.core.verdict import ProjectView

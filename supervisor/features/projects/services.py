@@ -11,9 +11,7 @@ from typing import Final
 
 from hart.runtime.backing_services import BACKING_SERVICES
 from supervisor.model.messages.service_status import ServiceRow
-from supervisor.model.verdict import (
-    is_serving,
-)
+from supervisor.model.verdict import is_serving
 
 WEB_SERVER: Final = "web-server"
 ARCHIVER_SUFFIX: Final = "-archiver"

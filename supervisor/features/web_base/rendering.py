@@ -24,9 +24,7 @@ from steadlib.web.pages import HEADERS, STATIC, Pages, ago, shortened, static_fi
 from supervisor.base import clock
 from supervisor.features.fleet_summary import groups
 from supervisor.model.messages.service_status import ServiceRow
-from supervisor.model.service_level import (
-    get_service_level,
-)
+from supervisor.model.service_level import get_service_level
 from supervisor.model.verdict import (
     ServiceVerdict,
     judge_main_process,

@@ -19,12 +19,8 @@ from __future__ import annotations
 from enum import StrEnum
 from hashlib import blake2b
 
-from nacl.bindings import (
-    crypto_aead_xchacha20poly1305_ietf_decrypt as _open,
-)
-from nacl.bindings import (
-    crypto_aead_xchacha20poly1305_ietf_encrypt as _seal,
-)
+from nacl.bindings import crypto_aead_xchacha20poly1305_ietf_decrypt as _open
+from nacl.bindings import crypto_aead_xchacha20poly1305_ietf_encrypt as _seal
 from nacl.exceptions import CryptoError
 
 from steadlib.errors import LimitError

@@ -25,12 +25,7 @@ from supervisor.model.lifecycle import job_claim, job_runs
 from supervisor.model.lifecycle.events import Event, ServiceEvent
 from supervisor.model.lifecycle.job_claim import JobClaim
 from supervisor.model.lifecycle.job_outcome import JobOutcome
-from supervisor.model.lifecycle.job_runs import (
-    JobAction,
-    JobLeadership,
-    JobVerdict,
-    Run,
-)
+from supervisor.model.lifecycle.job_runs import JobAction, JobLeadership, JobVerdict, Run
 from supervisor.model.spec.spec import JobMode, Topology
 from supervisor.ring import permits
 

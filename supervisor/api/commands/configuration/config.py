@@ -25,9 +25,7 @@ from typing import Any
 
 from msgspec.structs import replace
 
-from steadlib.errors import (
-    ConflictError,
-)
+from steadlib.errors import ConflictError
 from steadlib.limits import RING_CONFIG_KEPT
 from supervisor.api.commands.configuration.config_change import (
     ConfigEdit,
@@ -43,9 +41,7 @@ from supervisor.api.commands.configuration.config_store import (
     store,
     store_for_release,
 )
-from supervisor.api.commands.configuration.config_wait import (
-    wait_for_members,
-)
+from supervisor.api.commands.configuration.config_wait import wait_for_members
 from supervisor.api.commands.deploy_view import resolve_config_group
 from supervisor.api.commands.handlers import handler
 from supervisor.api.host import Host
@@ -55,19 +51,12 @@ from supervisor.cluster.rollout.core.document import Mode, Rollout
 from supervisor.cluster.rollout.core.target import RolloutTarget
 from supervisor.model.groups.config import ConfigDocument
 from supervisor.model.groups.web_routes import describe_shared_claims
-from supervisor.model.messages.config import (
-    ApplyConfig,
-    ConfigChange,
-    ConfigResult,
-    RevertConfig,
-)
+from supervisor.model.messages.config import ApplyConfig, ConfigChange, ConfigResult, RevertConfig
 from supervisor.model.spec import update_policy
 from supervisor.model.spec.spec import ServiceGroup
 from supervisor.model.spec.update_policy import Policy
 from supervisor.model.template_rendering.disclosure import Disclosure
-from supervisor.model.template_rendering.release import (
-    build_web_table,
-)
+from supervisor.model.template_rendering.release import build_web_table
 from supervisor.ring.write_retry import retry_on_stale_write
 
 

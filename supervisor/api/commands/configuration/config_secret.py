@@ -20,13 +20,7 @@ from msgspec.structs import replace
 from hart.config.layers import key_path
 from hart.config.secret_reference import KEY, RING, SecretReference, references
 from hart.toml import dumps
-from steadlib.errors import (
-    ConflictError,
-    DeniedError,
-    InputError,
-    NotFoundError,
-    UsageError,
-)
+from steadlib.errors import ConflictError, DeniedError, InputError, NotFoundError, UsageError
 from steadlib.listing import summarize_names
 from supervisor.api.commands.configuration.config import (
     apply_change,
@@ -47,11 +41,7 @@ from supervisor.base.control.progress import reporting_published, warning
 from supervisor.gossip.keys.identity import member_id
 from supervisor.gossip.record_types import classify_key
 from supervisor.model.groups import secret_reports
-from supervisor.model.groups.change_outcome import (
-    ChangeOutcome,
-    ChangeState,
-    judge_tally,
-)
+from supervisor.model.groups.change_outcome import ChangeOutcome, ChangeState, judge_tally
 from supervisor.model.messages.config import (
     ApplySecret,
     ChangeSecretReaders,

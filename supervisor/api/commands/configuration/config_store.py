@@ -12,12 +12,7 @@ from msgspec.structs import replace
 from hart.config.secret_reference import SecretReference, references
 from hart.ident import Ident
 from hart.installed.tree import InstalledPackage
-from steadlib.errors import (
-    ConflictError,
-    InputError,
-    NotFoundError,
-    ServiceError,
-)
+from steadlib.errors import ConflictError, InputError, NotFoundError, ServiceError
 from steadlib.limits import RING_CONFIG_KEPT
 from steadlib.listing import summarize_names
 from supervisor.api.commands.configuration.config_change import (
@@ -31,9 +26,7 @@ from supervisor.base.control.client import ProgressCallback
 from supervisor.model.groups.config import ConfigDocument, make_config_key
 from supervisor.model.groups.config_diff import diff_configs
 from supervisor.model.lifecycle.events import BACKOFF_STATES, UP_STATES
-from supervisor.model.messages.config import (
-    ServiceEffect,
-)
+from supervisor.model.messages.config import ServiceEffect
 from supervisor.model.messages.config_view import KeyChange
 from supervisor.model.spec.spec import ServiceGroup, ServiceSpec
 from supervisor.model.template_rendering.core import restart_or_reload

@@ -9,15 +9,9 @@ from typing import Final
 from msgspec import structs
 
 from steadlib.compat import legacy_text
-from steadlib.errors import (
-    ConflictError,
-    ErrorCode,
-)
+from steadlib.errors import ConflictError, ErrorCode
 from supervisor.api.commands import update_view
-from supervisor.api.commands.configuration.config_change import (
-    ConfigEdit,
-    contains_edit,
-)
+from supervisor.api.commands.configuration.config_change import ConfigEdit, contains_edit
 from supervisor.api.commands.deploy_view import wait_for_rollout
 from supervisor.api.host import Host
 from supervisor.api.waiter import include_trial, wait_for_change, warn_about_unpermitted
@@ -32,10 +26,7 @@ from supervisor.model.groups.change_outcome import (
     judge_tally,
 )
 from supervisor.model.groups.config import NO_REVISION, ConfigDocument
-from supervisor.model.messages.config import (
-    ConfigChange,
-    ConfigResult,
-)
+from supervisor.model.messages.config import ConfigChange, ConfigResult
 from supervisor.model.messages.deploy import RolloutStatus
 from supervisor.model.spec.spec import ServiceGroup
 from supervisor.model.template_rendering.core.restart_or_reload import FileAction

@@ -38,11 +38,7 @@ from supervisor.base import clock
 from supervisor.base.control.client import ProgressCallback
 from supervisor.gossip.concurrency.versions import read_current
 from supervisor.model.groups import file_reports
-from supervisor.model.groups.change_outcome import (
-    ChangeOutcome,
-    ChangeState,
-    judge_tally,
-)
+from supervisor.model.groups.change_outcome import ChangeOutcome, ChangeState, judge_tally
 from supervisor.model.groups.files import RingFile, make_file_key, validate_file_name
 from supervisor.model.lifecycle.events import UP_STATES
 from supervisor.model.messages.file import (

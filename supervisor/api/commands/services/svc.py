@@ -19,13 +19,7 @@ from msgspec.structs import replace
 from hart.ident import Ident
 from hart.installed.tree import InstalledPackage
 from hart.version import ident_key
-from steadlib.errors import (
-    ConfigError,
-    ConflictError,
-    ServiceError,
-    SteadError,
-    StorageError,
-)
+from steadlib.errors import ConfigError, ConflictError, ServiceError, SteadError, StorageError
 from steadlib.limits import COMMAND_WAIT_S
 from supervisor.api.backing_services.unbound import find_needs, find_unbound, suggest_loading_needs
 from supervisor.api.commands.handlers import handler
@@ -51,10 +45,7 @@ from supervisor.base.control import progress
 from supervisor.base.control.client import ProgressCallback
 from supervisor.model.groups.capacity import group_warnings, ring_warnings
 from supervisor.model.groups.census import GroupMember
-from supervisor.model.groups.change_outcome import (
-    ChangeOutcome,
-    ChangeState,
-)
+from supervisor.model.groups.change_outcome import ChangeOutcome, ChangeState
 from supervisor.model.lifecycle.events import Event
 from supervisor.model.messages.service import (
     AbsentService,

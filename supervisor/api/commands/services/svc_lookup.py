@@ -2,10 +2,7 @@
 
 from __future__ import annotations
 
-from steadlib.errors import (
-    ErrorCode,
-    NotFoundError,
-)
+from steadlib.errors import ErrorCode, NotFoundError
 from steadlib.spelling import did_you_mean
 from supervisor.api.commands import deploy_view, name_suggestions
 from supervisor.api.commands.services import bundle

@@ -10,33 +10,19 @@ from msgspec.structs import replace
 from hart.ident import Ident
 from hart.runtime.processes import SECOND_RUN_LOG, get_process_name
 from hart.version import ident_key
-from steadlib.errors import (
-    ErrorCode,
-    ServiceError,
-    SteadError,
-)
-from supervisor.api.commands.services.svc_lookup import (
-    build_row,
-    build_unknown_service_error,
-)
+from steadlib.errors import ErrorCode, ServiceError, SteadError
+from supervisor.api.commands.services.svc_lookup import build_row, build_unknown_service_error
 from supervisor.api.host import Host
 from supervisor.api.waiter import QUIET_WAIT_S, wait_for_all, wait_for_change
 from supervisor.base import clock
 from supervisor.base.control import progress
 from supervisor.base.control.client import ProgressCallback
 from supervisor.base.text import quote_log_lines
-from supervisor.model.groups.change_outcome import (
-    ChangeCodes,
-    ChangeOutcome,
-    ChangeState,
-)
+from supervisor.model.groups.change_outcome import ChangeCodes, ChangeOutcome, ChangeState
 from supervisor.model.groups.turns import HELD_STEPS
 from supervisor.model.lifecycle.events import BACKOFF_STATES, ServiceHealth, ServiceState
 from supervisor.model.lifecycle.last_good import GoodState, LocalRollback
-from supervisor.model.messages.service import (
-    AbsentService,
-    StateChange,
-)
+from supervisor.model.messages.service import AbsentService, StateChange
 from supervisor.model.messages.service_status import ServiceRow
 from supervisor.model.spec.spec import Topology
 from supervisor.service.instance import Service

@@ -96,11 +96,7 @@ from supervisor.cluster.rollout.core.group_actions import (
     close_after_rollback,
     decide_for_group,
 )
-from supervisor.cluster.rollout.core.positions import (
-    PositionSet,
-    iter_positions,
-    positions_before,
-)
+from supervisor.cluster.rollout.core.positions import PositionSet, iter_positions, positions_before
 from supervisor.cluster.rollout.core.progress import (
     RolloutProgress,
     View,
@@ -113,11 +109,7 @@ from supervisor.cluster.rollout.core.progress import (
     reports_serving,
     was_failing,
 )
-from supervisor.cluster.rollout.core.steps import (
-    ACTIVE_STEPS,
-    RolloutStep,
-    RunningState,
-)
+from supervisor.cluster.rollout.core.steps import ACTIVE_STEPS, RolloutStep, RunningState
 from supervisor.cluster.rollout.core.target import RolloutTarget
 from supervisor.gossip.messages import MemberId
 from supervisor.model.spec.update_policy import Policy

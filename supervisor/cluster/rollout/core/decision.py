@@ -10,9 +10,7 @@ from msgspec import Struct
 from hart.ident import Ident
 from steadlib.limits import ROLLOUT_MIN_PASSED_CHECKS
 from supervisor.cluster.rollout.core.document import Result
-from supervisor.cluster.rollout.core.steps import (
-    LocalState,
-)
+from supervisor.cluster.rollout.core.steps import LocalState
 from supervisor.cluster.rollout.core.target import RolloutTarget
 from supervisor.gossip.messages import MemberId
 from supervisor.model.spec.update_policy import Policy

@@ -8,22 +8,10 @@ from __future__ import annotations
 from typing import Final
 
 from supervisor.cluster.rollout.core import alarms
-from supervisor.cluster.rollout.core.decision import (
-    MemberInputs,
-    RolloutAction,
-    RolloutDecision,
-)
+from supervisor.cluster.rollout.core.decision import MemberInputs, RolloutAction, RolloutDecision
 from supervisor.cluster.rollout.core.document import Mode, Result
-from supervisor.cluster.rollout.core.positions import (
-    PositionSet,
-    first_position,
-    only_position,
-)
-from supervisor.cluster.rollout.core.progress import (
-    RolloutProgress,
-    has_withdrawn,
-    is_at_risk,
-)
+from supervisor.cluster.rollout.core.positions import PositionSet, first_position, only_position
+from supervisor.cluster.rollout.core.progress import RolloutProgress, has_withdrawn, is_at_risk
 from supervisor.gossip.messages import MemberHealth, MemberId
 
 REBOOT_WAIT_S: Final = 600.0  # How long a rollout waits for a host that was shut down cleanly.

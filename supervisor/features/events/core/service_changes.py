@@ -12,10 +12,7 @@ from typing import Final
 
 from supervisor.model.groups.census import Census, GroupMember, MemberKey
 from supervisor.model.timeline.core.entry import Entry, EntryCode, EntryKind
-from supervisor.model.verdict import (
-    ServiceVerdict,
-    judge_member,
-)
+from supervisor.model.verdict import ServiceVerdict, judge_member
 
 # A state change counts as recent for this long. A member's `state_changed_at` has only whole
 # seconds and would lose the order of recent events, so they are dated with the current time.

@@ -28,12 +28,7 @@ from supervisor.gossip.messages import MemberHealth
 from supervisor.model.groups.census import Census, GroupMember, ServiceFailure
 from supervisor.model.groups.jobs import JobReport
 from supervisor.model.lifecycle.job_runs import INTERRUPTED
-from supervisor.model.verdict import (
-    PROCESS_FAILURES,
-    Level,
-    ServiceVerdict,
-    judge_member,
-)
+from supervisor.model.verdict import PROCESS_FAILURES, Level, ServiceVerdict, judge_member
 
 UNHEALTHY_DELAY_S: Final = 30.0
 GROUP_DOWN_DELAY_S: Final = 5.0  # Longer than a crashed service needs to restart.
