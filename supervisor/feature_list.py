@@ -4,10 +4,10 @@ The core never imports a feature by name. It loads these modules of each listed 
 
 - `hooks.py` has a class `Hooks`, which the running supervisor calls (see api/feature_hooks.py).
 - `handlers.py` or `handlers/` registers request handlers.
-- `options.py` has `check_settings`, which validates the supervisor's options.
-- `launch.py` has `check_launch`, which examines the host before `stead sup run` starts.
+- `sup_options.py` has `check_settings`, which validates the supervisor's options.
+- `sup_launch.py` has `check_launch`, which examines the host before `stead sup run` starts.
 
-The gateway loads `routes.py` for more `ROUTES`, and `site.py` for pages with their own sign-in.
+The gateway loads `gateway_routes.py` for more `ROUTES`, and `gateway_pages.py` for web pages.
 `make fix` adds the commands in `cli.py` or `cli/` to the command index.
 """
 

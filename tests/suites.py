@@ -38,7 +38,7 @@ SUITES = {
     "fast": Suite(("",), workers=3, dist="shards", temporary_gib=1),
     "core": Suite(
         (
-            *("sim", "steadlib", "stead", "e2e/test_tutorials.py"),
+            *("sim", "steadlib", "stead", "e2e/test_tutorials.py", "e2e/test_core_alone.py"),
             *name_files("", "forked", "macos", "packaging", "performance_page", "rules", "suites"),
             name_files("supervisor/", "idle")[0] + "::test_an_idle_project_host_runs_few_callbacks",
             name_files("supervisor/", "waiting_commands")[0]

@@ -10,6 +10,7 @@ from builder.plan.plan_toml import PLACES, read_plan
 from depot.routes import proxy_said
 from hart.checks.core.check_file import read_checks
 from hart.checks.core.kinds import COMMON_SETTINGS, KINDS, TEXT_OPERATORS
+from steadlib.about import PACKAGE_DIRS
 from tests.support.documented_commands import assert_commands_exist
 from tests.support.paths import PROJECT
 
@@ -124,9 +125,9 @@ def test_architecture_page_lists_every_directory() -> None:
     page = (PROJECT / "docs" / "internals" / "architecture.md").read_text()
     tables = {
         rows[0]: rows[1]
-        for rows in re.findall(r"^\| `(\w+)/` \| Contains \|\n((?:\|.*\n)+)", page, re.MULTILINE)
+        for rows in re.findall(r"^\| `([\w/]+)/` \| Contains \|\n((?:\|.*\n)+)", page, re.MULTILINE)
     }
-    for component in ("hart", "builder", "depot", "supervisor", "stead", "steadlib"):
+    for component in (*PACKAGE_DIRS, "supervisor/features"):
         mentioned = {
             name
             for row in tables[component].splitlines()

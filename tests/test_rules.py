@@ -39,8 +39,8 @@ PLANTED = {  # forbidden import: how import-linter reports it
     ): "supervisor.daemon -> supervisor.features.drift.rules",
     (
         "supervisor/features/drift/cli.py",
-        "supervisor.features.habitat.routes",
-    ): "supervisor.features.drift.cli -> supervisor.features.habitat.routes",
+        "supervisor.features.habitat.gateway",
+    ): "supervisor.features.drift.cli -> supervisor.features.habitat.gateway",
     ("hart/ident.py", "depot.client.api"): "hart.ident -> depot.client.api",
     (
         "builder/plan/model.py",

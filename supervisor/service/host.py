@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Mapping
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 from random import Random
 
 from msgspec import Struct
@@ -102,6 +102,9 @@ class HostResources:
     def stop_services(self, reason: str) -> None:
         """Prevent any further service from starting."""
         self.state.shutdown_reason = reason
+
+    def set_gateway_address(self, ip: str, port: int) -> None:
+        self.state.sys = replace(self.sys, http_gateway_ip=ip, http_gateway_port=port)
 
     def set_traffic(self, traffic: Traffic) -> None:
         self.state.traffic = traffic

@@ -397,7 +397,7 @@ def build_run_settings(
         allowed_secrets=tuple(options["allowed_secrets"] or ()),
         dns_programs=tuple(options["dns_programs"] or ()),
     )
-    for module in import_from_features("options"):
+    for module in import_from_features("sup_options"):
         module.check_settings(settings, environ)
     return settings
 
@@ -443,7 +443,7 @@ def build_ring_settings(root: Root, environ: Mapping[str, str], **options: Any) 
 def build_http_settings(environ: Mapping[str, str], **options: Any) -> HttpSettings:
     """Build the HTTP gateway's settings from the parsed options.
 
-    features/gateway/launch.py later checks whether they are permitted.
+    features/gateway/sup_launch.py later checks whether they are permitted.
     """
     if options["no_http"]:
         return HttpSettings(listen=None)

@@ -64,7 +64,7 @@ def run(ident: str | None, root: str | None, **options: Any) -> None:
     supervisor_options = {name: options.pop(name) for name in RUN_OPTION_NAMES}
     settings = build_run_settings(choose_root(root), os.environ, supervisor_options)
     check_not_running(root)
-    for module in import_from_features("launch"):
+    for module in import_from_features("sup_launch"):
         module.check_launch(settings, os.environ)
     # With JSON logs, this notice is available from `svc status` and `doctor` instead.
     if not settings.json_logs:

@@ -2,8 +2,6 @@
 
 from __future__ import annotations
 
-from dataclasses import replace
-
 from supervisor.api.feature_hooks import FeatureHooks
 from supervisor.api.host import Host
 from supervisor.features.gateway.server import Gateway, create_gateway
@@ -18,9 +16,5 @@ class Hooks(FeatureHooks):
             if gateway.is_open:
                 host.firewall.hide_gateway(lambda: gateway.address)
             listen_address, port = gateway.address
-            host.state.sys = replace(
-                host.sys,
-                http_gateway_ip=resolve_advertised_address(listen_address, host.sys.ip),
-                http_gateway_port=port,
-            )
+            host.set_gateway_address(resolve_advertised_address(listen_address, host.sys.ip), port)
         return gateway

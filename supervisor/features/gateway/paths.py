@@ -5,7 +5,7 @@ is a placeholder that matches any text. A route's name is used as a metrics labe
 contain client input.
 
 Access control is in access.py and operator commands are in control.py. The response bodies are
-built in views.py and ring/status.py. A feature adds routes in its own routes.py.
+built in views.py and ring/status.py. A feature adds routes in its gateway_routes.py.
 """
 
 from __future__ import annotations
@@ -134,7 +134,7 @@ ROUTES: Final = (
 @cache
 def list_routes() -> tuple[Route, ...]:
     """Return the core's routes, followed by those of the features."""
-    modules = import_from_features("routes")
+    modules = import_from_features("gateway_routes")
     return (*ROUTES, *(route for module in modules for route in module.ROUTES))
 
 

@@ -31,7 +31,7 @@ class Router:
         self.host = host
         self._access = access
         self._counts = counts
-        self._sites = import_from_features("site")
+        self._sites = import_from_features("gateway_pages")
 
     async def handle(self, request: web.BaseRequest) -> web.StreamResponse:
         """Handle a request, converting any error into a response."""

@@ -3,7 +3,7 @@
 - Signing keys are never downloaded implicitly. If a package's key is not in the key cache, the
   package is rejected, and the error shows the command that downloads the key.
 - A host runs only one installation at a time, and none during a cleanup.
-- Downloads are recorded, so that api/package_cleanup.py can remove them later.
+- Downloads are recorded, so that the package cleanup can remove them later.
 - Install hooks run after the installation, dependencies first. They run again before each start
   until they succeed. The same hook never runs twice concurrently.
 - The proxy is set with the STEAD_PROXY environment variable.

@@ -30,7 +30,7 @@ def test_deploy_and_rehearse_accept_the_same_release_options(
 ) -> None:
     """A user can turn a rehearsal into a real rollout by changing only the command name."""
     send = Mock(return_value=GetRollout.read_reply(RUNNING_ROLLBACK))
-    monkeypatch.setattr(rollout, "send", send)
+    monkeypatch.setattr(f"{stead.load(command).callback.__module__}.send", send)
     CliRunner().invoke(
         stead.load(command),
         ["web.default", option, "me/web/1.2.0", "--json"],
