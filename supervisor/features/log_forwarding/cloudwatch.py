@@ -4,7 +4,7 @@ Forwarding is enabled with `sup run --cloudwatch LOG_GROUP`. The log streams are
 `HOST/SERVICE.GROUP` for each service, `HOST/decisions` and `HOST/metrics`. Missing streams are
 created. The log group is not, because its owner must choose the retention period.
 
-No log lines are lost while AWS is unreachable (see logs/forwarding.py). The failure is reported
+No log lines are lost while AWS is unreachable (see forwarding.py). The failure is reported
 once and the upload is retried. Metrics describe the current state, so missed ones are not sent
 later.
 """
