@@ -10,7 +10,6 @@ from contextlib import contextmanager
 from random import Random
 from unittest.mock import AsyncMock, patch
 
-from supervisor.api import parts
 from supervisor.cluster.rollout import traffic_gate, traffic_watch
 from supervisor.model.traffic.responses import BUCKETS, GroupCounters, SplitResponses
 from supervisor.service import request_counters
@@ -138,7 +137,9 @@ def visited_site(directory, *, rate, hosts=1, overlap=False, clients=BUCKETS, se
             patch.object(HostResources, "refresh_request_counters", refresh),
             patch.object(traffic_gate, "find_page_error", AsyncMock(return_value="")),
             patch.object(traffic_watch, "accepts_connections", site.accepts_connections),
-            patch.object(parts, "create_sender", return_value=site.notify),
+            patch(
+                "supervisor.features.notifications.hooks.create_sender", return_value=site.notify
+            ),
         ):
             site.proxies = {host: Proxy() for host in fleet.add_hosts(hosts)}
             fleet.hosts[0].apply(GROUP, 1, 'web.domains = "shop.example.org"\n')
