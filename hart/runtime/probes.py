@@ -4,7 +4,7 @@ Each kind is a key of `[ready]` or `[health]` in service.toml, or of `[service.r
 `[service.health]` in plan.toml. A table specifies one kind, and `[health]` allows only the kinds
 that Stead polls. The key's value is a template unless the kind defines a `read` function.
 
-Probes are run by supervisor/service/run/probe.py. They are separate from the `ready` and
+Probes are run by supervisor/service/health_checks/probe.py. They are separate from the `ready` and
 `health-check` hooks and from the package checks in hart/checks/core/kinds.py.
 """
 

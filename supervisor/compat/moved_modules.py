@@ -293,6 +293,7 @@ supervisor.model.render -> supervisor.model.template_rendering: config_fallback 
 supervisor.model.render.core -> supervisor.model.template_rendering.core: binds context inputs
     restart_or_reload
 supervisor.model.secrets -> supervisor.model.secrets: certificate_hosts=restrictions
+supervisor.model.spec -> supervisor.model.lifecycle: restart_backoff
 supervisor.model.template_rendering -> supervisor.compat: other_version
 supervisor.model.timeline -> supervisor.features.events: entry_file=recorder
 supervisor.model.timeline.core -> supervisor.features.events.core: cli_commands service_changes
@@ -383,9 +384,9 @@ supervisor.rollout -> supervisor.features.simulate.core: simulation
 supervisor.rollout -> supervisor.model.groups: packed_document=packed_rollout
 supervisor.secrets -> supervisor.model.secrets: operator_path reader sealed source_rules sources
 supervisor.service -> steadlib.schedules: schedule
-supervisor.service -> supervisor.model.lifecycle: checks=health_counter drain events health=probes
-    order state update=release_choice
-supervisor.service -> supervisor.model.spec: backoff=restart_backoff spec
+supervisor.service -> supervisor.model.lifecycle: backoff=restart_backoff checks=health_counter
+    drain events health=probes order state update=release_choice
+supervisor.service -> supervisor.model.spec: spec
 supervisor.service -> supervisor.model.storage: memory=record_store running=record
     specdir=spec_store
 supervisor.service -> supervisor.model.template_rendering: configured=config_state
@@ -399,12 +400,12 @@ supervisor.service -> supervisor.service.balancers: balancer=load_balancer load_
     load_balancer_hooks=load_balancer registration=load_balancer
 supervisor.service -> supervisor.service.config_files: configuration files=group_files group_files
     reconfigure renewal=reconfigure secrets_in_use
-supervisor.service -> supervisor.service.health_checks: health_monitor unhealthy_restart
+supervisor.service -> supervisor.service.health_checks: health_monitor probe unhealthy_restart
     watch=health_monitor
 supervisor.service -> supervisor.service.jobs: job job_scheduler
 supervisor.service -> supervisor.service.lifecycle_hooks: hooks init_hook own_hooks=hooks
     release_hook running_init_hooks
-supervisor.service -> supervisor.service.run: hook_runner probe process
+supervisor.service -> supervisor.service.run: hook_runner process
 supervisor.service -> supervisor.service.zero_downtime: overlap
 supervisor.service.balancers.core -> supervisor.features.target_watch.core:
     left_targets=stale_targets stale_targets unhealthy_targets
@@ -415,12 +416,13 @@ supervisor.service.firewall.core -> supervisor.features.firewall.core: clients p
 supervisor.service.isolation.core -> supervisor.service.isolation: refused_writes
 supervisor.service.logs -> supervisor.features.log_forwarding: forwarding journald
 supervisor.service.processes -> supervisor.service.workers: follow=sync process
+supervisor.service.run -> supervisor.service.health_checks: probe
 supervisor.service.run -> supervisor.service.run: gate=reuseport_filter stop_listening=sockets
 supervisor.service.run -> supervisor.service.zero_downtime: memory
 supervisor.service.trial -> supervisor.service.auto_rollback: configuration files state
 supervisor.spec -> steadlib.schedules: schedule
-supervisor.spec -> supervisor.model.spec: durations format load_balancer restart_backoff spec
-    update_policy windows
+supervisor.spec -> supervisor.model.lifecycle: restart_backoff
+supervisor.spec -> supervisor.model.spec: durations format load_balancer spec update_policy windows
 supervisor.storage -> supervisor.model.storage: announced_services new_ring record record_store
     spec_store
 supervisor.timeline -> supervisor.features.events: entry_file=recorder

@@ -28,8 +28,8 @@ from steadlib.http.loopback import is_loopback, parse_ip_literal
 from steadlib.limits import UPDATE_PERIOD_MIN_S, UPDATE_PERIOD_S
 from steadlib.version import VERSION
 from supervisor.gossip.messages import Address
+from supervisor.model.lifecycle.restart_backoff import RestartBackoff
 from supervisor.model.secrets.source_rules import validate_permission
-from supervisor.model.spec.restart_backoff import RestartBackoff
 
 VERIFY_PERIOD_S: Final = 300.0  # The interval between drift checks.
 VERIFY_PERIOD_MIN_S: Final = 1.0  # Each check reads every rendered file.

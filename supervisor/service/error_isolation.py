@@ -22,7 +22,7 @@ from steadlib.errors import ErrorCode, UnavailableError
 from supervisor.base import clock
 from supervisor.base.journal.writer import Journal
 from supervisor.base.text import one_line
-from supervisor.model.spec.restart_backoff import get_restart_delay
+from supervisor.model.lifecycle.restart_backoff import get_restart_delay
 
 if TYPE_CHECKING:
     from supervisor.service.host_interfaces import HostPort

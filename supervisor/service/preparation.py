@@ -35,7 +35,7 @@ from supervisor.base.condition import wait_for_event
 from supervisor.model.lifecycle import order, release_choice
 from supervisor.model.lifecycle.events import Event
 from supervisor.model.lifecycle.order import NotYetError, describe_cycle
-from supervisor.model.spec.restart_backoff import get_restart_delay
+from supervisor.model.lifecycle.restart_backoff import get_restart_delay
 from supervisor.model.spec.spec import Topology
 from supervisor.model.template_rendering.core.binds import NotFedError
 from supervisor.model.template_rendering.release import (

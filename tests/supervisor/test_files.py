@@ -23,8 +23,8 @@ from supervisor.base.journal.writer import Journal
 from supervisor.model import settings
 from supervisor.model.lifecycle.last_good import GoodState, GoodStates
 from supervisor.model.lifecycle.release_choice import ReleaseChoice
+from supervisor.model.lifecycle.restart_backoff import RestartBackoff
 from supervisor.model.settings import Settings
-from supervisor.model.spec.restart_backoff import RestartBackoff
 from supervisor.model.spec.spec import ServiceSpec
 from supervisor.model.storage.record import RunRecord, ServiceRecord, read_record
 from supervisor.model.storage.spec_store import SpecDir

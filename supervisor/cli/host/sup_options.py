@@ -13,6 +13,7 @@ from steadlib.errors import UsageError
 from supervisor.cli.sections import COMMON_SECTION, get_parameter_names, option_spec, with_options
 from supervisor.feature_list import import_from_features
 from supervisor.gossip.presets import PRESETS
+from supervisor.model.lifecycle.restart_backoff import RestartBackoff
 from supervisor.model.memory_reserve import parse_reserve, read_total_memory
 from supervisor.model.settings import (
     ALL_INTERFACES,
@@ -24,7 +25,6 @@ from supervisor.model.settings import (
     Settings,
     parse_address,
 )
-from supervisor.model.spec.restart_backoff import RestartBackoff
 from supervisor.ring.key_choice import choose_ring
 from supervisor.ring.source_text import check_source
 

@@ -12,7 +12,7 @@ A package declares them with the `[ready]` and `[health]` tables of service.toml
   followed by one random delay (Habitat's "splay"), so that services that start together are not
   always checked together.
 
-service/run/probe.py runs the probes.
+service/health_checks/probe.py runs the probes.
 """
 
 from __future__ import annotations

@@ -22,7 +22,7 @@ To stop, a service leaves the census and binds, drains (see drain.py) and is sen
 signal, followed by SIGKILL after a timeout. The post-stop hook runs after the process has exited.
 If the process exits while draining, the rest of the drain is skipped.
 
-A failed service is restarted after a backoff (see spec/restart_backoff.py), or immediately if it
+A failed service is restarted after a backoff (see restart_backoff.py), or immediately if it
 had been up for a while before its first failure. A service that missed its readiness deadline gets
 twice as long on its next start. After several consecutive failures, the service enters the crash
 loop state, which reports their common cause.
@@ -81,13 +81,13 @@ from supervisor.model.lifecycle.events import (
     WatchReady,
 )
 from supervisor.model.lifecycle.health_counter import NO_CHECKS, PASSING_RESULTS, HealthCounters
-from supervisor.model.lifecycle.stalls import StallAllowance, measure_stall
-from supervisor.model.spec.restart_backoff import (
+from supervisor.model.lifecycle.restart_backoff import (
     Failure,
     RestartBackoff,
     get_restart_delay,
     summarize_failures,
 )
+from supervisor.model.lifecycle.stalls import StallAllowance, measure_stall
 
 # A process that ran this long did not fail on startup, so its first failure is followed by an
 # immediate restart.

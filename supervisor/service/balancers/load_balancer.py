@@ -31,10 +31,10 @@ from steadlib.limits import BALANCER_TIMEOUT_S
 from supervisor.base.text import one_line
 from supervisor.model.lifecycle.events import Event, ServiceState
 from supervisor.model.lifecycle.registration import LoadBalancerResult
+from supervisor.model.lifecycle.restart_backoff import get_restart_delay
 from supervisor.model.lifecycle.traffic import Traffic
 from supervisor.model.messages.service_status import BalancerRow
 from supervisor.model.spec.load_balancer import LoadBalancer, strip_balancer_options
-from supervisor.model.spec.restart_backoff import get_restart_delay
 from supervisor.model.template_rendering.core.context import collect_exports
 from supervisor.model.template_rendering.hook_names import LB_IN, LB_OUT, balancer_kind
 from supervisor.service.balancers.registrar import Registrar

@@ -35,10 +35,10 @@ from supervisor.model.template_rendering.core.context import reads_peers
 from supervisor.model.template_rendering.release import build_web_table, configure_newest
 from supervisor.model.template_rendering.rendering import build_context, refresh_context
 from supervisor.model.template_rendering.secret_values import SecretsUnreadError
+from supervisor.service.health_checks import probe
+from supervisor.service.health_checks.probe import ProbeResult
 from supervisor.service.part import ServicePart
-from supervisor.service.run import probe
 from supervisor.service.run.port_owner_lookup import PortOwnerLookup
-from supervisor.service.run.probe import ProbeResult
 from supervisor.service.run.reuseport_filter import PROBE_SOURCE_ADDRESS
 
 if TYPE_CHECKING:

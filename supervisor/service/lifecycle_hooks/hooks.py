@@ -14,7 +14,7 @@ from hart.runtime.image_view import ImageView
 from hart.runtime.view import wrap_command
 from supervisor.model.lifecycle.events import Event
 from supervisor.model.lifecycle.hook_failures import HookFailures
-from supervisor.model.spec.restart_backoff import get_restart_delay
+from supervisor.model.lifecycle.restart_backoff import get_restart_delay
 from supervisor.model.spec.spec import Topology
 from supervisor.model.template_rendering.release import hook_environment
 from supervisor.model.template_rendering.templates import GROUP_FOUNDER, LEADER_TERM

@@ -1,1 +1,1 @@
-"""A single run of a service, including its process, start inputs, hooks and probes."""
+"""A single run of a service, including its process, start inputs and hooks."""

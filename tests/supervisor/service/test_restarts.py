@@ -13,7 +13,7 @@ import pytest
 
 from hart.root import Root
 from steadlib.errors import ConflictError, ServiceError
-from supervisor.model.spec.restart_backoff import RestartBackoff
+from supervisor.model.lifecycle.restart_backoff import RestartBackoff
 from tests.support.supervisor.real_supervisor import install_package
 from tests.support.supervisor.simulated_programs import fails
 from tests.support.supervisor.simulated_supervisor import simulated

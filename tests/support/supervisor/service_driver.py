@@ -16,8 +16,8 @@ from supervisor.model.lifecycle.events import (
     ServiceReport,
     ServiceState,
 )
+from supervisor.model.lifecycle.restart_backoff import RestartBackoff
 from supervisor.model.lifecycle.state import StateMachine
-from supervisor.model.spec.restart_backoff import RestartBackoff
 
 FULL_PLAN = ServicePlan(
     init=True,

@@ -25,9 +25,9 @@ from supervisor.holder.client.connection import (
 )
 from supervisor.holder.log_writer import format_timestamp, prefix_lines
 from supervisor.holder.protocol import HeldProcess, StartRequest
+from supervisor.service.health_checks.probe import SHELL
 from supervisor.service.lifecycle_hooks.running_init_hooks import RELEASE_PREFIX, SEPARATOR
 from supervisor.service.run.hook_runner import HookOutcome, build_outcome, describe_exit
-from supervisor.service.run.probe import SHELL
 from supervisor.service.run.process import TICKS_PER_SECOND
 from tests.support.supervisor.simulated_programs import Program, Shell, record_event, word
 

@@ -31,8 +31,8 @@ from supervisor.api.parts import create_parts
 from supervisor.base import clock
 from supervisor.base.part import FunctionPart, HostPart
 from supervisor.holder.client.connection import HolderClient
+from supervisor.model.lifecycle.restart_backoff import RestartBackoff
 from supervisor.model.settings import LOOPBACK, HttpSettings, RingSettings, Settings
-from supervisor.model.spec.restart_backoff import RestartBackoff
 from supervisor.service import channel_updates, manager
 from supervisor.service.run import hook_runner, sockets
 from tests.support.sim.virtual_loop import VirtualClock, VirtualLoop, virtual_time

@@ -19,7 +19,7 @@ from hart.root import Root
 from steadlib.errors import SteadError
 from supervisor.api.commands.services.svc_wait import SLOW_START_S
 from supervisor.base.control.progress import WarningEvent, get_event
-from supervisor.model.spec.restart_backoff import RestartBackoff
+from supervisor.model.lifecycle.restart_backoff import RestartBackoff
 from tests.support.supervisor.real_command import STEAD, stead
 from tests.support.supervisor.real_supervisor import (
     SERVICE_TOML,

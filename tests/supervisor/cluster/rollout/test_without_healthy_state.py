@@ -15,7 +15,7 @@ import pytest
 from hart.root import Root
 from steadlib.errors import ConflictError, ServiceError
 from supervisor.base import clock
-from supervisor.model.spec.restart_backoff import RestartBackoff
+from supervisor.model.lifecycle.restart_backoff import RestartBackoff
 from supervisor.service.config_files.reconfigure import Reconfiguration
 from supervisor.service.port_conflict import PortConflict
 from tests.support.ring.pair import two_hosts

@@ -18,7 +18,7 @@ from supervisor.features.events.core.cli_commands import format_cli_command
 from supervisor.features.events.core.selection import EntryFilter, folded
 from supervisor.features.events.core.service_changes import ServiceChanges
 from supervisor.features.events.recorder import Recorder
-from supervisor.model.spec.restart_backoff import RestartBackoff
+from supervisor.model.lifecycle.restart_backoff import RestartBackoff
 from supervisor.model.timeline.core import own_entries
 from supervisor.model.timeline.core.entry import Entry, EntryCode, EntryKind, parse
 from tests.support.supervisor.incidents import (

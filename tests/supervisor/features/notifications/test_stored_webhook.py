@@ -17,7 +17,7 @@ from supervisor.features.notifications.message import (
 )
 from supervisor.features.notifications.stored_webhook import StoredWebhook
 from supervisor.features.notifications.webhook import Webhook
-from supervisor.model.spec.restart_backoff import RestartBackoff
+from supervisor.model.lifecycle.restart_backoff import RestartBackoff
 from tests.support.supervisor.real_supervisor import install_package
 from tests.support.supervisor.simulated_programs import fails
 from tests.support.supervisor.simulated_supervisor import simulated

@@ -23,9 +23,10 @@ from supervisor.model.lifecycle.events import Check, Event
 from supervisor.model.lifecycle.port_owner import Owner
 from supervisor.model.spec.spec import DesiredState
 from supervisor.model.storage.record_store import RecordStore
-from supervisor.service.run import connections, probe, sockets
+from supervisor.service.health_checks import probe
+from supervisor.service.health_checks.probe import ProbeResult
+from supervisor.service.run import connections, sockets
 from supervisor.service.run.port_owner_lookup import FoundOwner, PortOwnerLookup
-from supervisor.service.run.probe import ProbeResult
 from supervisor.service.run.reuseport_filter import PROBE_SOURCE_ADDRESS
 from supervisor.service.zero_downtime import memory
 from supervisor.service.zero_downtime.overlap import Overlap

@@ -13,7 +13,12 @@ import pytest
 
 from hart.runtime.probes import Address, parse_http_address, parse_tcp_address
 from supervisor.model.lifecycle.events import Check
-from supervisor.service.run.probe import ProbeResult, get_local_peer, probe_http, probe_tcp
+from supervisor.service.health_checks.probe import (
+    ProbeResult,
+    get_local_peer,
+    probe_http,
+    probe_tcp,
+)
 
 pytestmark = pytest.mark.asyncio
 

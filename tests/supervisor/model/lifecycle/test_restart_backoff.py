@@ -5,7 +5,7 @@ from __future__ import annotations
 import pytest
 
 from steadlib.errors import UsageError
-from supervisor.model.spec.restart_backoff import (
+from supervisor.model.lifecycle.restart_backoff import (
     Failure,
     RestartBackoff,
     get_restart_delay,
