@@ -1,4 +1,8 @@
-"""Generate the EC2 user data that prepares the storage of the depot and starts it."""
+"""Generate the EC2 user data that prepares the storage of the depot and starts it.
+
+The script runs its programs by their released paths. A stack can install an older release, and any
+change to the script replaces the depot's instance.
+"""
 
 from __future__ import annotations
 
@@ -28,7 +32,7 @@ CREATE_USER: Final = (
 )
 # Attach the EBS volume, format it if it is new, and mount it. `owner` is the stack's ID.
 MOUNT_VOLUME: Final = """\
-volume=$({python} -m supervisor.features.clouds.aws.depot_instance attach '{owner}')
+volume=$({python} -m supervisor.clouds.aws.depot_instance attach '{owner}')
 fail_volume() {{ echo "error: depot volume $volume: $1; next: see docs/reference/aws-stacks.md" >&2; exit 1; }}
 # On NVMe, the serial number is the volume ID. On Xen, the disk is named after its attachment.
 find_disk() {{
@@ -51,7 +55,7 @@ mountpoint -q {data} || mount {data}
 """  # noqa: E501
 # Fetch the key that encrypts the depot's secrets from Parameter Store.
 FETCH_KEY: Final = """\
-retry {python} -m supervisor.features.clouds.aws.depot_key {parameter} {data}/secrets
+retry {python} -m supervisor.aws.depot_key {parameter} {data}/secrets
 chown -R stead-depot: {data}
 """
 # Generate the systemd unit, make it listen on all addresses with the storage options, and start it.
@@ -64,7 +68,7 @@ systemctl enable --now stead-depot
 # Wait until the depot is ready, then report success to CloudFormation.
 SIGNAL_READY: Final = """\
 retry curl -fsS -m 10 http://127.0.0.1:{port}/ready
-retry {python} -m supervisor.features.clouds.aws.depot_instance signal '{owner}'
+retry {python} -m supervisor.clouds.aws.depot_instance signal '{owner}'
 """
 
 
