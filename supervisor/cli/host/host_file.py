@@ -107,8 +107,9 @@ def apply(
     """Configure this host to match FILE.
 
     FILE describes the services, their binds, channels and start order, and the configuration of
-    their groups. You can create it with `stead export`. Anything that FILE does not mention is left
-    unchanged, and applying the same file again has no effect.
+    their groups. You can create it with `stead export`. Services and groups that FILE does not list
+    are left unchanged. In a listed service, an omitted key returns to its default. Applying the
+    same file again has no effect.
 
     \b
     Exit codes (in addition to the standard ones):

@@ -88,6 +88,7 @@ def sup_status(root: str | None, wait_s: float | None, as_json: bool) -> None:
 def term(root: str | None, wait_s: float | None, no_wait: bool, as_json: bool) -> None:
     """Stop all services, then the supervisor and its parent process (the holder)."""
     holder_pid = 0
+    no_wait = no_wait or wait_s == 0
     if not no_wait and not get_remote_host():  # A process on a remote host cannot be watched.
         holder_pid = send(root, GetSupervisorStatus()).holder_pid
     # Use a pidfd, because the PID can be reused after the holder exits.

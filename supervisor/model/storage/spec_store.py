@@ -262,7 +262,7 @@ class SpecDir:
         """Write a spec file.
 
         Raise FormatError if the service should run but this version cannot start it. Raise
-        LimitError if the host would have too many services.
+        LimitError if the spec is too large, or the host would have too many services.
         """
         self.check_capacity([spec.name])
         file = spec_file(self.path, spec.name)
@@ -273,10 +273,16 @@ class SpecDir:
                 reason,
                 next=f"fix the file, or unload the service: stead svc unload {spec.name}",
             )
+        if len(data := _serialize_spec(spec)) > SPEC_MAX:
+            raise LimitError(
+                f"the settings of {spec.name}",
+                f"take {len(data)} bytes, and the limit is {SPEC_MAX}",
+                next="shorten the longest value",
+            )
         make_dirs(self.path)
         with translate_os_errors(file):
             (self.path / f"{spec.name}{FAILED_SUFFIX}").unlink(missing_ok=True)
-        write_atomic(file, _serialize_spec(spec))
+        write_atomic(file, data)
 
     def convert_durations(self) -> None:
         """Rewrite the durations in valid spec files so that Habitat can read them.

@@ -104,3 +104,10 @@ def test_durations_are_written_and_migrated_to_habitat_format(tmp_path: Path) ->
     assert "= nan" in (tmp_path / "bad.spec").read_text()
     assert "= 3.0" in (tmp_path / "worse.spec").read_text()
     assert specs.require("web") == spec
+
+
+def test_a_spec_that_is_too_large_to_read_is_not_written(tmp_path: Path) -> None:
+    SpecDir(tmp_path).write(SPEC)
+    with pytest.raises(LimitError):
+        SpecDir(tmp_path).write(replace(SPEC, channel="x" * 70_000))
+    assert SpecDir(tmp_path).read_changes().specs == {"web": SPEC}
