@@ -17,9 +17,9 @@ from builder.execution.host_tools.host_packages import create_prefix_links, desc
 from builder.execution.options import Options
 from builder.execution.process import Log
 from builder.execution.reporter import Reporter, Tee
-from builder.execution.sandbox.gate import Sandbox
 from builder.execution.sandbox.host import read_host
 from builder.execution.sandbox.isolation import Isolation
+from builder.execution.sandbox.launch import Sandbox
 from builder.execution.sandbox.view import BUILD, tool_variables
 from builder.inputs.describe import BuildInputs
 from builder.plan import tool_caches

@@ -45,7 +45,7 @@ builder.execution.cross -> builder.execution.cross_compilation: binaries host
 builder.execution.cross.core -> builder.execution.cross_compilation.core: advice toolchain
 builder.execution.host -> builder.execution.host_tools: development_files owners
     provided=host_packages tool_versions wanted=equivalents
-builder.execution.sandbox -> builder.execution.sandbox: of_build=build_sandbox
+builder.execution.sandbox -> builder.execution.sandbox: gate=launch of_build=build_sandbox
 builder.execution.sandbox -> builder.steps: step_cache
 builder.export -> builder.outputs.export: ar=deb container deb deb_control entries
     facts=manifest_fields host image layer_cache layout naming packages tarball
@@ -73,7 +73,7 @@ builder.runtimes.included -> builder.runtimes.included: database_updates=outdate
 builder.runtimes.native -> builder.runtimes.shared_libraries: bundle intermediate missing
     needed_c_library programs
 builder.runtimes.shared_libraries -> builder.runtimes.shared_libraries: scripts=check
-builder.sandbox -> builder.execution.sandbox: bubblewrap devices gate host isolation meter
+builder.sandbox -> builder.execution.sandbox: bubblewrap devices gate=launch host isolation meter
     of_build=build_sandbox passed_variables refusals terminal usage view
 builder.sandbox -> builder.steps: step_cache
 builder.source.lock -> builder.source.lock_files: build_tools bun bundler cargo client composer deno

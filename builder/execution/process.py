@@ -27,7 +27,7 @@ from typing import Final
 
 from builder.execution.orphan_reaper import reap_orphans, terminate_gracefully
 from builder.execution.sandbox.devices import restore_devices
-from builder.execution.sandbox.gate import Gate, Sandbox
+from builder.execution.sandbox.launch import Gate, Sandbox
 from builder.execution.sandbox.meter import Meter
 from builder.plan.private_content import without_credentials
 from steadlib.errors import BuildError, SteadError

@@ -20,9 +20,9 @@ from typing import TypeVar
 
 from builder.build_state import Session
 from builder.execution.sandbox.build_sandbox import create_sandbox
-from builder.execution.sandbox.gate import Sandbox
 from builder.execution.sandbox.host import find_bubblewrap
 from builder.execution.sandbox.isolation import Isolation, NetworkNeededError, request_network
+from builder.execution.sandbox.launch import Sandbox
 from builder.execution.sandbox.passed_variables import (
     get_certificate_paths,
     select_passed_variables,

@@ -51,9 +51,9 @@ from builder.execution.host_tools.host_packages import (
 )
 from builder.execution.process import Log
 from builder.execution.sandbox.build_sandbox import create_sandbox
-from builder.execution.sandbox.gate import Sandbox
 from builder.execution.sandbox.host import Bubblewrap, find_bubblewrap
 from builder.execution.sandbox.isolation import NetworkNeededError, request_network
+from builder.execution.sandbox.launch import Sandbox
 from builder.execution.sandbox.meter import Meter
 from builder.execution.sandbox.passed_variables import RedactingWriter
 from builder.execution.sandbox.refusals import find_refusal, is_hidden

@@ -22,8 +22,8 @@ from builder.execution.builddir import remove
 from builder.execution.cross_compilation.core.advice import explain
 from builder.execution.cross_compilation.host import explain_skipped_check
 from builder.execution.host_tools.development_files import diagnose_missing_library
-from builder.execution.sandbox.gate import Sandbox
 from builder.execution.sandbox.isolation import NetworkNeededError
+from builder.execution.sandbox.launch import Sandbox
 from builder.execution.sandbox.meter import Meter
 from builder.execution.sandbox.passed_variables import RedactingWriter
 from builder.execution.sandbox.refusals import (

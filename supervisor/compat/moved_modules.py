@@ -256,9 +256,9 @@ supervisor.groups -> supervisor.model.groups: acknowledgements at_risk capacity 
     unhealthy_restart web_routes web_table
 supervisor.habitat -> supervisor.features.habitat: former_run=state_import ring_file
 supervisor.holder -> steadlib.linux: procfs
-supervisor.holder -> supervisor.holder: budget=log_writer doorway=server keeper=process_table
-    log_rate_limit=log_writer logpipe=log_writer out_of_memory=cgroup overseer=supervisor_child
-    rotation=log_rotation succession=upgrade
+supervisor.holder -> supervisor.holder: budget=log_writer cgroup_site=cgroup_setup doorway=server
+    keeper=process_table log_rate_limit=log_writer logpipe=log_writer out_of_memory=cgroup
+    overseer=supervisor_child rotation=log_rotation succession=upgrade
 supervisor.identity -> supervisor.features.clouds.aws: aws=identity
 supervisor.identity -> supervisor.ring: frames
 supervisor.identity -> supervisor.ring.admission: admission joining secret_permits visitors

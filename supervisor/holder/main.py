@@ -49,7 +49,7 @@ from steadlib.linux import procfs
 from steadlib.linux.system_calls import LIBC
 from steadlib.version import VERSION
 from supervisor.holder import protocol, state_format, upgrade
-from supervisor.holder.cgroup_site import find_site
+from supervisor.holder.cgroup_setup import find_site
 from supervisor.holder.loop import Loop
 from supervisor.holder.orphans import Orphans
 from supervisor.holder.process_table import ProcessTable, RefusedError

@@ -25,7 +25,7 @@ from typing import Final, TypeVar
 
 from steadlib.limits import HOLDER_SERVICES_MAX, KIB, LOG_PIPE_SIZE
 from steadlib.linux import procfs
-from supervisor.holder.cgroup_site import Site
+from supervisor.holder.cgroup_setup import Site
 from supervisor.holder.kept_sockets import SOCKET_NAME_PREFIX, KeptSocket, KeptSockets
 from supervisor.holder.log_writer import LogPipe, allowed_in_pipes, make_pipe, pipe_size
 from supervisor.holder.loop import Loop

@@ -18,7 +18,7 @@ from typing import Final, NamedTuple
 
 from steadlib.limits import MIB
 from supervisor.holder.cgroup import APPLICATIONS_CGROUP, parse_counter, read_text, write_setting
-from supervisor.holder.cgroup_site import Site
+from supervisor.holder.cgroup_setup import Site
 from supervisor.holder.loop import Loop
 
 CHECK_INTERVAL_S: Final = 1.0  # A full page cache also reaches the limit, many times a second.

@@ -16,7 +16,7 @@ from functools import cache
 from pathlib import Path
 from typing import Final
 
-from builder.execution.sandbox.gate import Sandbox
+from builder.execution.sandbox.launch import Sandbox
 from builder.source.file_copy import copy_with_status
 from steadlib.files import make_dirs, translate_os_errors
 from steadlib.linux.program import run_program

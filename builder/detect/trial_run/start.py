@@ -35,8 +35,8 @@ from builder.execution.builddir import remove
 from builder.execution.environment import HOST_PATH, SERVICE_DIRECTORIES
 from builder.execution.sandbox.bubblewrap import Identity, build_bwrap_arguments
 from builder.execution.sandbox.build_sandbox import BUNDLED_ETC_DIR, is_reachable_by_root
-from builder.execution.sandbox.gate import Sandbox
 from builder.execution.sandbox.host import read_host
+from builder.execution.sandbox.launch import Sandbox
 from builder.execution.sandbox.meter import Meter
 from builder.execution.sandbox.usage import ExceededError
 from builder.execution.sandbox.view import (

@@ -18,8 +18,8 @@ from typing import Final
 from builder.execution.builddir import BuildDirectory
 from builder.execution.environment import HOST_PATH
 from builder.execution.sandbox.bubblewrap import Identity, build_bwrap_arguments
-from builder.execution.sandbox.gate import Sandbox
 from builder.execution.sandbox.host import find_project_root, read_host
+from builder.execution.sandbox.launch import Sandbox
 from builder.execution.sandbox.view import (
     BUILD,
     HOME_SECRET_PATHS,

@@ -10,9 +10,9 @@ from pathlib import Path
 import pytest
 
 from steadlib.limits import MIB, SERVICE_PIDS_MAX
-from supervisor.holder import cgroup, cgroup_site
+from supervisor.holder import cgroup, cgroup_setup
 from supervisor.holder.cgroup import ControlGroup
-from supervisor.holder.cgroup_site import Site
+from supervisor.holder.cgroup_setup import Site
 from tests.support.waiting import DEADLINE_S, until
 
 V1_MOUNTS = """\
@@ -76,11 +76,11 @@ def test_subtree_mount_with_escaped_space_is_resolved() -> None:
 
 def test_version_preference_is_v2_with_controllers_then_v1_then_bare_v2() -> None:
     """None means that v2 is unavailable. Version 0 means that there are no cgroups at all."""
-    assert cgroup_site.choose_version(v2_controllers=["memory"], v1_controllers=["memory"]) == 2
-    assert cgroup_site.choose_version(v2_controllers=[], v1_controllers=["memory"]) == 1
-    assert cgroup_site.choose_version(v2_controllers=[], v1_controllers=[]) == 2
-    assert cgroup_site.choose_version(v2_controllers=None, v1_controllers=["freezer"]) == 1
-    assert cgroup_site.choose_version(v2_controllers=None, v1_controllers=[]) == 0
+    assert cgroup_setup.choose_version(v2_controllers=["memory"], v1_controllers=["memory"]) == 2
+    assert cgroup_setup.choose_version(v2_controllers=[], v1_controllers=["memory"]) == 1
+    assert cgroup_setup.choose_version(v2_controllers=[], v1_controllers=[]) == 2
+    assert cgroup_setup.choose_version(v2_controllers=None, v1_controllers=["freezer"]) == 1
+    assert cgroup_setup.choose_version(v2_controllers=None, v1_controllers=[]) == 0
 
 
 def test_limits_map_to_cgroup_control_files() -> None:
@@ -163,7 +163,7 @@ def test_kill_works_with_v1_freezer_and_v2_cgroups(tmp_path: Path) -> None:
     ]
     tested_count = 0
     for hierarchy in hierarchies:
-        path = hierarchy / cgroup_site.get_parent_name(str(tmp_path)) / "web.1"
+        path = hierarchy / cgroup_setup.get_parent_name(str(tmp_path)) / "web.1"
         try:
             path.mkdir(parents=True)
         except OSError:

@@ -14,7 +14,7 @@ def explain_missing_cgroups() -> str:
     # Probe in a subprocess, because find_site() may move its caller to a leaf cgroup.
     with tempfile.TemporaryDirectory() as state:
         code = (
-            "import sys; from supervisor.holder.cgroup_site import find_site; "
+            "import sys; from supervisor.holder.cgroup_setup import find_site; "
             "s = find_site(sys.argv[1]); print(s.describe()); s.remove_if_empty()"
         )
         description = subprocess.run(

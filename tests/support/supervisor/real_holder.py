@@ -17,18 +17,20 @@ from pathlib import Path
 
 from steadlib.errors import SteadError
 from steadlib.linux import procfs
-from supervisor.holder import cgroup, cgroup_site
+from supervisor.holder import cgroup, cgroup_setup
 from supervisor.holder.client.connection import HolderClient
 from supervisor.holder.protocol import StartRequest
 from tests.support.waiting import DEADLINE_S, until_async
 
 NO_CGROUPS_SCRIPT = """
 import sys
-from supervisor.holder import cgroup_site, main, orphans
+from supervisor.holder import cgroup_setup
+from supervisor.holder import main
+from supervisor.holder import orphans
 read, reads = orphans.Orphans._index_process, open(f"{sys.argv[2]}/reads", "a", buffering=1)
 orphans.Orphans._index_process = lambda self, pid: (print(pid, file=reads), read(self, pid))[1]
 orphans.SEEN_S = 1000.0
-main.find_site = lambda state: cgroup_site.Site(0, {}, "not in this test")
+main.find_site = lambda state: cgroup_setup.Site(0, {}, "not in this test")
 main.main()
 """
 SLEEPING_SUPERVISOR = ("/bin/sleep", "100000")  # A placeholder: tests act as the supervisor.
@@ -164,7 +166,7 @@ def remove_cgroups(state: Path) -> None:
         Path("/proc/self/mountinfo").read_text(), Path("/proc/self/cgroup").read_text()
     )
     for base in {v2, *v1.values()} - {None}:
-        top = Path(f"{base}/{cgroup_site.get_parent_name(str(state))}")
+        top = Path(f"{base}/{cgroup_setup.get_parent_name(str(state))}")
         for group in [*top.glob("*/*"), *top.glob("*"), top]:
             with suppress(OSError):
                 group.rmdir()

@@ -8,7 +8,7 @@ from pathlib import Path
 import pytest
 
 from builder.detect.trial_run import layer
-from builder.execution.sandbox.gate import Sandbox
+from builder.execution.sandbox.launch import Sandbox
 
 CHANGES = (
     "cd {}; echo a >new; mkdir -p data/deep; echo b >data/deep/b; echo c >>kept/notes; "

@@ -6,7 +6,7 @@ from pathlib import Path
 
 import pytest
 
-from builder.execution.sandbox.gate import Gate, Sandbox
+from builder.execution.sandbox.launch import Gate, Sandbox
 
 
 @pytest.mark.parametrize("packets", [0, 1])
