@@ -1,6 +1,6 @@
-"""Read, limit and kill the cgroup of one start of a service, in cgroup v1 or v2.
+"""Read and kill the cgroup of one start of a service, in cgroup v1 or v2.
 
-`cgroup_site.py` decides where these cgroups are created.
+`cgroup_setup.py` creates these cgroups and applies their limits.
 
 A new process adds itself to its cgroup (see `spawn.py`), which avoids a lock in v1.
 

@@ -1,5 +1,7 @@
 """The job that backs up a project. It runs on the host that stores the project's data.
 
+steps/backups.py loads it as a scheduled job, which the supervisor's job_scheduler.py starts.
+
 A backup contains the application's data directory, unmodified, and the project's `copies`
 directory, which has this layout:
 
