@@ -22,6 +22,7 @@ FEATURES: Final[tuple[str, ...]] = (
     "clouds",
     "firewall",
     "private_network",
+    "fleet",
     "gateway",
     "restore",
     "package_cleanup",

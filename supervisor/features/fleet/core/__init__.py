@@ -1,0 +1,1 @@
+"""The feature's decision logic."""
