@@ -421,7 +421,7 @@ class StateMachine:
 
     def begin_running(self, event: ServiceEvent) -> None:
         self.enter_state(ServiceState.RUNNING, event.reason)
-        if self.plan.run_timeout_s is not None:
+        if self.plan.run_timeout_s:  # A timeout of 0 means no limit.
             assert self.up_since is not None
             self.deadline = self.up_since + self.plan.run_timeout_s
 

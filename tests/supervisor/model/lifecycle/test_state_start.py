@@ -155,6 +155,13 @@ def test_adopted_job_keeps_its_remaining_timeout() -> None:
     assert (adopted.state, adopted.deadline) == (ServiceState.RUNNING, 1010)
 
 
+def test_a_run_timeout_of_zero_means_no_limit() -> None:
+    job = make_machine()
+    plan = ServicePlan(job=True, run_timeout_s=0)
+    job.handle(ServiceEvent(event=Event.ATTACHED, plan=plan, uptime_s=0), 1000)
+    assert (job.state, job.deadline) == (ServiceState.RUNNING, None)
+
+
 def test_adopted_process_is_not_disturbed() -> None:
     """A process that was ready stays ready. Any other process is probed again."""
     for was_ready, state in ((True, ServiceState.READY), (False, ServiceState.STARTING)):
