@@ -48,6 +48,9 @@ Seconds are a number, and a duration is a string such as `"1h30m"`. "Restart" sa
 a change restarts a running service. A change to a job applies to its next run. The `update` table
 holds the [rollout options](rollouts.md#options). Stead stores `traffic_check` and `error_counter`
 outside that table, and accepts them in both places.
+
+A `health_check_interval` or `run_timeout` of 0 has the effect of the default. Their options require
+at least 0.1 seconds.
 """
 SCOPES: Final = {
     "host": "Supports `--on HOST`.",

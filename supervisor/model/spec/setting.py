@@ -140,7 +140,7 @@ def integer_up_to(maximum: int) -> ValueType[int]:
     def read(table: Fields, key: str) -> int:
         return table.integer(key, maximum=maximum)
 
-    return ValueType("integer", read, metavar="N", option_type=int)
+    return ValueType(f"integer from 0 to {maximum}", read, metavar="N", option_type=int)
 
 
 def one_of(choices: type[Choice]) -> ValueType[Choice]:
@@ -155,7 +155,8 @@ def text_of(metavar: str, parse: Callable[[str], T]) -> ValueType[T]:
 
 
 def optional_text(metavar: str) -> ValueType[str | None]:
-    return text_of(metavar, lambda text: text or None)
+    value_type = text_of(metavar, lambda text: text or None)
+    return structs.replace(value_type, description='string, or `""` for the default')
 
 
 def list_of(
@@ -215,12 +216,14 @@ def table_of(
                 raise FormatError(subject, f"is not {metavar}", next=hint)
             try:
                 entry = parse_entry(value) if value else None
+                if entry is None:
+                    entries.pop(name, None)
+                else:
+                    entries |= parse_table({name: entry}, subject=subject)
+            except FormatError as error:  # Its subject names the table in a file.
+                raise FormatError(subject, error.cause, next=error.next or hint) from None
             except ValueError:
                 raise FormatError(subject, f"is not {metavar}", next=hint) from None
-            if entry is None:
-                entries.pop(name, None)
-            else:
-                entries |= parse_table({name: entry}, subject=subject)
         return entries
 
     def to_option(current: Mapping[str, T], new: Mapping[str, T]) -> list[str]:

@@ -195,8 +195,15 @@ def _duration_between(minimum: float, maximum: float) -> ValueType[float]:
     return ValueType("duration", _read_with(parse), format_duration, "DURATION")
 
 
-COUNT: Final = ValueType("integer", _read_with(_parse_count), metavar="N")
-AMOUNT: Final = ValueType("integer or string", _read_with(Amount.parse), str, "N|N%")
+COUNT: Final = ValueType(
+    f"integer from 0 to {ROLLOUT_CANARY_MAX}", _read_with(_parse_count), metavar="N"
+)
+AMOUNT: Final = ValueType(
+    f"integer from 1 to {ROLLOUT_LEGACY_MEMBERS_MAX}, or a percentage",
+    _read_with(Amount.parse),
+    str,
+    "N|N%",
+)
 PERIOD: Final = _duration_between(0.0, ROLLOUT_MIN_HEALTHY_MAX_S)
 DEADLINE: Final = _duration_between(*ROLLOUT_DEADLINE_RANGE_S)
 WINDOWS: Final = repeated("TEXT", _read_with(_parse_windows))

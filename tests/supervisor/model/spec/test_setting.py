@@ -8,6 +8,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from stead.cli.generate import render_spec_reference
+from steadlib.errors import FormatError
 from steadlib.messages import from_plain
 from supervisor.cli.host.host_plan import get_non_default_fields, parse_service, plan_service_steps
 from supervisor.cli.load_options import load_options, read_load_options
@@ -102,6 +103,21 @@ def test_status_shows_a_setting(name, data):
     spec = declare(key, data.draw(sample_values(key)))
     row = from_plain({"service": "web", "state": "up", **spec.to_status()}, ServiceRow, thing="row")
     assert getattr(row, name) == spec.to_table()[key]
+
+
+@pytest.mark.parametrize("option", ["--instances", "--hook-timeout"])
+def test_an_invalid_option_is_not_reported_as_a_table(option):
+    with pytest.raises(FormatError) as caught:
+        load(declare("instances"), [option, "init=-1"])
+    assert caught.value.thing.endswith("'init=-1'")
+
+
+@pytest.mark.parametrize("key", ["restart_after", "canary", "failure_budget"])
+def test_the_reference_states_the_maximum_of_an_integer(key):
+    maximum = int(BY_KEY[key].type.description.split()[-1])
+    declare(key, maximum)
+    with pytest.raises(FormatError):
+        declare(key, maximum + 1)
 
 
 def test_every_field_is_declared_and_every_key_is_in_the_reference():
