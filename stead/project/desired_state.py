@@ -1,14 +1,16 @@
 """Derive the application's spec and configuration from stead.toml and its package.
 
-`build_spec` returns the complete spec, and `select_options` the part of it that the project
-controls. The project's record keeps that part. When it changes, `merge_spec` applies it to each
-host's spec, in which an operator may have changed other settings.
+`build_spec` returns the spec, and `build_options` the part of it that the project controls. The
+project's record keeps that part. When it changes, `merge_spec` applies it to each host's spec, in
+which an operator may have changed other settings. The rollout deadlines are not recorded:
+`choose_deadlines` derives them for each host.
 """
 
 from __future__ import annotations
 
 from collections.abc import Collection, Mapping, Sequence
 from dataclasses import replace
+from math import inf
 from typing import Any, Final
 
 from msgspec import structs
@@ -19,9 +21,9 @@ from hart.runtime.resource_limits import parse_limits
 from hart.version import ident_key
 from stead.project.agent_protocol.replies import Package
 from stead.project.configuration.project_file import PROJECT_FILE, Login, Project
-from stead.project.stored_options import ISOLATE_OPTION, read_options
+from stead.project.stored_options import ISOLATE_OPTION
 from steadlib.cli.duration import format_duration
-from steadlib.errors import ConflictError, FormatError, InputError
+from steadlib.errors import ConflictError, FormatError
 from steadlib.messages import from_plain, to_plain
 from steadlib.schedules.schedule import read_duration
 from supervisor.features.projects.record import Record
@@ -29,13 +31,7 @@ from supervisor.model.messages.service import LoadOptions
 from supervisor.model.messages.service_status import ServiceRow
 from supervisor.model.spec.publication import Publication
 from supervisor.model.spec.spec import SETTINGS, JobMode, ServiceSpec, Strategy
-from supervisor.model.spec.update_policy import (
-    DEFAULT_POLICY,
-    POLICY_SETTINGS,
-    Amount,
-    Policy,
-    TrafficCheck,
-)
+from supervisor.model.spec.update_policy import DEFAULT_POLICY, Amount, Policy, TrafficCheck
 
 # Django responds with 400 for any domain that these variables do not list.
 ALLOWED_HOSTS_VARIABLES: Final = ("ALLOWED_HOSTS", "DJANGO_ALLOWED_HOSTS")
@@ -44,6 +40,7 @@ ALLOWED_HOSTS_VARIABLES: Final = ("ALLOWED_HOSTS", "DJANGO_ALLOWED_HOSTS")
 WARM_UP_FRACTION: Final = 0.7
 # The part of a rollout's deadline that is reserved for hooks and instance startup.
 START_ALLOWANCE_S: Final = 120.0
+START_ALLOWANCE_MIN_S: Final = 30.0  # An operator's settings may reduce the allowance to this.
 ALL_INTERFACES = "0.0.0.0"  # noqa: S104  The proxies of other hosts must be able to connect.
 LOOPBACK = "127.0.0.1"
 NO_RECORD: Final = Record()
@@ -57,13 +54,12 @@ CONTROLLED_KEYS: Final = frozenset(
 def build_spec(
     project: Project, record: Record = NO_RECORD, *, isolate: bool = False
 ) -> ServiceSpec:
-    """Return the application's spec. Each host's request adds the release and the binds."""
+    """Return the application's spec. Each host's request adds the release, binds and deadlines."""
     member_ids = {
         Login.parse(host.login).label: host.member_id
         for host in record.hosts.values()
         if not host.departed
     }
-    deadline_s = compute_deadline_s(project)
     # The port of an application without domains is public.
     sources = project.published_networks or (() if project.domains else ("any",))
     return ServiceSpec(
@@ -71,8 +67,6 @@ def build_spec(
         strategy=Strategy.ROLLING,
         policy=Policy(
             min_healthy_s=project.health_check_period_s,
-            deadline_s=deadline_s,
-            progress_s=2 * deadline_s,
             max_unavailable=Amount(project.rollout_batch_size or 1),
             traffic_check=project.traffic_check if project.domains else TrafficCheck.OFF,
         ),
@@ -82,7 +76,6 @@ def build_spec(
         placement={
             name: tuple(member_ids.get(login.label, login.host) for login in logins)
             for name, logins in project.placement.items()
-            if logins
         },
         isolate=isolate,
         publish=tuple(map(Publication.parse, sources)) if isolate else (),
@@ -94,35 +87,30 @@ def validate_spec(project: Project) -> None:
     """Raise FormatError if a host would refuse the application's spec."""
     try:
         # Whether the project is isolated can depend on its hosts.
-        options = select_options(build_spec(project, isolate=True))
+        options = add_deadlines(build_options(project, isolate=True))
         from_plain(to_plain(options), LoadOptions, thing="a setting").apply_to(BLANK_SPEC)
     except FormatError as error:
         cause = f"{error.thing} {error.cause}"
         raise FormatError(PROJECT_FILE, cause, next="see docs/reference/projects.md") from None
 
 
-def select_options(spec: ServiceSpec, *, has_old_hosts: bool = False) -> LoadOptions:
+def build_options(
+    project: Project,
+    record: Record = NO_RECORD,
+    *,
+    isolate: bool = False,
+    has_old_hosts: bool = False,
+) -> LoadOptions:
     """Return the settings that the project controls, without any that old hosts would reject."""
-    keys = CONTROLLED_KEYS | {"publish"} if spec.isolate else CONTROLLED_KEYS
-    options = LoadOptions.between(BLANK_SPEC, spec, always=keys)
-    if has_old_hosts and options.policy:
-        del options.policy["traffic_check"]
-        return structs.replace(options, jobs=None, run_on=None)
-    return options
-
-
-def is_recorded(record: Record, options: LoadOptions) -> bool:
-    """Return whether the record has the same settings, however its client has spelled them."""
-
-    def to_spec(settings: LoadOptions) -> ServiceSpec:
-        # The deadlines follow from other settings, and released clients did not record them.
-        policy = {**(settings.policy or {}), "deadline": "7d", "progress_deadline": "7d"}
-        return structs.replace(settings, policy=policy).apply_to(BLANK_SPEC)
-
-    try:
-        return to_spec(read_options(record.options)) == to_spec(options)
-    except InputError:  # Released clients recorded settings before any validation.
-        return False
+    keys = CONTROLLED_KEYS | {"publish"} if isolate else CONTROLLED_KEYS
+    options = LoadOptions.between(BLANK_SPEC, build_spec(project, record, isolate=isolate), keys)
+    # Released clients reload the application unless the record has the spelling of stead.toml.
+    policy = {**(options.policy or {}), "min_healthy_time": project.health_check_period}
+    limits = [f"{name}={amount}" for name, amount in sorted(project.limits.items())]
+    if has_old_hosts:
+        del policy["traffic_check"]
+        options = structs.replace(options, jobs=None, run_on=None)
+    return structs.replace(options, policy=policy, limits=limits or None)
 
 
 def merge_spec(current: ServiceSpec, old: LoadOptions, new: LoadOptions) -> ServiceSpec:
@@ -136,23 +124,60 @@ def merge_spec(current: ServiceSpec, old: LoadOptions, new: LoadOptions) -> Serv
         if isinstance(entries := getattr(current, name), Mapping):
             removed = {text.partition("=")[0] for text in option}
             defaults[name] = {key: value for key, value in entries.items() if key not in removed}
-    new = structs.replace(new, policy=_merge_deadlines(current.policy, old, new))
-    return new.apply_to(replace(current, **defaults))
+    is_slower = compute_watch_s(new) > compute_watch_s(old)
+    if is_slower and (conflict := find_absent_conflict(current, new)):
+        raise conflict
+    return add_deadlines(new, current.policy, old).apply_to(replace(current, **defaults))
 
 
-def _merge_deadlines(current: Policy, old: LoadOptions, new: LoadOptions) -> dict[str, object]:
-    """Return the new rollout options, keeping an operator's deadline if it is long enough."""
-    policy = dict(new.policy or {})
-    for name in ("deadline_s", "progress_s"):
-        setting, seconds = POLICY_SETTINGS[name], getattr(current, name)
-        if (old.policy or {}).get(setting.key) == format_duration(seconds):
-            seconds = setting.default
-        policy[setting.key] = max(seconds, read_duration(policy.get(setting.key, 0), PROJECT_FILE))
-    if current.absent.after_s:  # An operator's rule for unreachable hosts limits the deadline.
-        limit_s = current.absent.after_s / 2
-        if limit_s > read_duration(policy["min_healthy_time"], PROJECT_FILE):
-            policy["deadline"] = min(limit_s, read_duration(policy["deadline"], PROJECT_FILE))
-    return policy
+def read_period_s(options: LoadOptions) -> float:
+    return read_duration((options.policy or {}).get("min_healthy_time", 0), PROJECT_FILE)
+
+
+def compute_watch_s(options: LoadOptions) -> float:
+    """Return how long a host watches a new instance if the period follows the warm-up."""
+    return read_period_s(options) + (options.warm_up_s or 0.0)
+
+
+def compute_deadline_s(options: LoadOptions) -> float:
+    return max(DEFAULT_POLICY.deadline_s, round(START_ALLOWANCE_S + compute_watch_s(options)))
+
+
+def choose_deadlines(current: Policy, old: LoadOptions, new: LoadOptions) -> dict[str, object]:
+    """Return a host's deadlines for the new options, keeping an operator's if they suffice."""
+
+    def choose(current_s: float, factor: int, limit_s: float = inf) -> str:
+        old_s, new_s = (min(factor * compute_deadline_s(item), limit_s) for item in (old, new))
+        is_custom = current_s not in (old_s, factor * DEFAULT_POLICY.deadline_s)
+        is_enough = current_s >= compute_watch_s(new) + START_ALLOWANCE_MIN_S
+        return format_duration(current_s if is_custom and is_enough else new_s)
+
+    return {
+        # A host refuses a deadline of more than half the time after which it is skipped.
+        "deadline": choose(current.deadline_s, 1, (current.absent.after_s or inf) / 2),
+        "progress_deadline": choose(current.progress_s, 2),
+    }
+
+
+def add_deadlines(
+    new: LoadOptions, current: Policy = DEFAULT_POLICY, old: LoadOptions | None = None
+) -> LoadOptions:
+    deadlines = choose_deadlines(current, old or new, new)
+    return structs.replace(new, policy=(new.policy or {}) | deadlines)
+
+
+def find_absent_conflict(spec: ServiceSpec, options: LoadOptions) -> FormatError | None:
+    """Return an error if an operator's rule for unreachable hosts allows too short a deadline."""
+    absent = spec.policy.absent
+    if (absent.after_s or inf) / 2 >= compute_watch_s(options) + START_ALLOWANCE_MIN_S:
+        return None
+    needed = structs.replace(absent, after_s=2 * compute_deadline_s(options))
+    return FormatError(
+        f"{PROJECT_FILE}: healthy-for",
+        f"does not fit into the deadline that --absent '{absent}' allows",
+        next=f"shorten it, or run on each host: stead svc load {spec.ident} --name {spec.name} "
+        f"--force --absent '{needed}'",
+    )
 
 
 def choose_isolation(project: Project, record: Record, rows: Sequence[ServiceRow]) -> bool | None:
@@ -167,7 +192,7 @@ def choose_isolation(project: Project, record: Record, rows: Sequence[ServiceRow
 
 def keep_published(old: LoadOptions, new: LoadOptions) -> LoadOptions:
     """Return the new options, but with the ports still open to the sources in the old ones."""
-    if not new.isolate:
+    if not new.isolate or set(old.publish or ()) <= {"", *new.publish}:
         return new
     sources = dict.fromkeys(filter(None, (*new.publish, *(old.publish or ()))))
     return structs.replace(new, publish=list(sources) or [""])
@@ -185,12 +210,6 @@ def choose_default_jobs(record: Record) -> str:
     """
     has_run_on_each_host = bool(record.options) and len(record.hosts) > 1
     return record.default_jobs or (JobMode.EACH_HOST if has_run_on_each_host else JobMode.ONCE)
-
-
-def compute_deadline_s(project: Project) -> float:
-    """Return the time limit for updating one host, whose period may follow its warm-up."""
-    needed_s = START_ALLOWANCE_S + compute_warm_up_s(project) + project.health_check_period_s
-    return max(DEFAULT_POLICY.deadline_s, round(needed_s))
 
 
 def compute_warm_up_s(project: Project) -> float:

@@ -272,7 +272,7 @@ def run_cutover(
         "load",
         deployment.release,
         f"--name={project.service}",
-        *format_options(application.get_load_options(hosts)),
+        *format_options(desired_state.add_deadlines(application.get_load_options(hosts))),
         *(f"--bind={bind}" for bind in binds or [""]),  # An empty value means no binds.
     ]
     record = hosts.project_record

@@ -22,6 +22,8 @@ RELEASED_ORDER: Final = (
 
 def format_options(options: LoadOptions) -> tuple[str, ...]:
     values = options.settings() | (options.policy or {})
+    if options.warm_up_s:
+        values["warm_up_s"] = f"{options.warm_up_s:g}"
     texts = []
     for name in dict.fromkeys((*RELEASED_ORDER, *ALL_SETTINGS)):
         value = values.get(name, [])

@@ -32,7 +32,7 @@ from stead.project.agent_protocol.operations import (
     HideSecrets,
     ReadLogs,
 )
-from stead.project.configuration.project_file import PROJECT_FILE, Project
+from stead.project.configuration.project_file import Project
 from stead.project.hosts import Host, Hosts, map_concurrently
 from stead.project.steps import settings
 from stead.project.steps.rollout_progress import skip_lost_hosts
@@ -46,9 +46,9 @@ from steadlib.errors import (
     NotFoundError,
     ServiceError,
     SteadError,
+    with_next,
 )
 from steadlib.polling import poll_until
-from steadlib.schedules.schedule import read_duration
 from supervisor.base.control.progress import WarningEvent, get_event
 from supervisor.cli.rollout_progress import show_progress
 from supervisor.model.lifecycle.events import TRIAL_S
@@ -77,9 +77,10 @@ LOG_LINES: Final = 15
 
 def get_load_options(hosts: Hosts) -> LoadOptions:
     """Return the load options for the project's settings, as far as all hosts support them."""
-    spec = desired_state.build_spec(hosts.project, hosts.project_record, isolate=hosts.is_isolated)
     has_old_hosts = not all(host.supports_project_health for host in hosts.connected)
-    return desired_state.select_options(spec, has_old_hosts=has_old_hosts)
+    return desired_state.build_options(
+        hosts.project, hosts.project_record, isolate=hosts.is_isolated, has_old_hosts=has_old_hosts
+    )
 
 
 def require_supported_settings(hosts: Hosts) -> None:
@@ -170,7 +171,7 @@ def deploy(
         hosts.snapshots.clear()
         hosts.read_snapshots(partial(queries.iter_after_rollout, hosts, release=release))
         map_concurrently(hosts.running, Host.refresh_services)
-        if not desired_state.is_recorded(hosts.project_record, options):
+        if hosts.project_record.options != format_options(options):
             apply_load_options(hosts, options)
         # Start the remaining hosts last, once the release has proved healthy on the others.
         start_on_other_hosts(hosts, release, binds)
@@ -211,7 +212,7 @@ def start_on_other_hosts(hosts: Hosts, release: str, binds: Sequence[str]) -> No
 
 def load_and_start(hosts: Hosts, host: Host, release: str, binds: Sequence[str]) -> None:
     ident = choose_ident(hosts, host, release)
-    options = get_load_options(hosts)
+    options = desired_state.add_deadlines(get_load_options(hosts))
     start_on_host(hosts, host, build_load_request(hosts, ident, binds, options), release)
 
 
@@ -384,7 +385,9 @@ def apply_load_options(hosts: Hosts, options: LoadOptions) -> None:
     may_differ_on_hosts = hosts.project_record.changing or has_other_isolation
     if has_other_isolation and not hosts.is_isolated:
         old_options = (*old_options, ISOLATE_OPTION)
-    if desired_state.is_recorded(hosts.project_record, options) and not may_differ_on_hosts:
+    new_options = format_options(options)
+    if old_options == new_options and not may_differ_on_hosts:
+        extend_deadlines(hosts, options)
         return
     wait_s = START_TIMEOUT_S + options.warm_up_s if has_ever_been_healthy(hosts) else 0
 
@@ -397,7 +400,6 @@ def apply_load_options(hosts: Hosts, options: LoadOptions) -> None:
         host.send(replace(request, force=True, wait_s=wait_s))
 
     # Record both sets of options, so that the next command can finish an interrupted change.
-    new_options = format_options(options)
     hosts.update_record(options=tuple(dict.fromkeys((*old_options, *new_options))), changing=True)
     changed: list[tuple[Host, ServiceSpec, ServiceSpec]] = []
     try:
@@ -426,6 +428,23 @@ def apply_load_options(hosts: Hosts, options: LoadOptions) -> None:
     hosts.update_record(options=new_options, changing=False)
 
 
+def extend_deadlines(hosts: Hosts, options: LoadOptions) -> None:
+    """Extend the deadlines that released clients left at their defaults. Nothing restarts."""
+    if desired_state.compute_deadline_s(options) == DEFAULT_POLICY.deadline_s:
+        return
+    for host in hosts.running:
+        if (spec := host.read_specs().get(hosts.project.service)) is None:
+            continue
+        if conflict := desired_state.find_absent_conflict(spec, options):
+            host.say(f"warning: {with_next(conflict)}")
+        deadlines = desired_state.choose_deadlines(spec.policy, options, options)
+        changes = LoadOptions(name=hosts.project.service, policy=deadlines)
+        if changes.apply_to(spec) != spec:
+            host.send(
+                LoadService(ident=str(spec.ident), options=changes, force=True, by=hosts.user_name)
+            )
+
+
 @contextmanager
 def unload_and_revert_on_failure(hosts: Hosts, reason: str) -> Iterator[None]:
     """Unload the application on all hosts for a change that a rollout cannot make.
@@ -450,10 +469,11 @@ def unload_and_revert_on_failure(hosts: Hosts, reason: str) -> Iterator[None]:
         settings.apply_config(hosts, hosts.data_host, project.group, previous_config, replace=True)
         settings.wait_for_replication(hosts.data_host, [*rows])
         hosts.update_record(options=options)
+        previous_options = desired_state.add_deadlines(read_options(options))
 
         def start_previous_release(host: Host) -> None:
             row = rows[host]
-            request = build_load_request(hosts, row.release or "", row.binds, read_options(options))
+            request = build_load_request(hosts, row.release or "", row.binds, previous_options)
             # An empty `release` makes `start_on_host` ignore a failure of the previous release.
             start_on_host(hosts, host, request, release="")
 
@@ -571,8 +591,10 @@ def choose_rollout_policy(hosts: Hosts, release: str = "") -> dict[str, object]:
     # Until the options in stead.toml have been applied, the hosts may be using a different warm-up
     # period or too short a deadline, so keep the default policy.
     project, applied = hosts.project, read_options(hosts.project_record.options)
-    deadline = (applied.policy or {}).get("deadline", DEFAULT_POLICY.deadline_s)
-    is_too_short = read_duration(deadline, PROJECT_FILE) <= project.health_check_period_s
+    period_s = project.health_check_period_s
+    is_too_short = period_s >= DEFAULT_POLICY.deadline_s and period_s > desired_state.read_period_s(
+        applied
+    )
     if is_too_short or applied.warm_up_s != desired_state.compute_warm_up_s(project):
         return {}
     for host in hosts.running:
@@ -600,6 +622,12 @@ def choose_rollback_policy(hosts: Hosts) -> dict[str, object]:
     options = read_options(hosts.project_record.options)
     if "traffic_check" in (options.policy or {}):
         policy["traffic_check"] = "off"
+    # A rollback inherits the timing of the last rollout, whose deadline may be too short.
+    if desired_state.compute_deadline_s(options) > DEFAULT_POLICY.deadline_s:
+        spec = hosts.choose_running_host().read_specs().get(hosts.project.service)
+        if spec is not None:
+            policy["min_healthy_time"] = f"{spec.policy.min_healthy_s:.3f}s"
+            policy |= desired_state.choose_deadlines(spec.policy, options, options)
     return policy
 
 

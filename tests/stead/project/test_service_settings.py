@@ -15,13 +15,13 @@ from stead.project.configuration.project_file import (
     SERVICE_SETTINGS,
     parse,
 )
-from stead.project.steps.application import apply_load_options
+from stead.project.steps import application
 from stead.project.stored_options import format_options, read_options
 from steadlib.errors import FormatError, ServiceError
 from steadlib.fields import Fields
 from supervisor.model.messages.service import LoadOptions
 from supervisor.model.messages.service_status import ServiceRow
-from supervisor.model.spec.update_policy import validate_policy
+from supervisor.model.spec import update_policy
 from tests.support.project_options import build_options
 from tests.support.setting_values import list_accepted, sample_accepted, send_options, store
 
@@ -32,6 +32,10 @@ RELEASED_OPTIONS = (
     *("--instances=worker=2", "--isolate=true", "--publish="),
 )
 RELEASED_TABLE = {"memory": "512M", "cpu": 1.5, "instances": {"worker": 2}}
+LONG_TABLE = RELEASED_TABLE | {"healthy-for": "240s"}
+LONG_OPTIONS = tuple(
+    option.replace("=10s", "=240s").replace("=7", "=168") for option in RELEASED_OPTIONS
+)
 
 
 def read_project(table):
@@ -43,26 +47,33 @@ def read_project(table):
 
 def build_spec(table):
     spec = desired_state.build_spec(read_project(table), isolate=True)
-    return store(replace(spec, ident=desired_state.BLANK_SPEC.ident))
+    deadline_s = max(300, round(120 + spec.warm_up_s + spec.policy.min_healthy_s))
+    policy = replace(spec.policy, deadline_s=deadline_s, progress_s=2 * deadline_s)
+    return store(replace(spec, ident=desired_state.BLANK_SPEC.ident, policy=policy))
 
 
 class DeployedHost:
     """A host with an isolated application that was loaded with the stored options."""
+
+    label = "web1"
 
     def __init__(self, stored=RELEASED_OPTIONS):
         self.record = SimpleNamespace(options=stored, changing=False)
         self.spec = send_options(desired_state.BLANK_SPEC, read_options(stored))
         self.services = {"shop": ServiceRow(service="shop", state="ready", isolation=[])}
         self.failure = None
+        self.requests, self.messages = [], []
 
-    def say(self, _): ...
+    def say(self, message):
+        self.messages.append(message)
 
     def read_specs(self):
         return {"shop": self.spec}
 
     def send(self, request):
+        self.requests.append(request)
         self.spec = send_options(self.spec, request.options)
-        validate_policy(self.spec.policy, "policy")
+        update_policy.validate_policy(self.spec.policy, "policy")
         if self.failure:
             raise self.failure
 
@@ -70,16 +81,20 @@ class DeployedHost:
         self.spec = send_options(self.spec, LoadOptions(**options))
         return self.spec
 
-    def deploy(self, table):
-        hosts = SimpleNamespace(
+    def connect(self, table):
+        return SimpleNamespace(
             project=read_project(table),
             project_record=self.record,
             update_record=vars(self.record).update,
             running=[self],
+            choose_running_host=lambda: self,
             is_isolated=True,
             user_name="ann",
         )
-        apply_load_options(hosts, build_options(hosts.project, isolate=True))
+
+    def deploy(self, table):
+        hosts = self.connect(table)
+        application.apply_load_options(hosts, build_options(hosts.project, isolate=True))
         return self.spec
 
 
@@ -96,7 +111,9 @@ def generate_tables():
 
 @given(st.lists(st.deferred(generate_tables), min_size=1, max_size=3))
 def test_the_host_has_the_projects_spec_after_any_edits(tables):
-    host = DeployedHost(format_options(build_options(read_project(tables[0]), isolate=True)))
+    host, options = DeployedHost(), build_options(read_project(tables[0]), isolate=True)
+    host.record.options = format_options(options)
+    host.spec = send_options(desired_state.BLANK_SPEC, desired_state.add_deadlines(options))
     for table in (*tables, {}):
         assert host.deploy(table) == build_spec(table)
 
@@ -139,12 +156,71 @@ def test_the_record_has_the_strings_that_released_clients_expect():
     )
 
 
+def test_the_record_has_the_projects_own_spelling_and_no_deadlines():
+    host = DeployedHost()
+    networks = ["10.2.0.0/16", "10.1.0.0/16"]
+    host.deploy({"healthy-for": "240s", "memory": "1.5G", "cpu": 2.0, "publish": networks})
+    assert host.record.options == (
+        *LONG_OPTIONS[:6],
+        *("--limit=cpu=2.0", "--limit=memory=1.5GiB", "--isolate=true"),
+        *("--publish=10.2.0.0/16", "--publish=10.1.0.0/16"),
+    )
+
+
 def test_an_upgraded_client_changes_nothing():
-    stored = (*RELEASED_OPTIONS, "--min-healthy-time=200s", "--warm-up=140")
-    host = DeployedHost(stored)
-    spec = host.change_by_hand(limits=["memory=2GiB"])
-    assert host.deploy(RELEASED_TABLE | {"healthy-for": "200s"}) == spec
-    assert host.record.options == stored
+    host = DeployedHost()
+    host.change_by_hand(limits=["memory=2GiB"])
+    host.deploy(RELEASED_TABLE)
+    assert (host.requests, host.record.options) == ([], RELEASED_OPTIONS)
+
+
+def test_an_upgraded_client_extends_short_deadlines_once_and_changes_nothing_else():
+    host = DeployedHost(LONG_OPTIONS)
+    spec = host.change_by_hand(limits=["memory=2GiB"], policy={"max_unavailable": 2})
+    expected = replace(spec, policy=replace(spec.policy, deadline_s=528, progress_s=1056))
+    assert host.deploy(LONG_TABLE) == host.deploy(LONG_TABLE) == expected
+    assert (len(host.requests), host.record.options) == (1, LONG_OPTIONS)
+
+
+@pytest.mark.parametrize("is_extended", [False, True])
+def test_a_rollback_does_not_inherit_a_short_deadline(is_extended, monkeypatch):
+    monkeypatch.setattr(application, "choose_overlap_policy", lambda _: {})
+    host = DeployedHost(LONG_OPTIONS)
+    last_policy = host.spec.policy
+    if is_extended:
+        host.deploy(LONG_TABLE)
+    options = application.choose_rollback_policy(host.connect(LONG_TABLE))
+    assert update_policy.read(options, "policy", last_policy).deadline_s == 528
+
+
+@pytest.mark.parametrize(("period", "deadline_s"), [("5s", 60), ("50s", 300), ("90s", 300)])
+def test_an_operators_deadline_stays_only_if_it_is_long_enough(period, deadline_s):
+    host = DeployedHost()
+    host.change_by_hand(policy={"deadline": "1m"})
+    assert host.deploy({"healthy-for": period}).policy.deadline_s == deadline_s
+
+
+@pytest.mark.parametrize("period", ["4m", "5m"])
+def test_a_new_period_that_does_not_fit_the_rule_for_absent_hosts_is_refused(period):
+    host = DeployedHost()
+    spec = host.change_by_hand(policy={"absent": "skip-after 10m"})
+    with pytest.raises(FormatError):
+        host.deploy({"healthy-for": period})
+    assert (host.spec, host.record.options) == (spec, RELEASED_OPTIONS)
+
+
+def test_a_deployed_period_that_does_not_fit_the_rule_for_absent_hosts_is_reported():
+    host = DeployedHost(LONG_OPTIONS)
+    host.change_by_hand(policy={"absent": "skip-after 10m"})
+    assert host.deploy(LONG_TABLE).policy.deadline_s == 300
+    assert any("--absent" in message for message in host.messages)
+
+
+def test_a_capped_deadline_returns_to_its_default():
+    host = DeployedHost()
+    spec = host.change_by_hand(policy={"absent": "skip-after 12m"})
+    assert host.deploy({"healthy-for": "3m"}).policy.deadline_s == 360
+    assert host.deploy({}).policy == spec.policy
 
 
 def test_an_edit_overwrites_only_the_settings_that_the_project_controls():

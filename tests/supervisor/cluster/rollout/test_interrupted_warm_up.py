@@ -5,6 +5,7 @@ During the warm-up, the new instance runs next to the old one but receives no re
 
 from __future__ import annotations
 
+import json
 from collections.abc import Callable, Iterator
 from pathlib import Path
 
@@ -15,6 +16,7 @@ from stead.project import desired_state, stored_options
 from stead.project.configuration.project_file import Project
 from stead.project.ssh_transport.old_agent import format_options
 from supervisor.base import clock
+from supervisor.model.spec.update_policy import DEFAULT_POLICY
 from supervisor.service.zero_downtime import memory
 from tests.support.project_options import build_options
 from tests.support.supervisor.overlap_service import WEB, WEB_2, get_serving_release
@@ -181,3 +183,15 @@ def test_the_warm_up_of_an_earlier_rollout_does_not_count(host: SimulatedSupervi
     before_s = measure_new_instance_uptime(host)
     deploy(host)
     assert measure_new_instance_uptime(host) >= before_s + 100
+
+
+def test_extending_the_deadlines_restarts_nothing(host: SimulatedSupervisor) -> None:
+    def read_pid() -> int:
+        return json.loads(host.stead("svc", "status", "web", "--json").stdout)[0]["pid"]
+
+    pid = read_pid()
+    options = build_options(Project(name="web", health_check_period="4m"))
+    deadlines = format_options(desired_state.choose_deadlines(DEFAULT_POLICY, options, options))
+    assert host.stead("svc", "load", "t/web", "--name=web", "--force", *deadlines).returncode == 0
+    host.wait(200)
+    assert read_pid() == pid
