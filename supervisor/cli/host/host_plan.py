@@ -156,7 +156,10 @@ class HostPlan(Struct, frozen=True, kw_only=True):
 
 def parse(text: str | bytes, *, thing: str) -> DesiredHost:
     """Parse a host file, or raise a FormatError or ConfigError naming the table and key."""
-    document = loads(text, thing=thing, limit=HOST_FILE_MAX)
+    return parse_tables(loads(text, thing=thing, limit=HOST_FILE_MAX), thing)
+
+
+def parse_tables(document: Mapping[str, object], thing: str) -> DesiredHost:
     for name in document:
         if name not in TABLES:
             raise FormatError(

@@ -1,0 +1,1 @@
+"""Apply a fleet file, which declares the services of a whole ring."""

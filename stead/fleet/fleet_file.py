@@ -1,0 +1,315 @@
+"""Parse a fleet file, which extends the host file with hosts, roles and secrets."""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Collection, Iterator, Mapping
+from pathlib import Path
+from typing import Any, Final
+
+from msgspec import Struct
+
+from hart.keys.format import PublicSigningKey, parse_key
+from hart.toml import loads
+from steadlib.cli.file_arguments import read_argument_bytes, read_argument_text
+from steadlib.errors import FormatError, SteadError
+from steadlib.fields import Fields
+from steadlib.limits import HOST_FILE_MAX, KEY_TEXT_MAX
+from steadlib.spelling import did_you_mean
+from supervisor.cli.host.host_plan import (
+    DesiredHost,
+    get_path,
+    get_subtables,
+    parse_group,
+    parse_tables,
+)
+from supervisor.features.notifications.message import (
+    SECRETS_GROUP,
+    SIGNING_SECRET_NAME,
+    URL_SECRET_NAME,
+)
+from supervisor.model.spec.spec import SPEC_KEYS, ServiceGroup, ServiceSpec, Topology
+
+DEPOT_ROLE: Final = "depot"
+TABLES: Final = ("fleet", "hosts", "role", "service", "config", "keep", "secret")
+PLACEMENT_KEYS: Final = ("roles", "electors")
+NAME: Final = re.compile(r"[A-Za-z0-9_][A-Za-z0-9_-]{0,62}")
+# These patterns match `deploy@app1.example.org:22`, `db.password` and a URL without credentials.
+HOST: Final = re.compile(r"(\w[\w.-]*@)?[\w\[][\w.:\]-]*")
+SECRET_KEY: Final = re.compile(r"[A-Za-z0-9_-]+(\.[A-Za-z0-9_-]+)*")
+DEPOT_URL: Final = re.compile(r"https?://[^\s@/]+(/\S*)?")
+
+
+class ServiceEntry(Struct, frozen=True, kw_only=True):
+    spec: ServiceSpec
+    roles: tuple[str, ...]
+    electors: tuple[str, ...] = ()  # The roles whose hosts vote. Empty leaves the electorate alone.
+
+
+class SecretKey(Struct, frozen=True):
+    """A place where a secret is stored, and the roles that may read it there."""
+
+    group: str
+    key: str
+    roles: tuple[str, ...]
+
+    def __str__(self) -> str:
+        return f"{self.group}:{self.key}"
+
+
+class SecretEntry(Struct, frozen=True, kw_only=True):
+    keys: tuple[SecretKey, ...]
+    is_generated: bool = False
+
+
+class FleetFile(Struct, frozen=True, kw_only=True):
+    """A parsed fleet file. `source` names the file in messages."""
+
+    source: str
+    name: str  # The ring's name, or "" if the file fits any ring.
+    depot_url: str
+    origin_keys: tuple[str, ...]  # The texts of the keys.
+    users: tuple[str, ...]
+    hosts: dict[str, tuple[str, ...]]  # The roles of each host.
+    roles: dict[str, dict[str, object]]  # The [role] tables.
+    services: dict[str, ServiceEntry]
+    secrets: dict[str, SecretEntry]  # These include the webhook for alerts.
+    desired: DesiredHost  # The specs, [config] and [keep], as a host file would have them.
+
+    @property
+    def ssh_hosts(self) -> list[str]:
+        return [host for host in self.hosts if "@" in host]
+
+    @property
+    def secret_keys(self) -> list[SecretKey]:
+        return [key for secret in self.secrets.values() for key in secret.keys]
+
+    def list_hosts(self, roles: Collection[str]) -> list[str]:
+        """Return the listed hosts that have any of the roles."""
+        return [host for host, held in self.hosts.items() if not set(held).isdisjoint(roles)]
+
+
+def is_fleet_file(document: Mapping[str, Any]) -> bool:
+    services = document.get("service")
+    tables = services.values() if isinstance(services, Mapping) else ()
+    has_roles = any(isinstance(table, Mapping) and "roles" in table for table in tables)
+    return has_roles or not document.keys().isdisjoint(("fleet", "hosts", "role"))
+
+
+def name_source(file: str) -> str:
+    return "standard input" if file == "-" else file
+
+
+def read_document(file: str) -> dict[str, Any]:
+    """Read the TOML of a host file or a fleet file. `-` is standard input."""
+    data = read_argument_bytes(file, limit=HOST_FILE_MAX)
+    return loads(data, thing=name_source(file), limit=HOST_FILE_MAX)
+
+
+def parse_fleet_file(document: Mapping[str, Any], file: str) -> FleetFile:
+    """Parse a fleet file and read its key files, or raise an InputError that names the place."""
+    source = name_source(file)
+    top = Fields(document, source)
+    require_known_keys(top, TABLES)
+    settings = top.subtable("fleet")
+    require_known_keys(settings, ("name", "depot", "origin_keys", "users", "alerts"))
+    desired, services = parse_services(document, source)
+    hosts = parse_hosts(top.subtable("hosts"))
+    roles = {name: dict(table.table) for name, table in read_tables(top, "role", ["aws"])}
+    secrets = parse_alerts(settings, {*roles}.union(*hosts.values()))
+    for name, table in read_tables(top, "secret", ["keys", "generate", "roles"]):
+        if to_variable(name) in map(to_variable, secrets):
+            raise FormatError(table.subject, "has the name of another secret", next="rename it")
+        secrets[name] = parse_secret(table, services)
+    fleet = FleetFile(
+        source=source,
+        name=settings.text("name", ""),
+        depot_url=settings.text("depot", ""),
+        origin_keys=tuple(
+            read_origin_key(entry, Path(file).parent, settings.subject)
+            for entry in settings.texts("origin_keys", ())
+        ),
+        users=read_names(settings, "users"),
+        hosts=hosts,
+        roles=roles,
+        services=services,
+        secrets=secrets,
+        desired=desired,
+    )
+    if fleet.depot_url and not DEPOT_URL.fullmatch(fleet.depot_url):
+        raise settings.build_type_error("depot", "a URL such as https://depot.example.org")
+    check_roles(fleet)
+    check_secret_keys(fleet)
+    return fleet
+
+
+def to_variable(secret_name: str) -> str:
+    """Return the environment variable that can supply a secret's value."""
+    return f"STEAD_SECRET_{secret_name.upper().replace('-', '_')}"
+
+
+def require_known_keys(table: Fields, known: Collection[str]) -> None:
+    for key in table.table:
+        if key not in known:
+            raise FormatError(
+                table.subject,
+                f"unknown key {key!r}{did_you_mean(key, known)}",
+                next="use the keys in docs/reference/fleet-file.md",
+            )
+
+
+def validate_name(name: str, subject: str) -> str:
+    if not NAME.fullmatch(name):
+        raise FormatError(
+            subject, f"{name!r} is not a valid name", next="use up to 63 letters, digits, - and _"
+        )
+    return name
+
+
+def read_names(table: Fields, key: str) -> tuple[str, ...]:
+    return tuple(sorted({validate_name(name, table.subject) for name in table.texts(key, ())}))
+
+
+def read_tables(top: Fields, section: str, known: Collection[str]) -> Iterator[tuple[str, Fields]]:
+    for name, value in top.subtable(section).table.items():
+        table = Fields(value, f"{top.subject} [{section}.{name}]")
+        require_known_keys(table, known)
+        yield validate_name(name, table.subject), table
+
+
+def parse_hosts(table: Fields) -> dict[str, tuple[str, ...]]:
+    for host, roles in table.table.items():
+        # TOML reads a name with dots as nested tables unless it is quoted.
+        if isinstance(roles, Mapping) or not HOST.fullmatch(host):
+            raise FormatError(
+                table.subject,
+                f"{host!r} is not a host with a list of roles",
+                next='write it with quotes, as in "deploy@app1.example.org" = ["web"]',
+            )
+    return {host: read_names(table, host) for host in table.table}
+
+
+def parse_services(
+    document: Mapping[str, Any], source: str
+) -> tuple[DesiredHost, dict[str, ServiceEntry]]:
+    tables, spec_tables = {}, {}
+    for name, values in get_subtables(document, "service", source).items():
+        tables[name] = Fields(values, f"{source} [service.{name}]")
+        require_known_keys(tables[name], {*SPEC_KEYS, *PLACEMENT_KEYS})
+        spec_tables[name] = {key: values[key] for key in values if key not in PLACEMENT_KEYS}
+    config_tables = {name: document.get(name, {}) for name in ("config", "keep")}
+    desired = parse_tables({"service": spec_tables, **config_tables}, source)
+    services = {}
+    for name, table in tables.items():
+        spec = desired.services[name]
+        roles, electors = read_names(table, "roles"), read_names(table, "electors")
+        if not roles:
+            raise FormatError(table.subject, "has no roles", next='add one, as in roles = ["web"]')
+        if spec.topology is Topology.LEADER and "electors" not in table:
+            electors = roles
+        if electors and spec.topology is not Topology.LEADER:
+            raise FormatError(
+                table.subject, "has electors but no leader", next='add topology = "leader"'
+            )
+        services[name] = ServiceEntry(spec=spec, roles=roles, electors=electors)
+    return desired, services
+
+
+def parse_alerts(settings: Fields, all_roles: Collection[str]) -> dict[str, SecretEntry]:
+    """Return the two secrets that make up the ring's webhook, if the file enables alerts."""
+    if not settings.flag("alerts", default=False):
+        return {}
+    roles = tuple(sorted(all_roles))
+    return {
+        "alerts_signature": SecretEntry(
+            keys=(SecretKey(SECRETS_GROUP, SIGNING_SECRET_NAME, roles),), is_generated=True
+        ),
+        "alerts": SecretEntry(keys=(SecretKey(SECRETS_GROUP, URL_SECRET_NAME, roles),)),
+    }
+
+
+def parse_secret(table: Fields, services: Mapping[str, ServiceEntry]) -> SecretEntry:
+    group_roles = {str(entry.spec.service_group): entry.roles for entry in services.values()}
+    keys = []
+    for text in table.texts("keys") or [""]:
+        group, _, key = text.partition(":")
+        if not SECRET_KEY.fullmatch(key):
+            raise table.build_type_error("keys", 'a list such as ["api.default:db.password"]')
+        parse_group(group, table.subject)
+        roles = read_names(table, "roles") or group_roles.get(group)
+        if not roles:
+            raise FormatError(
+                table.subject,
+                f"no service of the file is in {group}{did_you_mean(group, group_roles)}",
+                next="correct the group, or name the readers with roles",
+            )
+        keys.append(SecretKey(group, key, roles))
+    return SecretEntry(keys=tuple(keys), is_generated=table.flag("generate", default=False))
+
+
+def read_origin_key(entry: str, directory: Path, subject: str) -> str:
+    """Return the canonical text of a public key, given its text or its path."""
+    text, key_source = entry.strip(), "a key"
+    try:
+        if "\n" not in text:
+            key_source = text
+            text = read_argument_text(directory / text, limit=KEY_TEXT_MAX)
+        key = parse_key(text, thing=key_source)
+    except SteadError as error:
+        raise FormatError(subject, f"origin_keys: {error}", next=error.next) from None
+    if not isinstance(key, PublicSigningKey):
+        raise FormatError(
+            subject,
+            f"origin_keys: {key.key} is not a public signing key",
+            next="use the output of stead origin key export ORIGIN",
+        )
+    return key.text()
+
+
+def check_roles(fleet: FleetFile) -> None:
+    """Reject a role that is only used or only assigned, because it is probably misspelled."""
+    uses = {
+        f"[service.{name}]": {*service.roles, *service.electors}
+        for name, service in fleet.services.items()
+    }
+    for name, secret in fleet.secrets.items():
+        uses[f"[secret.{name}]"] = {
+            role for key in secret.keys if key.group != SECRETS_GROUP for role in key.roles
+        }
+    assigned = {*fleet.roles}.union(*fleet.hosts.values())
+    for place, roles in uses.items():
+        for role in sorted(roles - assigned):
+            raise FormatError(
+                f"{fleet.source} {place}",
+                f"no host has the role {role!r}{did_you_mean(role, assigned)}",
+                next=f"assign it in [hosts], or add [role.{role}] if hosts claim it themselves",
+            )
+    used = {DEPOT_ROLE, *fleet.roles}.union(*uses.values())
+    for host, held in fleet.hosts.items():
+        for role in sorted({*held} - used):
+            raise FormatError(
+                f"{fleet.source} [hosts] {host}",
+                f"no service has the role {role!r}{did_you_mean(role, used)}",
+                next=f"correct or remove it, or add [role.{role}] to keep it without services",
+            )
+
+
+def check_secret_keys(fleet: FleetFile) -> None:
+    """Reject a key with two values, and different readers within one group."""
+    seen: set[str] = set()
+    readers: dict[str, tuple[str, ...]] = {}
+    for name, secret in fleet.secrets.items():
+        place = f"{fleet.source} [secret.{name}]"
+        for key in secret.keys:
+            config = fleet.desired.config.get(ServiceGroup.parse(key.group), {})
+            if str(key) in seen or get_path(config, key.key.split(".")) is not None:
+                raise FormatError(
+                    place, f"{key} is also set in [config] or [secret]", next="remove one of them"
+                )
+            seen.add(str(key))
+            if readers.setdefault(key.group, key.roles) != key.roles:
+                raise FormatError(
+                    place,
+                    f"another secret of {key.group} has other readers",
+                    next="give all secrets of a group the same roles",
+                )
