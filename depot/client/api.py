@@ -195,6 +195,7 @@ class Depot:
         token_from: str = "STEAD_TOKEN",  # noqa: S107
         role_tokens: RoleTokens | None = None,
         plain: bool = False,
+        authority: str = "",
     ) -> None:
         """Configure the client without connecting to the depot.
 
@@ -202,7 +203,7 @@ class Depot:
         `role_tokens` caches the tokens that this process has obtained through that role. `pace`
         holds the timeouts and retry limits, and `chance` is the source of randomness for retry
         delays. `retrying` is called before each retry. `plain` has no effect and is accepted for
-        compatibility.
+        compatibility. `authority` is the PEM certificate of the only CA to trust for the depot.
         """
         self.url = routes.base_url(url)
         # A token from a file or an editor often ends with a newline.
@@ -234,6 +235,7 @@ class Depot:
             user_agent,
             role_tokens,
             proxy=proxy,
+            authority=authority,
             pace=pace,
             chance=chance,
             sleep=sleep,

@@ -13,6 +13,7 @@ from __future__ import annotations
 import asyncio
 import errno
 import socket
+import ssl
 import weakref
 from collections.abc import Iterator, Mapping
 from contextlib import contextmanager, suppress
@@ -42,10 +43,15 @@ class Connections:
     """The HTTP connection pools of one depot client."""
 
     def __init__(
-        self, headers: Mapping[str, str], proxy: str | None, timeout: aiohttp.ClientTimeout
+        self,
+        headers: Mapping[str, str],
+        proxy: str | None,
+        timeout: aiohttp.ClientTimeout,
+        authority: str = "",
     ) -> None:
         self._headers = headers
         self._proxy = proxy
+        self._authority = authority
         self._timeout = timeout
         self._keepalive_session: aiohttp.ClientSession | None = None
         # This session opens a new connection for each request.
@@ -55,10 +61,11 @@ class Connections:
         self.sockets = weakref.WeakSet[socket.socket]()
 
     def open(self) -> None:
+        tls = ssl.create_default_context(cadata=self._authority) if self._authority else True
         self._keepalive_session = self._create_session(
-            self._headers, keepalive_timeout=IDLE_TIMEOUT_S
+            self._headers, keepalive_timeout=IDLE_TIMEOUT_S, ssl=tls
         )
-        self._single_use_session = self._create_session(self._headers, force_close=True)
+        self._single_use_session = self._create_session(self._headers, force_close=True, ssl=tls)
 
     def request(
         self, method: str, url: yarl.URL, **options: Any
@@ -72,7 +79,7 @@ class Connections:
     ) -> aiohttp.client._RequestContextManager:
         """Send a GET request to a server other than the depot.
 
-        The request uses the same proxy and certificates, but does not include the access token.
+        The request uses the same proxy, but neither the access token nor the depot's own CA.
         """
         if self._external_session is None:
             headers = {

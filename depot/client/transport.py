@@ -76,6 +76,7 @@ class Transport:
     token_from: str = "STEAD_TOKEN"  # noqa: S105
     # The source of AWS role tokens, which are used instead of a token in `headers`.
     role_tokens: RoleTokens | None = None
+    authority: str = ""  # The PEM certificate of the depot's CA, if it is a private one.
     _role_token: str = field(default="", init=False)
     connections: Connections = field(init=False)
     # The event loop time until which the depot's object store is bypassed.
@@ -91,6 +92,7 @@ class Transport:
             {**self.headers, "Accept-Encoding": "identity", "Accept": ACCEPT_HEADER},
             self.proxy,
             timeout,
+            self.authority,
         )
 
     async def ask(self, question: DepotRequest) -> DepotResponse:

@@ -213,6 +213,7 @@ class Settings(Struct, frozen=True, kw_only=True):
     keep_latest_packages: int | None = None  # Habitat's limit on the releases of each service.
     # Destinations for ring events, such as `eventbridge` or `eventbridge:BUS`.
     notify: tuple[str, ...] = ()
+    roles: tuple[str, ...] = ()  # The roles of the fleet file that this host claims.
 
     def __post_init__(self) -> None:
         self._check_periods()
@@ -382,6 +383,7 @@ ARGUMENTS: Final[tuple[tuple[str, str, bool | ValueParser], ...]] = (
     ("auto-scaling", "auto_scaling", True),
     ("cloudwatch", "cloudwatch", str),
     ("notify", "notify", tuple),
+    ("role", "roles", tuple),
     ("report-releases", "report_releases", True),
     ("no-package-cleanup", "package_cleanup", False),
     ("keep-latest-packages", "keep_latest_packages", int),

@@ -74,6 +74,12 @@ RUN_OPTIONS: Final = {
             ),
         ),
         option_spec(
+            "--role",
+            multiple=True,
+            metavar="ROLE",
+            help="Run the fleet file's services for ROLE [default: the roles of the last start].",
+        ),
+        option_spec(
             "--notify",
             multiple=True,
             metavar="TARGET",
@@ -393,6 +399,7 @@ def build_run_settings(
         **plain_settings,
         package_cleanup=not options["no_package_cleanup"],
         reserved_memory=parse_reserve(options["reserve_memory"], read_total_memory()),
+        roles=tuple(options["role"] or ()),
         notify=tuple(options["notify"] or ()),
         allowed_secrets=tuple(options["allowed_secrets"] or ()),
         dns_programs=tuple(options["dns_programs"] or ()),

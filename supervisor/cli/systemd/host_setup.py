@@ -75,14 +75,14 @@ def find_unit(system: SystemPaths) -> Path:
     return Path(read_unit_property("FragmentPath") or system.unit)
 
 
-def add_user() -> bool:
-    """Create the default user of services, and return False if it already exists."""
+def add_user(name: str = HABITAT_USER) -> bool:
+    """Create a user for services, and return False if it already exists."""
     try:
-        pwd.getpwnam(HABITAT_USER)
+        pwd.getpwnam(name)
     except KeyError:
-        group = f"--gid={HABITAT_USER}" if has_group(HABITAT_USER) else "--user-group"
+        group = f"--gid={name}" if has_group(name) else "--user-group"
         options = ("--system", group, "--shell", NO_LOGIN, "--comment", USER_COMMENT)
-        run_system_command("useradd", *options, HABITAT_USER)
+        run_system_command("useradd", *options, name)
         return True
     return False
 

@@ -32,11 +32,13 @@ from supervisor.cluster.rollout.observed import ObservedRollouts
 from supervisor.features.events.core import document_entries
 from supervisor.features.events.core.selection import EntryFilter
 from supervisor.features.events.core.service_changes import ServiceChanges
+from supervisor.features.fleet.core.document import read_document
 from supervisor.gossip.change_log import ChangeReader
 from supervisor.gossip.messages import MemberHealth, MemberId
 from supervisor.model.groups.census import GroupMember
 from supervisor.model.groups.fact_view import list_fact_keys, read_host_fact
 from supervisor.model.groups.jobs import read_host_jobs
+from supervisor.model.lock.scopes import FLEET_KEY
 from supervisor.model.spec.spec import ServiceGroup
 from supervisor.model.timeline.core import own_entries
 from supervisor.model.timeline.core.entry import Entry, EntryCode, EntryKind, parse
@@ -198,6 +200,7 @@ class Recorder(HostPart):
         keys = self._record_changes.read_changed_keys(records.changes)
         if keys is None:  # The changes are unknown, so examine all records.
             keys_to_check: Iterable[str] = [
+                FLEET_KEY,
                 *records.keys("group/"),
                 *list_fact_keys(records, own_entries.FACT_NAME),
             ]
@@ -205,7 +208,7 @@ class Recorder(HostPart):
             keys_to_check = keys
         for key in keys_to_check:
             # `change` is the stored name of a group's rollout record.
-            if key.endswith(("/change", "/config", f"/{own_entries.FACT_NAME}")):
+            if key.endswith(("/change", "/config", FLEET_KEY, f"/{own_entries.FACT_NAME}")):
                 yield from self._filter_unseen(key, self._read_record_entries(key))
 
     def _filter_unseen(self, key: str, entries: Iterable[Entry]) -> list[Entry]:
@@ -228,6 +231,8 @@ class Recorder(HostPart):
                     return document_entries.build_config_entries(
                         name, host.group_configs.documents(ServiceGroup.parse(name))
                     )
+                case ["ring", "fleet"]:
+                    return document_entries.build_fleet_entries(read_document(host.records).history)
                 case ["member", name, own_entries.FACT_NAME] if name != host.sys.member_id:
                     record = read_host_fact(
                         host.records, bytes.fromhex(name), own_entries.FACT_NAME

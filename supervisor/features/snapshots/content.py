@@ -31,8 +31,8 @@ LINEAGE_KEY: Final = "ring/lineage"
 # electorates and job claims are not saved, because they are useless without the hosts they refer
 # to.
 SAVED_KEYS: Final = re.compile(
-    r"ring/(?:lineage|operators|join|join-rules|incident-rules|freeze|revoked|deletions)"
-    r"|ring/(?:conflict|lock|revoked|deletions)/.+"
+    r"ring/(?:lineage|operators|join|join-rules|incident-rules|fleet|freeze|revoked|deletions)"
+    r"|ring/(?:conflict|fleet|lock|revoked|deletions)/.+"
     r"|group/[^/]+/(?!(?:electorate|lease)$).+"
 )
 

@@ -16,6 +16,7 @@ from supervisor.model.lock.operator_list import WHOLE_RING
 PERMIT_PREFIX: Final = "permit/"
 WITHDRAWN_PERMITS: Final = "group/*/permits/withdrawn-*"
 DELETIONS: Final = "ring/deletions/*"  # Every command may record the lineage of its deletions.
+FLEET_KEY: Final = "ring/fleet"
 CONFIG: Final = ("config", "change")
 SECRETS: Final = ("secret/*", "removed-readers/*")
 CERTIFICATES: Final = ("certificates", "certificate/*", "secret/certificate*", "removed-readers/*")
@@ -45,6 +46,7 @@ RING_SCOPES: Final[Mapping[str, tuple[str, ...]]] = {
     **dict.fromkeys(("deploy hold", "deploy lift"), ("ring/freeze",)),
     "deploy restore": ("ring/restore", "group/*/config", "group/*/change"),
     **{f"incident {verb}": ("ring/incident-rules",) for verb in ("rules", "silence", "unsilence")},
+    "fleet publish": (FLEET_KEY, f"{PERMIT_PREFIX}*", "group/*/permits/*"),
     "ring depart": ("ring/departed/*", WITHDRAWN_PERMITS),
     "ring expel": (
         *("ring/keys", "ring/join-rules", "ring/operators", "ring/departed/*", *JOIN),
@@ -71,7 +73,8 @@ def get_scope(request: Mapping[str, object]) -> tuple[str, ...]:
     changes_readers = any(request.get(name) for name in ("add", "remove", "forget"))
     if command == "config secret-readers" and not changes_readers and request.get("rules") is None:
         return ()
-    if command == "certificate hosts" and request.get("hosts") is None:
+    is_preview = command == "fleet publish" and request.get("dry_run")
+    if is_preview or (command == "certificate hosts" and request.get("hosts") is None):
         return ()
     if group := get_request_group(request):
         return (*(f"group/{group}/{name}" for name in GROUP_SCOPES[command]), DELETIONS)

@@ -89,6 +89,11 @@ class Depots:
         )
         # Cached here because every request opens a new depot client.
         self._role_tokens: RoleTokens | None = None
+        self._declared_url = self._declared_authority = ""
+
+    def use_declared(self, url: str, authority: str) -> None:
+        """Make a fleet's depot the default, and trust a CA certificate for that depot alone."""
+        self._declared_url, self._declared_authority = url, authority
 
     @asynccontextmanager
     async def _open_client(
@@ -98,9 +103,11 @@ class Depots:
         # Importing aiohttp would block the event loop.
         await import_in_thread("depot.client.transport")
         self._role_tokens = self._role_tokens or RoleTokens(self._environ)
-        own_url = self.configured_url or DEFAULT_URL
+        default_url = self.configured_url or DEFAULT_URL
+        own_url = self._getenv("STEAD_DEPOT_URL", "HAB_BLDR_URL") or default_url
         token = self._getenv("STEAD_TOKEN", "HAB_AUTH_TOKEN")
-        depot_url = url or own_url
+        depot_url = url or default_url
+        is_declared = parse_server(depot_url) == parse_server(self._declared_url)
         is_own_depot = parse_server(depot_url) == parse_server(own_url)
         client_settings = None
         if timeout_s is not None:
@@ -115,6 +122,7 @@ class Depots:
             proxy=proxy,
             pace=client_settings,
             role_tokens=self._role_tokens,
+            authority=self._declared_authority if is_declared else "",
         )
         depot.trust = ChannelTrust(self.tree.root.channels, self.keys)
         if (
@@ -144,7 +152,7 @@ class Depots:
     @property
     def configured_url(self) -> str | None:
         """The URL of the depot that the operator configured for this supervisor, if any."""
-        return self._getenv("STEAD_DEPOT_URL", "HAB_BLDR_URL")
+        return self._declared_url or self._getenv("STEAD_DEPOT_URL", "HAB_BLDR_URL")
 
     def _getenv(self, *names: str) -> str | None:
         """Return the first non-empty value among the named environment variables."""

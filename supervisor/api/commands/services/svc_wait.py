@@ -77,7 +77,7 @@ class StartWatch:
         reported: set[str] = set()
 
         def observe() -> ChangeOutcome:
-            outcome = self._observe()
+            outcome = self.observe()
             if outcome.state in (ChangeState.PENDING, ChangeState.FAILING):
                 kind, text = describe_wait(service, outcome, clock.now() - started_at)
                 if text and kind not in reported:
@@ -90,7 +90,7 @@ class StartWatch:
         # Scripts may read this key, which a start had while it ended before the first health check.
         return replace(row, awaits=row.awaits or "")
 
-    def _observe(self) -> ChangeOutcome:
+    def observe(self) -> ChangeOutcome:
         service = self._service
         subject, hint = f"service {service.name}", f"stead why {service.name}"
         state = self._judge()

@@ -29,7 +29,9 @@ READ_ONLY_COMMANDS: Final = frozenset(
 )
 # These commands store a rollout or a configuration, which already appears in the timeline together
 # with its author.
-RECORDED_IN_DOCUMENTS: Final = frozenset({"deploy start", "config apply", "config revert"})
+RECORDED_IN_DOCUMENTS: Final = frozenset(
+    {"deploy start", "config apply", "config revert", "fleet publish"}
+)
 SERVICE_COMMANDS: Final = frozenset({"load", "unload", "start", "stop", "restart", "run once"})
 # The CLI command for each request whose name differs from it.
 CLI_NAMES: Final = {

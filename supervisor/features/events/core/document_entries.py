@@ -1,4 +1,4 @@
-"""Convert rollouts and configuration versions into event history entries."""
+"""Convert rollouts, configuration versions and declarations into event history entries."""
 
 from __future__ import annotations
 
@@ -10,6 +10,7 @@ from supervisor.base.text import one_line
 from supervisor.cluster.rollout.core.document import Mode, Rollout
 from supervisor.cluster.rollout.core.progress import View
 from supervisor.cluster.rollout.core.status import assess_rollout
+from supervisor.features.fleet.messages import FleetRevision
 from supervisor.features.fleet_summary.groups import shorten_release
 from supervisor.model.groups.config import ConfigDocument
 from supervisor.model.messages.deploy import RolloutState
@@ -76,6 +77,17 @@ def build_config_entries(group: str, documents: Iterable[ConfigDocument]) -> Ite
             text=with_reason(summary, document.reason),
             by=document.author,
             id=entry_id,
+        )
+
+
+def build_fleet_entries(history: Iterable[FleetRevision]) -> Iterator[Entry]:
+    for revision in history:
+        yield Entry(
+            at=revision.at,
+            kind=str(EntryKind.CONFIGURATION),
+            text=with_reason(f"fleet revision {revision.revision} published", revision.summary),
+            by=revision.by,
+            id=f"fleet {revision.revision} {revision.at}",
         )
 
 

@@ -1,11 +1,25 @@
 """The declaration of a fleet: which services run on the hosts of which roles."""
 
+from collections.abc import Iterable
+from functools import lru_cache
+
 from msgspec import Struct
+
+from steadlib.limits import SERVICES_MAX
+from supervisor.model.spec.spec import ServiceSpec
+
+
+@lru_cache(maxsize=2 * SERVICES_MAX)
+def parse_spec(text: str) -> ServiceSpec:
+    return ServiceSpec.parse(text, thing="a declared service")
 
 
 class DeclaredService(Struct, frozen=True, omit_defaults=True):
     spec: str  # The text of a spec file.
     roles: tuple[str, ...]
+
+    def parse(self) -> ServiceSpec:
+        return parse_spec(self.spec)
 
 
 class DeclaredHost(Struct, frozen=True, omit_defaults=True):
@@ -24,3 +38,15 @@ class Declaration(Struct, frozen=True, kw_only=True, omit_defaults=True):
     origin_keys: tuple[str, ...] = ()  # The texts of the trusted public keys.
     users: tuple[str, ...] = ()
     config_versions: dict[str, int] = {}  # The version that the file has set, by group.
+
+    def list_roles(self, member_id: str, claimed_roles: Iterable[str] = ()) -> list[str]:
+        """Return the roles that are pinned to a member, and those that it claims."""
+        pinned = (host.roles for host in self.hosts.values() if host.member_id == member_id)
+        return sorted(set(claimed_roles).union(*pinned))
+
+    def list_services(self, roles: Iterable[str]) -> list[str]:
+        """Return the names of the services that run on a host with these roles."""
+        held = set(roles)
+        return [
+            name for name, service in self.services.items() if not held.isdisjoint(service.roles)
+        ]

@@ -1,0 +1,216 @@
+"""Follow the fleet's declaration on this host, and report the result to the ring."""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Iterable, Mapping
+from contextlib import suppress
+from functools import partial
+from math import inf
+from typing import Final
+
+from msgspec.structs import replace
+
+from hart.keys.cache import parse_key
+from steadlib.errors import ConflictError, SteadError, with_next
+from supervisor.api.host import Host
+from supervisor.base import clock
+from supervisor.base.condition import ChangeWatch
+from supervisor.base.part import HostPart
+from supervisor.base.text import one_line
+from supervisor.cli.systemd.host_setup import add_user
+from supervisor.features.fleet import permits
+from supervisor.features.fleet.core import reports
+from supervisor.features.fleet.core.declaration import Declaration
+from supervisor.features.fleet.core.document import Content, Document, pack, read_document
+from supervisor.features.fleet.core.reports import REJECTIONS_FACT, REJECTIONS_KEY, Report
+from supervisor.features.fleet.core.validation import SUBJECT
+from supervisor.features.fleet.memory import MemoryFile
+from supervisor.features.fleet.messages import Convergence, FleetService
+from supervisor.features.fleet.service_driver import REASON_MAX, RETRY_S, ServiceDriver
+from supervisor.gossip.change_log import ChangeReader
+from supervisor.model.lock.scopes import FLEET_KEY
+
+POLL_S: Final = 0.5  # The interval between steps while a service is converging.
+REWORD_S: Final = 5.0  # The minimum interval between reports that differ only in their reasons.
+REWORD_PER_HOST_S: Final = 0.1  # This limits a large ring to ten such reports per second.
+
+
+class Converger(HostPart):
+    """The component that loads, changes and unloads the services of this host's roles."""
+
+    name = "fleet"
+
+    def __init__(self, host: Host) -> None:
+        self._host = host
+        self.memory = MemoryFile(host)
+        # A forgotten option or an unreadable tag must not unload anything.
+        self._claimed_roles = host.settings.roles or self.memory.current.claimed_roles
+        self.report = Report(claimed_roles=self._claimed_roles)
+        self._facts = self._encode_facts()
+        self._reported_at = -inf
+        self._drivers: dict[str, ServiceDriver] = {}
+        self._record_changes = ChangeReader[str]()
+        self._inputs: object = None  # The inputs of the last step.
+        self._prepared: Declaration | None = None  # The declaration whose users and keys exist.
+        self._peers: dict[str, list[FleetService]] | None = None  # It is valid for one step.
+        host.depots.use_declared(*self.memory.current.depot)
+
+    def facts(self) -> Mapping[str, bytes]:
+        return self._facts
+
+    def claim_roles(self, roles: Iterable[str]) -> None:
+        """Claim roles in addition to those of `--role`, such as the ones in an instance's tag."""
+        claimed = tuple(sorted({*self._host.settings.roles, *roles}))
+        self._claimed_roles = claimed or self._claimed_roles
+        self._host.sync.notify_services_soon()
+
+    async def run(self) -> None:
+        host = self._host
+        changes = ChangeWatch(host.sync.services_notified)
+        retry_at = 0.0
+        while not host.shutdown_reason:
+            changes.consume_if_due()
+            may_act = host.sync.is_initial_sync_complete and not host.sync.waiting_reason
+            if may_act and (self._has_news() or clock.now() >= retry_at):
+                report = await self._step()
+                self._publish(report)
+                retry_at = clock.now() + self._choose_pause(report)
+            await changes.wait_until_due(retry_at if may_act else None)
+
+    def _has_news(self) -> bool:
+        host = self._host
+        if (record := host.records.get(FLEET_KEY)) is None and not self.report.revision:
+            return self._claimed_roles != self.report.claimed_roles
+        specs = [(service.spec, service.is_unloading) for service in host.services.values()]
+        inputs = (record, specs, host.spec_errors, host.ring.lock.trust, self._claimed_roles)
+        previous, self._inputs = self._inputs, inputs
+        keys = self._record_changes.read_changed_keys(host.records.changes)
+        if keys is None or inputs != previous:
+            return True
+        return any(key.endswith((REJECTIONS_FACT, REJECTIONS_KEY)) for key in keys)
+
+    def _choose_pause(self, report: Report) -> float:
+        services = report.services.values()
+        if any(service.state is Convergence.PENDING for service in services):
+            return POLL_S
+        is_failing = any(
+            service.state is Convergence.FAILED and not service.is_undone for service in services
+        )
+        return RETRY_S / 2 if is_failing or report.problem or report != self.report else inf
+
+    async def _step(self) -> Report:
+        report = Report(claimed_roles=self._claimed_roles)
+        try:
+            document = read_document(self._host.records)
+            if self.memory.current.is_ahead_of(document.content):
+                cause = f"is older than revision {self.memory.current.revision} of this host"
+                raise ConflictError(SUBJECT, cause, next="apply the fleet file again")
+            if document.content.id:
+                return await self._follow(document)
+        except SteadError as error:
+            problem = one_line(with_next(error), REASON_MAX)
+            report = replace(report, revision=self.memory.current.revision, problem=problem)
+        for driver in self._drivers.values():
+            driver.pause()
+        return report
+
+    async def _follow(self, document: Document) -> Report:
+        host, content, claimed_roles = self._host, document.content, self._claimed_roles
+        declaration = content.declaration
+        roles = declaration.list_roles(host.sys.member_id, claimed_roles)
+        assigned = declaration.list_services(roles)
+        if roles and declaration is not self._prepared:
+            await asyncio.to_thread(self._prepare_host, declaration)
+            if declaration.services or declaration.depot_url:
+                self.memory.save(depot=(declaration.depot_url, declaration.depot_authority))
+                host.depots.use_declared(*self.memory.current.depot)
+            self._prepared = declaration
+        permits.collect(host, content)
+        # Each host repeats the rejections of its services, so that they outlive the failed host.
+        known = reports.read_rejections(host.records, content) | self.memory.current.rejections
+        change_ids = (content.changes[name].id for name in assigned)
+        rejections = {key: known[key] for key in change_ids if key in known}
+        self.memory.save(
+            revision=document.revision,
+            ancestry=content.ancestry,
+            claimed_roles=claimed_roles,
+            rejections=rejections,
+        )
+        services = self._step_services(content, assigned)
+        if self.memory.current.rejections != rejections and not host.records.is_locked:
+            with suppress(SteadError):  # The fact is enough while any host of the service lives.
+                body = pack(known | self.memory.current.rejections)
+                await host.ring.put(REJECTIONS_KEY, body, expect=None)
+        return Report(
+            revision=document.revision,
+            revision_id=content.id,
+            claimed_roles=claimed_roles,
+            services=services,
+        )
+
+    def _prepare_host(self, declaration: Declaration) -> None:
+        for text in declaration.origin_keys:
+            self._host.depots.keys.store(parse_key(text.encode(), thing="an origin key"))
+        if self._host.can_switch_user:
+            for user in declaration.users:
+                add_user(user)
+
+    def _step_services(self, content: Content, assigned: list[str]) -> dict[str, FleetService]:
+        self._peers = None
+        services = {}
+        for name in sorted({*assigned, *self.memory.current.services, *self._drivers}):
+            if name not in self._drivers:
+                list_peers = partial(self._list_peers, name)
+                self._drivers[name] = ServiceDriver(self._host, name, self.memory, list_peers)
+            if (status := self._drivers[name].step(content, assigned)) is None:
+                del self._drivers[name]
+            else:
+                services[name] = status
+        return services
+
+    def _list_peers(self, name: str) -> list[FleetService]:
+        """Return a service's status on the other reachable hosts for which it is declared."""
+        if self._peers is None:
+            host, self._peers = self._host, {}
+            content = read_document(host.records).content
+            for peer in reports.iter_hosts(host.records, host.ring.list_peers(), content):
+                for service in content.declaration.list_services(peer.roles):
+                    self._peers.setdefault(service, []).append(peer.services[service])
+        return self._peers.get(name, [])
+
+    def _publish(self, report: Report) -> None:
+        host = self._host
+        interval_s = max(REWORD_S, REWORD_PER_HOST_S * host.ring.members.live_count)
+        is_due = clock.now() >= self._reported_at + interval_s
+        if is_due or _strip_reasons(report) != _strip_reasons(self.report):
+            self._log_problems(report)
+            self.report = report
+        if (facts := self._encode_facts()) != self._facts:
+            self._facts, self._reported_at = facts, clock.now()
+            host.ring.publish()
+            host.changed.notify_all()
+
+    def _log_problems(self, report: Report) -> None:
+        journal = self._host.journal
+        if report.problem and report.problem != self.report.problem:
+            journal.write("spec", "fleet", report.problem, level="warning")
+        before = _strip_reasons(self.report).services
+        for name, status in _strip_reasons(report).services.items():
+            is_problem = status.is_blocked or status.state in (
+                Convergence.FAILED,
+                Convergence.MANUAL,
+            )
+            if is_problem and status != before.get(name):
+                journal.write("spec", name, report.services[name].reason, level="warning")
+
+    def _encode_facts(self) -> dict[str, bytes]:
+        facts = {reports.REPORT_FACT: pack(self.report)}
+        if rejections := self.memory.current.rejections:
+            facts[REJECTIONS_FACT] = pack(rejections)
+        return facts
+
+
+def _strip_reasons(report: Report) -> Report:
+    services = {name: replace(status, reason="") for name, status in report.services.items()}
+    return replace(report, services=services)

@@ -1,0 +1,69 @@
+"""Check a declaration before it is published, and again before a host follows it."""
+
+import re
+from typing import Final
+
+from hart.keys.cache import parse_key
+from steadlib.errors import ConfigError, FormatError, LimitError
+from steadlib.limits import SERVICES_MAX
+from supervisor.features.fleet.core.declaration import Declaration
+from supervisor.model.lifecycle.order import describe_cycle, find_dependency_cycle
+from supervisor.model.spec.spec import ServiceGroup, ServiceSpec
+from supervisor.model.spec.update_policy import validate_policy
+
+SUBJECT: Final = "the fleet's declaration"
+ROLE_NAME: Final = re.compile(r"[A-Za-z0-9_-]{1,64}")
+USER_NAME: Final = re.compile(r"[A-Za-z_][A-Za-z0-9_.-]{0,31}")
+MEMBER_ID: Final = re.compile(r"[0-9a-f]{32}")
+DEPOT_URL: Final = re.compile(r"https?://[^\s/@]+(/\S*)?")
+
+
+def validate(declaration: Declaration) -> None:
+    """Raise InputError for a declaration that hosts could not follow."""
+    _validate_services(declaration)
+    names_by_id: dict[str, str] = {}
+    for name, host in declaration.hosts.items():
+        for role in host.roles:
+            validate_role(role)
+        if host.member_id and not MEMBER_ID.fullmatch(host.member_id):
+            raise FormatError(f"host {name}", "has an invalid member ID", next="stead ring members")
+        if host.member_id and (other := names_by_id.setdefault(host.member_id, name)) != name:
+            raise ConfigError(f"host {name}", f"is the same member as {other}", next="list it once")
+    for user in declaration.users:
+        if not USER_NAME.fullmatch(user):
+            raise FormatError(f"user {user!r}", "is not a valid user name")
+    for text in declaration.origin_keys:
+        if (key := parse_key(text.encode(), thing="an origin key")).kind.is_secret:
+            raise FormatError(f"origin key {key.key}", "is secret", next="use its .pub file")
+    if declaration.depot_url and not DEPOT_URL.fullmatch(declaration.depot_url):
+        raise FormatError("the fleet's depot", "is not an HTTP or HTTPS URL without credentials")
+    if "PRIVATE KEY" in declaration.depot_authority:
+        raise FormatError("the depot's CA certificate", "contains a private key")
+    for group in declaration.config_versions:
+        ServiceGroup.parse(group)
+
+
+def validate_role(role: str) -> None:
+    if not ROLE_NAME.fullmatch(role):
+        raise FormatError(
+            f"role {role!r}", "is not a valid name", next="use up to 64 letters, digits, - and _"
+        )
+
+
+def _validate_services(declaration: Declaration) -> None:
+    if (count := len(declaration.services)) > SERVICES_MAX:
+        raise LimitError(SUBJECT, f"has {count} services; the maximum is {SERVICES_MAX}")
+    specs = {}
+    for name, service in declaration.services.items():
+        subject = f"service {name}"
+        specs[name] = spec = ServiceSpec.parse(service.spec, thing=subject)
+        if spec.name != name:
+            raise FormatError(subject, f"has the spec of {spec.name}")
+        if spec.run_once:
+            raise FormatError(subject, "cannot set run_once", next="stead svc run-once")
+        validate_policy(spec.policy, f"update policy of {name}")
+        for role in service.roles:
+            validate_role(role)
+    for name in specs:
+        if cycle := find_dependency_cycle(specs, name):
+            raise ConfigError(SUBJECT, f"{cycle[0]} would wait for {describe_cycle(cycle)}")

@@ -1,0 +1,183 @@
+"""Publish a fleet's declaration, show its state, and wait for the hosts to converge."""
+
+from __future__ import annotations
+
+import ssl
+from math import ceil, inf
+from typing import Final
+
+from msgspec.structs import replace
+
+from steadlib.errors import ConflictError, FormatError, InputError
+from steadlib.limits import FACT_NAME_MAX
+from supervisor.api.commands.configuration.config_wait import wait_for_stored_config
+from supervisor.api.commands.handlers import handler
+from supervisor.api.commands.services import admission
+from supervisor.api.host import Host
+from supervisor.api.waiter import wait_for_all, wait_for_change
+from supervisor.base import clock
+from supervisor.base.control.client import ProgressCallback, ignore
+from supervisor.base.control.progress import warning
+from supervisor.base.text import one_line
+from supervisor.features.fleet import permits
+from supervisor.features.fleet.converger import Converger
+from supervisor.features.fleet.core import outcome, reports
+from supervisor.features.fleet.core.declaration import Declaration
+from supervisor.features.fleet.core.document import Document, encode_document, read_document, revise
+from supervisor.features.fleet.core.outcome import Finding, Kind
+from supervisor.features.fleet.core.validation import SUBJECT, validate
+from supervisor.features.fleet.messages import (
+    AwaitFleet,
+    FleetHost,
+    FleetState,
+    GetFleet,
+    PublishFleet,
+)
+from supervisor.features.fleet.service_driver import CONVERGED, build_pending
+from supervisor.model.groups.change_outcome import ChangeOutcome, ChangeState
+from supervisor.model.lock.scopes import FLEET_KEY
+from supervisor.model.spec.spec import ServiceGroup
+
+SUMMARY_MAX: Final = 200
+APPLY_AGAIN: Final = "update your copy of the fleet file, and apply it again"
+
+
+def read_replaceable(host: Host, say: ProgressCallback) -> Document:
+    """Return the document. An unreadable one counts as empty, so that it can be replaced."""
+    try:
+        return read_document(host.records)
+    except InputError as error:
+        say(warning(f"this host ignores the stored declaration: {error}"))
+        return Document(host.records.history(FLEET_KEY)[0].version.major)
+
+
+def list_hosts(host: Host, document: Document) -> list[FleetHost]:
+    hosts = reports.iter_hosts(host.records, host.ring.members, document.content)
+    return sorted(hosts, key=lambda member: (member.name, member.member_id))
+
+
+def build_state(host: Host, say: ProgressCallback = ignore) -> FleetState:
+    document = read_replaceable(host, say)
+    return FleetState(
+        ring=host.ring.name,
+        revision=document.revision,
+        declaration=document.content.declaration,
+        history=list(document.history),
+        hosts=list_hosts(host, document),
+    )
+
+
+@handler(quotes_services=True)
+async def get_fleet(host: Host, request: GetFleet, say: ProgressCallback) -> FleetState:
+    await admission.await_ring(host, say)
+    return build_state(host, say)
+
+
+def check_declaration(declaration: Declaration, say: ProgressCallback) -> None:
+    validate(declaration)
+    for service in declaration.services.values():
+        admission.check_policy(service.parse(), say)
+    if declaration.depot_authority:
+        try:
+            ssl.create_default_context(cadata=declaration.depot_authority)
+        except (ssl.SSLError, TypeError):
+            raise FormatError("the depot's CA certificate", "is not in PEM format") from None
+
+
+@handler()
+async def publish_fleet(host: Host, request: PublishFleet, say: ProgressCallback) -> int:
+    declaration = request.declaration
+    check_declaration(declaration, say)
+    await admission.await_ring(host, say)
+    parent = read_replaceable(host, ignore)
+    before, memory = parent.content, host.parts[Converger].memory.current
+    is_unchanged = bool(before.id) and declaration == before.declaration
+    if request.expected_revision != parent.revision and not is_unchanged:
+        cause = f"is at revision {parent.revision}, not {request.expected_revision}"
+        raise ConflictError(SUBJECT, cause, next=APPLY_AGAIN, current=parent.revision)
+    hosts = list_hosts(host, parent)
+    proven = {
+        name for member in hosts for name, status in member.services.items() if status == CONVERGED
+    }
+    revision = max(parent.revision, memory.revision) + 1
+    rejections = reports.read_rejections(host.records, before)
+    content = revise(parent, declaration, revision, rejections, proven)
+    is_signed = host.records.is_locked and not request.dry_run
+    if is_signed:
+        content = replace(content, permits=permits.sign(host, declaration, before))
+        is_unchanged &= (content.permits, content.changes) == (before.permits, before.changes)
+    if any(member.is_reachable and member.revision > parent.revision for member in hosts):
+        is_unchanged = False  # The ring has lost a revision, and hosts ignore its ancestors.
+    by, summary = one_line(request.by, FACT_NAME_MAX), one_line(request.summary, SUMMARY_MAX)
+    body = encode_document(content, by=by, at=clock.wall(), summary=summary)
+    if not is_unchanged and not request.dry_run:
+        await host.ring.put(
+            FLEET_KEY, body, expect=parent.revision, revision=revision, requested=True
+        )
+        host.journal.write("ring", "fleet", f"published revision {revision} of the declaration")
+        host.sync.notify_services_soon()
+    if is_signed:
+        await permits.record(host, declaration, before.declaration)
+    return parent.revision if is_unchanged else revision
+
+
+class FleetWatch:
+    """The observer of one revision."""
+
+    def __init__(self, host: Host, revision: int) -> None:
+        self._host, self._revision = host, revision
+        self._revision_id = b""
+        self._kind_since: dict[Kind, float] = {}
+        self.findings: list[Finding] = []
+
+    def observe(self) -> ChangeOutcome:
+        subject = f"revision {self._revision} of the fleet"
+        document = read_document(self._host.records)
+        if document.revision < self._revision:
+            return ChangeOutcome(ChangeState.PENDING, subject, "has not reached this host")
+        self._revision_id = self._revision_id or document.content.id
+        if (document.revision, document.content.id) != (self._revision, self._revision_id):
+            reason = "was replaced by another change"
+            return ChangeOutcome(ChangeState.SUPERSEDED, subject, reason, APPLY_AGAIN)
+        declaration, hosts = document.content.declaration, list_hosts(self._host, document)
+        self._require_serving(declaration, hosts)
+        self.findings = outcome.list_findings(declaration, hosts)
+        kind, now = self.findings[0].kind if self.findings else Kind.NOTICE, clock.now()
+        self._kind_since = {kind: self._kind_since.get(kind, now)}
+        return outcome.judge(subject, self.findings, now - self._kind_since[kind])
+
+    def _require_serving(self, declaration: Declaration, hosts: list[FleetHost]) -> None:
+        """Count a service that has its declared spec as pending while it does not serve."""
+        for name, service in declaration.services.items():
+            spec = service.parse()
+            if spec.is_job or not spec.should_run:
+                continue
+            members = self._host.census.serving_members(spec.service_group)
+            serving = {member.sys.member_id for member in members}
+            for member in hosts:
+                if member.services.get(name) == CONVERGED and member.member_id not in serving:
+                    member.services[name] = build_pending("is not serving")
+
+
+@handler(quotes_services=True)
+async def await_fleet(host: Host, request: AwaitFleet, say: ProgressCallback) -> None:
+    deadline = clock.now() + request.wait_s
+    watch = FleetWatch(host, request.revision)
+    content = read_document(host.records).content
+
+    async def wait_for_config(group: str) -> None:
+        is_changed = group in content.changed_configs
+        version = content.declaration.config_versions[group] if is_changed else None
+        remaining_s = max(1, ceil(deadline - clock.now()))
+        await wait_for_stored_config(host, ServiceGroup.parse(group), version, remaining_s, say)
+
+    # A group that has yet to start cannot acknowledge its configuration.
+    groups = content.declaration.config_versions
+    running = [group for group in groups if host.census.serving_members(group)]
+    convergence = wait_for_change(host, watch.observe, request.wait_s, say, recovery_s=inf)
+    try:
+        await wait_for_all([*map(wait_for_config, running), convergence])
+    finally:
+        for line in outcome.describe([item for item in watch.findings if item.kind is Kind.NOTICE]):
+            say(warning(line))
+    await wait_for_all(wait_for_config(group) for group in groups if group not in running)

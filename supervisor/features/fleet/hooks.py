@@ -1,0 +1,13 @@
+"""Start the component that follows the fleet's declaration."""
+
+from collections.abc import Iterator
+
+from supervisor.api.feature_hooks import FeatureHooks
+from supervisor.api.host import Host
+from supervisor.base.part import HostPart
+from supervisor.features.fleet.converger import Converger
+
+
+class Hooks(FeatureHooks):
+    def create_parts(self, host: Host) -> Iterator[HostPart]:
+        yield Converger(host)

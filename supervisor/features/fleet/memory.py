@@ -1,0 +1,35 @@
+"""Store which services a host manages for the declaration."""
+
+from __future__ import annotations
+
+from msgspec.structs import replace
+
+from steadlib.errors import SteadError
+from steadlib.messages import from_plain, to_plain
+from supervisor.api.host import Host
+from supervisor.features.fleet.core.ownership import Managed, Memory
+from supervisor.gossip.records import checksummed_file
+
+
+class MemoryFile:
+    """The stored `Memory`. Without it, a host adopts the matching services and unloads nothing."""
+
+    def __init__(self, host: Host) -> None:
+        self._path = host.settings.ring_state_dir / "fleet"
+        self.current = Memory()
+        try:
+            stored = checksummed_file.read(self._path)
+            self.current = from_plain(stored or {}, Memory, thing=str(self._path))
+        except (checksummed_file.Damaged, SteadError) as error:
+            host.journal.write("spec", "fleet", f"ignoring {self._path}: {error}", level="warning")
+
+    def save(self, **changes: object) -> None:
+        """Change fields of the memory, or raise StorageError."""
+        if (memory := replace(self.current, **changes)) != self.current:
+            checksummed_file.write(self._path, to_plain(memory))
+            self.current = memory
+
+    def save_service(self, name: str, managed: Managed | None) -> None:
+        if self.current.services.get(name) != managed:
+            services = {**self.current.services, name: managed}
+            self.save(services={key: value for key, value in services.items() if value is not None})

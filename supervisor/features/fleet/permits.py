@@ -1,0 +1,100 @@
+"""Give the hosts that a signed declaration pins the permits for their services.
+
+The permits travel in the document, so a host that is off collects them later. They are also
+recorded in each group's table, from which later operator lists carry them.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from typing import Final
+
+from supervisor.api.host import Host
+from supervisor.features.fleet.core.declaration import Declaration
+from supervisor.features.fleet.core.document import Content
+from supervisor.gossip.engine.core.record_exchange import has_left
+from supervisor.gossip.keys.identity import member_id
+from supervisor.gossip.record_types import departed_key
+from supervisor.model.lock.scopes import FLEET_KEY, PERMIT_PREFIX, get_key_group
+from supervisor.model.spec.spec import Strategy
+from supervisor.ring.lock.core.authority import list_recorded_groups, read_authority
+from supervisor.ring.lock.core.progress import claim_key
+from supervisor.ring.lock.core.proofs import Approval, Intent
+
+HOSTS_PER_PERMIT: Final = 16  # Each host publishes its whole permit in a fact.
+
+
+def list_entitled(host: Host, declaration: Declaration) -> dict[str, set[bytes]]:
+    """Return the public keys of the pinned hosts by group. A claimed role does not count."""
+    keys = {
+        member_id(key).hex(): key
+        for group in list_recorded_groups(host.records)
+        for key in read_authority(host.ring.lock.trust, host.records, group).hosts
+    }
+    for member in host.ring.members:
+        if has_left(host.records.get(departed_key(member.id)), member.generation):
+            keys.pop(member.id.hex(), None)
+        else:
+            keys[member.id.hex()] = member.announcement.public_key
+    return {
+        str(service.parse().service_group): {
+            keys[pinned.member_id]
+            for pinned in declaration.hosts.values()
+            if pinned.member_id in keys and not set(pinned.roles).isdisjoint(service.roles)
+        }
+        for service in declaration.services.values()
+    }
+
+
+def _iter_intents(host: Host, declaration: Declaration) -> Iterator[Intent]:
+    for group, keys in sorted(list_entitled(host, declaration).items()):
+        claims = tuple(sorted(map(claim_key, keys)))
+        for start in range(0, len(claims), HOSTS_PER_PERMIT):
+            yield Intent(PERMIT_PREFIX + group, allowed=claims[start : start + HOSTS_PER_PERMIT])
+
+
+def sign(host: Host, declaration: Declaration, before: Content) -> tuple[Approval, ...]:
+    """Return the permits for a declaration, which are the earlier ones if those still fit."""
+    if (signer := host.ring.prover.find_signer(FLEET_KEY)) is None:
+        raise host.ring.prover.build_denial(FLEET_KEY)
+    intents = list(_iter_intents(host, declaration))
+    valid = filter(host.ring.lock.trust.is_approved, before.permits)
+    if intents == [permit.intent for permit in valid]:
+        return before.permits
+    return tuple(map(signer.approve, intents))
+
+
+async def record(host: Host, declaration: Declaration, before: Declaration) -> None:
+    """Store in the groups' tables who may run them, and whether they follow their channels."""
+    entitled, formerly = list_entitled(host, declaration), list_entitled(host, before)
+    follows_channel = {}
+    for service in declaration.services.values():
+        spec = service.parse()
+        if spec.policy.approve or (spec.strategy is Strategy.ROLLING and not spec.ident.is_full):
+            follows_channel[str(spec.service_group)] = not spec.policy.approve
+    for group in sorted({*entitled, *formerly}):
+        stored = read_authority(host.ring.lock.trust, host.records, group)
+        keys = entitled.get(group, set())
+        changed = stored.change(
+            add=sorted(keys),
+            remove=formerly.get(group, set()) - keys,
+            follows_channel=follows_channel.get(group),
+        )
+        if changed != stored:
+            await host.ring.put(*changed.build_shard(host.records), expect=None)
+
+
+def collect(host: Host, content: Content) -> None:
+    """Store the permits that a declaration has for this host."""
+    prover, trust = host.ring.prover, host.ring.lock.trust
+    claim = claim_key(host.ring.identity.key.public_key)
+    collected = {}
+    for permit in content.permits:
+        group = get_key_group(permit.intent.key)
+        is_new = claim in permit.intent.allowed and prover.permits.get(group) != permit
+        if is_new and trust.is_approved(permit):
+            collected[group] = permit
+    if collected:
+        prover.store_permits({**prover.permits, **collected})
+        host.ring.publish()
+        host.sync.notify_services_soon()
