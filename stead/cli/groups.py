@@ -66,6 +66,7 @@ GROUPS: Final = {
         Section.FLEET,
         synonyms="gossip cluster",
     ),
+    "fleet": Group("Inspect the fleet that a fleet file declares", Section.FLEET),
     "incident": Group("Manage incidents and their notifications across all hosts", Section.FLEET),
     "lease": Group(
         "Manage lease-based leader election in service groups",

@@ -27,7 +27,7 @@ __all__ = ["fleet"]  # Fixtures.
 pytestmark = pytest.mark.slow
 
 
-TSIG = Path(__file__).with_name("cluster") / "certificates" / "tsig.conf"
+TSIG = Path(__file__).with_name("features") / "certificates" / "tsig.conf"
 NO_ROLLOUT = (5, "no rollout has been started")
 OK = 0
 VIEW, OPERATE, ADMINISTER = ROLES = "view", "operate", "administer"
@@ -49,6 +49,7 @@ COMMANDS: dict[str, tuple[str, str, tuple[int, str]]] = {
     "export": ("", ADMINISTER, (OK, '[service.web]\nident = "t/web/1.0/')),
     "apply": ("- --dry-run", ADMINISTER, (OK, "web is not in the file: unchanged")),
     "sup status": ("", VIEW, (OK, "h2\n")),
+    "fleet status": ("", VIEW, (5, "has no fleet file")),
     "sup token create": ("--name bob", ADMINISTER, (OK, "bob has the view role")),
     "sup token list": ("", ADMINISTER, (OK, "ann-view")),
     "sup token revoke": ("x", ADMINISTER, (5, "does not exist")),

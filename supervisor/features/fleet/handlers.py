@@ -24,17 +24,21 @@ from supervisor.features.fleet.converger import Converger
 from supervisor.features.fleet.core import outcome, reports
 from supervisor.features.fleet.core.declaration import Declaration
 from supervisor.features.fleet.core.document import Document, encode_document, read_document, revise
+from supervisor.features.fleet.core.group_status import build_group_status
 from supervisor.features.fleet.core.outcome import Finding, Kind
 from supervisor.features.fleet.core.validation import SUBJECT, validate
 from supervisor.features.fleet.messages import (
     AwaitFleet,
     FleetHost,
     FleetState,
+    FleetStatus,
     GetFleet,
+    GetFleetStatus,
     PublishFleet,
 )
 from supervisor.features.fleet.service_driver import CONVERGED, build_pending
 from supervisor.model.groups.change_outcome import ChangeOutcome, ChangeState
+from supervisor.model.groups.config import ConfigId
 from supervisor.model.lock.scopes import FLEET_KEY
 from supervisor.model.spec.spec import ServiceGroup
 
@@ -71,6 +75,30 @@ def build_state(host: Host, say: ProgressCallback = ignore) -> FleetState:
 async def get_fleet(host: Host, request: GetFleet, say: ProgressCallback) -> FleetState:
     await admission.await_ring(host, say)
     return build_state(host, say)
+
+
+@handler(quotes_services=True)
+async def get_status(host: Host, request: GetFleetStatus, say: ProgressCallback) -> FleetStatus:
+    document, census = read_replaceable(host, say), host.census
+    declaration = document.content.declaration
+    hosts = list_hosts(host, document) if declaration.services else []
+    changed_configs = {}
+    for name, version in declaration.config_versions.items():
+        group = ServiceGroup.parse(name)
+        declared = host.group_configs.find(group, ConfigId(version, ""))
+        current = host.proposer.latest_config(group)
+        if (declared and declared.text) != (current and current.text):
+            changed_configs[name] = f"the configuration differs from the file's version {version}"
+    groups = [
+        build_group_status(name, declaration, hosts, census, changed_configs)
+        for name in sorted(declaration.services)
+    ]
+    others = census.groups.keys() - {row.group for row in groups}
+    return FleetStatus(
+        groups=groups,
+        undeclared=sorted(group for group in others if census.serving_members(group)),
+        history=list(document.history),
+    )
 
 
 def check_declaration(declaration: Declaration, say: ProgressCallback) -> None:

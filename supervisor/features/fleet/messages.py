@@ -4,7 +4,13 @@ from msgspec import Struct
 
 from supervisor.base.control.messages import Duration, OperatorRole, Request
 from supervisor.features.fleet.core.declaration import Declaration
-from supervisor.features.fleet.core.state import Convergence, FleetHost, FleetRevision, FleetService
+from supervisor.features.fleet.core.state import (
+    Convergence,
+    FleetHost,
+    FleetRevision,
+    FleetService,
+    GroupStatus,
+)
 
 __all__ = [
     "AwaitFleet",
@@ -46,3 +52,13 @@ class AwaitFleet(Request[None], tag="fleet outcome"):
     required_role = OperatorRole.VIEW
     revision: int
     wait_s: Duration
+
+
+class FleetStatus(Struct, kw_only=True):
+    groups: list[GroupStatus]
+    undeclared: list[str]  # The groups that run although the file does not declare them.
+    history: list[FleetRevision]
+
+
+class GetFleetStatus(Request[FleetStatus], tag="fleet status"):
+    required_role = OperatorRole.VIEW

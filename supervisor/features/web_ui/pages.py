@@ -40,6 +40,7 @@ from supervisor.base import clock
 from supervisor.base.journal import history
 from supervisor.features.drift.messages import RunChecks
 from supervisor.features.events import events_page
+from supervisor.features.fleet.messages import GetFleetStatus
 from supervisor.features.fleet_summary import overview
 from supervisor.features.fleet_summary.groups import (
     ChangeLine,
@@ -241,6 +242,7 @@ async def show_home(context: PageContext) -> Page:
         "more_incidents": len(incidents[HOME_ROWS:]),
         "lately": recent_changes[:HOME_ROWS],
         "ring": host.ring.name,
+        "declared": (await context.send(GetFleetStatus())).groups,
         "projects": [service for service, _, _ in await load_projects(host)],
         "totals": overview.compute_totals(summaries, host.census),
         "zones": sorted({line.zone for line in summaries if line.zone}),

@@ -43,3 +43,16 @@ class FleetRevision(Struct, kw_only=True):
     at: float
     summary: str
     services: list[str] = []  # The services that it has changed.
+
+
+class GroupStatus(Struct, kw_only=True):
+    """A declared service group, with its numbers of hosts."""
+
+    group: str
+    declared: int
+    running: int
+    healthy: int
+    releases: list[str]
+    leader: str
+    drift: list[str]
+    matches: bool  # Whether there is no drift, and every host that should serve is healthy.
