@@ -131,6 +131,7 @@ nav:
           - reference/depot-api.md
       - Services:
           - reference/services.md
+          - reference/fleet-file.md
           - reference/spec-file.md
           - reference/isolation.md
           - reference/secrets.md

@@ -39,6 +39,7 @@ SUITES = {
     "core": Suite(
         (
             *("sim", "steadlib", "stead", "e2e/test_tutorials.py", "e2e/test_core_alone.py"),
+            "stead/fleet/test_apply.py",
             *name_files("", "forked", "macos", "packaging", "performance_page", "rules", "suites"),
             name_files("supervisor/", "idle")[0] + "::test_an_idle_project_host_runs_few_callbacks",
             name_files("supervisor/", "waiting_commands")[0]
@@ -56,7 +57,7 @@ SUITES = {
     "depot": Suite(("depot",)),
     "supervisor": Suite(
         (
-            *("supervisor", "e2e", "sim"),
+            *("supervisor", "e2e", "sim", "stead/fleet"),
             "e2e/test_tutorials.py::test_tutorial_prints_the_documented_output[first-rollout]",
         ),
     ),

@@ -11,11 +11,12 @@ from msgspec import Struct
 
 from hart.keys.format import PublicSigningKey, parse_key
 from hart.toml import loads
-from steadlib.cli.file_arguments import read_argument_bytes, read_argument_text
+from steadlib.cli.file_arguments import read_argument_text
 from steadlib.errors import FormatError, SteadError
 from steadlib.fields import Fields
 from steadlib.limits import HOST_FILE_MAX, KEY_TEXT_MAX
 from steadlib.spelling import did_you_mean
+from supervisor.cli.host.host_file import read_host_file
 from supervisor.cli.host.host_plan import (
     DesiredHost,
     get_path,
@@ -102,8 +103,7 @@ def name_source(file: str) -> str:
 
 def read_document(file: str) -> dict[str, Any]:
     """Read the TOML of a host file or a fleet file. `-` is standard input."""
-    data = read_argument_bytes(file, limit=HOST_FILE_MAX)
-    return loads(data, thing=name_source(file), limit=HOST_FILE_MAX)
+    return loads(read_host_file(file), thing=name_source(file), limit=HOST_FILE_MAX)
 
 
 def parse_fleet_file(document: Mapping[str, Any], file: str) -> FleetFile:

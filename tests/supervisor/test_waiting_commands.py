@@ -12,6 +12,7 @@ from stead.project.configuration.project_file import Project
 from stead.project.steps import reboot
 from steadlib.errors import ServiceError, SteadError
 from supervisor.api.commands.handlers import HANDLERS
+from supervisor.cli.host import host_file
 from supervisor.features.certificates.keeper import CertificateKeeper
 from supervisor.model.messages.service_status import ServiceRow
 from tests.support.sim.fleet.change_outcomes import GROUP, VALIDATING_HOOKS, get_error_code
@@ -28,6 +29,8 @@ ELECTORATE = f"lease electorate {GROUP} h1 h2 h3"
 STARTS = [
     ("svc unload web", "apply {root}/host.toml"),
     ("apply {root}/host.toml",),
+    ("svc unload web", "apply {root}/fleet.toml"),
+    ("apply {root}/fleet.toml",),
     ("svc unload web", "svc load t/web"),
     ("svc load t/web --force --group other",),
     ("svc stop web", "svc start web"),
@@ -85,6 +88,8 @@ def write_host_file(host, word="new", **spec):
     settings = "".join(f'{key} = "{value}"\n' for key, value in spec.items())
     text = f'[service.web]\n{settings}[config."{GROUP}"]\nword = "{word}"\n'
     (host.root.path / "host.toml").write_text(text)
+    placed = text.replace("\n", '\nroles = ["web"]\n', 1)
+    (host.root.path / "fleet.toml").write_text(f'{placed}[hosts]\n{host.name} = ["web"]\n')
 
 
 def apply(host, word, wait_s=120, **spec):
@@ -280,6 +285,28 @@ def test_apply_waits_for_a_group_that_is_still_forming(fleet):
         for host, wait_s in zip(hosts, (5, 5, 500), strict=True)
     ]
     assert [result.returncode for result in results] == [7, 7, 0], results
+
+
+@pytest.mark.parametrize("is_loaded", [False, True])
+@pytest.mark.parametrize(("other_word", "exit_code"), [("new", 0), ("other", 6)])
+def test_parallel_applies_conflict_only_if_they_differ(
+    fleet, monkeypatch, is_loaded, other_word, exit_code
+):
+    if is_loaded:
+        fleet.load("t/web", strategy="rolling")
+    host, other = fleet.add_hosts(2)
+    fleet.wait(30)
+    build_plan = host_file.build_plan
+
+    def plan_too_slowly(*arguments, **options):
+        body = f'word = "{other_word}"'.encode()
+        other.send_command("config apply", group=GROUP, body=body, wait_s=0)
+        fleet.wait(2)
+        return build_plan(*arguments, **options)
+
+    monkeypatch.setattr(host_file, "build_plan", plan_too_slowly)
+    assert apply(host, "new").returncode == exit_code
+    assert host.internals.group_configs.current_version(GROUP) == 1
 
 
 def test_apply_works_with_an_older_supervisor(fleet, monkeypatch):

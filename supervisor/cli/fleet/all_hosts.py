@@ -89,7 +89,8 @@ def run_on_all(args: list[str], run: RunOnMember, command_names: Collection[str]
         raise UsageError(
             f"--on all {command_line[:60]}",
             "reads or writes a file for a single host",
-            next=f"run stead --on HOST {command_line[:60]} for each host",
+            next=f"run stead --on HOST {command_line[:60]} for each host, or use a fleet file: "
+            "stead export --fleet > fleet.toml; stead apply fleet.toml",
         )
     if "-h" in args or "--help" in args:
         return run(["", *args])  # Showing the help needs no member ID.

@@ -1,4 +1,4 @@
-"""The `stead apply` and `stead export` commands, which manage a host through a TOML file.
+"""Apply and export a host file, which describes one host in TOML.
 
 `apply` prints its plan and validates it before making changes. Each step sends the same request as
 `svc load`, `config apply`, `svc start`, `svc stop` or `svc unload`. If a step fails, the command
@@ -12,18 +12,16 @@ from __future__ import annotations
 
 import sys
 import time
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Iterable, Iterator, Mapping
 from pathlib import Path
 from typing import Any
 
-import click
 from msgspec.structs import replace
 
 from hart.toml import dumps, loads
-from steadlib.cli import declare, questions
+from steadlib.cli import questions
 from steadlib.cli.console import format_value, say, show_json, show_lines, show_toml, warn
 from steadlib.cli.file_arguments import read_argument_bytes
-from steadlib.cli.options import json_option, root_option
 from steadlib.compat import legacy_text
 from steadlib.errors import EXIT_DIFFERS, ConflictError, ErrorCode, SteadError, UnavailableError
 from steadlib.files import write_atomic
@@ -44,12 +42,12 @@ from supervisor.cli.host.host_plan import (
     build_plan,
     depends_on_ring,
     keep_group_config,
-    parse,
-    refuse_empty,
     render_host_file,
 )
-from supervisor.cli.options import require_isolation_support, seconds_option, send
-from supervisor.model.messages.config import ApplyConfig
+from supervisor.cli.options import require_isolation_support, send
+from supervisor.model.groups.config_diff import values_equal
+from supervisor.model.messages.config import ApplyConfig, ConfigResult
+from supervisor.model.messages.config_view import KeyChange
 from supervisor.model.messages.deploy import ListRollouts
 from supervisor.model.messages.host_file import CheckSpec, GetHostState
 from supervisor.model.messages.service import (
@@ -64,73 +62,19 @@ from supervisor.model.messages.supervisor import GetSupervisorStatus
 from supervisor.model.spec.spec import ServiceGroup, ServiceSpec
 
 
-@declare.command(
-    "apply", "Configure this host from a file", section=declare.Section.RUN, scope="host"
-)
-@click.argument("file", metavar="FILE|-")
-@root_option
-@click.option(
-    "--dry-run",
-    is_flag=True,
-    help="Show the plan without applying it. Exit with 12 if there are changes.",
-)
-@click.option(
-    "-y", "--yes", is_flag=True, help="Do not ask for confirmation (implied without a terminal)."
-)
-@click.option(
-    "--prune",
-    is_flag=True,
-    help="Unload services that are not in the file. Their data and logs are kept.",
-)
-@click.option(
-    "--keep-config",
-    is_flag=True,
-    help="Configure only groups that have no configuration yet; use it on new hosts.",
-)
-@seconds_option(
-    "--wait",
-    "wait_s",
-    "Wait up to SECONDS for the outcome of the changes, as config apply does [default: 0].",
-)
-@json_option
-def apply(
+def apply_host_file(
+    desired: DesiredHost,
     file: str,
     root: str | None,
+    wait_s: float | None,
+    *,
     dry_run: bool,
     yes: bool,
     prune: bool,
-    wait_s: float | None,
     as_json: bool,
-    *,
     keep_config: bool,
 ) -> int:
-    """Configure this host to match FILE.
-
-    FILE describes the services, their binds, channels and start order, and the configuration of
-    their groups. You can create it with `stead export`. Services and groups that FILE does not list
-    are left unchanged. In a listed service, an omitted key returns to its default. Applying the
-    same file again has no effect.
-
-    \b
-    Exit codes (in addition to the standard ones):
-       0  the host matches FILE
-       3  FILE, a bind or a configuration is invalid
-       6  another command made a conflicting change, or the plan was not confirmed
-       7  --wait expired; the changes continue
-      11  a service or a configuration failed, or was rolled back
-      12  --dry-run found differences
-
-    \b
-    [service.web]                              # spec file keys; see stead export for more
-    ident = "acme/web"
-    binds = ["redis:redis.default"]
-    [config."web.default"]                     # the group's complete configuration
-    port = 8080
-    """
-    source_name = "standard input" if file == "-" else file
-    desired = parse(read_host_file(file), thing=source_name)
-    if prune:
-        refuse_empty(desired, source_name)
+    """Configure this host to match a file, and return the exit code."""
     can_prompt = not (yes or as_json or file == "-")
     confirm = confirm_steps if can_prompt else skip_confirmation
     current_state = fetch_initial_state(
@@ -209,17 +153,20 @@ def fetch_host_state(root: str | None, *, await_ring: bool = False) -> CurrentHo
     return CurrentHost(services=services, config=config)
 
 
+def format_changes(changes: Iterable[KeyChange]) -> Iterator[str]:
+    for change in changes:
+        old_value = format_value(format_config_value(change.before))
+        new_value = format_value(format_config_value(change.after))
+        yield f"    {change.key}: {old_value} → {new_value}"
+
+
 def show_plan(host_plan: HostPlan) -> None:
     """Print each step of the plan, followed by the changes that it makes."""
     symbols = {"restore": "+", "load": "+", "unload": "-"}
     for step in host_plan.steps:
         symbol = symbols.get(step.action, "~")
-        lines = [f"{symbol} {step.action} {step.subject}: {format_value(step.reason)}"]
-        for change in step.changes:
-            old_value = format_value(format_config_value(change.before))
-            new_value = format_value(format_config_value(change.after))
-            lines.append(f"    {change.key}: {old_value} → {new_value}")
-        show_lines(lines)
+        headline = f"{symbol} {step.action} {step.subject}: {format_value(step.reason)}"
+        show_lines([headline, *format_changes(step.changes)])
     for name in host_plan.unlisted_services:
         say(f"{name} is not in the file: unchanged; --prune would unload it")
     if not host_plan.steps:
@@ -306,6 +253,18 @@ def build_config_request(step: HostStep, *, dry_run: bool = False) -> ApplyConfi
     )
 
 
+def configure(root: str | None, step: HostStep, *, dry_run: bool = False) -> ConfigResult:
+    """Apply a configuration. It is no conflict if another host has just applied the same one."""
+    try:
+        return send(root, build_config_request(step, dry_run=dry_run))
+    except ConflictError:
+        current = fetch_host_state(root).config.get(ServiceGroup.parse(step.subject))
+        if current is None or not values_equal(current.table, step.config_table):
+            raise
+    repetition = replace(step, config_table=current.table, expected_version=current.version)
+    return send(root, build_config_request(repetition, dry_run=dry_run))
+
+
 def validate_and_install(
     root: str | None, desired: DesiredHost, host_plan: HostPlan, *, dry_run: bool
 ) -> None:
@@ -340,7 +299,7 @@ def validate_and_install(
                     f"{step.spec.channel}; not validated yet"
                 )
         elif step.action is HostAction.CONFIGURE and step.subject not in loaded_groups:
-            for effect in send(root, build_config_request(step, dry_run=True)).effects:
+            for effect in configure(root, step, dry_run=True).effects:
                 say(f"{effect.service}: {effect.effect}: {effect.reason}")
 
 
@@ -356,7 +315,7 @@ def apply_plan(root: str | None, host_plan: HostPlan, file: str = "") -> dict[st
             if step.restoration is not None:
                 restore(root, step.restoration)
             elif step.config_table is not None:
-                versions[step.subject] = send(root, build_config_request(step)).version
+                versions[step.subject] = configure(root, step).version
             else:
                 send(root, build_request(step))
         except SteadError as error:
@@ -411,42 +370,7 @@ def await_outcome(
             send(root, timed)
 
 
-@declare.command(
-    "export",
-    "Export this host's services and configuration",
-    section=declare.Section.RUN,
-    scope="host",
-)
-@root_option
-@click.option(
-    "-o",
-    "--output",
-    type=click.Path(dir_okay=False),
-    metavar="FILE",
-    help="Write a full backup to FILE, with mode 0600.",
-)
-@click.option(
-    "--with-secrets",
-    is_flag=True,
-    help="Write a full backup, including secrets, to standard output.",
-)
-@json_option
-def export(root: str | None, output: str | None, with_secrets: bool, as_json: bool) -> None:
-    """Export this host's services and group configuration as a file for `stead apply`.
-
-    With --output, the file is a backup that contains everything the services need on an empty host:
-    passwords, uploaded files, keys, users, user.toml files, operators and the running releases.
-
-    By default, these items are omitted and listed in a warning. Secret settings are then named in
-    the [keep] table, so that applying the file leaves their values unchanged.
-
-    An export never includes service data or the supervisor's own options and environment.
-
-    \b
-    Examples:
-      stead export > host.toml
-      stead export --output backup.toml
-    """
+def export_host(root: str | None, output: str | None, *, with_secrets: bool, as_json: bool) -> None:
     is_backup = with_secrets or output is not None
     groups, entries = transfer.collect_backup(root, include_values=is_backup)
     state = replace(fetch_host_state(root), entries=entries, groups_to_back_up=groups)

@@ -19,7 +19,10 @@ from supervisor.base import clock
 from supervisor.base.control.client import ProgressCallback, ignore
 from supervisor.base.control.progress import warning
 from supervisor.base.text import one_line
-from supervisor.features.fleet import permits
+from supervisor.features.fleet import (
+    permits,
+    planning,  # noqa: F401  registers its handlers
+)
 from supervisor.features.fleet.converger import Converger
 from supervisor.features.fleet.core import outcome, reports
 from supervisor.features.fleet.core.declaration import Declaration

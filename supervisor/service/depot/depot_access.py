@@ -18,6 +18,7 @@ from collections import defaultdict
 from collections.abc import AsyncIterator, Callable, Collection, Mapping
 from contextlib import asynccontextmanager
 from functools import partial
+from pathlib import Path
 from typing import Any, Final
 from urllib.parse import urlsplit
 
@@ -25,8 +26,8 @@ from depot.address import get_plaintext_token_warning
 from depot.channels import UNSTABLE
 from depot.client import install_hook, lifecycle
 from depot.client.api import Depot
-from depot.client.artifacts import Downloading, KeyTrusted
-from depot.client.install import Event, Installed, Resolved, Watch, install, newest, obtain
+from depot.client.artifacts import Artifacts, Downloading, KeyTrusted
+from depot.client.install import Event, Installed, Resolved, Watch, install, newest, obtain, silent
 from depot.client.requests import ClientSettings
 from depot.client.retry import Backoff
 from depot.client.role_token import RoleTokens
@@ -38,6 +39,7 @@ from hart.ident import Ident
 from hart.installed.ownership import open_downloads
 from hart.installed.tree import InstalledPackage, InstalledTree, install_hooks_due
 from hart.keys.cache import KeyCache
+from hart.metafiles import Metadata
 from hart.target import host_target
 from steadlib.background import import_in_thread, run_in_thread
 from steadlib.cli.console import warn
@@ -188,6 +190,20 @@ class Depots:
                 wait_s=wait_s,
             )
             return None if record is None else record.ident
+
+    async def fetch_metadata(
+        self, url: str | None, ident: Ident, channel: str, keys: KeyCache, scratch: Path
+    ) -> Metadata:
+        """Verify a package with `keys` and return its metadata, writing only to `scratch`."""
+        target = str(host_target())
+        async with self._open_client(url, timeout_s=DEPOT_READ_S) as depot:
+            depot.trust = ChannelTrust(scratch / "channels", keys)
+            if not ident.is_full:
+                if (head := await newest(depot, ident, channel=channel, target=target)) is None:
+                    raise NotFoundError(f"package {ident}", f"is not in channel {channel}")
+                ident = head
+            artifacts = Artifacts(depot, scratch, keys, target, silent, trust_depot_keys=False)
+            return (await artifacts.obtain(ident)).metadata
 
     async def has_release(self, url: str | None, release: Ident) -> bool:
         """Return whether the depot has the release in any channel.

@@ -7,11 +7,15 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Mapping
+from pathlib import Path
 
 from depot.client.artifacts import Downloading
 from depot.client.install import Watch
 from hart.ident import Ident
-from hart.installed.tree import InstalledPackage
+from hart.installed.tree import InstalledPackage, InstalledTree
+from hart.keys.cache import KeyCache
+from hart.metafiles import Metadata
+from hart.root import Root
 from hart.version import ident_key
 from steadlib.errors import NotFoundError, UnavailableError
 from supervisor.base import clock
@@ -65,6 +69,13 @@ class SimulatedDepots(Depots):
         self, url: str | None, wanted: Ident, *, channel: str, known: Ident | None, wait_s: float
     ) -> Ident | None:
         return self._depot.head(wanted, channel)
+
+    async def fetch_metadata(
+        self, url: str | None, ident: Ident, channel: str, keys: KeyCache, scratch: Path
+    ) -> Metadata:
+        depots = Depots(InstalledTree(Root(scratch), self.tree.target), keys, {}, switch=False)
+        package = await SimulatedDepots(depots, self._depot).install(url, ident, channel=channel)
+        return package.metadata
 
     async def has_release(self, url: str | None, release: Ident) -> bool:
         self._depot.head(release, "stable")  # This raises if the depot is unreachable.

@@ -47,6 +47,9 @@ class StreamTransport(asyncio.Transport):
         elif not self.connected.done():
             self.connected.set_result(False)
 
+    def set_write_buffer_limits(self, high: int | None = None, low: int | None = None) -> None:
+        """Do nothing, because writes are not buffered."""
+
     def is_closing(self) -> bool:
         return self._is_closing
 

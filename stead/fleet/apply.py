@@ -1,0 +1,150 @@
+"""Apply a fleet file: check it, show the plan, publish it and wait for the outcome.
+
+Secrets, configuration and electors are written before the declaration, so that services have them
+at their first start. Each step follows from the ring's state, so running the command again resumes.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+
+from msgspec import Struct
+from msgspec.structs import replace
+
+from stead.fleet import placement
+from stead.fleet.checks import check_hosts, check_references
+from stead.fleet.configuration import ConfigPlan
+from stead.fleet.electors import plan_electors
+from stead.fleet.fleet_file import FleetFile
+from stead.fleet.placement import HostSetup
+from stead.fleet.ring import Ring, RingState
+from stead.fleet.secrets import SecretPlan
+from stead.fleet.steps import Step, confirm, show_steps
+from steadlib.cli.console import say, show_json, warn
+from steadlib.errors import EXIT_DIFFERS, InputError, SteadError, joined, with_next
+from steadlib.listing import summarize_names
+from supervisor.features.fleet.core.declaration import Declaration
+from supervisor.features.fleet.messages import AwaitFleet, PublishFleet
+
+
+class ApplyOptions(Struct, frozen=True, kw_only=True):
+    root: str | None
+    dry_run: bool
+    yes: bool
+    can_prompt: bool
+    as_json: bool
+    wait_s: float
+
+
+class FleetPlan(Struct, frozen=True, kw_only=True):
+    """The steps that apply a file. `drift` describes the differences that no step resolves."""
+
+    state: RingState
+    declaration: Declaration
+    config: ConfigPlan
+    secrets: SecretPlan
+    steps: list[Step]
+    drift: list[str]
+    notes: list[str]
+
+
+def apply_fleet(fleet: FleetFile, options: ApplyOptions) -> int:
+    """Apply a file, and return the exit code."""
+    return apply_to_ring(Ring(options.root), fleet, options, HostSetup())
+
+
+def apply_to_ring(ring: Ring, fleet: FleetFile, options: ApplyOptions, setup: HostSetup) -> int:
+    plan = build_plan(ring, fleet, setup)
+    if not options.as_json:
+        show_steps(plan.steps)
+    for line in (*plan.notes, *plan.drift):
+        warn(line)
+    revision = plan.state.fleet.revision
+    if options.dry_run:
+        for obstacle in plan.secrets.obstacles:
+            warn(with_next(obstacle))
+    else:
+        if plan.secrets.obstacles:
+            raise joined(plan.secrets.obstacles)
+        if not options.yes:
+            confirm(plan.steps, can_prompt=options.can_prompt)
+        plan.secrets.collect_values(can_prompt=options.can_prompt)
+        run_steps(plan.steps)
+        revision = publish(ring, plan)
+        if plan.config.rollbacks:
+            raise joined(plan.config.rollbacks)
+        if options.wait_s:
+            ring.send(AwaitFleet(revision=revision, wait_s=options.wait_s))
+    differs = bool(plan.steps or plan.drift)
+    if options.as_json:
+        steps = [step.to_json_row() for step in plan.steps]
+        result = {"steps": steps, "drift": plan.drift, "notes": plan.notes, "revision": revision}
+        show_json({**result, "applied": not options.dry_run})
+    elif not differs:
+        say("nothing to do: the fleet matches the file")
+    elif options.wait_s and not options.dry_run:
+        say("done")
+    return EXIT_DIFFERS if options.dry_run and differs else 0
+
+
+def build_plan(ring: Ring, fleet: FleetFile, setup: HostSetup) -> FleetPlan:
+    """Validate the file and compare it with the ring, without changing anything."""
+    state = ring.fetch_state()
+    check_references(fleet, state)
+    old, new = state.fleet.declaration, placement.build_declaration(fleet, state, setup)
+    try:
+        ring.send(
+            PublishFleet(declaration=new, expected_revision=state.fleet.revision, dry_run=True)
+        )
+    except InputError as error:
+        raise type(error)(fleet.source, str(error), next=error.next) from None
+    config, secrets = ConfigPlan(ring, fleet, state), SecretPlan(ring, fleet, new, state, setup)
+    notes: list[str] = []
+    steps = [
+        *placement.plan_settings(old, new),
+        *placement.plan_hosts(old, new),
+        *secrets.build_steps(),
+        *config.build_steps(notes),
+        *plan_electors(ring, fleet, new, state, notes),
+        *placement.plan_services(new, state),
+    ]
+    check_hosts(fleet, new, state, config.verdicts)
+    return FleetPlan(
+        state=state,
+        declaration=new,
+        config=config,
+        secrets=secrets,
+        steps=steps,
+        drift=[*placement.list_drift(new, state), *map(str, config.rollbacks)],
+        notes=notes,
+    )
+
+
+def run_steps(steps: Sequence[Step]) -> None:
+    done: list[str] = []
+    for step in steps:
+        if step.run is None:
+            continue
+        try:
+            step.run()
+        except SteadError as error:
+            error.data |= {"done": done, "failed": str(step)}
+            advice = "apply the file again to resume"
+            error.next = f"{error.next}; then {advice}" if error.next else advice
+            raise
+        done.append(str(step))
+        say(str(step))
+
+
+def publish(ring: Ring, plan: FleetPlan) -> int:
+    """Publish the declaration unless the ring has it, and return its revision."""
+    current = plan.state.fleet
+    versions = dict(sorted(plan.config.versions.items()))
+    declaration = replace(plan.declaration, config_versions=versions)
+    summary = summarize_names([str(step) for step in plan.steps])
+    revision = ring.send(
+        PublishFleet(declaration=declaration, expected_revision=current.revision, summary=summary)
+    )
+    if revision != current.revision:
+        say(f"published revision {revision}")
+    return revision

@@ -1,0 +1,138 @@
+"""Check a fleet file against the ring and the packages, before anything is published."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Mapping
+from contextlib import suppress
+from ipaddress import ip_address
+from itertools import combinations
+from typing import Final
+
+from hart.bundle import find_cycle
+from hart.toml import loads
+from stead.fleet.fleet_file import FleetFile
+from stead.fleet.placement import assign_roles, name_hosts, place_services
+from stead.fleet.ring import RingState
+from steadlib.errors import ConfigError, ConflictError, FormatError, LimitError
+from steadlib.limits import SERVICES_MAX
+from steadlib.spelling import did_you_mean
+from supervisor.features.fleet.core.declaration import Declaration
+from supervisor.features.fleet.planning_messages import GroupVerdict
+from supervisor.model.spec.spec import BindingMode
+from supervisor.model.template_rendering.disclosure import parse_port
+
+ADDRESS_KEYS: Final = ("listen", "bind", "address", "host")
+
+
+def check_references(fleet: FleetFile, state: RingState) -> None:
+    """Reject the wrong ring, an empty file, a group that nothing runs, and a cycle of binds."""
+    if fleet.name and fleet.name != state.fleet.ring:
+        raise ConflictError(
+            f"{fleet.source} [fleet]",
+            f"is for the ring {fleet.name!r}, but this ring is {state.fleet.ring!r}",
+            next="connect to the other ring, or correct the name",
+        )
+    if state.fleet.declaration.services and not fleet.services:
+        raise FormatError(
+            fleet.source,
+            "has no services, so it may have been truncated",
+            next='to stop the last service, keep its table with desired_state = "down"',
+        )
+    specs = {str(spec.service_group): spec for spec in fleet.desired.services.values()}
+    running = {name for name, group in state.facts.groups.items() if group.members}
+    managed = place_services(state.fleet.declaration, state)
+    groups = specs.keys() | {
+        name
+        for name in running
+        if set(state.get_group(name).members) - managed.get(name.partition(".")[0], set())
+    }
+    # A strict bind delays the first start, unless its group already runs.
+    waits = {
+        name: [bind.group for bind in spec.binds if bind.group not in running]
+        for name, spec in specs.items()
+        if spec.binding_mode is BindingMode.STRICT
+    }
+    for name, spec in specs.items():
+        place = f"{fleet.source} [service.{spec.name}]"
+        for bind in spec.binds:
+            if bind.group not in groups:
+                raise ConfigError(
+                    place,
+                    f"no host would run the group of {bind}{did_you_mean(bind.group, groups)}",
+                    next="correct the bind, or add that service to the file",
+                )
+        if cycle := find_cycle(waits, name):
+            raise ConfigError(
+                place,
+                f"its binds form a cycle, so it would never start: {' → '.join(cycle)}",
+                next='set binding_mode = "relaxed" in one of these services',
+            )
+    for name in map(str, fleet.desired.config):
+        if name not in groups and name not in state.facts.groups:
+            raise ConfigError(
+                f'{fleet.source} [config."{name}"]',
+                f"no service is in this group{did_you_mean(name, groups)}",
+                next="correct the group, or add its service to the file",
+            )
+
+
+def list_host_kinds(
+    fleet: FleetFile, declaration: Declaration, state: RingState
+) -> Iterator[tuple[str, str, list[str]]]:
+    """Yield the ID, the description and the services of one host for each set of roles."""
+    kinds = {frozenset([role]): ("", f"hosts with the role {role}") for role in fleet.roles}
+    for host, held in assign_roles(declaration, state).items():
+        kinds[frozenset(held)] = (host, name_hosts({host}, declaration, state)[0])
+    for roles, (host, label) in kinds.items():
+        names = [name for name, entry in fleet.services.items() if roles.intersection(entry.roles)]
+        yield host, label, names
+
+
+def check_hosts(
+    fleet: FleetFile,
+    declaration: Declaration,
+    state: RingState,
+    verdicts: Mapping[str, GroupVerdict],
+) -> None:
+    """Reject services that cannot run together on one host."""
+    specs = fleet.desired.services
+    listeners = {
+        name: find_listener(verdicts[str(spec.service_group)])
+        for name, spec in specs.items()
+        if spec.should_run and not spec.is_job
+    }
+    for host, label, names in list_host_kinds(fleet, declaration, state):
+        if len(names) > SERVICES_MAX:
+            raise LimitError(fleet.source, f"puts more than {SERVICES_MAX} services on {label}")
+        running = {name for name, group in state.facts.groups.items() if host in group.members}
+        present = {*names, *(group.partition(".")[0] for group in running)}
+        for name in names:
+            for missing in sorted(set(specs[name].requires_ready) - present):
+                raise ConfigError(
+                    f"{fleet.source} [service.{name}]",
+                    f"requires {missing}, which does not run on {label}",
+                    next="give both services the same roles, or use a bind",
+                )
+        for first, second in combinations(sorted(listeners.keys() & names), 2):
+            (address, ports), (other_address, other_ports) = listeners[first], listeners[second]
+            are_apart = address and other_address and address != other_address
+            if (shared := ports & other_ports) and not are_apart:
+                raise ConfigError(
+                    f"{fleet.source} [service.{second}]",
+                    f"would use port {min(shared)} on {label}, as {first} does",
+                    next=f'set another port in [config."{specs[second].service_group}"], or '
+                    "change the roles",
+                )
+
+
+def find_listener(verdict: GroupVerdict) -> tuple[str, set[int]]:
+    """Return the address on which a service listens ("" if it may be any), and its ports."""
+    config = loads(verdict.config, thing="configuration")
+    ports = set(verdict.ports)
+    if verdict.unchecked_reason and (port := parse_port(config.get("port"))):
+        ports.add(port)
+    for key in ADDRESS_KEYS:
+        with suppress(ValueError):
+            if not (address := ip_address(str(config.get(key)))).is_unspecified:
+                return str(address), ports
+    return "", ports

@@ -1,0 +1,87 @@
+"""Make the listed hosts of a service's `electors` roles the electorate of its group."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from functools import partial
+from time import sleep
+from typing import Final
+
+from stead.fleet.fleet_file import FleetFile
+from stead.fleet.placement import list_pinned
+from stead.fleet.ring import Ring, RingState
+from stead.fleet.steps import Step
+from steadlib.errors import ConflictError, LimitError
+from steadlib.limits import LEASE_ELECTORS_MAX
+from supervisor.features.fleet.core.declaration import Declaration
+from supervisor.model.messages.config_view import KeyChange
+from supervisor.model.messages.lease import SetElectorate
+
+# A change is refused until a majority knows the previous one, which takes a few gossip rounds.
+RETRIES: Final = 30
+RETRY_DELAY_S: Final = 1.0
+
+
+def plan_electors(
+    ring: Ring, fleet: FleetFile, declaration: Declaration, state: RingState, notes: list[str]
+) -> Iterator[Step]:
+    for name, service in fleet.services.items():
+        group = str(service.spec.service_group)
+        listed = fleet.list_hosts(service.electors)
+        if len(listed) > LEASE_ELECTORS_MAX:
+            raise LimitError(
+                f"{fleet.source} [service.{name}]",
+                f"has {len(listed)} electors; the maximum is {LEASE_ELECTORS_MAX}",
+                next="set electors to a role that three or five hosts have",
+            )
+        current = set(state.get_group(group).electors)
+        wanted = list_pinned(declaration, service.electors)
+        if not listed:
+            if service.electors and not current:
+                notes.append(
+                    f"{group} has no listed electors: stead lease electorate {group} HOST…"
+                )
+        elif len(wanted & state.members.keys()) < len(listed):
+            notes.append(f"the electors of {group} are set once all of them are in the ring")
+        elif wanted != current:
+            before, after = (list(state.name_members(ids)) for ids in (current, wanted))
+            yield Step(
+                "change",
+                f"electors of {group}",
+                "they differ from the file",
+                changes=(KeyChange("electors", before or None, after),),
+                is_removal=bool(current - wanted),
+                run=partial(change_electors, ring, group, list_stages(current, wanted, state)),
+            )
+
+
+def list_stages(current: set[str], wanted: set[str], state: RingState) -> list[list[str]]:
+    """Return electorates that lead to `wanted` and differ by one member each.
+
+    Lost electors leave first and reachable ones last, which keeps the majority safest.
+    """
+    if not current:
+        return [sorted(wanted)]
+    stages = []
+    while current != wanted:
+        joining = sorted(wanted - current)
+        leaving = sorted(sorted(current - wanted), key=state.is_reachable)
+        is_urgent = leaving and len(current) > 1 and not state.is_reachable(leaving[0])
+        if is_urgent or not joining or len(current) == LEASE_ELECTORS_MAX:
+            current = current - {leaving[0]}
+        else:
+            current = current | {joining[0]}
+        stages.append(sorted(current))
+    return stages
+
+
+def change_electors(ring: Ring, group: str, stages: list[list[str]]) -> None:
+    for members in stages:
+        for retries_left in reversed(range(RETRIES)):
+            try:
+                ring.send(SetElectorate(group=group, hosts=members), shown=False)
+                break
+            except ConflictError:
+                if not retries_left:
+                    raise
+                sleep(RETRY_DELAY_S)

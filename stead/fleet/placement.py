@@ -1,0 +1,219 @@
+"""Identify a fleet file's hosts, and compare its declaration with the ring's. There is no I/O."""
+
+from __future__ import annotations
+
+from collections.abc import Collection, Iterator, Mapping
+
+from msgspec import Struct
+
+from hart.keys.format import parse_key
+from stead.fleet.fleet_file import DEPOT_ROLE, FleetFile
+from stead.fleet.ring import RingState
+from stead.fleet.steps import Step
+from steadlib.errors import ConflictError
+from supervisor.cli.host.host_plan import diff_fields, get_non_default_fields
+from supervisor.features.fleet.core.declaration import Declaration, DeclaredHost, DeclaredService
+from supervisor.features.fleet.messages import Convergence
+from supervisor.model.spec.spec import ReconcileAction, ServiceSpec, reconcile
+
+
+class HostSetup(Struct, frozen=True, kw_only=True):
+    """What has been learned about the hosts over SSH."""
+
+    member_ids: Mapping[str, str] = {}  # By the hosts' keys in the file.
+    depot_url: str = ""
+    depot_authority: str = ""
+
+
+def list_namesakes(key: str, state: RingState) -> list[str]:
+    """Return the members that a key of [hosts] may mean, preferring reachable ones."""
+    if key in state.members:
+        return [key]
+    matches = [member_id for member_id, host in state.members.items() if host.name == key]
+    return list(filter(state.is_reachable, matches)) or matches
+
+
+def identify_host(key: str, state: RingState) -> str:
+    """Return the member ID for a key of [hosts], or "" if the host has never been seen."""
+    pinned = state.fleet.declaration.hosts.get(key, DeclaredHost(())).member_id
+    candidates = list_namesakes(key, state)
+    if pinned in candidates or not candidates:
+        return pinned
+    if len(candidates) > 1:
+        raise ConflictError(
+            f"[hosts] {key}",
+            f"is the name of several members: {', '.join(candidates)}",
+            next="list the host by its member ID",
+        )
+    return candidates[0]
+
+
+def build_declaration(fleet: FleetFile, state: RingState, setup: HostSetup) -> Declaration:
+    hosts = {
+        key: DeclaredHost(roles, setup.member_ids.get(key) or identify_host(key, state))
+        for key, roles in sorted(fleet.hosts.items())
+    }
+    keys: dict[str, str] = {}
+    for key, host in hosts.items():
+        if host.member_id and keys.setdefault(host.member_id, key) != key:
+            raise ConflictError(
+                f"{fleet.source} [hosts]",
+                f"{keys[host.member_id]} and {key} are the same host",
+                next="list it once, with all of its roles",
+            )
+    previous = state.fleet.declaration
+    url = fleet.depot_url or setup.depot_url
+    if not url and fleet.list_hosts([DEPOT_ROLE]):
+        url = previous.depot_url
+    known_authority = previous.depot_authority if url == previous.depot_url else ""
+    return Declaration(
+        services={
+            name: DeclaredService(service.spec.render(), service.roles)
+            for name, service in sorted(fleet.services.items())
+        },
+        hosts=hosts,
+        roles=dict(sorted(fleet.roles.items())),
+        depot_url=url,
+        depot_authority=setup.depot_authority or known_authority,
+        origin_keys=fleet.origin_keys,
+        users=fleet.users,
+    )
+
+
+def list_pinned(declaration: Declaration, roles: Collection[str] | None = None) -> set[str]:
+    """Return the IDs of the listed hosts, or of those with any of the roles."""
+    return {
+        host.member_id
+        for host in declaration.hosts.values()
+        if host.member_id and (roles is None or set(host.roles).intersection(roles))
+    }
+
+
+def assign_roles(declaration: Declaration, state: RingState) -> dict[str, set[str]]:
+    """Return each host's roles, by its member ID or else by its key in the file."""
+    roles = {member_id: set(host.claimed_roles) for member_id, host in state.members.items()}
+    for key, host in declaration.hosts.items():
+        roles.setdefault(host.member_id or key, set()).update(host.roles)
+    return roles
+
+
+def place_services(declaration: Declaration, state: RingState) -> dict[str, set[str]]:
+    """Return the hosts of each service, named as in `assign_roles`."""
+    roles = assign_roles(declaration, state)
+    return {
+        name: {host for host, held in roles.items() if held.intersection(service.roles)}
+        for name, service in declaration.services.items()
+    }
+
+
+def name_hosts(hosts: set[str], declaration: Declaration, state: RingState) -> tuple[str, ...]:
+    unidentified = hosts & declaration.hosts.keys() - state.members.keys()
+    return (*state.name_members(hosts - unidentified), *sorted(unidentified))
+
+
+def plan_settings(old: Declaration, new: Declaration) -> Iterator[Step]:
+    def describe(declaration: Declaration) -> dict[str, object]:
+        keys = [parse_key(text) for text in declaration.origin_keys]
+        return {
+            "depot": declaration.depot_url or None,
+            "origin_keys": [f"{key.key} {key.fingerprint}" for key in keys] or None,
+            "users": list(declaration.users) or None,
+        }
+
+    if changes := tuple(diff_fields(describe(old), describe(new))):
+        yield Step("change", "fleet", "its settings differ", changes=changes)
+    elif old.depot_authority != new.depot_authority:
+        yield Step("change", "fleet", "the depot's certificate differs")
+    for role in sorted({*old.roles, *new.roles}):
+        if role not in new.roles:
+            yield Step("remove", f"role {role}", "is not in the file", is_removal=True)
+        elif role not in old.roles:
+            yield Step("add", f"role {role}", "is new")
+        elif changes := tuple(diff_fields(old.roles[role], new.roles[role])):
+            yield Step("change", f"role {role}", "its settings differ", changes=changes)
+
+
+def plan_hosts(old: Declaration, new: Declaration) -> Iterator[Step]:
+    for key in sorted({*old.hosts, *new.hosts}):
+        before, after, subject = old.hosts.get(key), new.hosts.get(key), f"host {key}"
+        if after is None:
+            yield Step("remove", subject, "is not in the file; its data is kept", is_removal=True)
+            continue
+        identity = f"member {after.member_id}" if after.member_id else "not in the ring yet"
+        if before is None or (after.member_id and not before.member_id):
+            yield Step("add", subject, f"{identity}; roles: {', '.join(after.roles) or 'none'}")
+        elif before.member_id != after.member_id:
+            reason = f"{identity} takes the place of {before.member_id}"
+            yield Step("replace", subject, reason, is_removal=True)
+        if before is not None:
+            yield from plan_roles(subject, before.roles, after.roles)
+
+
+def plan_roles(subject: str, before: Collection[str], after: Collection[str]) -> Iterator[Step]:
+    if changes := tuple(diff_fields({"roles": sorted(before)}, {"roles": sorted(after)})):
+        is_removal = not set(before).issubset(after)
+        yield Step("change", subject, "its roles differ", changes=changes, is_removal=is_removal)
+
+
+def plan_services(new: Declaration, state: RingState) -> Iterator[Step]:
+    old = state.fleet.declaration
+    old_hosts, new_hosts = place_services(old, state), place_services(new, state)
+    history = sorted(state.fleet.history, key=lambda entry: entry.revision)
+    authors = {name: entry.by for entry in history for name in entry.services}
+    for name in sorted({*old.services, *new.services}):
+        before, after = old_hosts.get(name, set()), new_hosts.get(name, set())
+        author = authors.get(name, "")
+        leaving = before - after - (old.hosts.keys() - state.members.keys())
+        if leaving or name not in new.services:
+            reason = "it will be unloaded; its data and logs are kept"
+            hosts = state.name_members(leaving)
+            undoes = "" if new.services.get(name) == old.services[name] else author
+            yield Step("stop", name, reason, hosts, undoes=undoes, is_removal=True)
+        if name not in new.services:
+            continue
+        spec = ServiceSpec.parse(new.services[name].spec, thing=name)
+        if loaded := (after - before).intersection(state.get_group(spec.service_group).members):
+            yield Step("adopt", name, "was loaded by hand", state.name_members(loaded))
+        if starting := after - before - loaded:
+            action = "start" if spec.should_run else "load"
+            yield Step(action, name, str(spec.ident), name_hosts(starting, new, state))
+        if name in old.services:
+            yield from plan_roles(name, old.services[name].roles, new.services[name].roles)
+            previous = ServiceSpec.parse(old.services[name].spec, thing=name)
+            yield from plan_spec(previous, spec, name_hosts(before & after, new, state), author)
+        elif not after:
+            yield Step("add", name, "no host has one of its roles yet")
+
+
+def plan_spec(
+    before: ServiceSpec, after: ServiceSpec, hosts: tuple[str, ...], author: str
+) -> Iterator[Step]:
+    if changes := tuple(diff_fields(*map(get_non_default_fields, (before, after)))):
+        action, reason = {
+            ReconcileAction.REPLACE: ("restart", "its settings differ; the hosts take turns"),
+            ReconcileAction.START: ("start", "its desired state is up"),
+            ReconcileAction.STOP: ("stop", "its desired state is down"),
+        }.get(reconcile(before, after).action, ("change", "no restart is needed"))
+        yield Step(action, after.name, reason, hosts, changes, author)
+
+
+def list_drift(declaration: Declaration, state: RingState) -> Iterator[str]:
+    """Describe the hosts that are not known to run what the ring already declares."""
+    for key, roles in assign_roles(declaration, state).items():
+        host = state.members.get(key)
+        if host is None:
+            yield f"{name_hosts({key}, declaration, state)[0]} is not in the ring"
+        elif not roles:
+            continue
+        elif not host.is_reachable:
+            yield f"{host.name} is unreachable"
+        elif not host.is_supported:
+            yield f"{host.name} runs a version of Stead that ignores fleet files"
+        elif host.problem:
+            yield f"{host.name}: {host.problem}"
+        elif state.fleet.revision and not host.is_current:
+            yield f"{host.name} has not seen revision {state.fleet.revision} yet"
+        else:
+            for name, service in host.services.items():
+                if name in declaration.services and service.state is not Convergence.CONVERGED:
+                    yield f"{name} on {host.name} is {service.state}: {service.reason}"

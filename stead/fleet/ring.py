@@ -1,0 +1,87 @@
+"""Send requests to a fleet's ring, and read the state with which a fleet file is compared."""
+
+from __future__ import annotations
+
+import os
+from collections.abc import Iterable, Iterator
+from contextlib import contextmanager
+
+import click
+from msgspec import Struct
+
+from steadlib.cli.invocation import get_remote_host
+from steadlib.compat import legacy_text
+from steadlib.errors import ConflictError, ErrorCode, SteadError
+from supervisor.base.control.messages import Reply, Request
+from supervisor.cli import options
+from supervisor.features.fleet.messages import FleetHost, FleetState, GetFleet
+from supervisor.features.fleet.planning_messages import GroupFacts, InspectRing, RingFacts
+from supervisor.ring.remote_commands.client import URL_VARIABLE
+
+
+class RingState(Struct, frozen=True):
+    fleet: FleetState
+    facts: RingFacts
+    members: dict[str, FleetHost]  # By member ID.
+
+    def get_group(self, group: object) -> GroupFacts:
+        return self.facts.groups.get(str(group), GroupFacts())
+
+    def is_reachable(self, member_id: str) -> bool:
+        return member_id in self.members and self.members[member_id].is_reachable
+
+    def name_members(self, member_ids: Iterable[str]) -> tuple[str, ...]:
+        names = (self.members[id_].name if id_ in self.members else id_[:8] for id_ in member_ids)
+        return tuple(sorted(names))
+
+
+@contextmanager
+def addressing(host: str) -> Iterator[None]:
+    """Send requests as if the command had `--on HOST`."""
+    parameters = click.get_current_context().find_root().params
+    previous, parameters["on"] = parameters.get("on"), host
+    try:
+        yield
+    finally:
+        parameters["on"] = previous
+
+
+class Ring:
+    """A ring that is reached through `--on`, STEAD_SUP_URL or the local supervisor."""
+
+    def __init__(self, root: str | None) -> None:
+        self.root = root
+        self.remote_host = get_remote_host() or ("" if root else os.environ.get(URL_VARIABLE, ""))
+        self.member_id = ""  # The host that responds to `send`, once the state has been fetched.
+
+    def send(self, request: Request[Reply], *, shown: bool = True) -> Reply:
+        with addressing(self.remote_host):
+            return options.send(self.root, request, shown=shown)
+
+    def send_to(self, member_id: str, request: Request[Reply]) -> Reply:
+        """Send a request to a particular host."""
+        if member_id == self.member_id:
+            return self.send(request)
+        with addressing(member_id):
+            return options.send(self.root, request)
+
+    def has_socket_of(self, member_id: str) -> bool:
+        """Return whether `send_to` uses that host's control socket instead of a token."""
+        return member_id == self.member_id and not self.remote_host
+
+    def fetch_state(self) -> RingState:
+        try:
+            facts = self.send(InspectRing())
+        except SteadError as error:
+            is_unknown = legacy_text.is_about_command(error.thing, InspectRing.command_name())
+            if error.error_code != ErrorCode.UNKNOWN_COMMAND and not is_unknown:
+                raise
+            raise ConflictError(
+                "the supervisor",
+                "is too old for a fleet file; nothing was changed",
+                next="run stead sup upgrade on each host",
+            ) from None
+        self.member_id = facts.member_id
+        fleet = self.send(GetFleet())
+        members = {host.member_id: host for host in fleet.hosts if host.member_id}
+        return RingState(fleet, facts, members)

@@ -1,0 +1,214 @@
+"""Store a fleet file's missing secrets, and give the listed hosts of their roles access.
+
+A value that a configuration has used is never replaced. All secrets are stored before any
+configuration refers to them, so the value of an interrupted command is unused and can be replaced.
+"""
+
+from __future__ import annotations
+
+import os
+from collections.abc import Collection, Iterator, Sequence
+from functools import partial
+
+from msgspec.structs import replace
+
+from hart.config.secret_names import generate_secret
+from stead.fleet.fleet_file import FleetFile, SecretEntry, SecretKey, to_variable
+from stead.fleet.placement import HostSetup, list_namesakes, list_pinned
+from stead.fleet.ring import Ring, RingState
+from stead.fleet.steps import Step
+from steadlib.cli import questions
+from steadlib.cli.console import warn
+from steadlib.errors import ConflictError, DeniedError, SteadError, UnavailableError, UsageError
+from steadlib.listing import summarize_names
+from steadlib.text import decode_secret_input
+from supervisor.cli.options import get_login_name
+from supervisor.features.fleet.core.declaration import Declaration
+from supervisor.features.fleet.planning_messages import (
+    CopyFleetSecret,
+    SecretFacts,
+    StoreFleetSecret,
+)
+from supervisor.features.notifications.message import (
+    SECRETS_GROUP,
+    URL_SECRET_NAME,
+    validate_webhook_url,
+)
+from supervisor.model.messages.config import ChangeSecretReaders, GetSecretRecipients
+from supervisor.model.secrets import sealed
+
+
+class SecretPlan:
+    """The steps for a file's secrets. `obstacles` holds the reasons why they cannot run."""
+
+    def __init__(
+        self, ring: Ring, fleet: FleetFile, new: Declaration, state: RingState, setup: HostSetup
+    ) -> None:
+        self._ring, self._fleet, self._new, self._state = ring, fleet, new, state
+        self._setup = setup
+        self._needed: dict[str, SecretEntry] = {}
+        self._values: dict[str, str] = {}
+        self.obstacles: list[SteadError] = []
+
+    def build_steps(self) -> Iterator[Step]:
+        # Readers change first, because that needs a host that can read all of a group's secrets.
+        for group in sorted({key.group for key in self._fleet.secret_keys}):
+            yield from self._plan_readers(group)
+        for name, secret in self._fleet.secrets.items():
+            yield from self._plan_value(name, secret)
+
+    def _find(self, key: SecretKey) -> SecretFacts | None:
+        return self._state.get_group(key.group).secrets.get(key.key)
+
+    def list_readers(self, key: SecretKey) -> list[str]:
+        """Return the members for which a new value is encrypted. A claimed role does not count."""
+        return sorted(list_pinned(self._new, key.roles) & self._state.members.keys())
+
+    def _plan_value(self, name: str, secret: SecretEntry) -> Iterator[Step]:
+        stored = {key: facts for key in secret.keys if (facts := self._find(key))}
+        keys = [key for key in secret.keys if key not in stored]
+        used = {key: facts for key, facts in stored.items() if facts.is_used}
+        if not used and (keys or len({facts.stamp for facts in stored.values()}) > 1):
+            keys += stored  # These come last, so that only one of two commands gets to them.
+        if not keys:
+            return
+        for key in keys:
+            if not self.list_readers(key):
+                self.obstacles.append(
+                    UnavailableError(
+                        f"{self._fleet.source} [secret.{name}]",
+                        f"no listed host with the role {' or '.join(key.roles)} is in the ring",
+                        next="list its readers in [hosts]; a role that a host claims is not enough",
+                    )
+                )
+        readers = {member_id for key in keys for member_id in self.list_readers(key)}
+        hosts = self._state.name_members(readers)
+        step = Step("store", f"secret {name}", f"for {', '.join(map(str, keys))}", hosts)
+        for source, facts in used.items():
+            for reader in filter(self._ring.has_socket_of, facts.readers):
+                self._check_identities(f"readers of {step.subject}", readers - set(facts.readers))
+                yield replace(step, run=partial(self._copy, reader, source, keys))
+                return
+        self._needed[name] = replace(secret, is_generated=secret.is_generated and not used)
+        yield replace(step, run=partial(self._store, name, keys))
+
+    def collect_values(self, *, can_prompt: bool) -> None:
+        """Obtain every missing value, before anything changes."""
+        for name, secret in self._needed.items():
+            subject, first_key = f"secret {name}", secret.keys[0]
+            value = os.environ.get(to_variable(name), "")
+            if not value and secret.is_generated:
+                value = generate_secret(first_key.key)
+            elif not value and can_prompt:
+                value = questions.ask_secret(f"value of the {subject}", twice=True)
+            if not value.strip():
+                advice = f"set {to_variable(name)}, or run the command in a terminal"
+                if any(map(self._find, secret.keys)):
+                    advice += "; on a host that reads its other keys, the value is copied"
+                raise UsageError(subject, "needs a value; nothing was published", next=advice)
+            value = decode_secret_input(os.fsencode(value), subject)
+            if (first_key.group, first_key.key) == (SECRETS_GROUP, URL_SECRET_NAME):
+                value = validate_webhook_url(value, subject)
+            self._values[name] = value
+
+    def _store(self, name: str, keys: Sequence[SecretKey]) -> None:
+        for key in keys:
+            recipients = self._ring.send(
+                GetSecretRecipients(group=key.group, key=key.key, hosts=self.list_readers(key))
+            )
+            if recipients.revision:
+                self._require_unchanged(key)
+            secret = sealed.seal(
+                key.group,
+                key.key,
+                self._values[name],
+                [bytes.fromhex(reader) for reader in recipients.readers],
+                by=get_login_name(),
+                at=self._state.facts.now,
+            )
+            body, revision = secret.encode_body(), recipients.revision
+            self._ring.send(
+                StoreFleetSecret(group=key.group, key=key.key, body=body, revision=revision)
+            )
+
+    def _require_unchanged(self, key: SecretKey) -> None:
+        planned = self._find(key)
+        current = self._ring.fetch_state().get_group(key.group).secrets.get(key.key)
+        if current and (not planned or current.is_used or current.stamp != planned.stamp):
+            raise ConflictError(f"secret {key}", "has just been stored by another command")
+
+    def _copy(self, reader: str, source: SecretKey, keys: Sequence[SecretKey]) -> None:
+        for key in keys:
+            request = CopyFleetSecret(
+                group=key.group,
+                key=key.key,
+                source=f"{source.group}/{source.key}",
+                readers=self.list_readers(key),
+            )
+            self._ring.send_to(reader, request)
+
+    def _plan_readers(self, group: str) -> Iterator[Step]:
+        """Add and remove listed hosts. Readers that the file has never listed are left alone."""
+        state, subject = self._state, f"readers of {group}"
+        keys = [key for key in self._fleet.secret_keys if key.group == group]
+        readers = [set(facts.readers) for facts in map(self._find, keys) if facts]
+        if not readers:
+            return
+        holders = set.intersection(*readers)
+        listed = list_pinned(state.fleet.declaration) | list_pinned(self._new)
+        added = sorted(set(self.list_readers(keys[0])) - holders)
+        removed = sorted((set.union(*readers) & listed) - list_pinned(self._new, keys[0].roles))
+        if not added and not removed:
+            return
+        holder = self._choose_holder(subject, holders, added)
+        if added:
+            request = ChangeSecretReaders(group=group, add=added)
+            run = partial(self._change_readers, holder, request)
+            yield Step("add", subject, "they have the role", state.name_members(added), run=run)
+        if removed:
+            request = ChangeSecretReaders(group=group, remove=removed)
+            run = partial(self._change_readers, holder, request)
+            hosts = state.name_members(removed)
+            yield Step("remove", subject, "they lack the role", hosts, is_removal=True, run=run)
+
+    def _choose_holder(self, subject: str, holders: set[str], added: Collection[str]) -> str:
+        """Return the reader that will encrypt the secrets again, or record an obstacle."""
+        ring, state = self._ring, self._state
+        reachable = sorted(filter(state.is_reachable, holders))
+        if not reachable:
+            self.obstacles.append(
+                UnavailableError(
+                    subject,
+                    "cannot change, because no host that reads the secrets is reachable",
+                    next="start such a host, or store the values again with "
+                    "stead config apply --secret GROUP KEY --for HOST",
+                )
+            )
+            return ""
+        holder = max(reachable, key=lambda id_: (ring.has_socket_of(id_), id_ == ring.member_id))
+        if state.facts.is_locked:
+            return holder
+        if added and not ring.has_socket_of(holder):
+            names = summarize_names(state.name_members(reachable))
+            advice = f"apply the file over SSH, or on one of these hosts: {names}"
+            self.obstacles.append(DeniedError(subject, "cannot be added with a token", next=advice))
+        self._check_identities(subject, added)
+        return holder
+
+    def _check_identities(self, subject: str, added: Collection[str]) -> None:
+        """Refuse a new reader that only its stored member ID names, as a token can write that."""
+        state = self._state
+        for key, host in self._new.hosts.items():
+            if host.member_id not in added or key in self._setup.member_ids:
+                continue
+            if not state.facts.is_locked and list_namesakes(key, state) != [host.member_id]:
+                cause = f"cannot include {key}, because that name does not identify one member"
+                advice = "apply the file over SSH, or list the host by its member ID"
+                self.obstacles.append(DeniedError(subject, cause, next=advice))
+
+    def _change_readers(self, holder: str, request: ChangeSecretReaders) -> None:
+        for key in self._ring.send_to(holder, request).keys_to_rotate:
+            warn(
+                f"a removed host had access to {key}; to rotate it: "
+                f"stead config apply --secret {request.group} {key} --revoke-old"
+            )

@@ -1,0 +1,73 @@
+"""The steps of a fleet's plan, and how they are shown and confirmed."""
+
+from __future__ import annotations
+
+import sys
+from collections.abc import Callable, Sequence
+
+from msgspec import Struct
+
+from steadlib.cli.console import format_value, show_lines
+from steadlib.errors import ConflictError
+from steadlib.listing import summarize_names
+from steadlib.messages import to_plain
+from supervisor.cli.host.host_file import confirm_steps, format_changes
+from supervisor.model.messages.config_view import KeyChange
+
+
+class Step(Struct, frozen=True):
+    """One difference between the file and the ring.
+
+    A step without `run` takes effect when the declaration is published.
+    """
+
+    action: str
+    subject: str
+    reason: str
+    hosts: tuple[str, ...] = ()
+    changes: tuple[KeyChange, ...] = ()
+    undoes: str = ""  # The author of the change that this step overwrites.
+    is_removal: bool = False
+    run: Callable[[], object] | None = None
+
+    def __str__(self) -> str:
+        return f"{self.action} {self.subject}"
+
+    def to_json_row(self) -> dict[str, object]:
+        return {
+            "act": self.action,
+            "subject": self.subject,
+            "because": self.reason,
+            "hosts": list(self.hosts),
+            "changes": to_plain(list(self.changes)),
+            "undoes": self.undoes or None,
+            "removal": self.is_removal,
+        }
+
+
+def show_steps(steps: Sequence[Step]) -> None:
+    for step in steps:
+        symbol = "+" if step.action in ("add", "start", "store") else "~"
+        if step.is_removal:
+            symbol = "-"
+        place = f" on {summarize_names(step.hosts)}" if step.hosts else ""
+        undone = f"; overwrites the change by {step.undoes}" if step.undoes else ""
+        headline = format_value(f"{symbol} {step}{place}: {step.reason}{undone}")
+        show_lines([headline, *format_changes(step.changes)])
+
+
+def has_terminal() -> bool:
+    return all(stream is not None and stream.isatty() for stream in (sys.stdin, sys.stderr))
+
+
+def confirm(steps: Sequence[Step], *, can_prompt: bool) -> None:
+    """Ask for confirmation. If that is not possible, accept everything except removals."""
+    if can_prompt:
+        confirm_steps(len(steps))
+    elif removals := [str(step) for step in steps if step.is_removal]:
+        raise ConflictError(
+            "apply",
+            f"these steps need confirmation: {summarize_names(removals)}; nothing was published",
+            next="review the plan, and run the command again with --yes",
+            removals=removals,
+        )

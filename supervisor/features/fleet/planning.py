@@ -1,0 +1,231 @@
+"""Handle the requests with which `stead apply` plans a fleet file and stores its secrets."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from contextlib import suppress
+from pathlib import Path
+from tempfile import TemporaryDirectory
+
+from hart.config.declared_types import convert_to_declared_types
+from hart.config.layers import merge
+from hart.config.schema import Problem, Schema
+from hart.config.secret_reference import references, refuse_other_groups
+from hart.keys.cache import KeyCache, KeyKind, parse_key
+from hart.metafiles import Metadata
+from hart.toml import dumps, loads
+from steadlib.errors import ConfigError, InputError, NotFoundError, SteadError, UsageError
+from supervisor.api.commands.configuration import config_secret
+from supervisor.api.commands.configuration.config_change import read_table_or_empty
+from supervisor.api.commands.handlers import handler
+from supervisor.api.commands.services import admission
+from supervisor.api.host import Host
+from supervisor.base import clock
+from supervisor.base.control.client import ProgressCallback
+from supervisor.base.text import flatten_table
+from supervisor.features.fleet.planning_messages import (
+    CheckGroups,
+    CopyFleetSecret,
+    GroupDraft,
+    GroupFacts,
+    GroupVerdict,
+    InspectRing,
+    RingFacts,
+    SecretFacts,
+    StoreFleetSecret,
+)
+from supervisor.model.groups.config import ConfigDocument, parse_document
+from supervisor.model.groups.config_diff import values_equal
+from supervisor.model.groups.web_table import WEB_KEY, has_web_table, without_web_table
+from supervisor.model.secrets import sealed
+from supervisor.model.spec.spec import ServiceGroup, ServiceSpec, check_binds
+from supervisor.model.template_rendering.disclosure import exported_ports, parse_port
+from supervisor.model.template_rendering.release import refuse_non_finite
+
+
+@handler()
+async def inspect_ring(host: Host, request: InspectRing, say: ProgressCallback) -> RingFacts:
+    await admission.await_ring(host, say)
+    stored_groups = {key.split("/")[1] for key in host.records.keys("group/")}
+    return RingFacts(
+        member_id=host.sys.member_id,
+        now=clock.wall(),
+        is_locked=host.records.is_locked,
+        groups={
+            name: inspect_group(host, ServiceGroup.parse(name))
+            for name in sorted(stored_groups.union(host.census.groups))
+        },
+    )
+
+
+def get_latest_config(host: Host, group: ServiceGroup) -> ConfigDocument:
+    try:
+        return host.proposer.latest_config(group) or ConfigDocument(0, "")
+    except NotFoundError as error:
+        return ConfigDocument(host.group_configs.current_version(group), "", read_error=error.cause)
+
+
+def inspect_group(host: Host, group: ServiceGroup) -> GroupFacts:
+    used_secrets = {
+        reference.name
+        for document in host.group_configs.list_stored(group)
+        for reference in references(read_table_or_empty(document, group)).values()
+    }
+    secrets = {
+        name: SecretFacts(
+            readers=sorted(reader.hex() for reader in secret.get_reader_ids()),
+            stamp=secret.at,
+            is_used=f"{group}/{name}" in used_secrets,
+        )
+        for name in sealed.list_secret_names(host.records, str(group))
+        if (secret := sealed.get_stored_secret(host.records, str(group), name))
+    }
+    latest, electorate = get_latest_config(host, group), host.leases.electorate(group)
+    return GroupFacts(
+        members=[member.sys.member_id for member in host.census.members(group)],
+        electors=[member.hex() for member in electorate.members] if electorate else [],
+        secrets=secrets,
+        newest_version=host.group_configs.current_version(group),
+        version=latest.version,
+        config=None if latest.read_error else latest.text,
+        author=latest.author,
+    )
+
+
+@handler()
+async def check_groups(
+    host: Host, request: CheckGroups, say: ProgressCallback
+) -> dict[str, GroupVerdict]:
+    verdicts = {}
+    for name, draft in request.drafts.items():
+        group = ServiceGroup.parse(name)
+        verdict = verdicts[name] = GroupVerdict(config=draft.config)
+        spec = ServiceSpec.parse(draft.spec, thing=name) if draft.spec else None
+        metadata = None
+        try:
+            metadata = await find_metadata(host, group, spec, request)
+        except SteadError as error:
+            verdict.unchecked_reason = str(error)
+        try:
+            config = parse_document(group, 1, draft.config.encode()).parse_table(group)
+            refuse_non_finite(config, name)
+            refuse_other_groups(config, name)
+            if spec is not None:
+                admission.check_policy(spec, say)
+            if metadata is not None:
+                if spec is not None:
+                    check_binds(spec, metadata.binds)
+                    admission.check_balancers(spec, metadata.exports)
+                config = check_config(host, group, metadata, config, verdict)
+            verdict.rolled_back_version = find_rolled_back_version(host, group, draft, config)
+        except (InputError, UsageError) as error:
+            verdict.error = error.cause
+    return verdicts
+
+
+async def find_metadata(
+    host: Host, group: ServiceGroup, spec: ServiceSpec | None, request: CheckGroups
+) -> Metadata:
+    """Return the metadata of the release that the group runs, or else of the one that it would."""
+    running = [member.pkg for member in host.census.reachable_members(group)]
+    if spec is None:
+        if not running:
+            raise NotFoundError(str(group), "has no members")
+        spec = ServiceSpec(ident=running[0])
+    ident = next((release for release in running if release.satisfies(spec.ident)), spec.ident)
+    if (package := host.installed_packages.find(ident)) is not None:
+        return package.metadata
+    with TemporaryDirectory(prefix="stead-check-") as directory:
+        keys = KeyCache(Path(directory, "keys"))
+        for entry in host.depots.keys.list():
+            if entry.kind is KeyKind.SIGNING_PUBLIC:
+                with suppress(SteadError):
+                    keys.store(host.depots.keys.public(entry.key))
+        for text in request.origin_keys:
+            keys.store(parse_key(text))
+        url = spec.url or request.depot_url or None
+        return await host.depots.fetch_metadata(url, ident, spec.channel, keys, Path(directory))
+
+
+def check_config(
+    host: Host,
+    group: ServiceGroup,
+    metadata: Metadata,
+    config: dict[str, object],
+    verdict: GroupVerdict,
+) -> dict[str, object]:
+    """Fill in a verdict and return the converted configuration, or raise ConfigError."""
+    defaults = loads(metadata.default_config, thing="default.toml")
+    if metadata.schema:
+        schema = Schema.load(metadata.schema, thing=f"config.schema.json of {metadata.ident}")
+        config = convert_to_declared_types(config, schema)
+        verdict.config = dumps(config)
+        verdict.secret_keys = sorted(schema.secrets())
+        verdict.declared_keys = sorted(schema.declared())
+        problems = list_problems(schema, defaults, config)
+        if host.census.serving_members(group):
+            # A required key that is already missing must come from each host's own settings.
+            current = read_table_or_empty(get_latest_config(host, group), group)
+            known = list_problems(schema, defaults, current)
+            problems = [item for item in problems if not (item.is_missing and item in known)]
+        if problems:
+            summary = "; ".join(f"{problem.key}: {problem.message}" for problem in problems[:5])
+            raise ConfigError(str(group), summary)
+    exported = flatten_table(merge(*exported_ports(metadata, merge(defaults, config))))
+    verdict.ports = sorted({*filter(None, map(parse_port, exported.values()))})
+    return config
+
+
+def list_problems(
+    schema: Schema, defaults: Mapping[str, object], config: Mapping[str, object]
+) -> list[Problem]:
+    merged = merge(defaults, config)
+    if has_web_table(merged) and WEB_KEY not in {*schema.keys(), *defaults}:
+        merged = without_web_table(merged)
+    return schema.check(convert_to_declared_types(merged, schema))
+
+
+def find_rolled_back_version(
+    host: Host, group: ServiceGroup, draft: GroupDraft, config: Mapping[str, object]
+) -> int:
+    """Return the version as which a configuration was tried and rolled back, or else 0."""
+    history, latest = host.group_configs.list_stored(group), get_latest_config(host, group)
+
+    def list_versions(table: Mapping[str, object]) -> list[int]:
+        return [
+            document.version
+            for document in history
+            if values_equal(read_table_or_empty(document, group), table)
+        ]
+
+    versions = list_versions(config)
+    if not versions or latest.version in versions or max(versions) < draft.declared_version:
+        return 0
+    tried = max(versions)
+    has_failed = tried > latest.version or any(item.reverted_version == tried for item in history)
+    # An operator's `config revert` stores the contents of an earlier version again.
+    first_use = min(list_versions(read_table_or_empty(latest, group)), default=tried)
+    return tried if has_failed or first_use < tried == draft.declared_version else 0
+
+
+@handler()
+async def store_secret(host: Host, request: StoreFleetSecret, _: ProgressCallback) -> None:
+    group, key = config_secret.parse_secret_name(host, request)
+    config_secret.check_with_features(host, group, key, "apply")
+    await config_secret.store_value(host, request)
+
+
+@handler()
+async def copy_secret(host: Host, request: CopyFleetSecret, say: ProgressCallback) -> None:
+    secret = sealed.seal(
+        request.group,
+        request.key,
+        sealed.read(host.records, host.ring.identity.key, request.source),
+        config_secret.find_public_keys(host, request.readers),
+        by=request.by,
+        at=sealed.read_stamp(host.records, request.source),
+    )
+    body = secret.encode_body()
+    await store_secret(
+        host, StoreFleetSecret(group=request.group, key=request.key, body=body, by=request.by), say
+    )

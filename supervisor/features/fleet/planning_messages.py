@@ -1,0 +1,73 @@
+"""The requests with which `stead apply` examines a ring, and stores a fleet file's secrets."""
+
+from msgspec import Struct
+
+from supervisor.base.control.messages import GroupRequest, OperatorRole, Request
+from supervisor.model.messages.config import StoreSecret
+
+
+class SecretFacts(Struct, kw_only=True):
+    readers: list[str]  # Member IDs.
+    stamp: float  # The keys that one command has given the same value have the same stamp.
+    is_used: bool  # Whether any stored version of the configuration refers to it.
+
+
+class GroupFacts(Struct, kw_only=True):
+    members: list[str] = []  # Member IDs, like `electors`.
+    electors: list[str] = []
+    secrets: dict[str, SecretFacts] = {}
+    newest_version: int = 0
+    # The next fields describe the configuration that is in effect or is being rolled out.
+    version: int = 0
+    config: str | None = ""  # None if it cannot be read.
+    author: str = ""
+
+
+class RingFacts(Struct, kw_only=True):
+    member_id: str  # The responding host.
+    now: float
+    is_locked: bool
+    groups: dict[str, GroupFacts]
+
+
+class InspectRing(Request[RingFacts], tag="fleet inspect"):
+    required_role = OperatorRole.ADMINISTER
+
+
+class GroupDraft(Struct, kw_only=True):
+    """A group as a fleet file would leave it."""
+
+    spec: str = ""  # Empty if the file only configures the group.
+    config: str = ""
+    declared_version: int = 0  # The version of the configuration that the file has last set.
+
+
+class GroupVerdict(Struct, kw_only=True):
+    config: str  # The draft's configuration, with the types that the schema declares.
+    error: str = ""
+    unchecked_reason: str = ""  # Why the package could not be read.
+    ports: list[int] = []
+    secret_keys: list[str] = []
+    declared_keys: list[str] = []
+    rolled_back_version: int = 0  # The version as which this configuration was rolled back.
+
+
+class CheckGroups(Request[dict[str, GroupVerdict]], tag="fleet check"):
+    """Validate groups against their packages, without installing a package or trusting a key."""
+
+    required_role = OperatorRole.ADMINISTER
+    drafts: dict[str, GroupDraft]
+    depot_url: str = ""
+    origin_keys: tuple[str, ...] = ()
+
+
+class StoreFleetSecret(StoreSecret, tag="fleet secret store"):
+    required_role = OperatorRole.ADMINISTER
+
+
+class CopyFleetSecret(GroupRequest[None], tag="fleet secret copy", kw_only=True):
+    """Store a value under a second key. This adds readers, so it needs the control socket."""
+
+    key: str
+    source: str  # GROUP/KEY
+    readers: list[str]

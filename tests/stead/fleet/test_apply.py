@@ -1,0 +1,329 @@
+"""Test `stead apply` and `stead export --fleet` on a simulated fleet."""
+
+import json
+import os
+from itertools import count
+from random import Random
+
+import pytest
+
+import stead
+from stead.fleet.ring import Ring
+from supervisor.api.commands.handlers import HANDLERS
+from supervisor.features.notifications.stored_webhook import StoredWebhook
+from supervisor.model.secrets import sealed
+from tests.support.sim.fleet.change_outcomes import VALIDATING_HOOKS
+from tests.support.sim.fleet.commands import GROUP, list_readers, run, set_password
+from tests.support.sim.fleet.fleet import simulated_fleet
+from tests.support.sim.fleet.locked_ring import list_documents, lock, people
+from tests.support.sim.fleet.service import CRASHES
+
+__all__ = ["people"]  # A fixture.
+
+pytestmark = pytest.mark.simulation
+FILE = """
+[fleet]
+name = "fleet"
+[hosts]
+h1 = ["web", "db"]
+h2 = ["web"]
+[service.db]
+ident = "t/db"
+roles = ["db"]
+topology = "leader"
+[service.web]
+ident = "t/web"
+roles = ["web"]
+update_strategy = "rolling"
+binds = ["db:db.default"]
+[config."db.default"]
+port = 5432
+[config."web.default"]
+word = "good"
+[secret.shared]
+keys = ["db.default:password", "web.default:password"]
+generate = true
+"""
+WITH_H3 = FILE.replace("[service.db]", 'h3 = ["web"]\n[service.db]')
+PROPERTIES = {"port": {"type": "integer"}, "token": {"type": "string", "secret": True}}
+SCHEMA = {
+    "config.schema.json": json.dumps({"additionalProperties": True, "properties": PROPERTIES})
+}
+
+
+def launch(fleet):
+    fleet.publish("t/web/1", VALIDATING_HOOKS)
+    fleet.publish("t/db/1", SCHEMA)
+    fleet.add_hosts(2)
+    fleet.wait(5)
+
+
+@pytest.fixture
+def fleet(tmp_path, monkeypatch):
+    with simulated_fleet(tmp_path) as fleet:
+        monkeypatch.setattr("stead.fleet.electors.sleep", fleet.wait)
+        launch(fleet)
+        yield fleet
+
+
+@pytest.fixture
+def environ(monkeypatch):
+    """Return variables that commands get, although the simulator clears their environment."""
+    variables, main = {}, stead.main
+    monkeypatch.setattr(stead, "main", lambda args: os.environ.update(variables) or main(args))
+    return variables
+
+
+def apply(fleet, text, *options, code=0, on=()):
+    result = fleet.hosts[0].stead(*on, "apply", "-", *options, stdin=text)
+    assert result.returncode == code, result.stdout + result.stderr
+    return result
+
+
+def plan(fleet, text):
+    steps = json.loads(apply(fleet, text, "--dry-run", "--json", code=12).stdout)["steps"]
+    return {f"{step['act']} {step['subject']}": step for step in steps}
+
+
+def refuse(fleet, text, code, **options):
+    """Assert that applying a file fails and publishes nothing, and return the error."""
+    documents = list_documents(fleet.hosts[0])
+    result = apply(fleet, text, code=code, **options)
+    assert list_documents(fleet.hosts[0]) == documents
+    return result.stderr
+
+
+def get_password(fleet):
+    """Return the password, which all running services must share."""
+    (password,) = {item.config["password"] for item in fleet.processes if item.ended_at is None}
+    assert password not in ("", "none")
+    return password
+
+
+def add_host(fleet):
+    host = fleet.add_host()
+    fleet.wait(5)
+    return host
+
+
+def create_token(fleet, environ):
+    arguments = ("sup", "token", "create", "--name", "ci", "--role", "administer")
+    environ["STEAD_SUP_TOKEN"] = run(fleet.hosts[0], *arguments).strip()
+    fleet.wait(5)
+
+
+def test_a_file_is_planned_applied_and_exported(fleet):
+    h1, h2 = fleet.hosts
+    documents = list_documents(h1)
+    steps = plan(fleet, FILE)
+    assert (steps["start web"]["hosts"], steps["start db"]["hosts"]) == (["h1", "h2"], ["h1"])
+    assert list_documents(h1) == documents
+    assert not h1.internals.installed_packages.list()
+    result = apply(fleet, FILE)
+    assert h2.serves(word="good")
+    assert not h2.process("db")
+    exported = run(h2, "export", "--fleet")
+    assert get_password(fleet) not in result.stdout + result.stderr + exported
+    for text in (FILE, exported):
+        apply(fleet, text, "--dry-run")
+        assert json.loads(apply(fleet, text, "--json").stdout)["revision"] == 1
+    restarting = FILE.replace("binds =", 'binding_mode = "relaxed"\nbinds =')
+    assert plan(fleet, restarting)["restart web"]["hosts"] == ["h1", "h2"]
+    run(h2, "svc", "stop", "web")
+    fleet.wait(5)
+    assert plan(fleet, FILE) == {}
+
+
+def test_a_mistake_names_its_place_and_publishes_nothing(fleet):
+    noise = Random(1).randbytes(300_000).hex()
+    for old, new, code, place in [
+        ('"fleet"', '"other"', 6, "[fleet]"),
+        ("db:db.default", "db:bd.default", 3, "[service.web]"),
+        ('topology = "leader"', 'binds = ["db:web.default"]', 3, "[service.db]"),
+        ("binds =", 'requires_ready = ["db"]\nbinds =', 3, "[service.web]"),
+        ("port = 5432", "", 3, "[service.web]"),
+        ("port = 5432", 'port = "many"', 3, '[config."db.default"]'),
+        ('config."web.', 'config."wbe.', 3, '[config."wbe.default"]'),
+        ("good", "x" * 70_000, 3, '[config."web.default"]'),
+        ("binds =", f'channel = "{noise}"\nbinds =', 3, "standard input"),
+        ("generate = true", "", 2, "STEAD_SECRET_SHARED"),
+    ]:
+        assert place in refuse(fleet, FILE.replace(old, new), code)
+    fleet.depot.is_reachable = False
+    assert "[service.web]" in refuse(fleet, FILE.replace('word = "good"', "port = 5432"), 3)
+
+
+def test_an_old_supervisor_is_refused(fleet, monkeypatch):
+    monkeypatch.delitem(HANDLERS, "fleet inspect")
+    refuse(fleet, FILE, 6)
+
+
+def test_a_service_that_was_loaded_by_hand_can_be_bound(fleet):
+    fleet.hosts[1].load("t/db", group="manual")
+    fleet.wait(5)
+    assert "start web" in plan(fleet, FILE.replace("db:db.default", "db:db.manual"))
+
+
+def test_removals_need_confirmation_without_a_terminal(fleet):
+    apply(fleet, FILE)
+    without_host = FILE.replace('h2 = ["web"]', "")
+    without_service = FILE.partition("[service.web]")[0] + "[role.web]"
+    for text in (without_host, without_service, FILE.replace('h2 = ["web"]', "h2 = []")):
+        refuse(fleet, text, 6)
+    apply(fleet, "[fleet]", "--yes", code=3)
+    apply(fleet, without_host, "--yes")
+    assert not fleet.hosts[1].process()
+    assert list_readers(fleet.hosts[0]) == ["h1"]
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("strategy", ["none", "rolling"])
+def test_applying_again_undoes_no_rollback(fleet, strategy):
+    host, text = fleet.hosts[0], FILE.replace("rolling", strategy)
+    apply(fleet, text)
+    apply(fleet, text.replace("good", "wrong"), code=11)
+    fleet.wait(30)
+    refuse(fleet, text.replace("good", "wrong"), 11)
+    assert plan(fleet, text.replace("good", "wrong")) == {}
+    apply(fleet, text)
+    apply(fleet, text.replace("good", "new"))
+    run(host, "config", "revert", GROUP, "1")
+    refuse(fleet, text.replace("good", "new"), 11)
+    apply(fleet, text)
+    run(fleet.hosts[1], "config", "apply", GROUP, "word=manual")
+    assert plan(fleet, text)[f"configure {GROUP}"]["undoes"].endswith("@h2")
+    apply(fleet, text)
+    assert host.serves(word="good")
+
+
+@pytest.mark.long
+def test_applying_again_lifts_no_quarantine(fleet):
+    apply(fleet, FILE)
+    release = fleet.publish("t/web/2", CRASHES)
+    fleet.wait(300)
+    starts = len(fleet.processes)
+    apply(fleet, FILE)
+    fleet.wait(60)
+    assert len(fleet.processes) == starts
+    # A file that names the release asks for it, as `svc load` does, but only once.
+    pinned = FILE.replace('"t/web"', f'"{release}"')
+    apply(fleet, pinned, code=11)
+    fleet.wait(60)
+    starts = len(fleet.processes)
+    apply(fleet, pinned, code=11)
+    fleet.wait(60)
+    assert len(fleet.processes) == starts
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("is_locked", [False, True])
+def test_a_host_is_added_and_replaced_with_one_command(people, fleet, is_locked):
+    if is_locked:
+        lock(fleet.hosts[0], people)
+    electors = ("topology", 'electors = ["web"]\ntopology')
+    apply(fleet, FILE.replace(*electors))
+    password, text = get_password(fleet), WITH_H3.replace(*electors)
+    assert "h3" in apply(fleet, text, "--wait", "20", code=7).stderr
+    lost = add_host(fleet)
+    apply(fleet, text)
+    assert lost.serves(password=password)
+    fleet.lose_host(lost)
+    fleet.wait(60)
+    replacement, text = add_host(fleet), text.replace("h3", "h4")
+    refuse(fleet, text, 6)
+    apply(fleet, text, "--yes")
+    assert replacement.serves(password=password)
+    assert list_readers(replacement) == ["h1", "h2", "h4"]
+    apply(fleet, text, "--dry-run")
+
+
+def test_a_token_stores_secrets_but_adds_no_reader(fleet, environ, monkeypatch):
+    monkeypatch.setattr(StoredWebhook, "_set_webhook", lambda *_: None)  # Send nothing.
+    create_token(fleet, environ)
+    url = "https://chat.invalid/hook"
+    environ |= {"STEAD_SECRET_SHARED": "from-the-ci\n", "STEAD_SECRET_ALERTS": url}
+    apply(fleet, FILE, on=("--on", "h2"))
+    assert get_password(fleet) == "from-the-ci"
+    add_host(fleet)
+    refuse(fleet, WITH_H3, 8, on=("--on", "h2"))
+    apply(fleet, FILE.replace("[hosts]", "alerts = true\n[hosts]"), "--wait", "0")
+    host = fleet.hosts[0].internals
+    assert sealed.read(host.records, host.ring.identity.key, "stead.notifications/webhook") == url
+
+
+def test_a_stored_member_id_does_not_make_a_reader(fleet):
+    """A token can publish a declaration, so its member IDs must not be trusted later."""
+    apply(fleet, FILE)
+    host, stranger = fleet.hosts[0], add_host(fleet)
+    declaration = host.send_command("fleet state")["declaration"]
+    declaration["hosts"]["h4"] = {"roles": ["web"], "member_id": stranger.internals.sys.member_id}
+    host.send_command("fleet publish", declaration=declaration, expected_revision=1)
+    text = WITH_H3.replace("h3", "h4")
+    apply(fleet, text, "--yes", code=8)
+    add_host(fleet)
+    assert plan(fleet, text)["replace host h4"]["removal"]
+    apply(fleet, text, "--yes")
+    assert list_readers(host) == ["h1", "h2", "h4"]
+
+
+def test_a_new_key_gets_the_value_that_is_in_use(fleet):
+    apply(fleet, FILE.replace(', "web.default:password"', ""))
+    password = fleet.hosts[0].process("db").config["password"]
+    apply(fleet, FILE)
+    assert get_password(fleet) == password
+
+
+def test_an_exported_ring_is_adopted_without_a_restart(fleet, environ):
+    h1, h2 = fleet.hosts
+    run(h1, "config", "apply", "db.default", "port=5432", "token=hidden-value")
+    set_password(h1, "hidden-value", "--for", "h1,h2")
+    run(h1, "lease", "electorate", "db.default", "h2")
+    fleet.wait(5)
+    fleet.load("t/web", strategy="rolling")
+    h2.load("t/db", topology="leader")
+    fleet.wait(30)
+    create_token(fleet, environ)
+    text, starts = run(h1, "export", "--fleet"), len(fleet.processes)
+    assert "hidden-value" not in text
+    assert set(plan(fleet, text)) == {"add host h1", "add host h2", "adopt db", "adopt web"}
+    apply(fleet, text)
+    apply(fleet, text, "--dry-run")
+    assert len(fleet.processes) == starts
+
+
+def interrupt(fleet, monkeypatch, text, position):
+    """Press Ctrl-C after a request, and return whether the command has sent that many."""
+    send, numbers = Ring.send, count(1)
+
+    def send_and_interrupt(*arguments, **options):
+        reply = send(*arguments, **options)
+        if next(numbers) == position:
+            raise KeyboardInterrupt
+        return reply
+
+    with monkeypatch.context() as patch:
+        patch.setattr(Ring, "send", send_and_interrupt)
+        result = fleet.hosts[0].stead("apply", "-", "--yes", stdin=text)
+    assert result.returncode in (0, 130), result.stderr
+    return bool(result.returncode)
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("is_first", [True, False])
+def test_applying_again_completes_an_interrupted_command(tmp_path, monkeypatch, is_first):
+    text = FILE.replace("topology", 'electors = ["web"]\ntopology')
+    changed = text if is_first else text.replace("h2", "h3").replace("good", "new")
+    for position in count(1):
+        with simulated_fleet(tmp_path / str(position)) as fleet:
+            monkeypatch.setattr("stead.fleet.electors.sleep", fleet.wait)
+            launch(fleet)
+            if not is_first:
+                apply(fleet, text)
+                add_host(fleet)
+            if not interrupt(fleet, monkeypatch, changed, position):
+                break
+            apply(fleet, changed, "--yes")
+            apply(fleet, changed, "--dry-run")
+            assert fleet.hosts[-1].serves(password=get_password(fleet))
+            assert list_readers(fleet.hosts[0]) == ["h1", fleet.hosts[-1].name]
+    assert position > 10

@@ -1,0 +1,73 @@
+"""Test the parser of fleet files with the example in the manual."""
+
+from pathlib import Path
+
+import pytest
+
+from hart.keys.format import generate_signing_pair
+from stead.fleet.fleet_file import is_fleet_file, parse_fleet_file, read_document
+from steadlib.errors import InputError
+
+MANUAL = Path(__file__).parents[3] / "docs/reference/fleet-file.md"
+EXAMPLE = MANUAL.read_text().split("```toml\n")[1].split("```")[0]
+KEY = generate_signing_pair("acme", "20260101000000", bytes(32))
+
+
+def parse(directory, text, encoding="utf-8"):
+    file = directory / "fleet.toml"
+    file.write_bytes(text.encode(encoding))
+    return parse_fleet_file(read_document(str(file)), str(file))
+
+
+def test_electors_and_readers_default_to_the_roles_of_the_service(tmp_path):
+    fleet = parse(tmp_path, EXAMPLE)
+    assert [service.electors for service in fleet.services.values()] == [("db",), ()]
+    assert [key.roles for key in fleet.secrets["shop_password"].keys] == [("db",), ("web",)]
+
+
+def test_a_file_without_roles_is_a_host_file():
+    assert not is_fleet_file({"service": {"web": {"ident": "t/web"}}, "secret": {}})
+    assert is_fleet_file({"service": {"web": {"roles": []}}})
+
+
+@pytest.mark.parametrize(
+    ("old", "new", "place"),
+    [
+        ('roles = ["web"]', 'roles = ["wbe"]', "[service.api]"),
+        ('roles = ["web"]', 'role = ["web"]', "[service.api]"),
+        ('roles = ["web"]', 'roles = "web"', "[service.api]"),
+        ('roles = ["web"]', "", "[service.api]"),
+        ('roles = ["web"]', 'roles = ["web"]\nelectors = ["db"]', "[service.api]"),
+        ('roles = ["web"]', 'roles = ["web"]\nafter = ["api"]', "api"),
+        ('h3 = ["db"]', 'h3 = ["bd"]', "[hosts] h3"),
+        ("h3 =", "h3.example.org =", "[hosts]"),
+        ("h3 =", '"-oProxyCommand=x@h" =', "[hosts]"),
+        ("[hosts]", "[host]", "host"),
+        ("users =", "user =", "[fleet]"),
+        ("users =", "origin_keys =", "[fleet]"),
+        ("https://", "", "[fleet]"),
+        ("generate =", "generated =", "[secret.replication]"),
+        ("generate = true", 'roles = ["web"]', "[secret.shop_password]"),
+        (":replication_password", ":listen", "[secret.replication]"),
+        ("api.default:", "apo.default:", "[secret.shop_password]"),
+    ],
+)
+def test_an_error_names_its_place(tmp_path, old, new, place):
+    with pytest.raises(InputError) as raised:
+        parse(tmp_path, EXAMPLE.replace(old, new, 1))
+    assert place in str(raised.value).partition("fleet.toml")[2]
+
+
+@pytest.mark.parametrize("encoding", ["utf-8", "utf-8-sig"])
+def test_files_from_windows_give_the_same_result(tmp_path, encoding):
+    key = KEY.public.text()
+    (tmp_path / "acme.pub").write_bytes(f"{key}\n".replace("\n", "\r\n").encode(encoding))
+    inline = EXAMPLE.replace("users", f'origin_keys = ["""\n{key}\n"""]\nusers')
+    by_path = EXAMPLE.replace("users", 'origin_keys = ["acme.pub"]\nusers')
+    assert parse(tmp_path, by_path.replace("\n", "\r\n"), encoding) == parse(tmp_path, inline)
+
+
+def test_a_secret_key_is_never_published(tmp_path):
+    (tmp_path / "acme.pub").write_text(KEY.text())
+    with pytest.raises(InputError):
+        parse(tmp_path, EXAMPLE.replace("users", 'origin_keys = ["acme.pub"]\nusers'))
