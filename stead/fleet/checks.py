@@ -97,7 +97,7 @@ def check_hosts(
     """Reject services that cannot run together on one host."""
     specs = fleet.desired.services
     listeners = {
-        name: find_listener(verdicts[str(spec.service_group)])
+        name: verdicts[str(spec.service_group)]
         for name, spec in specs.items()
         if spec.should_run and not spec.is_job
     }
@@ -114,15 +114,21 @@ def check_hosts(
                     next="give both services the same roles, or use a bind",
                 )
         for first, second in combinations(sorted(listeners.keys() & names), 2):
-            (address, ports), (other_address, other_ports) = listeners[first], listeners[second]
-            are_apart = address and other_address and address != other_address
-            if (shared := ports & other_ports) and not are_apart:
+            if shared := find_port_conflicts(listeners[first], listeners[second]):
                 raise ConfigError(
                     f"{fleet.source} [service.{second}]",
                     f"would use port {min(shared)} on {label}, as {first} does",
                     next=f'set another port in [config."{specs[second].service_group}"], or '
                     "change the roles",
                 )
+
+
+def find_port_conflicts(first: GroupVerdict, second: GroupVerdict) -> set[int]:
+    if set(first.listening_members).intersection(second.listening_members):
+        return set()  # They already serve side by side, perhaps with different protocols.
+    (address, ports), (other_address, other_ports) = find_listener(first), find_listener(second)
+    are_apart = address and other_address and address != other_address
+    return set() if are_apart else ports & other_ports
 
 
 def find_listener(verdict: GroupVerdict) -> tuple[str, set[int]]:

@@ -10,7 +10,7 @@ from msgspec.structs import replace
 from hart.config.layers import merge
 from hart.config.secret_reference import KEY, RING, SecretReference
 from hart.toml import dumps, loads
-from stead.fleet.fleet_file import FleetFile
+from stead.fleet.fleet_file import FleetFile, SecretKey
 from stead.fleet.ring import Ring, RingState
 from stead.fleet.steps import Step
 from steadlib.errors import ConfigError, ConflictError, ErrorCode, ServiceError
@@ -38,27 +38,8 @@ def read_config(facts: GroupFacts) -> dict[str, object]:
     return loads(facts.config or "", thing="the stored configuration")
 
 
-def to_applied_config(facts: GroupFacts, verdict: GroupVerdict | None = None) -> AppliedConfig:
-    """Describe a stored configuration. Its values stay hidden unless its package is known."""
-    return AppliedConfig(
-        version=facts.newest_version,
-        table=None if facts.config is None else read_config(facts),
-        secret_keys=frozenset(verdict.secret_keys if verdict else ()),
-        declared_keys=frozenset(verdict.declared_keys if verdict else ()),
-        has_local_service=verdict is not None and not verdict.unchecked_reason,
-    )
-
-
-def add_secret_references(fleet: FleetFile, state: RingState) -> DesiredHost:
-    """Add each secret to its group's [config] table, or else to the stored configuration."""
-    config = dict(fleet.desired.config)
-    for key in fleet.secret_keys:
-        if key.group != SECRETS_GROUP:
-            group = ServiceGroup.parse(key.group)
-            reference = {KEY: str(SecretReference(RING, f"{key.group}/{key.key}"))}
-            table = config.get(group, read_config(state.get_group(group)))
-            config[group] = merge(table, nest_value(key.key, reference))
-    return replace(fleet.desired, config=config)
+def build_reference(key: SecretKey) -> dict[str, str]:
+    return {KEY: str(SecretReference(RING, f"{key.group}/{key.key}"))}
 
 
 class ConfigPlan:
@@ -70,27 +51,45 @@ class ConfigPlan:
 
     def __init__(self, ring: Ring, fleet: FleetFile, state: RingState) -> None:
         self._ring, self._fleet, self._state = ring, fleet, state
-        self._desired = add_secret_references(fleet, state)
-        self.versions = {
-            str(group): version
-            for group in self._desired.config
-            if (version := state.get_group(group).version)
-        }
+        self.versions: dict[str, int] = {}
         self.verdicts: dict[str, GroupVerdict] = {}
         self.rollbacks: list[ServiceError] = []
 
+    def _describe_stored(self, group: str) -> AppliedConfig:
+        """Describe a stored configuration. Its values stay hidden unless its package is known."""
+        facts, verdict = self._state.get_group(group), self.verdicts.get(group)
+        secret_keys = frozenset(key.key for key in self._fleet.secret_keys if key.group == group)
+        return AppliedConfig(
+            version=facts.newest_version,
+            table=None if facts.config is None else read_config(facts),
+            secret_keys=secret_keys.union(verdict.secret_keys if verdict else ()),
+            declared_keys=frozenset(verdict.declared_keys if verdict else ()),
+            has_local_service=verdict is not None and not verdict.unchecked_reason,
+        )
+
     def _compare(self, desired: DesiredHost, notes: list[str]) -> Iterator[HostStep]:
-        current = {
-            group: to_applied_config(self._state.get_group(group), self.verdicts.get(str(group)))
-            for group in desired.config
-        }
+        current = {group: self._describe_stored(str(group)) for group in desired.config}
         return plan_config_steps(desired, CurrentHost(config=current), notes)
+
+    def _build_desired(self, notes: list[str]) -> DesiredHost:
+        """Return each group's table, with its kept values and the references to its secrets."""
+        keys = [key for key in self._fleet.secret_keys if key.group != SECRETS_GROUP]
+        groups = {*map(str, self._fleet.desired.config), *(key.group for key in keys)}
+        tables = {group: read_config(self._state.get_group(group)) for group in groups}
+        for step in self._compare(self._fleet.desired, notes):
+            tables[step.subject] = dict(step.config_table or {})
+        for key in keys:
+            tables[key.group] = merge(tables[key.group], nest_value(key.key, build_reference(key)))
+        return DesiredHost(config={ServiceGroup.parse(group): tables[group] for group in groups})
 
     def build_steps(self, notes: list[str]) -> Iterator[Step]:
         """Validate all groups, and yield a step for each one whose configuration differs."""
+        desired = self._build_desired(notes)
+        for name in map(str, desired.config):
+            if version := self._state.get_group(name).version:
+                self.versions[name] = version
         targets = {
-            step.subject: dumps(step.config_table or {})
-            for step in self._compare(self._desired, notes)
+            step.subject: dumps(step.config_table or {}) for step in self._compare(desired, notes)
         }
         self._check(targets, notes)
         converted = {

@@ -173,7 +173,8 @@ def plan_services(new: Declaration, state: RingState) -> Iterator[Step]:
             continue
         spec = ServiceSpec.parse(new.services[name].spec, thing=name)
         if loaded := (after - before).intersection(state.get_group(spec.service_group).members):
-            yield Step("adopt", name, "was loaded by hand", state.name_members(loaded))
+            reason = "was loaded by hand; it is left alone if its settings differ"
+            yield Step("adopt", name, reason, state.name_members(loaded))
         if starting := after - before - loaded:
             action = "start" if spec.should_run else "load"
             yield Step(action, name, str(spec.ident), name_hosts(starting, new, state))

@@ -13,6 +13,7 @@ from functools import partial
 from msgspec.structs import replace
 
 from hart.config.secret_names import generate_secret
+from stead.fleet.configuration import build_reference, read_config
 from stead.fleet.fleet_file import FleetFile, SecretEntry, SecretKey, to_variable
 from stead.fleet.placement import HostSetup, list_namesakes, list_pinned
 from stead.fleet.ring import Ring, RingState
@@ -22,6 +23,7 @@ from steadlib.cli.console import warn
 from steadlib.errors import ConflictError, DeniedError, SteadError, UnavailableError, UsageError
 from steadlib.listing import summarize_names
 from steadlib.text import decode_secret_input
+from supervisor.cli.host.host_plan import get_path
 from supervisor.cli.options import get_login_name
 from supervisor.features.fleet.core.declaration import Declaration
 from supervisor.features.fleet.planning_messages import (
@@ -89,8 +91,14 @@ class SecretPlan:
                 self._check_identities(f"readers of {step.subject}", readers - set(facts.readers))
                 yield replace(step, run=partial(self._copy, reader, source, keys))
                 return
-        self._needed[name] = replace(secret, is_generated=secret.is_generated and not used)
+        is_new = not used and not any(map(self._has_other_value, keys))
+        self._needed[name] = replace(secret, is_generated=secret.is_generated and is_new)
         yield replace(step, run=partial(self._store, name, keys))
+
+    def _has_other_value(self, key: SecretKey) -> bool:
+        """Return whether the key is set in plain text, or from another source of secrets."""
+        value = get_path(read_config(self._state.get_group(key.group)), key.key.split("."))
+        return value not in (None, "", build_reference(key))
 
     def collect_values(self, *, can_prompt: bool) -> None:
         """Obtain every missing value, before anything changes."""
@@ -105,7 +113,9 @@ class SecretPlan:
                 advice = f"set {to_variable(name)}, or run the command in a terminal"
                 if any(map(self._find, secret.keys)):
                     advice += "; on a host that reads its other keys, the value is copied"
-                raise UsageError(subject, "needs a value; nothing was published", next=advice)
+                is_generated = self._fleet.secrets[name].is_generated
+                cause = "is not generated, as a key has a value" if is_generated else "has no value"
+                raise UsageError(subject, f"{cause}; nothing was published", next=advice)
             value = decode_secret_input(os.fsencode(value), subject)
             if (first_key.group, first_key.key) == (SECRETS_GROUP, URL_SECRET_NAME):
                 value = validate_webhook_url(value, subject)

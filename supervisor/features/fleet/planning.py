@@ -156,6 +156,8 @@ def check_config(
 ) -> dict[str, object]:
     """Fill in a verdict and return the converted configuration, or raise ConfigError."""
     defaults = loads(metadata.default_config, thing="default.toml")
+    current = read_table_or_empty(get_latest_config(host, group), group)
+    serving = host.census.serving_members(group)
     if metadata.schema:
         schema = Schema.load(metadata.schema, thing=f"config.schema.json of {metadata.ident}")
         config = convert_to_declared_types(config, schema)
@@ -163,17 +165,22 @@ def check_config(
         verdict.secret_keys = sorted(schema.secrets())
         verdict.declared_keys = sorted(schema.declared())
         problems = list_problems(schema, defaults, config)
-        if host.census.serving_members(group):
+        if serving:
             # A required key that is already missing must come from each host's own settings.
-            current = read_table_or_empty(get_latest_config(host, group), group)
             known = list_problems(schema, defaults, current)
             problems = [item for item in problems if not (item.is_missing and item in known)]
         if problems:
             summary = "; ".join(f"{problem.key}: {problem.message}" for problem in problems[:5])
             raise ConfigError(str(group), summary)
-    exported = flatten_table(merge(*exported_ports(metadata, merge(defaults, config))))
-    verdict.ports = sorted({*filter(None, map(parse_port, exported.values()))})
+    verdict.ports = list_ports(metadata, merge(defaults, config))
+    if verdict.ports == list_ports(metadata, merge(defaults, current)):
+        verdict.listening_members = [member.sys.member_id for member in serving]
     return config
+
+
+def list_ports(metadata: Metadata, config: Mapping[str, object]) -> list[int]:
+    exported = flatten_table(merge(*exported_ports(metadata, config)))
+    return sorted({*filter(None, map(parse_port, exported.values()))})
 
 
 def list_problems(

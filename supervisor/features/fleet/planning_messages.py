@@ -47,6 +47,7 @@ class GroupVerdict(Struct, kw_only=True):
     error: str = ""
     unchecked_reason: str = ""  # Why the package could not be read.
     ports: list[int] = []
+    listening_members: list[str] = []  # The members that already serve with these ports.
     secret_keys: list[str] = []
     declared_keys: list[str] = []
     rolled_back_version: int = 0  # The version as which this configuration was rolled back.

@@ -10,6 +10,7 @@ import pytest
 import stead
 from stead.fleet.ring import Ring
 from supervisor.api.commands.handlers import HANDLERS
+from supervisor.features.fleet.planning_messages import StoreFleetSecret
 from supervisor.features.notifications.stored_webhook import StoredWebhook
 from supervisor.model.secrets import sealed
 from tests.support.sim.fleet.change_outcomes import VALIDATING_HOOKS
@@ -271,6 +272,50 @@ def test_a_new_key_gets_the_value_that_is_in_use(fleet):
     password = fleet.hosts[0].process("db").config["password"]
     apply(fleet, FILE)
     assert get_password(fleet) == password
+
+
+def test_a_secret_loses_no_stored_configuration(fleet):
+    run(fleet.hosts[0], "config", "apply", GROUP, "password=in-use", "accounts.old=kept")
+    refuse(fleet, FILE, 2)
+    assert "in-use" not in str(plan(fleet, FILE))
+    text = FILE.replace("web.default:password", "web.default:accounts.new")
+    step = plan(fleet, f'{text}[keep]\n"{GROUP}" = ["accounts"]')[f"configure {GROUP}"]
+    assert "accounts.old" not in [change["key"] for change in step["changes"]]
+
+
+def test_a_port_that_serving_services_already_share_is_no_conflict(fleet):
+    """One of them may use UDP, or export the port of another program."""
+    for ident in ("t/web", "t/db"):
+        fleet.hosts[0].load(ident)
+    fleet.wait(5)
+    assert "adopt db" in plan(fleet, FILE.replace("port = 5432", ""))
+    refuse(fleet, FILE.replace('word = "good"', "port = 5432"), 3)
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("position", [1, 2])
+def test_concurrent_commands_store_one_value(fleet, monkeypatch, position):
+    send, numbers = Ring.send, count(1)
+
+    def send_late(ring, request, **options):
+        if isinstance(request, StoreFleetSecret) and next(numbers) == position:
+            fleet.wait(1)
+            apply(fleet, FILE, "--wait", "0")
+        return send(ring, request, **options)
+
+    monkeypatch.setattr(Ring, "send", send_late)
+    apply(fleet, FILE, code=6)
+    apply(fleet, FILE)
+    assert get_password(fleet)
+
+
+@pytest.mark.long
+def test_applying_again_keeps_the_rollback_of_a_rollout(fleet):
+    apply(fleet, FILE)
+    apply(fleet, FILE.replace("good", "new"))
+    run(fleet.hosts[0], "rollout", "rollback", GROUP, "--wait", "200")
+    refuse(fleet, FILE.replace("good", "new"), 11)
+    apply(fleet, FILE)
 
 
 def test_an_exported_ring_is_adopted_without_a_restart(fleet, environ):
