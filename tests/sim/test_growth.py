@@ -210,6 +210,7 @@ def test_ring_state_stays_bounded_while_hosts_are_replaced(tmp_path, monkeypatch
     monkeypatch.setattr(Challenges, "redeem", keep_signer)
     # Lower the caps, so that these lists are full by the first measurement.
     monkeypatch.setattr(absent_members, "ABSENT_MAX", 20)
+    monkeypatch.setattr("supervisor.ring.lock.guard.TERMINATED_MAX", 20)
     monkeypatch.setattr(forgotten_readers, "FORGOTTEN_KEPT", 4)
     monkeypatch.setattr(secret_permits, "TAKEOVER_DELAY_S", 0)
     monkeypatch.setattr(os, "fsync", ignore)
