@@ -21,7 +21,13 @@ import urllib.request
 from collections.abc import Iterator
 from contextlib import contextmanager
 
-from fleet import grow_to_three, roll_back_bad_configuration, roll_back_bad_release, roll_out
+from fleet import (
+    apply_fleet_file,
+    grow_to_three,
+    roll_back_bad_configuration,
+    roll_back_bad_release,
+    roll_out,
+)
 from stage import (
     BUILD,
     DEPOT,
@@ -197,6 +203,7 @@ def start_supervisor(
         "1",
         "--url",
         depot_url,
+        *("--role", "web", "--role", "cache"),
         *listen_options,
         root=HOST,
         log="supervisor.log",
@@ -227,21 +234,13 @@ def run_first_service(demo: Demo, depot: dict[str, str]) -> None:
 
 
 def load_both(demo: Demo, depot_url: str, ports: Ports) -> None:
-    """Load redis and the guestbook, and wait until both are ready and healthy."""
+    """Declare redis and the guestbook, and wait until both are ready and healthy."""
     demo.step(
-        "Load both services",
-        "Both come from the stable channel, and the guestbook binds to redis. "
-        "Configuration can be applied before loading.",
-    )
-    demo.stead(
-        "config", "apply", "redis.default", "1", "-", root=HOST, stdin=f"port = {ports.redis}\n"
+        "Declare both services",
+        "A fleet file says which roles run which services. This host has both roles.",
     )
     set_host_port(HOST, ports.web)
-    load = ("--channel", "stable", "--url", depot_url, "--strategy", "at-once")
-    demo.stead("svc", "load", f"{ORIGIN}/redis", *load, root=HOST)
-    demo.stead(
-        "svc", "load", f"{ORIGIN}/guestbook", *load, "--bind", "redis:redis.default", root=HOST
-    )
+    apply_fleet_file(demo, depot_url, ports)
     demo.wait_until(
         "both services are ready and healthy",
         lambda: (

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import json
 import subprocess
+import textwrap
 import threading
 import urllib.error
 import urllib.parse
@@ -11,6 +12,7 @@ import urllib.request
 from typing import Self
 
 from stage import (
+    HOME,
     HOST,
     HOSTS,
     ORIGIN,
@@ -31,14 +33,39 @@ from stage import (
 )
 
 GROUP = "guestbook.default"
+FLEET_FILE = """\
+fleet.depot = "{depot_url}"
+role = {{ web = {{}}, cache = {{}} }}
+config."redis.default".port = {redis_port}
+
+[service.redis]
+ident = "{origin}/redis"
+roles = ["cache"]
+
+[service.guestbook]
+ident = "{origin}/guestbook"
+roles = ["web"]
+binds = ["redis:redis.default"]
+update_strategy = "rolling"
+update_condition = "track-channel"
+update = {{ min_healthy_time = "3s", deadline = "{deadline_s:.0f}s" }}
+"""
+
+
+def apply_fleet_file(demo: Demo, depot_url: str, ports: Ports) -> None:
+    text = FLEET_FILE.format(
+        origin=ORIGIN, depot_url=depot_url, redis_port=ports.redis, deadline_s=demo.deadline_s()
+    )
+    (HOME / "fleet.toml").write_text(text)
+    print(textwrap.indent(text, "     "), flush=True)
+    demo.stead("apply", "fleet.toml", "--yes", root=HOST)
 
 
 def grow_to_three(demo: Demo, depot: dict[str, str], ports: Ports) -> list[subprocess.Popen[bytes]]:
     """Start two more supervisors in the first one's ring and return their processes."""
     demo.step(
         "Three hosts",
-        "Two more supervisors join the ring. From now on, the guestbook is updated one host at a "
-        "time, with health checks.",
+        "Two more supervisors join the ring with the role web, and start the guestbook unaided.",
     )
     started = []
     for root, port, ring in zip(HOSTS[1:], ports.others, ports.ring[1:], strict=True):
@@ -59,34 +86,16 @@ def grow_to_three(demo: Demo, depot: dict[str, str], ports: Ports) -> list[subpr
             f"127.0.0.1:{ports.ring[0]}",
             "--http-disable",
         )
-        url = ("--own-user", "--update-period", "1", "--url", depot["STEAD_DEPOT_URL"])
-        started.append(demo.serve("sup", "run", *url, *where, root=root, log=f"{root.name}.log"))
+        options = ("--own-user", "--update-period", "1", "--role", "web")
+        started.append(
+            demo.serve("sup", "run", *options, *where, root=root, log=f"{root.name}.log")
+        )
     for root in HOSTS[1:]:
         demo.stead("sup", "status", "--wait", f"{WAIT_S:g}", "--json", root=root, show=False)
     demo.wait_until("all three hosts have joined the ring", lambda: ring_size() == 3)
-    rolling = (
-        "--strategy",
-        "rolling",
-        "--update-condition",
-        "track-channel",
-        "--min-healthy-time",
-        "3s",
-        "--deadline",
-        f"{demo.deadline_s():.0f}s",
-    )
-    demo.stead("svc", "load", f"{ORIGIN}/guestbook", "--force", *rolling, root=HOST)
-    load = (
-        "--channel",
-        "stable",
-        "--url",
-        depot["STEAD_DEPOT_URL"],
-        *rolling,
-        "--bind",
-        "redis:redis.default",
-    )
-    for root in HOSTS[1:]:
-        demo.stead("svc", "load", f"{ORIGIN}/guestbook", *load, root=root, show=root is HOSTS[1])
     demo.wait_until("all three serve", lambda: len(get_serving_ports(ports)) == 3)
+    demo.stead("apply", "fleet.toml", "--yes", root=HOST, show=False)  # Await the new hosts.
+    demo.run_and_print("fleet", "status", "--check", root=HOST)
     demo.claim("three hosts run the guestbook, bound to redis on the first host")
     return started
 
