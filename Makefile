@@ -119,6 +119,7 @@ change-seeds: $(READY)
 SEEDS ?= 2000
 fleet-seeds: $(READY)
 	@$(BIN)/python -m tests.support.sim.fleet.seeds --count $(SEEDS) --jobs 2
+	@$(BIN)/python -m tests.support.sim.fleet.seeds --count $(SEEDS) --jobs 2 --declared
 
 rollouts: $(READY)
 	@$(BIN)/python benchmarks/rollouts.py --count $(COUNT)

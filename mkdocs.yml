@@ -156,5 +156,6 @@ nav:
       - internals/architecture.md
       - internals/decisions.md
       - internals/ring-integrity.md
+      - internals/fleet-convergence.md
       - internals/package-format.md
       - internals/benchmarks.md

@@ -53,6 +53,9 @@ PROGRAMS: Final = {
     "pages": Program("Web UI with 1,000 hosts", "benchmarks/fleet_pages.py"),
     "large-pages": Program("Web UI with 5,000 hosts", "benchmarks/fleet_pages.py --members 5000"),
     "all-hosts": Program("Running a command on 200 hosts", "benchmarks/large/all_hosts.py"),
+    "declaration": Program(
+        "A declaration of 50 services on 1,000 simulated hosts", "benchmarks/large/declaration.py"
+    ),
     "large-depot": Program(
         "Depot throughput with uncached responses",
         "benchmarks/depot.py --new --packages 100000",

@@ -61,6 +61,8 @@ class Rule(StrEnum):
     COVERAGE = "coverage"
     FAILED_COMMAND = "failed command"
     OPERATORS = "operators"
+    ROLES = "roles"
+    NO_STALE_UNLOAD = "no stale unload"
 
 
 class ViolationError(AssertionError):

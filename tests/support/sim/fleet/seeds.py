@@ -2,6 +2,7 @@
 
 python -m tests.support.sim.fleet.seeds --from 0 --count 2000 --jobs 2
 python -m tests.support.sim.fleet.seeds --seed 17 --log
+python -m tests.support.sim.fleet.seeds --declared --count 300 --jobs 2
 """
 
 from __future__ import annotations
@@ -11,7 +12,8 @@ import os
 import sys
 import tempfile
 import traceback
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
+from functools import partial
 from pathlib import Path
 from random import Random
 from typing import Final
@@ -20,6 +22,7 @@ import pytest
 
 from tests.support.ring.operator_keys import OperatorAccounts
 from tests.support.sim import seed_runner
+from tests.support.sim.fleet.declaration_scenario import DeclarationScenario
 from tests.support.sim.fleet.fleet import simulated_fleet
 from tests.support.sim.fleet.lock_scenario import LockScenario, LockSetup
 from tests.support.sim.fleet.scenario import Scenario, Setup
@@ -38,6 +41,7 @@ class Outcome:
     duration_s: float
     most_unavailable: int
     log: list[str]
+    is_declared: bool
 
     def describe(self) -> str:
         if self.error is None:
@@ -46,20 +50,26 @@ class Outcome:
                 f"unavailable, trace {self.trace_hash}"
             )
         summary = str(self.error).partition("\n")[0]
+        option = " --declared" if self.is_declared else ""
         return (
             f"seed {self.seed}: {summary}\n"
-            f"replay: python -m {MODULE} --seed {self.seed} --log\n"
+            f"replay: python -m {MODULE}{option} --seed {self.seed} --log\n"
             f"{''.join(traceback.format_exception(self.error))}"
         )
 
 
-def run_seed(seed: int, *, is_varied: bool = True, may_lock: bool = True) -> Outcome:
+def run_seed(
+    seed: int, *, is_varied: bool = True, may_lock: bool = True, is_declared: bool = False
+) -> Outcome:
     """Run one history.
 
     Unless `is_varied` is set, it has a rolling group, temporary faults and an unlocked ring.
+    With `is_declared`, the services come from a declaration, and the other options do not apply.
     """
     rng = Random(f"scenario {seed}")
     setup = Setup.choose(rng)
+    if is_declared:
+        setup, is_varied = replace(setup, has_secret=False, has_bind=False), False
     if is_varied:
         setup = setup.vary(Random(f"variation {seed}"))
     lock = LockSetup.choose(Random(f"lock {seed}")) if is_varied and may_lock else None
@@ -73,7 +83,10 @@ def run_seed(seed: int, *, is_varied: bool = True, may_lock: bool = True) -> Out
     ):
         try:
             with simulated_fleet(Path(directory), seed=seed, snapshot=setup.has_snapshot) as fleet:
-                if lock is None:
+                if is_declared:
+                    people = OperatorAccounts(Path(directory, "people"), monkeypatch)
+                    scenario = DeclarationScenario(fleet, setup, rng, people)
+                elif lock is None:
                     scenario = Scenario(fleet, setup, rng)
                 else:
                     people = OperatorAccounts(Path(directory, "people"), monkeypatch)
@@ -88,12 +101,13 @@ def run_seed(seed: int, *, is_varied: bool = True, may_lock: bool = True) -> Out
         duration_s=fleet.now,
         most_unavailable=scenario.budget.most_unavailable,
         log=fleet.log,
+        is_declared=is_declared,
     )
 
 
-def describe_failure(seed: int) -> str:
+def describe_failure(seed: int, *, is_declared: bool = False) -> str:
     """Return the report of a seed that fails, or "" if it passes."""
-    outcome = run_seed(seed)
+    outcome = run_seed(seed, is_declared=is_declared)
     return "" if outcome.error is None else outcome.describe()
 
 
@@ -102,11 +116,19 @@ def main(arguments: list[str]) -> int:
     parser.add_argument("--log", action="store_true", help="with --seed, print all journals")
     parser.add_argument("--plain", action="store_true", help="with --seed, do not vary the setup")
     parser.add_argument("--unlocked", action="store_true", help="with --seed, never lock the ring")
+    parser.add_argument("--declared", action="store_true", help="use fleet declarations")
     options = parser.parse_args(arguments)
     gc.freeze()  # The imported modules would slow down every full collection.
     if options.seed is None:
-        return seed_runner.run_many(options, describe_failure)
-    outcome = run_seed(options.seed, is_varied=not options.plain, may_lock=not options.unlocked)
+        return seed_runner.run_many(
+            options, partial(describe_failure, is_declared=options.declared)
+        )
+    outcome = run_seed(
+        options.seed,
+        is_varied=not options.plain,
+        may_lock=not options.unlocked,
+        is_declared=options.declared,
+    )
     if options.log:
         print("\n".join(outcome.log))
     print(outcome.describe())

@@ -1,0 +1,31 @@
+"""Random histories of fleet declarations, and planted bugs that their rules must find."""
+
+import pytest
+
+from supervisor.features.fleet.core import ownership
+from supervisor.features.fleet.service_driver import ServiceDriver
+from supervisor.service.turn import Turn
+from tests.support.sim.fleet.checkers import Rule
+from tests.support.sim.fleet.seeds import run_seed
+
+pytestmark = pytest.mark.simulation
+PLANTED_BUGS = {
+    Rule.BUDGET: (Turn, "reserve", lambda *_: True),
+    Rule.ROLES: (ServiceDriver, "_remove", lambda *_: None),
+    Rule.NO_STALE_UNLOAD: (ownership, "may_unload", lambda *_: True),
+}
+
+
+def test_a_declared_fleet_satisfies_its_invariants() -> None:
+    outcome = run_seed(1, is_declared=True)
+    assert outcome.error is None, outcome.describe()
+
+
+@pytest.mark.long
+@pytest.mark.parametrize(
+    ("rule", "seed"), [(Rule.BUDGET, 1), (Rule.ROLES, 101), (Rule.NO_STALE_UNLOAD, 102)]
+)
+def test_each_rule_finds_its_planted_bug(rule, seed, monkeypatch) -> None:
+    monkeypatch.setattr(*PLANTED_BUGS[rule])
+    outcome = run_seed(seed, is_declared=True)
+    assert getattr(outcome.error, "rule", None) is rule, outcome.describe()

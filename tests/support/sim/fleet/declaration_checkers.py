@@ -1,0 +1,102 @@
+"""Invariants of a fleet that follows a declaration, checked against a record of all applies."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from dataclasses import dataclass
+
+from supervisor.features.fleet.core.declaration import Declaration
+from supervisor.features.fleet.core.document import read_document
+from tests.support.sim.fleet.checkers import CONVERGENCE_POLL_S, CONVERGENCE_S, Rule, ViolationError
+from tests.support.sim.fleet.declarations import FATAL_INTERVAL_S, read_interval, read_state
+from tests.support.sim.fleet.fleet import Fleet
+from tests.support.sim.fleet.host import FleetHost
+from tests.support.sim.fleet.service import Process
+
+
+@dataclass(frozen=True, eq=False)
+class Apply:
+    """A published declaration, and the one that its author saw."""
+
+    declaration: Declaration
+    parent: Apply | None = None
+
+    def iter_ancestry(self) -> Iterator[Apply]:
+        yield self
+        if self.parent is not None:
+            yield from self.parent.iter_ancestry()
+
+    def list_services(self, host: FleetHost) -> set[str]:
+        pinned = self.declaration.hosts.get(host.name)
+        roles = {*host.settings.roles, *(pinned.roles if pinned else ())}
+        return {name for name, item in self.declaration.services.items() if roles & set(item.roles)}
+
+
+class DeclarationChecker:
+    """Checks that hosts run what their roles declare, and unload only what an operator removed."""
+
+    def __init__(self, fleet: Fleet) -> None:
+        self._fleet = fleet
+        self._applies = {b"": Apply(Declaration())}
+        # The revision that each host had when it first started each of its services.
+        self._loaded_in: dict[tuple[str, str], Apply] = {}
+        fleet.on_start.append(self._observe_start)
+        fleet.on_stop.append(self._check_stop)
+
+    def get_current(self, host: FleetHost) -> Apply:
+        content = read_document(host.internals.records).content
+        if content.id not in self._applies:
+            parent = self._applies[b"".join(content.ancestry[1:2])]
+            self._applies[content.id] = Apply(content.declaration, parent)
+        return self._applies[content.id]
+
+    def _find_host(self, process: Process) -> FleetHost:
+        return next(host for host in self._fleet.hosts if host.name == process.host)
+
+    def _observe_start(self, process: Process) -> None:
+        if (key := (process.host, process.service)) not in self._loaded_in:
+            host = self._find_host(process)
+            ancestry = self.get_current(host).iter_ancestry() if host.is_up else ()
+            assigning = (item for item in ancestry if process.service in item.list_services(host))
+            self._loaded_in[key] = next(assigning, self._applies[b""])
+
+    def _check_stop(self, process: Process) -> None:
+        host, name = self._find_host(process), process.service
+        if not host.is_up or (host.settings.specs_dir / f"{name}.spec").exists():
+            return
+        earlier = set(self._loaded_in.pop((host.name, name)).iter_ancestry())
+        for item in set(self.get_current(host).iter_ancestry()) - earlier:
+            if item.parent and name in item.parent.list_services(host) - item.list_services(host):
+                return
+        description = f"{host} unloads {name}, which no apply has removed from it"
+        self._fleet.fail(ViolationError(Rule.NO_STALE_UNLOAD, description))
+
+    def await_roles(self) -> None:
+        deadline = self._fleet.now + CONVERGENCE_S
+        while obstacle := next(self._iter_obstacles(), ""):
+            if self._fleet.now > deadline:
+                raise ViolationError(Rule.ROLES, obstacle)
+            self._fleet.wait(CONVERGENCE_POLL_S)
+
+    def _iter_obstacles(self) -> Iterator[str]:
+        hosts = self._fleet.hosts
+        if not all(host.is_up for host in hosts) or len(set(map(self.get_current, hosts))) > 1:
+            yield "the hosts have different declarations"
+        current = self.get_current(hosts[0])
+        displaced = set(self._applies.values()) - set(current.iter_ancestry())
+        reports = {member.name: member.services for member in read_state(hosts[0]).hosts}
+        for host in hosts:
+            declared = current.list_services(host)
+            for name in sorted({*declared, *host.internals.services}):
+                status = reports.get(host.name, {}).get(name)
+                if status is None or status.state == "pending" or not host.serves(name):
+                    yield f"{host} has not settled {name}: {status}"
+                elif name not in declared:
+                    is_contested = any(name in item.list_services(host) for item in displaced)
+                    if not is_contested or status.state != "manual":
+                        yield f"{host} still runs {name}: {status}"
+                else:
+                    wanted = current.declaration.services[name].parse().health_check_interval_s
+                    actual = read_interval(host, name)
+                    if actual == FATAL_INTERVAL_S or (actual != wanted and not status.is_undone):
+                        yield f"{host} runs {name} with {actual} instead of {wanted}: {status}"
