@@ -46,6 +46,7 @@ from supervisor.model.lock.scopes import FLEET_KEY
 from supervisor.model.spec.spec import ServiceGroup
 
 SUMMARY_MAX: Final = 200
+PAUSE_PER_HOST_S: Final = 0.002  # A waiting command reads the reports of a large ring less often.
 APPLY_AGAIN: Final = "update your copy of the fleet file, and apply it again"
 
 
@@ -74,13 +75,13 @@ def build_state(host: Host, say: ProgressCallback = ignore) -> FleetState:
     )
 
 
-@handler(quotes_services=True)
+@handler()
 async def get_fleet(host: Host, request: GetFleet, say: ProgressCallback) -> FleetState:
     await admission.await_ring(host, say)
     return build_state(host, say)
 
 
-@handler(quotes_services=True)
+@handler()
 async def get_status(host: Host, request: GetFleetStatus, say: ProgressCallback) -> FleetStatus:
     document, census = read_replaceable(host, say), host.census
     declaration = document.content.declaration
@@ -160,8 +161,15 @@ class FleetWatch:
         self._revision_id = b""
         self._kind_since: dict[Kind, float] = {}
         self.findings: list[Finding] = []
+        self._outcome, self._due_at = ChangeOutcome(ChangeState.PENDING), -inf
 
     def observe(self) -> ChangeOutcome:
+        if clock.now() >= self._due_at:
+            self._outcome = self._judge()
+            self._due_at = clock.now() + PAUSE_PER_HOST_S * len(self._host.ring.members)
+        return self._outcome
+
+    def _judge(self) -> ChangeOutcome:
         subject = f"revision {self._revision} of the fleet"
         document = read_document(self._host.records)
         if document.revision < self._revision:

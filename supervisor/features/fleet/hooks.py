@@ -6,8 +6,11 @@ from supervisor.api.feature_hooks import FeatureHooks
 from supervisor.api.host import Host
 from supervisor.base.part import HostPart
 from supervisor.features.fleet.converger import Converger
+from supervisor.features.fleet.symptoms import FleetSymptoms
 
 
 class Hooks(FeatureHooks):
     def create_parts(self, host: Host) -> Iterator[HostPart]:
-        yield Converger(host)
+        converger = Converger(host)
+        yield converger
+        yield FleetSymptoms(host, converger)

@@ -275,9 +275,11 @@ class ServiceDriver:
         if not ownership.has_settings(current, parse_spec(managed.spec)):
             if rollback is not None and trial.previous:
                 self._record_failure(content, managed, current, rollback.reason)
+            else:
+                self._interrupt_trial(managed, trial)
             return build_pending("starting")
         if not current.should_run or current.is_job:
-            self._trial_began_at = clock.now()
+            self._interrupt_trial(managed, trial)
             return CONVERGED if current.is_job or service.is_down else build_pending("stopping")
         if not trial.was_serving and lacks_permit(self._host.ring, str(current.service_group)):
             return NO_PERMIT
@@ -295,6 +297,11 @@ class ServiceDriver:
         # A turn ends by itself after `min_healthy_s`, which may be shorter than the trial.
         self._needs_turn = not outcome.trial_s or policy.min_healthy_s < trial_s
         return replace(build_pending(outcome.reason), is_on_trial=trial.was_serving)
+
+    def _interrupt_trial(self, managed: Managed, trial: Trial) -> None:
+        """Treat the next start as a first one, which has no deadline and no say on other hosts."""
+        trial = Trial(trial.target_id, trial.previous)
+        self._memory.save_service(self._name, replace(managed, trial=trial))
 
     def _record_failure(
         self, content: Content, managed: Managed, current: ServiceSpec, cause: str

@@ -142,10 +142,10 @@ def check_joins(host: HostPort, bootstrap_services: Collection[str]) -> Iterator
             member.serving for member in host.census.reachable_members(group)
         ):
             reason = redact_secrets(preparation.blocked_reason, list_secret_texts(service.run))
-            yield _build_join_symptom(hostname, group, reason, f"stead --on {hostname} why {name}")
+            yield build_join_symptom(hostname, group, reason, f"stead --on {hostname} why {name}")
     for group, reason in host.load_errors.items():
         if group.service in bootstrap_services and group.service not in host.services:
-            yield _build_join_symptom(
+            yield build_join_symptom(
                 hostname,
                 group,
                 reason,
@@ -153,7 +153,7 @@ def check_joins(host: HostPort, bootstrap_services: Collection[str]) -> Iterator
             )
 
 
-def _build_join_symptom(hostname: str, group: ServiceGroup, reason: str, next_step: str) -> Symptom:
+def build_join_symptom(hostname: str, group: ServiceGroup, reason: str, next_step: str) -> Symptom:
     failure = ServiceFailure(
         reason=f"the host cannot join the group: {reason}", since=round(clock.wall())
     )

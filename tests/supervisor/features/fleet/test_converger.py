@@ -3,6 +3,7 @@
 import pytest
 from msgspec.structs import replace
 
+from hart.keys.format import generate_signing_pair
 from steadlib.errors import ConflictError, DeniedError, ErrorCode, ServiceError, UnavailableError
 from supervisor.cli.options import sign_locally
 from supervisor.features.fleet.converger import Converger
@@ -10,7 +11,7 @@ from supervisor.features.fleet.core.declaration import Declaration
 from supervisor.model.lock.scopes import FLEET_KEY
 from tests.support.ring.operator_keys import OperatorAccounts
 from tests.support.sim.fleet.checkers import BudgetChecker
-from tests.support.sim.fleet.commands import list_conflicts, run
+from tests.support.sim.fleet.commands import list_conflicts, list_incidents, run
 from tests.support.sim.fleet.declarations import (
     FATAL,
     apply,
@@ -276,3 +277,77 @@ def test_a_locked_ring_permits_pinned_hosts_only(fleet, tmp_path, monkeypatch):
     assert caught.value.data["blocked"] == ["h4"]
     apply(first, replace(declaration, hosts=pin(fleet.hosts, "web")))
     fleet.until_serving(release=fleet.publish("t/web/2"))
+
+
+def test_a_long_stop_during_a_trial_undoes_nothing(fleet):
+    (host,) = start(fleet, 1)
+    publish(host, declare(health_check_interval=5))
+    fleet.wait(4)
+    run(host, "svc", "stop", "web")
+    fleet.wait(400)
+    run(host, "svc", "start", "web")
+    apply(host, declare(health_check_interval=5))
+
+
+def test_a_host_that_fails_an_established_change_rolls_back_alone(fleet):
+    first, _, late = start(fleet, 3)
+    crash_fatal_specs(fleet, spares=2)
+    fleet.isolate(late)
+    fleet.wait(60)
+    publish(first, declare(**FATAL))
+    fleet.wait(60)
+    fleet.heal()
+    fleet.wait(120)
+    assert list_states(first) == ["converged", "converged", "failed"]
+    assert late.serves()
+
+
+def test_a_leader_group_restarts_for_a_new_spec(fleet):
+    first, *_ = hosts = fleet.add_hosts(3)
+    fleet.wait(5)
+    publish(first, declare(hosts, topology="leader"))
+    fleet.wait(5)
+    run(first, "lease", "electorate", "web.default", "h1", "h2", "h3")
+    apply(first, declare(hosts, topology="leader"))
+    apply(first, declare(hosts, topology="leader", health_check_interval=5))
+
+
+def test_the_file_can_stop_a_service_and_make_it_a_job(fleet):
+    (host,) = start(fleet, 1)
+    apply(host, declare(desired_state="down"))
+    assert not host.serves()
+    apply(host, declare())
+    assert host.serves()
+    apply(host, declare(every="1h"))
+    assert host.internals.services["web"].job
+
+
+def test_only_another_claim_ends_a_claimed_role(fleet):
+    (host,) = start(fleet, 1)
+    for roles, is_loaded in (((), True), (("other",), False)):
+        host.settings = replace(host.settings, roles=roles)
+        host.kill_supervisor()
+        fleet.wait(20)
+        assert host.serves() is is_loaded
+
+
+def test_hosts_with_a_role_get_the_keys_the_users_and_the_depot(fleet, monkeypatch):
+    host, bystander = fleet.add_hosts(2)
+    key, users = generate_signing_pair("acme", "20260101000000").public, []
+    monkeypatch.setattr("supervisor.features.fleet.converger.add_user", users.append)
+    host.internals.can_switch_user = bystander.internals.can_switch_user = True
+    url = "https://depot.example.org"
+    apply(
+        host, replace(declare([host], []), origin_keys=(key.text(),), users=("pg",), depot_url=url)
+    )
+    assert users == ["pg"]
+    assert host.internals.depots.keys.public(key.key) == key
+    assert [each.internals.depots.configured_url for each in fleet.hosts] == [url, None]
+
+
+def test_a_service_that_cannot_be_installed_is_an_incident_until_it_is_removed(fleet):
+    (host,) = start(fleet, 1)
+    publish(host, declare(names=["web", "api"]))
+    fleet.until("an incident opens", lambda: list_incidents(host), within_s=400)
+    publish(host, declare())
+    fleet.until("the incident closes", lambda: not list_incidents(host))

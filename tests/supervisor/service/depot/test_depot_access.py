@@ -186,3 +186,12 @@ async def test_unknown_channel_produces_warning(tmp_path: Path) -> None:
         )
     # The depot has shut down.
     assert "cannot check" in await client.check_channel(None, "acme", "production")
+
+
+async def test_declared_depot_is_the_default_but_gets_no_token_of_another(tmp_path: Path) -> None:
+    async with recording_server() as declared, recording_server() as own:
+        for environ in ({}, {"STEAD_DEPOT_URL": own.url}):
+            client = make_client(tmp_path, {**environ, "STEAD_TOKEN": "secret"})
+            client.use_declared(declared.url, "")
+            await client.fetch_latest(None, WEB, channel="stable")
+        assert declared.had_token == [True, False]
