@@ -138,6 +138,8 @@ def parse_fleet_file(document: Mapping[str, Any], file: str) -> FleetFile:
     )
     if fleet.depot_url and not DEPOT_URL.fullmatch(fleet.depot_url):
         raise settings.build_type_error("depot", "a URL such as https://depot.example.org")
+    if "name" in settings and not fleet.name:  # This would disable the check for the wrong ring.
+        raise settings.build_type_error("name", "the name of a ring")
     check_roles(fleet)
     check_secret_keys(fleet)
     return fleet

@@ -45,6 +45,7 @@ def test_a_file_without_roles_is_a_host_file():
         ("[hosts]", "[host]", "host"),
         ("users =", "user =", "[fleet]"),
         ("users =", "origin_keys =", "[fleet]"),
+        ('"shop"', '""', "[fleet]"),
         ("https://", "", "[fleet]"),
         ("generate =", "generated =", "[secret.replication]"),
         ("generate = true", 'roles = ["web"]', "[secret.shop_password]"),
