@@ -62,6 +62,13 @@ def test_linux_only_command_still_shows_its_help(tmp_path: Path) -> None:
     assert "Usage: stead pkg build" in run_on_macos(tmp_path, "pkg", "build", "--help").stdout
 
 
+@pytest.mark.parametrize("line", ["apply fleet.toml", "export --fleet"])
+def test_fleet_commands_get_as_far_as_the_ring(line: str, tmp_path: Path) -> None:
+    (tmp_path / "fleet.toml").write_text("[fleet]")
+    result = run_on_macos(tmp_path, *line.split())
+    assert result.returncode == 7, result.stderr  # No supervisor is running.
+
+
 def test_packages_can_be_searched_and_downloaded(tmp_path: Path) -> None:
     with depot(tmp_path / "depot") as server:
         server.publish("t/web/1.0/20260101000000")

@@ -1,4 +1,4 @@
-"""Identify a fleet file's hosts, and compare its declaration with the ring's. There is no I/O."""
+"""Identify a fleet file's hosts, and compare its declaration with the ring's."""
 
 from __future__ import annotations
 

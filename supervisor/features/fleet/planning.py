@@ -7,6 +7,8 @@ from contextlib import suppress
 from pathlib import Path
 from tempfile import TemporaryDirectory
 
+from msgspec.structs import replace
+
 from hart.config.declared_types import convert_to_declared_types
 from hart.config.layers import merge
 from hart.config.schema import Problem, Schema
@@ -94,33 +96,34 @@ def inspect_group(host: Host, group: ServiceGroup) -> GroupFacts:
 
 @handler()
 async def check_groups(
-    host: Host, request: CheckGroups, say: ProgressCallback
+    host: Host, request: CheckGroups, _: ProgressCallback
 ) -> dict[str, GroupVerdict]:
     verdicts = {}
     for name, draft in request.drafts.items():
-        group = ServiceGroup.parse(name)
-        verdict = verdicts[name] = GroupVerdict(config=draft.config)
-        spec = ServiceSpec.parse(draft.spec, thing=name) if draft.spec else None
-        metadata = None
         try:
-            metadata = await find_metadata(host, group, spec, request)
-        except SteadError as error:
-            verdict.unchecked_reason = str(error)
-        try:
-            config = parse_document(group, 1, draft.config.encode()).parse_table(group)
-            refuse_non_finite(config, name)
-            refuse_other_groups(config, name)
-            if spec is not None:
-                admission.check_policy(spec, say)
-            if metadata is not None:
-                if spec is not None:
-                    check_binds(spec, metadata.binds)
-                    admission.check_balancers(spec, metadata.exports)
-                config = check_config(host, group, metadata, config, verdict)
-            verdict.rolled_back_version = find_rolled_back_version(host, group, draft, config)
+            verdicts[name] = await check_group(host, ServiceGroup.parse(name), request)
         except (InputError, UsageError) as error:
-            verdict.error = error.cause
+            verdicts[name] = GroupVerdict(config=draft.config, error=error.cause)
     return verdicts
+
+
+async def check_group(host: Host, group: ServiceGroup, request: CheckGroups) -> GroupVerdict:
+    draft = request.drafts[str(group)]
+    config = parse_document(group, 1, draft.config.encode()).parse_table(group)
+    refuse_non_finite(config, str(group))
+    refuse_other_groups(config, str(group))
+    spec = ServiceSpec.parse(draft.spec, thing=str(group)) if draft.spec else None
+    try:
+        metadata = await find_metadata(host, group, spec, request)
+    except SteadError as error:
+        verdict = GroupVerdict(config=draft.config, unchecked_reason=str(error))
+    else:
+        if spec is not None:
+            check_binds(spec, metadata.binds)
+            admission.check_balancers(spec, metadata.exports)
+        verdict = check_config(host, group, metadata, config)
+    version = find_rolled_back_version(host, group, draft, loads(verdict.config, thing=str(group)))
+    return replace(verdict, rolled_back_version=version)
 
 
 async def find_metadata(
@@ -148,22 +151,16 @@ async def find_metadata(
 
 
 def check_config(
-    host: Host,
-    group: ServiceGroup,
-    metadata: Metadata,
-    config: dict[str, object],
-    verdict: GroupVerdict,
-) -> dict[str, object]:
-    """Fill in a verdict and return the converted configuration, or raise ConfigError."""
+    host: Host, group: ServiceGroup, metadata: Metadata, config: dict[str, object]
+) -> GroupVerdict:
+    """Describe a configuration as the package would use it, or raise ConfigError."""
     defaults = loads(metadata.default_config, thing="default.toml")
     current = read_table_or_empty(get_latest_config(host, group), group)
     serving = host.census.serving_members(group)
+    schema = None
     if metadata.schema:
         schema = Schema.load(metadata.schema, thing=f"config.schema.json of {metadata.ident}")
         config = convert_to_declared_types(config, schema)
-        verdict.config = dumps(config)
-        verdict.secret_keys = sorted(schema.secrets())
-        verdict.declared_keys = sorted(schema.declared())
         problems = list_problems(schema, defaults, config)
         if serving:
             # A required key that is already missing must come from each host's own settings.
@@ -172,10 +169,15 @@ def check_config(
         if problems:
             summary = "; ".join(f"{problem.key}: {problem.message}" for problem in problems[:5])
             raise ConfigError(str(group), summary)
-    verdict.ports = list_ports(metadata, merge(defaults, config))
-    if verdict.ports == list_ports(metadata, merge(defaults, current)):
-        verdict.listening_members = [member.sys.member_id for member in serving]
-    return config
+    ports = list_ports(metadata, merge(defaults, config))
+    keeps_ports = ports == list_ports(metadata, merge(defaults, current))
+    return GroupVerdict(
+        config=dumps(config),
+        ports=ports,
+        listening_members=[member.sys.member_id for member in serving if keeps_ports],
+        secret_keys=sorted(schema.secrets()) if schema else [],
+        declared_keys=sorted(schema.declared()) if schema else [],
+    )
 
 
 def list_ports(metadata: Metadata, config: Mapping[str, object]) -> list[int]:
