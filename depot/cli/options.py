@@ -10,8 +10,9 @@ The client is imported on demand, because installing a file does not need it.
 from __future__ import annotations
 
 import os
-from collections.abc import Callable, Coroutine, Mapping
-from typing import TYPE_CHECKING, Any, TypeVar
+from collections.abc import Callable, Coroutine, Iterator, Mapping
+from contextlib import contextmanager
+from typing import TYPE_CHECKING, Any, NamedTuple, TypeVar
 
 import click
 
@@ -27,6 +28,26 @@ if TYPE_CHECKING:
 
 Command = TypeVar("Command", bound=Callable[..., Any])
 T = TypeVar("T")
+
+
+class DefaultDepot(NamedTuple):
+    """The depot of a command for which no option or variable names one."""
+
+    url: str
+    token: str | None = None
+    authority: str = ""  # The PEM certificate of its private CA.
+
+
+_DEFAULTS: list[DefaultDepot] = []
+
+
+@contextmanager
+def use_default_depot(depot: DefaultDepot) -> Iterator[None]:
+    _DEFAULTS.append(depot)
+    try:
+        yield
+    finally:
+        _DEFAULTS.pop()
 
 
 def depot_options(command: Command) -> Command:
@@ -74,9 +95,12 @@ def create_depot_client(url: str | None, auth: str | None) -> Depot:
     token_variable = next(
         (name for name in ("STEAD_TOKEN", "HAB_AUTH_TOKEN") if os.environ.get(name)), "STEAD_TOKEN"
     )
+    url = option_or_env(url, "STEAD_DEPOT_URL", "HAB_BLDR_URL")
+    default = _DEFAULTS[-1] if _DEFAULTS and not url else DefaultDepot(DEFAULT_URL)
     depot = Depot(
-        option_or_env(url, "STEAD_DEPOT_URL", "HAB_BLDR_URL") or DEFAULT_URL,
-        token=option_or_env(auth, token_variable),
+        url or default.url,
+        token=option_or_env(auth, token_variable) or default.token,
+        authority=default.authority,
         proxy=option_or_env(None, "STEAD_PROXY"),
         retrying=warn_retry,
         token_from="--auth" if auth else token_variable,

@@ -27,6 +27,7 @@ EXIT_OUTPUT_LOST: Final = 120  # Python uses the same code.
 EXIT_INTERRUPTED: Final = 130
 EXIT_BROKEN_PIPE: Final = 141
 DEFAULT_SUPERVISOR_DIR: Final = "/hab/sup"
+FLEET_FILE: Final = "fleet.toml"
 FILE_SYSTEM_ERRNOS: Final = (
     errno.EACCES,
     errno.EPERM,
@@ -88,6 +89,12 @@ def run(args: list[str]) -> int:
     args = move_host_to_front(args)
     if (exit_code := run_for_project(args)) is not None:
         return exit_code
+    if (exit_code := run_for_fleet(args)) is not None:
+        return exit_code
+    return run_here(args)
+
+
+def run_here(args: list[str]) -> int:
     if sys.platform != "linux":
         refuse_linux_command(args)
     if args[:2] == ["--on", "all"]:
@@ -97,7 +104,7 @@ def run(args: list[str]) -> int:
             command_name for command_name, entry in VERBS.items() if entry.get("scope") == "host"
         ]
         # The callback receives a host's member ID followed by the command line to run there.
-        return run_on_all(args[2:], lambda rest: run(["--on", *rest]), host_commands)
+        return run_on_all(args[2:], lambda rest: run_here(["--on", *rest]), host_commands)
     try:
         result = command_tree().main(args, prog_name="stead", standalone_mode=False)
     except OutputClosedError as error:
@@ -123,6 +130,31 @@ def run_for_project(args: list[str]) -> int | None:
     if not command.environment and find_project_path(Path.cwd()) is None:
         return None
     return run_on_project_host(command.args, command.host, command.environment)
+
+
+def run_for_fleet(args: list[str]) -> int | None:
+    """Run a command for the fleet of this directory, or return None if it is not meant for one."""
+    if not os.path.isfile(FLEET_FILE):  # noqa: PTH113  must not raise
+        return None
+    # Import lazily, because commands in other directories do not need these modules.
+    from stead.cli.fleet_commands import parse_fleet_command
+
+    has_local_supervisor = os.path.isdir(DEFAULT_SUPERVISOR_DIR)  # noqa: PTH112  must not raise
+    command = parse_fleet_command(args, os.environ, has_local_supervisor=has_local_supervisor)
+    if command is None:
+        return None
+    from stead.fleet.ssh.commands import connect_depot, connect_supervisors, read_fleet
+
+    if (fleet := read_fleet(FLEET_FILE)) is None:
+        return None
+    if command.scope == "depot":
+        with connect_depot(fleet):
+            return run_here(args)
+    if not fleet.ssh_hosts:
+        return None
+    needs_host = command.scope == "host" and not command.host
+    with connect_supervisors(fleet, command.path, command.arguments, needs_host=needs_host) as on:
+        return run_here([*on, *args])
 
 
 def show_os_error(error: OSError) -> int:

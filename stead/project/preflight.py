@@ -40,6 +40,16 @@ PROGRAM: Final = "/hab/bin/stead"
 REQUIRED_FREE_BYTES: Final = GIB
 
 
+def parse_facts(output: str) -> dict[str, str]:
+    facts: dict[str, str] = {}
+    for line in output.splitlines():
+        _, prefix, fact = line.partition(OUTPUT_PREFIX)
+        if prefix:
+            name, _, value = fact.partition(" ")
+            facts[name] = value.strip()
+    return facts
+
+
 class Survey(Struct, frozen=True, kw_only=True):
     """The facts that `SURVEY_SCRIPT` collects about a host.
 
@@ -63,12 +73,7 @@ class Survey(Struct, frozen=True, kw_only=True):
 
     @classmethod
     def parse(cls, output: str) -> Survey:
-        facts: dict[str, str] = {}
-        for line in output.splitlines():
-            _, prefix, fact = line.partition(OUTPUT_PREFIX)
-            if prefix:
-                name, _, value = fact.partition(" ")
-                facts[name] = value.strip()
+        facts = parse_facts(output)
         free_bytes = REQUIRED_FREE_BYTES  # Assume that there is enough space if it is unknown.
         if facts.get("free"):
             block_count, block_size = facts["free"].split()

@@ -39,6 +39,12 @@ def sign_for_agent(
     return sign_request(request.challenge, request.fields, target=LOCAL_TARGET)
 
 
+def sign_forwarded(operation: Operation[Any], request: SignatureRequest) -> bytes:
+    """Sign only the request that the client itself has sent."""
+    is_forwarded = isinstance(operation, operations.Forward)
+    return sign_for_agent("", operation, request) if is_forwarded else NO_KEY
+
+
 def may_sign(
     service: str, operation: Operation[Any], fields: Fields, *, is_restore: bool = False
 ) -> bool:

@@ -1,16 +1,34 @@
 """Let a command inspect how it was invoked, and invoke other commands."""
 
-from typing import Final
+from collections.abc import Callable, Iterator
+from contextlib import contextmanager
+from typing import Any, Final
 
 import click
 
 NESTED: Final = "nested"
+_RELAYS: list[tuple[str, Callable[..., Any]]] = []
+
+
+@contextmanager
+def use_relay(default_host: str, relay: Callable[..., Any]) -> Iterator[None]:
+    """Pass all supervisor requests to `relay`. Without `--on`, they are for `default_host`."""
+    _RELAYS.append((default_host, relay))
+    try:
+        yield
+    finally:
+        _RELAYS.pop()
+
+
+def get_relay() -> Callable[..., Any] | None:
+    return _RELAYS[-1][1] if _RELAYS else None
 
 
 def get_remote_host() -> str:
     """Return the host that `--on` or `--remote-sup` names, or an empty string for this host."""
     context = click.get_current_context(silent=True)
-    return "" if context is None else context.find_root().params.get("on") or ""
+    named_host = "" if context is None else context.find_root().params.get("on")
+    return named_host or (_RELAYS[-1][0] if _RELAYS else "")
 
 
 def run_nested(args: list[str]) -> int:

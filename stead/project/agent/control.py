@@ -8,6 +8,7 @@ from stead.project.agent.channel import Channel
 from stead.project.agent_protocol.operations import Forward, OfferSigning
 from steadlib.errors import UnavailableError
 from steadlib.messages import to_plain
+from steadlib.wire import encode
 from supervisor.base.control import client
 from supervisor.base.control.messages import Reply, Request
 from supervisor.base.control.not_running import add_diagnosis
@@ -20,7 +21,13 @@ def forward(request: Forward, channel: Channel) -> object:
 
     This allows both the client and the supervisor to be newer than the agent.
     """
-    return exchange({"command": request.command, **request.fields}, channel.say, request.starts_s)
+
+    def send_part(part: object) -> None:
+        if request.with_parts:
+            channel.write(encode({"part": part}))
+
+    fields = {"command": request.command, **request.fields}
+    return exchange(fields, channel.say, request.starts_s, send_part)
 
 
 def send(request: Request[Reply], *, starts_s: float = 0) -> Reply:
@@ -29,7 +36,10 @@ def send(request: Request[Reply], *, starts_s: float = 0) -> Reply:
 
 
 def exchange(
-    fields: Mapping[str, object], say: client.ProgressCallback, startup_timeout_s: float
+    fields: Mapping[str, object],
+    say: client.ProgressCallback,
+    startup_timeout_s: float,
+    on_part: client.PartCallback = client.ignore,
 ) -> object:
     """Send a raw request and return the reply, retrying while the supervisor is starting."""
     root = Root(DEFAULT_ROOT)
@@ -38,7 +48,7 @@ def exchange(
         try:
             return send_signed(
                 {"by": get_login_name(), **fields},
-                lambda signed: client.send_raw(root.control_socket, signed, say),
+                lambda signed: client.send_raw(root.control_socket, signed, say, on_part),
                 sign_locally,
             )
         except UnavailableError as error:

@@ -36,7 +36,7 @@ MODULES: Final = (
     *("images", "keys", "secret_store", "services", "addresses", "group_state", "cleanup"),
     *("database_access.servers", "database_access.importing", "included_packages"),
     *("backup_and_restore.sources", "backup_and_restore.staging", "backup_and_restore.cutover"),
-    "stead.compat.legacy_clients",
+    *("stead.compat.legacy_clients", "stead.fleet.ssh.depot_agent"),
 )
 
 

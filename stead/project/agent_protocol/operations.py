@@ -109,6 +109,7 @@ class Forward(Operation[object], tag="question"):
     command: str
     fields: Mapping[str, object]
     starts_s: float = 0  # How long to wait for the supervisor to start.
+    with_parts: bool = False  # Whether to send each part of a streamed reply as a chunk.
 
 
 # --- Files

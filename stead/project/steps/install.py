@@ -55,6 +55,23 @@ def plan_installs(
         return choose_archives(surveys, sources, programs, yes=hosts.assume_yes)
 
 
+def choose_release(
+    survey: Survey, sources: Sources, oldest_release: str
+) -> tuple[str, Archive | None]:
+    """Return the release that a host should run, and the newest archive that suits the host."""
+    archive = sources.find_archive(survey.cpu_architecture, oldest_release)
+    # A new commit on an old branch has a high release number, but is not an upgrade.
+    installed_version = parse_version(survey.stead_version)
+    if archive and archive.version and parse_version(archive.version) < installed_version:
+        archive = None
+    release = max(archive.release if archive else "", survey.stead_release)
+    if parse_version(VERSION) >= installed_version:
+        release = max(release, sources.buildable_release)
+    if not release:
+        raise build_no_archive_error(survey.cpu_architecture)
+    return release, archive
+
+
 def choose_archives(
     surveys: Mapping[Ssh, Survey], sources: Sources, programs: Programs, *, yes: bool
 ) -> dict[Ssh, Archive]:
@@ -64,16 +81,7 @@ def choose_archives(
     plan: list[str] = []
     oldest_release = min(survey.stead_release for survey in surveys.values())
     for ssh, survey in surveys.items():
-        archive = sources.find_archive(survey.cpu_architecture, oldest_release)
-        # A new commit on an old branch has a high release number, but is not an upgrade.
-        installed_version = parse_version(survey.stead_version)
-        if archive and archive.version and parse_version(archive.version) < installed_version:
-            archive = None
-        release = max(archive.release if archive else "", survey.stead_release)
-        if parse_version(VERSION) >= installed_version:
-            release = max(release, sources.buildable_release)
-        if not release:
-            raise build_no_archive_error(survey.cpu_architecture)
+        release, archive = choose_release(survey, sources, oldest_release)
         if release > survey.stead_release:
             upgrades[ssh] = release
             if archive is not None and archive.release == release:

@@ -6,6 +6,7 @@ because the cryptography library uses 15 MiB of memory.
 
 from __future__ import annotations
 
+from collections.abc import Sequence
 from datetime import UTC, datetime, timedelta
 from typing import Final
 
@@ -102,16 +103,26 @@ def create_root_certificate(group: str, key: bytes, now: float) -> bytes:
 def issue_server_certificate(
     name: str, key: bytes, root: bytes, root_key: bytes, now: float
 ) -> bytes:
+    return issue_certificate([x509.DNSName(name)], key, root, root_key, now, days=SERVER_DAYS)
+
+
+def issue_certificate(
+    names: Sequence[x509.GeneralName],
+    key: bytes,
+    root: bytes,
+    root_key: bytes,
+    now: float,
+    *,
+    days: float,
+) -> bytes:
     """Issue a server certificate and return it followed by the root certificate."""
     authority = x509.load_pem_x509_certificate(root)
-    days = min(SERVER_DAYS, (authority.not_valid_after_utc.timestamp() - now) / DAY_S)
+    days = min(days, (authority.not_valid_after_utc.timestamp() - now) / DAY_S)
     builder = _create_builder(
         x509.Name([]), authority.subject, _load_private_key(key).public_key(), now, days
     )
     # The extension must be critical when the subject is empty (RFC 5280, section 4.2.1.6).
-    builder = builder.add_extension(
-        x509.SubjectAlternativeName([x509.DNSName(name)]), critical=True
-    )
+    builder = builder.add_extension(x509.SubjectAlternativeName(names), critical=True)
     builder = builder.add_extension(
         x509.BasicConstraints(ca=False, path_length=None), critical=True
     )

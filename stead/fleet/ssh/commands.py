@@ -1,0 +1,78 @@
+"""Connect a command that runs in the directory of fleet.toml to that fleet's hosts or depot."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Sequence
+from contextlib import contextmanager
+from socketserver import BaseRequestHandler
+from typing import Final
+
+from depot.cli.options import DefaultDepot, use_default_depot
+from depot.default_address import DEFAULT_URL
+from stead.fleet.fleet_file import FleetFile, is_fleet_file, parse_fleet_file, read_document
+from stead.fleet.ssh.connections import Connections
+from stead.fleet.ssh.operations import GrantDepotAccess
+from stead.fleet.ssh.rules import DEPOT_PORT, find_depot_host
+from stead.project.dashboard_tunnel import serve
+from steadlib.cli.console import say
+from steadlib.cli.invocation import use_relay
+from steadlib.errors import UsageError
+from steadlib.http.connection import LOOPBACK
+
+# These commands concern one host but change nothing, so Stead may choose the host.
+ANY_HOST_COMMANDS: Final = frozenset(
+    {"export", "metrics", "ring members", "ring records", "ring status", "svc logs", "why"}
+)
+ALL_HOSTS_COMMANDS: Final = frozenset({"doctor", "sup status", "svc status"})
+
+
+def read_fleet(file: str) -> FleetFile | None:
+    document = read_document(file)
+    return parse_fleet_file(document, file) if is_fleet_file(document) else None
+
+
+@contextmanager
+def connect_supervisors(
+    fleet: FleetFile, path: str, arguments: Sequence[str], *, needs_host: bool
+) -> Iterator[list[str]]:
+    """Relay supervisor requests over SSH, and yield the options to put before the command."""
+    if needs_host and path not in ANY_HOST_COMMANDS | ALL_HOSTS_COMMANDS:
+        raise UsageError(
+            f"stead {path}",
+            f"applies to one host of {fleet.source}",
+            next=f"name the host: stead --on {fleet.ssh_hosts[0]} {path} …",
+        )
+    with Connections(fleet) as connections, use_relay(fleet.source, connections.relay):
+        if needs_host and path in ANY_HOST_COMMANDS:
+            connections.choose_contact(list_service_hosts(fleet, arguments) or fleet.ssh_hosts)
+            say(f"on {connections.contact}; choose another host with stead --on HOST {path}")
+        yield ["--on", "all"] if needs_host and path in ALL_HOSTS_COMMANDS else []
+
+
+def list_service_hosts(fleet: FleetFile, arguments: Sequence[str]) -> list[str]:
+    """Return the SSH hosts of the services that a command line names."""
+    names = {part.partition(".")[0] for argument in arguments for part in argument.split("/")}
+    roles = {role for name in names & fleet.services.keys() for role in fleet.services[name].roles}
+    return [host for host in fleet.list_hosts(roles) if host in fleet.ssh_hosts]
+
+
+@contextmanager
+def connect_depot(fleet: FleetFile) -> Iterator[None]:
+    """Make the fleet's depot the default of this process, through SSH if Stead runs that depot."""
+    if not (entry := find_depot_host(fleet)):
+        with use_default_depot(DefaultDepot(fleet.depot_url or DEFAULT_URL)):
+            yield
+        return
+    with Connections(fleet) as connections:
+        host = connections.open_agent(entry)
+        access = host.call(GrantDepotAccess())
+
+        class Relay(BaseRequestHandler):
+            def handle(self) -> None:
+                host.ssh.relay(self.request, DEPOT_PORT)
+
+        with serve(Relay) as port:
+            url = f"https://{LOOPBACK}:{port}"
+            say(f"{url} is an SSH tunnel to the depot on {host.label}")
+            with use_default_depot(DefaultDepot(url, access.token, access.authority)):
+                yield

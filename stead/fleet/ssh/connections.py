@@ -1,0 +1,149 @@
+"""Send supervisor requests to a fleet's hosts over SSH, which needs no operator token."""
+
+from __future__ import annotations
+
+import threading
+from collections.abc import Callable, Iterable, Mapping
+from contextlib import ExitStack
+from functools import partial
+from typing import Any
+
+from stead.fleet.fleet_file import FleetFile
+from stead.project.agent_protocol.operations import Forward
+from stead.project.configuration.project_file import Login
+from stead.project.hosts import Host, is_set_up, map_concurrently
+from stead.project.signing import sign_forwarded
+from stead.project.ssh_transport.ssh import Ssh, is_interactive
+from steadlib.cli.console import warn
+from steadlib.errors import ConflictError, FormatError, NotFoundError, SteadError
+from steadlib.wire import decode_map
+from supervisor.base.control.client import PartCallback, ProgressCallback, ignore
+from supervisor.features.fleet.messages import GetFleet
+
+
+class Connections(ExitStack):
+    """The SSH connections of one command, which are opened on first use.
+
+    A host is identified by its entry in [hosts]. `failures` holds the hosts that are given up.
+    """
+
+    def __init__(self, fleet: FleetFile) -> None:
+        super().__init__()
+        if not fleet.name:
+            raise FormatError(
+                f"{fleet.source} [fleet]",
+                "has no name, which hosts that are listed as USER@HOST need",
+                next='name the ring, as in name = "shop"',
+            )
+        self.fleet = fleet
+        self.logins = {entry: Login.parse(entry) for entry in fleet.ssh_hosts}
+        self.failures: dict[str, SteadError] = {}
+        self.contact = ""  # The host that receives the requests for the whole ring.
+        self._sessions: dict[str, Ssh] = {}
+        self._agents: dict[str, Host] = {}
+        self._locks = {entry: threading.RLock() for entry in self.logins}
+        self._prompt_lock = threading.Lock()
+        self.callback(map_concurrently, self._sessions.values(), Ssh.close)
+        self.callback(map_concurrently, self._agents.values(), Host.close)
+
+    @property
+    def usable(self) -> list[str]:
+        return [entry for entry in self.logins if entry not in self.failures]
+
+    def try_each(self, work: Callable[[str], object], entries: Iterable[str] | None = None) -> None:
+        """Work on all usable hosts at once, and give up each host on which the work fails."""
+
+        def attempt(entry: str) -> None:
+            try:
+                work(entry)
+            except SteadError as error:
+                self.failures[entry] = error
+                warn(str(error))
+
+        map_concurrently(self.usable if entries is None else entries, attempt)
+
+    def log_in(self, entry: str) -> Ssh:
+        with self._locks[entry]:
+            if entry in self.failures:
+                raise self.failures[entry]
+            if entry not in self._sessions:
+                self._sessions[entry] = Ssh(self.logins[entry])
+                with self._prompt_lock if is_interactive() else ExitStack():
+                    self._sessions[entry].become_root()
+            return self._sessions[entry]
+
+    def open_agent(self, entry: str) -> Host:
+        with self._locks[entry]:
+            ssh = self.log_in(entry)
+            if entry not in self._agents:
+                try:
+                    self._agents[entry] = Host(ssh)
+                except SteadError:
+                    if is_set_up(ssh):
+                        raise
+                    raise NotFoundError(
+                        entry, "is not set up", next=f"stead apply {self.fleet.source}"
+                    ) from None
+                self._agents[entry].offer_signing(sign_forwarded)
+            return self._agents[entry]
+
+    def open_member(self, entry: str) -> Host:
+        """Return a host's agent, after checking that its supervisor is in the fleet's ring."""
+        host = self.open_agent(entry)
+        if not host.member_id and host.refresh_ring_status().ring != self.fleet.name:
+            host.member_id = ""
+            raise ConflictError(
+                entry, f"is not in the ring {self.fleet.name}", next=f"correct {self.fleet.source}"
+            )
+        return host
+
+    def choose_contact(self, entries: Iterable[str]) -> None:
+        """Make the first host that responds the contact, or raise the last host's error."""
+        *others, last = entries
+        for entry in others:
+            self.try_each(self.open_member, [entry])
+            if entry not in self.failures:
+                self.contact = entry
+                return
+        self.open_member(last)
+        self.contact = last
+
+    def find_entry(self, target: str) -> str:
+        """Return the entry of the host with this login, hostname, member name or member ID."""
+        for entry, login in self.logins.items():
+            agent = self._agents.get(entry)
+            if target and target in (entry, login.label, agent and agent.member_id):
+                return entry
+        if not self.contact:
+            self.choose_contact(self.logins)
+        if target in ("", self.fleet.source):
+            return self.contact
+        state = self.open_member(self.contact).send(GetFleet())
+        member_ids = {target, *(host.member_id for host in state.hosts if host.name == target)}
+        entries = [
+            entry
+            for entry, host in state.declaration.hosts.items()
+            if entry in self.logins and host.member_id in member_ids
+        ]
+        if len(entries) != 1:
+            raise NotFoundError(
+                f"host {target}",
+                f"does not name one of the SSH hosts in {self.fleet.source}",
+                next=f"choose one of {', '.join(login.label for login in self.logins.values())}",
+            )
+        return entries[0]
+
+    def relay(
+        self,
+        target: str,
+        request: Mapping[str, object],
+        say: ProgressCallback,
+        on_part: PartCallback,
+    ) -> Any:
+        """Send a request to a host's control socket. The file's name stands for any host."""
+        fields = dict(request)
+        operation = Forward(str(fields.pop("command")), fields, with_parts=on_part is not ignore)
+        decode = partial(decode_map, subject="reply")
+        return self.open_member(self.find_entry(target)).call(
+            operation, told=say, sink=lambda chunk: on_part(decode(chunk)["part"])
+        )

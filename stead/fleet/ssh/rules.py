@@ -1,0 +1,110 @@
+"""Decide which hosts may form a fleet's ring, and what their setup changes."""
+
+from __future__ import annotations
+
+from collections.abc import Collection, Mapping
+from typing import Final
+
+from msgspec import Struct
+
+from stead.fleet.fleet_file import DEPOT_ROLE, FleetFile
+from stead.project import preflight
+from steadlib.errors import ConflictError, FormatError, UnavailableError
+
+DEPOT_PORT: Final = 9636
+DEPOT_UNIT: Final = "stead-depot"
+UNIT_MARK: Final = "# Managed by stead apply."
+SURVEY_SCRIPT: Final = rf"""{preflight.SURVEY_SCRIPT}
+tell keys "$(cd /hab/cache/keys 2>/dev/null && ls | sed -n 's/\.sym\.key$//p' | xargs)"
+tell supervisor "$(systemctl is-active stead 2>/dev/null)"
+tell depot "$(systemctl is-active {DEPOT_UNIT} 2>/dev/null)"
+tell depot_unit "$(systemctl cat {DEPOT_UNIT} 2>/dev/null | sed -n 2p | sed 's/^$/-/')"
+"""
+
+
+class HostSurvey(Struct, frozen=True, kw_only=True):
+    """The facts that `SURVEY_SCRIPT` reads from a host, without changing anything."""
+
+    system: preflight.Survey
+    ring_keys: frozenset[str] = frozenset()  # Each name is RING-REVISION.
+    runs_supervisor: bool = False
+    runs_depot: bool = False
+    has_foreign_depot: bool = False
+
+    @classmethod
+    def parse(cls, output: str) -> HostSurvey:
+        facts = preflight.parse_facts(output)
+        return cls(
+            system=preflight.Survey.parse(output),
+            ring_keys=frozenset(facts.get("keys", "").split()),
+            runs_supervisor=facts.get("supervisor") == "active",
+            runs_depot=facts.get("depot") == "active",
+            has_foreign_depot=facts.get("depot_unit", "") not in ("", UNIT_MARK),
+        )
+
+
+def find_depot_host(fleet: FleetFile) -> str:
+    """Return the host on which Stead runs the depot, or "" if there is none."""
+    hosts = [] if fleet.depot_url else fleet.list_hosts([DEPOT_ROLE])
+    if hosts and (len(hosts) > 1 or hosts[0] not in fleet.ssh_hosts):
+        raise FormatError(
+            f"{fleet.source} [hosts] {hosts[-1]}",
+            f"cannot have the role {DEPOT_ROLE}",
+            next="give that role to one host that is listed as USER@HOST",
+        )
+    return hosts[0] if hosts else ""
+
+
+def check_membership(ring: str, surveys: Mapping[str, HostSurvey]) -> None:
+    """Raise ConflictError unless every host is unused or belongs to the same ring of this name."""
+    members = {host: survey.ring_keys for host, survey in surveys.items() if survey.ring_keys}
+    advice = "remove it from [hosts]; or, to erase it, run stead sup uninstall --purge there"
+    for host, survey in surveys.items():
+        if others := {key.rpartition("-")[0] for key in survey.ring_keys} - {ring}:
+            raise ConflictError(host, f"belongs to the ring {min(others)}, not {ring}", next=advice)
+        if not survey.ring_keys and (survey.runs_supervisor or survey.system.services):
+            raise ConflictError(host, f"has a supervisor outside the ring {ring}", next=advice)
+    for host, keys in members.items():
+        if strangers := [other for other in members if keys.isdisjoint(members[other])]:
+            raise ConflictError(
+                f"{host} and {strangers[0]}",
+                f"belong to different rings that are both named {ring}",
+                next="remove the host of the other ring from [hosts]",
+            )
+
+
+def check_depot_host(host: str, survey: HostSurvey) -> None:
+    is_port_taken = DEPOT_PORT in survey.system.listening_ports and not survey.runs_depot
+    if survey.has_foreign_depot or is_port_taken:
+        raise ConflictError(
+            host,
+            f"has a depot, or another program on port {DEPOT_PORT}, that this file has not set up",
+            next="give the role to another host, or set depot in [fleet] to that depot's URL",
+        )
+
+
+def refuse_second_ring(ring: str, possible_members: Collection[str]) -> None:
+    """Refuse to begin a ring while a host that may already hold its state cannot be asked."""
+    if possible_members:
+        raise UnavailableError(
+            ", ".join(possible_members),
+            f"cannot be reached over SSH, and no other host has the state of the ring {ring}; "
+            "continuing could create a second ring",
+            next="restore access; or, if the host is new or permanently lost, remove its line",
+        )
+
+
+def describe_setup(ring: str, survey: HostSurvey, release: str, *, is_depot: bool) -> list[str]:
+    """Return the steps that a host needs. `release` is the newest available release of Stead."""
+    steps = []
+    if not survey.system.stead_release:
+        steps.append("install Stead")
+    elif survey.system.stead_release < release:
+        steps.append(f"upgrade Stead to release {release}")
+    if not survey.ring_keys:
+        steps.append(f"join the ring {ring}")
+    elif not survey.runs_supervisor:
+        steps.append("start the supervisor")
+    if is_depot and not survey.runs_depot:
+        steps.append(f"start the depot on port {DEPOT_PORT}")
+    return steps

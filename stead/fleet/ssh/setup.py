@@ -1,0 +1,188 @@
+"""Install Stead on a fleet's hosts, join them into one ring, and start the depot.
+
+Every step can be repeated, and nothing is stored on the operator's machine. A host on which a step
+fails is left out of the later steps.
+"""
+
+from __future__ import annotations
+
+import time
+from contextlib import suppress
+from itertools import pairwise
+from pathlib import Path
+
+from stead.fleet.ssh import rules
+from stead.fleet.ssh.connections import Connections
+from stead.fleet.ssh.operations import DepotAddress, StartDepot
+from stead.fleet.ssh.rules import HostSurvey
+from stead.project.agent_protocol import operations
+from stead.project.bundles import upload
+from stead.project.bundles.sources import Sources
+from stead.project.configuration.project_file import Project
+from stead.project.hosts import Hosts
+from stead.project.preflight import check_host_requirements
+from stead.project.steps import install, ring
+from stead.project.steps.ring_addresses import assign_addresses, get_ip
+from stead.project.steps.settings import wait_for_replication
+from steadlib.errors import ConflictError, UnavailableError
+from steadlib.polling import poll_until
+from supervisor.features.fleet.messages import GetFleet
+from supervisor.model.messages.ring import JoinRing
+
+
+class Setup:
+    """The SSH hosts during one `stead apply`. Only `run` changes them."""
+
+    def __init__(self, connections: Connections, *, assume_yes: bool) -> None:
+        self.connections = connections
+        self.fleet = connections.fleet
+        self.depot_host = rules.find_depot_host(self.fleet)
+        self.surveys: dict[str, HostSurvey] = {}
+        self.depot: DepotAddress | None = None
+        # The steps that are shared with `stead up` see a project without an application.
+        project = Project(name=self.fleet.name, private_network=False)
+        self._hosts = connections.enter_context(Hosts(project, Path.cwd(), assume_yes=assume_yes))
+
+    def survey(self) -> None:
+        """Inspect the hosts, and raise an error if the file must not be applied to them."""
+
+        def inspect(entry: str) -> None:
+            output = self.connections.log_in(entry).run(rules.SURVEY_SCRIPT)
+            self.surveys[entry] = HostSurvey.parse(output)
+
+        self.connections.try_each(inspect)
+        for entry, survey in self.surveys.items():
+            login = self.connections.logins[entry]
+            check_host_requirements(login, survey.system, runs_services=True, web=False)
+            if entry == self.depot_host:
+                rules.check_depot_host(entry, survey)
+        rules.check_membership(self.fleet.name, self.surveys)
+        if not self._list_key_holders():
+            self._refuse_second_ring(list(self.fleet.hosts))
+
+    def describe(self) -> dict[str, list[str]]:
+        """Return the steps of each host that needs any."""
+        sources, steps = Sources(self._hosts, []), {}
+        for entry in self.connections.usable:
+            survey = self.surveys[entry]
+            release, _ = install.choose_release(survey.system, sources, survey.system.stead_release)
+            steps[entry] = rules.describe_setup(
+                self.fleet.name, survey, release, is_depot=entry == self.depot_host
+            )
+        return {entry: lines for entry, lines in steps.items() if lines}
+
+    def list_members(self) -> list[str]:
+        """Return the usable hosts whose supervisors already ran at the last survey."""
+        return [
+            entry
+            for entry in self._list_key_holders()
+            if self.surveys[entry].runs_supervisor and self.surveys[entry].system.stead_release
+        ]
+
+    def run(self) -> None:
+        connections = self.connections
+        self._install()
+        self._lock()
+        self.survey()  # Another operator may have created the ring meanwhile.
+        self._share_ring_key()
+        connections.try_each(lambda entry: ring.start_supervisor(connections.open_agent(entry)))
+        self.choose_contact(connections.usable)
+        self._hosts.configured = list(map(connections.open_member, self._require_usable()))
+        with assign_addresses(self._hosts):
+            connections.try_each(self._join)
+        if self.depot_host in connections.usable:
+            connections.try_each(self._start_depot, [self.depot_host])
+
+    def choose_contact(self, entries: list[str]) -> None:
+        """Choose the member with the newest declaration, or else the one with the most peers."""
+        ranks: dict[str, tuple[int, int]] = {}
+
+        def rank(entry: str) -> None:
+            state = self.connections.open_member(entry).send(GetFleet())
+            ranks[entry] = state.revision, sum(host.is_reachable for host in state.hosts)
+
+        self.connections.try_each(rank, entries)
+        if not any(revision for revision, _ in ranks.values()):
+            self._refuse_second_ring(self.fleet.ssh_hosts)
+        ranked = [entry for entry in entries if entry in ranks]
+        self.connections.contact = max(ranked, key=ranks.__getitem__, default="")
+
+    def _require_usable(self) -> list[str]:
+        if not self.connections.usable:
+            raise self.connections.failures[self.fleet.ssh_hosts[0]]
+        return self.connections.usable
+
+    def _list_key_holders(self) -> list[str]:
+        return [entry for entry in self.connections.usable if self.surveys[entry].ring_keys]
+
+    def _refuse_second_ring(self, entries: list[str]) -> None:
+        known_new = {entry for entry, survey in self.surveys.items() if not survey.ring_keys}
+        unknown = set(entries) - known_new - set(self._require_usable())
+        rules.refuse_second_ring(self.fleet.name, sorted(unknown))
+
+    def _install(self) -> None:
+        log_in = self.connections.log_in
+        surveys = {log_in(entry): self.surveys[entry].system for entry in self.connections.usable}
+        archives = install.plan_installs(self._hosts, surveys)
+        for archive in set(archives.values()):
+            archive.verify()
+
+        def prepare(entry: str) -> None:
+            if archive := archives.get(log_in(entry)):
+                upload.send(log_in(entry), archive)
+            self.connections.open_agent(entry)
+
+        self.connections.try_each(prepare)
+
+    def _lock(self) -> None:
+        """Lock the hosts until the command exits, in the order that all commands use."""
+        agents = map(self.connections.open_agent, self.connections.usable)
+        hosts = sorted(agents, key=lambda host: host.id)
+        for first, second in pairwise(hosts):
+            if first.id == second.id:
+                raise ConflictError(
+                    f"{first.ssh.login} and {second.ssh.login}",
+                    "are the same host",
+                    next="list it once; if they are clones of the same disk, reinstall one",
+                )
+        for host in hosts:
+            host.call(operations.Lock(f"`stead apply` by {self._hosts.user_name}"), told=host.say)
+
+    def _share_ring_key(self) -> None:
+        open_agent, holders = self.connections.open_agent, self._list_key_holders()
+        new_hosts = [entry for entry in self.connections.usable if entry not in holders]
+        if not new_hosts:
+            return
+        if holders:
+            source = max(holders, key=lambda entry: max(self.surveys[entry].ring_keys))
+        else:
+            source = new_hosts.pop(0)
+            open_agent(source).call(operations.GenerateRingKey(self.fleet.name))
+        key = open_agent(source).call(operations.ExportRingKey(self.fleet.name))
+        self.connections.try_each(
+            lambda entry: open_agent(entry).call(operations.ImportKey(key)), new_hosts
+        )
+
+    def _join(self, entry: str) -> None:
+        host = self.connections.open_member(entry)
+        contact = self.connections.open_member(self.connections.contact)
+        if host is contact or not ring.find_unseen_hosts(contact, [contact, host]):
+            return
+        host.say("joining the ring")
+        peers = [other.ring_address for other in self._hosts.configured if other is not host]
+        with suppress(UnavailableError):  # The error below is more helpful.
+            host.send(JoinRing(addresses=peers))
+        for _ in poll_until(time.monotonic() + ring.JOIN_TIMEOUT_S, 0.2):
+            host.refresh_ring_status()
+            if not ring.find_unseen_hosts(contact, [contact, host]):
+                wait_for_replication(contact, [host])
+                return
+        raise UnavailableError(
+            host.label,
+            f"cannot reach {contact.label} at {contact.ring_address}",
+            next=f"allow TCP and UDP port {ring.RING_PORT} between the hosts, and apply again",
+        )
+
+    def _start_depot(self, entry: str) -> None:
+        host = self.connections.open_member(entry)
+        self.depot = host.call(StartDepot(get_ip(host), self.fleet.origin_keys), told=host.say)
