@@ -152,8 +152,8 @@ def run_for_fleet(args: list[str]) -> int | None:
             return run_here(args)
     if not fleet.ssh_hosts:
         return None
-    needs_host = command.scope == "host" and not command.host
-    with connect_supervisors(fleet, command.path, command.arguments, needs_host=needs_host) as on:
+    path, arguments, host, scope = command
+    with connect_supervisors(fleet, path, arguments, host, is_per_host=scope == "host") as on:
         return run_here([*on, *args])
 
 

@@ -33,9 +33,10 @@ def read_fleet(file: str) -> FleetFile | None:
 
 @contextmanager
 def connect_supervisors(
-    fleet: FleetFile, path: str, arguments: Sequence[str], *, needs_host: bool
+    fleet: FleetFile, path: str, arguments: Sequence[str], host: str, *, is_per_host: bool
 ) -> Iterator[list[str]]:
     """Relay supervisor requests over SSH, and yield the options to put before the command."""
+    needs_host = is_per_host and not host
     if needs_host and path not in ANY_HOST_COMMANDS | ALL_HOSTS_COMMANDS:
         raise UsageError(
             f"stead {path}",
@@ -46,6 +47,9 @@ def connect_supervisors(
         if needs_host and path in ANY_HOST_COMMANDS:
             connections.choose_contact(list_service_hosts(fleet, arguments) or fleet.ssh_hosts)
             say(f"on {connections.contact}; choose another host with stead --on HOST {path}")
+        elif needs_host or host == "all":
+            # Logins may prompt, so they must not count toward the timeout of each host.
+            connections.try_each(connections.open_member)
         yield ["--on", "all"] if needs_host and path in ALL_HOSTS_COMMANDS else []
 
 

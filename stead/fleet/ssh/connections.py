@@ -115,7 +115,7 @@ class Connections(ExitStack):
             if target and target in (entry, login.label, agent and agent.member_id):
                 return entry
         if not self.contact:
-            self.choose_contact(self.logins)
+            self.choose_contact(self.usable or self.logins)
         if target in ("", self.fleet.source):
             return self.contact
         state = self.open_member(self.contact).send(GetFleet())
