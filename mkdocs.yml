@@ -53,6 +53,7 @@ nav:
   - Home: index.md
   - Tutorials:
       - tutorials/own-hosts.md
+      - tutorials/fleet.md
       - tutorials/first-service.md
       - tutorials/first-rollout.md
       - tutorials/from-habitat.md
@@ -132,6 +133,7 @@ nav:
       - Services:
           - reference/services.md
           - reference/fleet-file.md
+          - reference/fleet-hosts.md
           - reference/spec-file.md
           - reference/isolation.md
           - reference/secrets.md

@@ -75,10 +75,13 @@ def apply_to_ring(ring: Ring, fleet: FleetFile, options: ApplyOptions, setup: Ho
             raise joined(plan.config.rollbacks)
         if options.wait_s:
             ring.send(AwaitFleet(revision=revision, wait_s=options.wait_s))
-    differs = bool(plan.steps or plan.drift)
+        if setup.failures:
+            raise joined(setup.failures)
+    differs = bool(plan.steps or plan.drift or setup.steps or setup.failures)
     if options.as_json:
-        steps = [step.to_json_row() for step in plan.steps]
-        result = {"steps": steps, "drift": plan.drift, "notes": plan.notes, "revision": revision}
+        steps = [step.to_json_row() for step in (*setup.steps, *plan.steps)]
+        drift = [*map(str, setup.failures), *plan.drift]
+        result = {"steps": steps, "drift": drift, "notes": plan.notes, "revision": revision}
         show_json({**result, "applied": not options.dry_run})
     elif not differs:
         say("nothing to do: the fleet matches the file")

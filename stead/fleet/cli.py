@@ -12,6 +12,7 @@ from stead.fleet.fleet_file import is_fleet_file, name_source, parse_fleet_file,
 from stead.fleet.steps import has_terminal
 from steadlib.cli import declare
 from steadlib.cli.console import say, show_json, show_toml
+from steadlib.cli.invocation import get_remote_host
 from steadlib.cli.options import json_option, root_option
 from steadlib.errors import UsageError
 from steadlib.files import write_atomic
@@ -124,7 +125,12 @@ def apply(
         as_json=as_json,
         wait_s=FLEET_WAIT_S if wait_s is None else wait_s,
     )
-    return apply_fleet(parse_fleet_file(document, file), options)
+    fleet = parse_fleet_file(document, file)
+    if fleet.ssh_hosts and not root and not get_remote_host():
+        from stead.fleet.ssh.apply import apply_over_ssh
+
+        return apply_over_ssh(fleet, options)
+    return apply_fleet(fleet, options)
 
 
 @declare.command(

@@ -10,7 +10,7 @@ from hart.keys.format import parse_key
 from stead.fleet.fleet_file import DEPOT_ROLE, FleetFile
 from stead.fleet.ring import RingState
 from stead.fleet.steps import Step
-from steadlib.errors import ConflictError
+from steadlib.errors import ConflictError, SteadError
 from supervisor.cli.host.host_plan import diff_fields, get_non_default_fields
 from supervisor.features.fleet.core.declaration import Declaration, DeclaredHost, DeclaredService
 from supervisor.features.fleet.messages import Convergence
@@ -23,6 +23,8 @@ class HostSetup(Struct, frozen=True, kw_only=True):
     member_ids: Mapping[str, str] = {}  # By the hosts' keys in the file.
     depot_url: str = ""
     depot_authority: str = ""
+    steps: tuple[Step, ...] = ()  # These have been shown, and run unless this is a dry run.
+    failures: tuple[SteadError, ...] = ()  # The errors of the hosts that could not be set up.
 
 
 def list_namesakes(key: str, state: RingState) -> list[str]:

@@ -47,7 +47,7 @@ class Step(Struct, frozen=True):
 
 def show_steps(steps: Sequence[Step]) -> None:
     for step in steps:
-        symbol = "+" if step.action in ("add", "start", "store") else "~"
+        symbol = "+" if step.action in ("add", "set up", "start", "store") else "~"
         if step.is_removal:
             symbol = "-"
         place = f" on {summarize_names(step.hosts)}" if step.hosts else ""

@@ -11,6 +11,7 @@ import pytest
 from tests.support.fleet.demo_stages import find_processes_in
 from tests.support.paths import PROJECT
 from tests.support.tutorials import (
+    FLEET_TUTORIAL,
     OWN_HOSTS_TUTORIAL,
     find_missing_lines,
     parse_shell_blocks,
@@ -18,7 +19,9 @@ from tests.support.tutorials import (
     run_tutorial,
 )
 
-TUTORIALS = sorted({*(PROJECT / "docs" / "tutorials").glob("*.md")} - {OWN_HOSTS_TUTORIAL})
+TUTORIALS = sorted(
+    {*(PROJECT / "docs" / "tutorials").glob("*.md")} - {FLEET_TUTORIAL, OWN_HOSTS_TUTORIAL}
+)
 
 
 def test_output_comparison_reports_missing_lines() -> None:

@@ -15,6 +15,7 @@ from tests.support.paths import PROJECT
 
 # This tutorial needs SSH hosts, so tests/e2e/projects/test_release.py runs it.
 OWN_HOSTS_TUTORIAL = PROJECT / "docs/tutorials/own-hosts.md"
+FLEET_TUTORIAL = PROJECT / "docs/tutorials/fleet.md"  # See tests/e2e/projects/test_fleet.py.
 BLOCK_END_MARKER = "=== block {} ends ==="
 
 

@@ -2,9 +2,6 @@
 
 from __future__ import annotations
 
-from supervisor.features.fleet.core.validation import validate
-from supervisor.features.fleet.planning_messages import RingFacts
-
 from stead.fleet import placement
 from stead.fleet.apply import ApplyOptions, apply_to_ring
 from stead.fleet.checks import check_references
@@ -18,7 +15,9 @@ from steadlib.cli.console import show_json
 from steadlib.cli.invocation import use_relay
 from steadlib.errors import EXIT_DIFFERS
 from supervisor.features.fleet.core.declaration import Declaration
+from supervisor.features.fleet.core.validation import validate
 from supervisor.features.fleet.messages import FleetState
+from supervisor.features.fleet.planning_messages import RingFacts
 
 
 class SshRing(Ring):
@@ -39,16 +38,22 @@ def apply_over_ssh(fleet: FleetFile, options: ApplyOptions) -> int:
         steps = [Step("set up", host, ", ".join(lines)) for host, lines in setup.describe().items()]
         is_new_ring = not any(survey.ring_keys for survey in setup.surveys.values())
         first_steps = plan_new_ring(fleet) if is_new_ring else []
+        if not options.as_json:
+            show_steps([*steps, *first_steps] if options.dry_run else steps)
         if not options.dry_run:
-            if not options.as_json:
-                show_steps(steps)
             if not options.yes:
                 confirm(steps, can_prompt=options.can_prompt)
             setup.run()
         elif members := setup.list_members():
             setup.choose_contact(members)
-        if not connections.contact:
-            return show_first_plan([*steps, *first_steps], as_json=options.as_json)
+        if not connections.contact:  # This dry run has no supervisor to ask.
+            if options.as_json:
+                rows = [step.to_json_row() for step in (*steps, *first_steps)]
+                drift = list(map(str, connections.failures.values()))
+                show_json(
+                    {"steps": rows, "drift": drift, "notes": [], "revision": 0, "applied": False}
+                )
+            return EXIT_DIFFERS
         members = setup.list_members() if options.dry_run else connections.usable
         result = HostSetup(
             member_ids={entry: connections.open_member(entry).member_id for entry in members},
@@ -68,13 +73,3 @@ def plan_new_ring(fleet: FleetFile) -> list[Step]:
     declaration = placement.build_declaration(fleet, state, HostSetup())
     validate(declaration)
     return list(placement.plan_services(declaration, state))
-
-
-def show_first_plan(steps: list[Step], *, as_json: bool) -> int:
-    """Show the result of a dry run that has no supervisor to ask."""
-    if as_json:
-        rows = [step.to_json_row() for step in steps]
-        show_json({"steps": rows, "drift": [], "notes": [], "revision": 0, "applied": False})
-    else:
-        show_steps(steps)
-    return EXIT_DIFFERS

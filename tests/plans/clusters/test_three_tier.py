@@ -47,17 +47,23 @@ def release_bad_version(system):
 
 def add_account(system):
     processes = system.list_processes()
-    system.store_secret(DATABASE, "accounts.reports.password", "other")
+    system.declare_login("reports", "other", clients=())
+    system.apply()
     assert system.query("SELECT 1", ("reports", "other"), "reports") == [1]
     assert system.list_processes() == processes
 
 
 def rotate_password(system):
     old_login, system.login = system.login, ("shop_b", "second")
-    system.run("config", "apply", DATABASE, "accounts.shop_b.role=shop")
-    system.store_password(*system.login)
-    system.for_each_api(lambda group: system.run("config", "apply", group, "login=shop_b"))
-    system.run("config", "apply", DATABASE, "accounts.shop.disabled=true")
+    config = system.file["config"]
+    config[DATABASE]["accounts"] = {"shop_b": {"role": "shop"}}
+    system.declare_login(*system.login)
+    system.apply()
+    for group in API_GROUPS:
+        config.setdefault(group, {})["login"] = "shop_b"
+    system.apply()
+    config[DATABASE]["accounts"]["shop"] = {"disabled": True}
+    system.apply()
     with pytest.raises(psycopg.OperationalError):
         system.query("SELECT 1", old_login)
 
@@ -72,9 +78,7 @@ def upgrade_stead(system):
 
 def add_host(system):
     system.add_host(3)
-    for group in (DATABASE, *API_GROUPS):
-        system.run("config", "secret-readers", group, "--add=h3")
-    system.run("apply", str(system.host_file), "--wait=240", on=3)
+    system.apply()
 
 
 def update_postgresql(system):

@@ -10,7 +10,7 @@ import shutil
 import subprocess
 import threading
 import time
-from concurrent.futures import ThreadPoolExecutor
+import tomllib
 from contextlib import ExitStack, contextmanager
 from dataclasses import dataclass
 from http.client import HTTPException
@@ -20,6 +20,7 @@ from pathlib import Path
 import psycopg
 
 from hart.keys.cache import KeyCache
+from hart.toml import dumps
 from supervisor.base import clock
 from tests.support.builder.workshop import Workshop
 from tests.support.fleet.namespaces import network
@@ -40,14 +41,20 @@ WRITE_INTERVAL_S = 0.1
 DIRECT_TIERS = """
 [service.direct]
 ident = "acme/api"
+roles = ["web"]
 update_strategy = "rolling"
 binds = ["database:postgresql.default"]
 
 [service.direct-proxy]
 ident = "acme/nginx"
+roles = ["web"]
 update_strategy = "rolling"
 binds = ["backend:direct.default"]
 binding_mode = "relaxed"
+
+[config."direct.default"]
+connect_to = "leader"
+port = 8001
 
 [config."direct-proxy.default"]
 listen = "*"
@@ -121,23 +128,20 @@ class ThreeTiers(Lab):
         self.writes = {client: [] for client in PROXY_PORTS}
         self.login = ("shop", "first")
         url = f"http://{self.network.address(OUTSIDE)}:{DEPOT_PORT}"
-        text = (EXAMPLE / "host.toml").read_text() + DIRECT_TIERS
-        self.host_file = base / "host.toml"
-        self.host_file.write_text(text.replace("\nident =", f'\nbldr_url = "{url}"\nident ='))
+        self.file = tomllib.loads((EXAMPLE / "fleet.toml").read_text() + DIRECT_TIERS)
+        keys = [str(path) for path in self.keys.path.glob("*.pub")]
+        self.file["fleet"] = {"name": RING_KEY.key.name, "depot": url, "origin_keys": keys}
+        self.file["hosts"], self.secret_values = {}, {}
 
     def create(self):
-        """Follow the example's README."""
+        """Apply the example's file to a ring that has no SSH."""
         self.start_depot()
         for name in ("postgresql", "nginx", "api"):
             self.publish(name)
         for number in range(3):
             self.add_host(number)
-        self.store_secret(DATABASE, "replication_password", "replicas")
-        self.store_password(*self.login)
-        self.run("config", "apply", "direct.default", "connect_to=leader", "port=8001")
-        self.run("lease", "electorate", DATABASE, "h0", "h1", "h2")
-        for number in self.hosts:
-            self.run("apply", str(self.host_file), on=number)
+        self.declare_login(*self.login)
+        self.apply()
         self.settle()
         for client in PROXY_PORTS:
             self.writers.append(threading.Thread(target=self.write, args=(client,), daemon=True))
@@ -167,24 +171,21 @@ class ThreeTiers(Lab):
             self.ask_depot("pkg", "upload", str(archive), "--channel=stable")
 
     def add_host(self, number):
-        keys = self.root(number).keys
-        KeyCache(keys).store(RING_KEY)
-        for public_key in self.keys.path.glob("*.pub"):
-            shutil.copy(public_key, keys)
+        KeyCache(self.root(number).keys).store(RING_KEY)
+        self.file["hosts"][f"h{number}"] = ["web", "db"]
         self.boot(number)
         self.until_all("see each other", self.sees_all_hosts)
 
-    def store_secret(self, group, key, value):
-        readers = ",".join(f"h{number}" for number in self.hosts)
-        self.run("config", "apply", "--secret", group, key, f"--for={readers}", stdin=value)
+    def declare_login(self, login, password, clients=API_GROUPS):
+        keys = [f"{DATABASE}:accounts.{login}.password"]
+        keys += [f"{group}:passwords.{login}" for group in clients]
+        self.file["secret"][f"{login}_password"] = {"keys": keys}
+        self.secret_values[f"STEAD_SECRET_{login.upper()}_PASSWORD"] = password
 
-    def store_password(self, login, password):
-        self.store_secret(DATABASE, f"accounts.{login}.password", password)
-        self.for_each_api(lambda group: self.store_secret(group, f"passwords.{login}", password))
-
-    def for_each_api(self, action):
-        with ThreadPoolExecutor() as pool:
-            list(pool.map(action, API_GROUPS))
+    def apply(self):
+        path = self.base / "fleet.toml"
+        path.write_text(dumps(self.file))
+        self.run("apply", str(path), **self.secret_values)
 
     def ask(self, command, **fields):
         return self.hosts[min(self.hosts)].send_command(command, **fields)
