@@ -77,6 +77,10 @@ def apply_to_ring(ring: Ring, fleet: FleetFile, options: ApplyOptions, setup: Ho
             ring.send(AwaitFleet(revision=revision, wait_s=options.wait_s))
         if setup.failures:
             raise joined(setup.failures)
+    return show_result(plan, setup, revision, options)
+
+
+def show_result(plan: FleetPlan, setup: HostSetup, revision: int, options: ApplyOptions) -> int:
     differs = bool(plan.steps or plan.drift or setup.steps or setup.failures)
     if options.as_json:
         steps = [step.to_json_row() for step in (*setup.steps, *plan.steps)]

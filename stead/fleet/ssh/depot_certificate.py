@@ -42,4 +42,4 @@ def is_current(data: bytes, name: x509.IPAddress, now: float) -> bool:
 
 def read_authority(path: Path) -> str:
     authority = x509.load_pem_x509_certificates(path.read_bytes())[-1]
-    return authority.public_bytes(Encoding.PEM).decode()
+    return str(authority.public_bytes(Encoding.PEM), "ascii")

@@ -1,0 +1,138 @@
+"""Follow the fleet tutorial on empty hosts. Run pytest with `-s` to see the durations."""
+
+import os
+import re
+import shutil
+import signal
+import subprocess
+import sys
+import time
+from pathlib import Path
+
+import pytest
+
+from tests.support.builder.workshop import Workshop
+from tests.support.lab.laptop import Exit
+from tests.support.paths import PROJECT
+from tests.support.plans.packages import build_plan
+from tests.support.plans.three_tier import build_variant
+from tests.support.tutorials import FLEET_TUTORIAL, parse_shell_blocks
+
+pytestmark = [pytest.mark.slow, pytest.mark.network, pytest.mark.timeout(2400)]
+
+TEXT = FLEET_TUTORIAL.read_text()
+COPY, BUILD, START, ORDER, INSPECT, APPLY, CI, BACKUP = (
+    commands for commands, _ in parse_shell_blocks(TEXT)
+)
+_, BACKUP_TABLES, RESTORE_LINE = re.findall(r"```toml\n(.*?)```", TEXT, re.DOTALL)
+PSQL = (
+    "cd /; runuser -u postgres -- stead pkg exec acme/postgresql "
+    "psql -h /hab/svc/postgresql/data/pgdata -U postgres shop -Atc"
+)
+
+
+def follow(laptop, commands, host=""):
+    """Run a block of the tutorial, with `host` for the host that it names and without builds."""
+    commands = re.sub(r"app\d\.example\.org", host, commands)
+    commands = re.sub(r"(?m)^stead (pkg build|origin key generate) .*", "", commands)
+    path = f"{Path(sys.executable).parent}:{laptop.env['PATH']}"
+    env = laptop.env | {"HOME": str(laptop.home), "PATH": path, "no_proxy": "*"}
+    argv = [*laptop.lab.nsenter, "sh", "-exc", commands]
+    subprocess.run(argv, cwd=laptop.folder, env=env, stdin=subprocess.DEVNULL, check=True)
+
+
+def add_results(laptop, archives):
+    (laptop.folder / "results").mkdir()
+    for archive in archives:
+        shutil.copy(archive, laptop.folder / "results")
+
+
+def list_hosts(laptop, roles):
+    """Commit a new [hosts] table."""
+    (old,) = re.findall(r"\[hosts\]\n(?:.+\n)+", (laptop.folder / "fleet.toml").read_text())
+    lines = "".join(f'"{host}" = {held}\n' for host, held in roles.items())
+    laptop.commit("fleet.toml", old, f"[hosts]\n{lines}")
+
+
+def assert_has_first_order(laptop, host):
+    assert laptop.lab.run(host, f"{PSQL} 'SELECT number FROM orders'").stdout.split() == ["1"]
+    follow(laptop, ORDER, laptop.lab.address(host))
+
+
+def prepare(ann, tmp_path):
+    """Follow the tutorial up to its first apply, with cached packages and their key."""
+    ann.folder = ann.home / "shop"
+    ann.folder.mkdir(parents=True)
+    (ann.home / "stead").symlink_to(PROJECT)
+    shutil.copytree(Workshop(tmp_path).keys.path, ann.home / ".stead/cache/keys")
+    follow(ann, COPY + BUILD)
+    api = build_variant("api", "examples/three-tier/api", {})
+    add_results(ann, [*build_plan("postgresql"), *build_plan("nginx"), *api])
+    (ann.folder / ".gitignore").write_text("results/\n")
+    ann.git("init", "--quiet")
+
+
+@pytest.mark.cold
+def test_four_empty_hosts_serve_three_tiers_and_survive_changes_of_hosts(lab, ann, tmp_path):
+    assert len((COPY + BUILD + START + ORDER).splitlines()) <= 8
+    prepare(ann, tmp_path)
+    depot, first, second, third = hosts = lab.boot(4)
+    roles = dict.fromkeys(hosts, ["web", "db"]) | {depot: ["depot"]}  # noqa: RUF024
+    list_hosts(ann, roles)
+    assert not ann.json("apply", "fleet.toml", "--dry-run", code=Exit.PROBLEM_FOUND)["applied"]
+    assert lab.run(depot, "test -e /hab").returncode == 1
+
+    began_at = time.monotonic()
+    follow(ann, START + ORDER, lab.address(first))
+    print(f"served after {time.monotonic() - began_at:.0f} s at a load of {os.getloadavg()[0]:.1f}")
+    follow(ann, INSPECT, second)
+    assert not subprocess.check_output(["git", "status", "--porcelain"], cwd=ann.folder)
+
+    bob = ann.clone("bob")
+    added, replacement = lab.boot(2)
+    roles[added] = ["web"]
+    list_hosts(bob, roles)
+    follow(bob, APPLY + ORDER, lab.address(added))
+
+    lab.power_off(third)
+    assert "web4" in bob.stead("apply", "fleet.toml", code=Exit.UNAVAILABLE)
+    roles[replacement] = roles.pop(third)
+    list_hosts(bob, roles)
+    bob.run("apply", "fleet.toml", "--yes")
+    assert_has_first_order(bob, replacement)
+    bob.run("apply", "fleet.toml", "--dry-run")
+
+
+def test_ci_releases_and_a_backup_restores_the_fleet_on_new_hosts(lab, ann, tmp_path):
+    prepare(ann, tmp_path)
+    first, second = lab.boot(2)
+    list_hosts(ann, {first: ["db", "depot"], second: ["db", "web"]})
+    with ann.start("apply", "fleet.toml") as interrupted:
+        while lab.run(first, "ls /hab/cache/keys/*.sym.key").returncode:
+            assert interrupted.poll() is None
+            time.sleep(0.2)
+        interrupted.send_signal(signal.SIGINT)
+        interrupted.communicate()
+    follow(ann, START + ORDER, lab.address(second))
+
+    ci = ann.clone("ci")
+    ci.env["SIGNING_KEY"] = next(ann.home.glob(".stead/cache/keys/*.sig.key")).read_text()
+    add_results(ci, build_variant("api-next", "examples/three-tier/api", {"1.0.0": "1.1.0"}))
+    follow(ci, CI)
+    assert "acme/api/1.1.0" in ci.stead("svc", "status", "api")
+
+    tables = re.sub(r'https://[^"]+', lab.create_bucket("backups"), BACKUP_TABLES)
+    ann.commit("fleet.toml", new=tables)
+    ann.env |= {"STEAD_SECRET_BACKUP_PASSWORD": "first", "STEAD_SECRET_BACKUP_S3_KEY": "second"}
+    for host in (first, second):  # Only the leader's job takes a backup.
+        follow(ann, BACKUP, host)
+
+    lab.power_off()
+    third, fourth = lab.boot(2)
+    list_hosts(ann, {first: ["db", "depot"], fourth: ["db", "web"]})
+    ann.run("apply", "fleet.toml", code=Exit.UNAVAILABLE)  # This could create a second ring.
+    assert lab.run(fourth, "test -e /hab").returncode == 1
+    ann.commit("fleet.toml", first, third)
+    ann.commit("fleet.toml", "repository =", f"{RESTORE_LINE}repository =")
+    follow(ann, START)
+    assert_has_first_order(ann, fourth)

@@ -1,0 +1,54 @@
+"""Which hosts a fleet file may set up."""
+
+import pytest
+
+from stead.fleet.fleet_file import parse_fleet_file
+from stead.fleet.ssh import rules
+from steadlib.errors import ConflictError, FormatError
+
+
+def survey(**facts):
+    lines = [f"stead-survey {name} {value}" for name, value in facts.items()]
+    return rules.HostSurvey.parse("\n".join(lines))
+
+
+@pytest.mark.parametrize(
+    "facts",
+    [
+        {"keys": "my-shop-1"},
+        {"keys": "shop-2"},
+        {"keys": "shop-1 other-1"},
+        {"supervisor": "active"},
+        {"services": "web"},
+    ],
+)
+def test_a_host_of_another_ring_is_not_taken_over(facts):
+    with pytest.raises(ConflictError):
+        rules.check_membership("shop", {"a": survey(keys="shop-1"), "b": survey(**facts)})
+
+
+def test_new_hosts_and_members_in_a_key_rotation_are_accepted():
+    surveys = {"a": survey(keys="shop-1"), "b": survey(keys="shop-1 shop-2"), "c": survey()}
+    rules.check_membership("shop", surveys)
+
+
+@pytest.mark.parametrize("facts", [{"depot_unit": "[Unit]"}, {"ports": f"{rules.DEPOT_PORT:X}"}])
+def test_another_depot_is_not_replaced(facts):
+    with pytest.raises(ConflictError):
+        rules.check_depot_host("a", survey(**facts))
+
+
+@pytest.mark.parametrize("hosts", [["me@a", "me@b"], ["a"]])
+def test_the_depot_needs_exactly_one_ssh_host(hosts):
+    fleet = parse_fleet_file({"hosts": {host: ["depot"] for host in hosts}}, "fleet.toml")
+    with pytest.raises(FormatError):
+        rules.find_depot_host(fleet)
+
+
+@pytest.mark.parametrize(
+    "change", [{"release": 1}, {"keys": ""}, {"supervisor": ""}, {"depot": ""}]
+)
+def test_only_an_incomplete_host_has_a_step(change):
+    facts = {"release": 2, "keys": "shop-1", "supervisor": "active", "depot": "active"}
+    assert not rules.describe_setup("shop", survey(**facts), "2", is_depot=True)
+    assert len(rules.describe_setup("shop", survey(**facts | change), "2", is_depot=True)) == 1
