@@ -97,6 +97,18 @@ def is_fleet_file(document: Mapping[str, Any]) -> bool:
     return has_roles or not document.keys().isdisjoint(("fleet", "hosts", "role"))
 
 
+def find_depot_host(fleet: FleetFile) -> str:
+    """Return the host on which Stead runs the depot, or "" if there is none."""
+    hosts = [] if fleet.depot_url else fleet.list_hosts([DEPOT_ROLE])
+    if hosts and (len(hosts) > 1 or hosts[0] not in fleet.ssh_hosts):
+        raise FormatError(
+            f"{fleet.source} [hosts] {hosts[-1]}",
+            f"cannot have the role {DEPOT_ROLE}",
+            next="give that role to one host that is listed as USER@HOST",
+        )
+    return hosts[0] if hosts else ""
+
+
 def name_source(file: str) -> str:
     return "standard input" if file == "-" else file
 

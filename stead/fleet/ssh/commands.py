@@ -9,10 +9,16 @@ from typing import Final
 
 from depot.cli.options import DefaultDepot, use_default_depot
 from depot.default_address import DEFAULT_URL
-from stead.fleet.fleet_file import FleetFile, is_fleet_file, parse_fleet_file, read_document
+from stead.fleet.fleet_file import (
+    FleetFile,
+    find_depot_host,
+    is_fleet_file,
+    parse_fleet_file,
+    read_document,
+)
 from stead.fleet.ssh.connections import Connections
 from stead.fleet.ssh.operations import GrantDepotAccess
-from stead.fleet.ssh.rules import DEPOT_PORT, find_depot_host
+from stead.fleet.ssh.rules import DEPOT_PORT
 from stead.project.dashboard_tunnel import serve
 from steadlib.cli.console import say
 from steadlib.cli.invocation import use_relay

@@ -144,6 +144,11 @@ class Connections(ExitStack):
         fields = dict(request)
         operation = Forward(str(fields.pop("command")), fields, with_parts=on_part is not ignore)
         decode = partial(decode_map, subject="reply")
-        return self.open_member(self.find_entry(target)).call(
-            operation, told=say, sink=lambda chunk: on_part(decode(chunk)["part"])
-        )
+        host = self.open_member(self.find_entry(target))
+        try:
+            return host.call(operation, told=say, sink=lambda chunk: on_part(decode(chunk)["part"]))
+        except SteadError as error:
+            if target in ("", self.fleet.source):  # The error concerns the ring, not the contact.
+                error.thing = error.thing.removeprefix(f"{host.label}: ")
+            error.next = error.next.removeprefix(host.ssh.login.sudo_prefix)
+            raise

@@ -7,9 +7,8 @@ from typing import Final
 
 from msgspec import Struct
 
-from stead.fleet.fleet_file import DEPOT_ROLE, FleetFile
 from stead.project import preflight
-from steadlib.errors import ConflictError, FormatError, UnavailableError
+from steadlib.errors import ConflictError, UnavailableError
 
 DEPOT_PORT: Final = 9636
 DEPOT_UNIT: Final = "stead-depot"
@@ -41,18 +40,6 @@ class HostSurvey(Struct, frozen=True, kw_only=True):
             runs_depot=facts.get("depot") == "active",
             has_foreign_depot=facts.get("depot_unit", "") not in ("", UNIT_MARK),
         )
-
-
-def find_depot_host(fleet: FleetFile) -> str:
-    """Return the host on which Stead runs the depot, or "" if there is none."""
-    hosts = [] if fleet.depot_url else fleet.list_hosts([DEPOT_ROLE])
-    if hosts and (len(hosts) > 1 or hosts[0] not in fleet.ssh_hosts):
-        raise FormatError(
-            f"{fleet.source} [hosts] {hosts[-1]}",
-            f"cannot have the role {DEPOT_ROLE}",
-            next="give that role to one host that is listed as USER@HOST",
-        )
-    return hosts[0] if hosts else ""
 
 
 def check_membership(ring: str, surveys: Mapping[str, HostSurvey]) -> None:

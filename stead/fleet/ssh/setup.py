@@ -11,6 +11,7 @@ from contextlib import suppress
 from itertools import pairwise
 from pathlib import Path
 
+from stead.fleet.fleet_file import find_depot_host
 from stead.fleet.ssh import rules
 from stead.fleet.ssh.connections import Connections
 from stead.fleet.ssh.operations import DepotAddress, StartDepot
@@ -36,7 +37,7 @@ class Setup:
     def __init__(self, connections: Connections, *, assume_yes: bool) -> None:
         self.connections = connections
         self.fleet = connections.fleet
-        self.depot_host = rules.find_depot_host(self.fleet)
+        self.depot_host = find_depot_host(self.fleet)
         self.surveys: dict[str, HostSurvey] = {}
         self.depot: DepotAddress | None = None
         # The steps that are shared with `stead up` see a project without an application.

@@ -139,6 +139,11 @@ class Login(Struct, frozen=True):
         destination = self._user_prefix + self.host.strip("[]")
         return ["-p", self.port, destination] if self.port else [destination]
 
+    @property
+    def sudo_prefix(self) -> str:
+        """The text that makes a suggested command run on this host."""
+        return f"ssh {' '.join(self.ssh_arguments)} sudo "
+
 
 class Project(Struct, frozen=True, kw_only=True):
     """The settings of one environment of a project.

@@ -37,6 +37,7 @@ from supervisor.service.manager import isolate_errors, reconcile_all
 
 TURN_CAUSE: Final = "the fleet's declaration has changed"
 RETRY_S: Final = 10.0
+LOOKUP_S: Final = 3.0  # A longer attempt has found the package that was missing.
 REASON_MAX: Final = 300  # The reasons of all services share one fact.
 CONVERGED: Final = FleetService(state=Convergence.CONVERGED)
 
@@ -64,6 +65,7 @@ class Admission:
         self.spec, self.release = spec, release
         self.package: InstalledPackage | None = None
         self.obstacle: FleetService | None = build_pending(f"installing {spec.ident}")
+        self._was_missing = False
         self.task = host.tasks.create_task(self._run(host), name=f"admission of {spec.name}")
 
     async def _run(self, host: Host) -> None:
@@ -76,14 +78,22 @@ class Admission:
 
     async def _attempt(self, host: Host) -> None:
         spec = self.spec
+        timer = asyncio.get_running_loop().call_later(LOOKUP_S, self._report_download)
         try:
             host.specs.check_capacity([spec.name])
             release = self.release or host_file.get_release_to_keep(host, spec)
             self.package = await host_file.admit_with_fallback(host, spec, release, ignore)
         except SteadError as error:
             self.obstacle = describe_error(error)
+            self._was_missing = isinstance(error, NotFoundError)
         else:
             self.obstacle = None
+        finally:
+            timer.cancel()
+
+    def _report_download(self) -> None:
+        if self._was_missing:
+            self.obstacle = build_pending(f"installing {self.spec.ident}")
 
 
 class ServiceDriver:

@@ -2,7 +2,7 @@
 
 import pytest
 
-from stead.fleet.fleet_file import parse_fleet_file
+from stead.fleet.fleet_file import find_depot_host, parse_fleet_file
 from stead.fleet.ssh import rules
 from steadlib.errors import ConflictError, FormatError
 
@@ -42,7 +42,7 @@ def test_another_depot_is_not_replaced(facts):
 def test_the_depot_needs_exactly_one_ssh_host(hosts):
     fleet = parse_fleet_file({"hosts": {host: ["depot"] for host in hosts}}, "fleet.toml")
     with pytest.raises(FormatError):
-        rules.find_depot_host(fleet)
+        find_depot_host(fleet)
 
 
 @pytest.mark.parametrize(

@@ -1,5 +1,7 @@
 """Hosts follow the fleet's declaration. The tests run whole supervisors in virtual time."""
 
+import asyncio
+
 import pytest
 from msgspec.structs import replace
 
@@ -81,6 +83,21 @@ def test_a_missing_package_ends_the_wait_and_is_retried(fleet):
     with pytest.raises(UnavailableError, match="t/api"):
         apply(host, declare([host], ["api"]))
     assert fleet.now - began_at < 60
+    fleet.publish("t/api/1")
+    assert apply(host, declare([host], ["api"])) == 1
+
+
+def test_a_slow_download_is_not_reported_as_a_missing_package(fleet, monkeypatch):
+    host = fleet.add_host()
+    with pytest.raises(UnavailableError):
+        apply(host, declare([host], ["api"]))
+    install = host.internals.depots.install
+
+    async def install_slowly(*arguments, **options):
+        await asyncio.sleep(60)
+        return await install(*arguments, **options)
+
+    monkeypatch.setattr(host.internals.depots, "install", install_slowly)
     fleet.publish("t/api/1")
     assert apply(host, declare([host], ["api"])) == 1
 
