@@ -10,12 +10,12 @@ The client is imported on demand, because installing a file does not need it.
 from __future__ import annotations
 
 import os
-from collections.abc import Callable, Coroutine, Iterator, Mapping
-from contextlib import contextmanager
-from typing import TYPE_CHECKING, Any, NamedTuple, TypeVar
+from collections.abc import Callable, Coroutine, Mapping
+from typing import TYPE_CHECKING, Any, TypeVar
 
 import click
 
+from depot.client.default_depot import DefaultDepot, get_default_depot
 from depot.default_address import DEFAULT_URL
 from hart.target import Target, host_target
 from steadlib.cli.console import show_outcome, warn
@@ -28,26 +28,6 @@ if TYPE_CHECKING:
 
 Command = TypeVar("Command", bound=Callable[..., Any])
 T = TypeVar("T")
-
-
-class DefaultDepot(NamedTuple):
-    """The depot of a command for which no option or variable names one."""
-
-    url: str
-    token: str | None = None
-    authority: str = ""  # The PEM certificate of its private CA.
-
-
-_DEFAULTS: list[DefaultDepot] = []
-
-
-@contextmanager
-def use_default_depot(depot: DefaultDepot) -> Iterator[None]:
-    _DEFAULTS.append(depot)
-    try:
-        yield
-    finally:
-        _DEFAULTS.pop()
 
 
 def depot_options(command: Command) -> Command:
@@ -96,9 +76,9 @@ def create_depot_client(url: str | None, auth: str | None) -> Depot:
         (name for name in ("STEAD_TOKEN", "HAB_AUTH_TOKEN") if os.environ.get(name)), "STEAD_TOKEN"
     )
     url = option_or_env(url, "STEAD_DEPOT_URL", "HAB_BLDR_URL")
-    default = _DEFAULTS[-1] if _DEFAULTS and not url else DefaultDepot(DEFAULT_URL)
+    default = DefaultDepot(url) if url else get_default_depot()
     depot = Depot(
-        url or default.url,
+        default.url,
         token=option_or_env(auth, token_variable) or default.token,
         authority=default.authority,
         proxy=option_or_env(None, "STEAD_PROXY"),

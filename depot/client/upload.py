@@ -293,4 +293,13 @@ class Publisher:
                     f"does not exist in {self.depot.url}",
                     next=f"stead origin create {key.name}, then upload again",
                 ) from error
+            if (
+                isinstance(error, DeniedError)
+                and error.data.get("status") == 403
+                and key not in await self.depot.public_keys(key.name)
+            ):
+                error.next = (
+                    f"have an administrator of {key.name} add the key once: "
+                    f"stead origin key upload --pubfile {key}.pub"
+                )
             raise

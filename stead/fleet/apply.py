@@ -105,7 +105,8 @@ def build_plan(ring: Ring, fleet: FleetFile, setup: HostSetup) -> FleetPlan:
         )
     except InputError as error:
         raise type(error)(fleet.source, str(error), next=error.next) from None
-    config, secrets = ConfigPlan(ring, fleet, state), SecretPlan(ring, fleet, new, state, setup)
+    config = ConfigPlan(ring, fleet, state, is_depot_new=new.depot_authority != old.depot_authority)
+    secrets = SecretPlan(ring, fleet, new, state, setup)
     notes: list[str] = []
     steps = [
         *placement.plan_settings(old, new),

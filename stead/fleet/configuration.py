@@ -49,7 +49,10 @@ class ConfigPlan:
     `rollbacks` has an error for each configuration that is not applied because it was rolled back.
     """
 
-    def __init__(self, ring: Ring, fleet: FleetFile, state: RingState) -> None:
+    def __init__(
+        self, ring: Ring, fleet: FleetFile, state: RingState, *, is_depot_new: bool = False
+    ) -> None:
+        self._is_depot_new = is_depot_new  # Hosts trust a new depot only after the publication.
         self._ring, self._fleet, self._state = ring, fleet, state
         self.versions: dict[str, int] = {}
         self.verdicts: dict[str, GroupVerdict] = {}
@@ -135,7 +138,8 @@ class ConfigPlan:
                 place = f"{fleet.source} {' with '.join(tables)}"
                 raise ConfigError(place, verdict.error, next="correct the file and apply it again")
             if verdict.unchecked_reason:
-                notes.append(f"{group} is not validated yet: {verdict.unchecked_reason}")
+                reason = "the depot is new" if self._is_depot_new else verdict.unchecked_reason
+                notes.append(f"{group} is not validated yet: {reason}")
 
     def _predict_effects(self, step: HostStep) -> list[str]:
         """Have the responding host render the configuration, if it runs the service."""

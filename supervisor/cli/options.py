@@ -78,7 +78,7 @@ def build_wrong_root_hint(root: str | None, advice: str) -> tuple[str, str]:
     If the user did not select a root directory, the text points out that the default root may be
     the wrong one.
     """
-    if root or os.environ.get("STEAD_ROOT"):
+    if root or os.environ.get("STEAD_ROOT") or get_remote_host():
         return "", advice
     searched_root = choose_root(root).path
     other_roots = [path for path in find_running_roots() if path != str(searched_root)]

@@ -20,11 +20,13 @@ import pytest
 from click.testing import CliRunner
 
 from depot.cli.download import download
+from depot.cli.local_depot import run_admin_request
 from depot.client import install
 from depot.client.api import Depot
 from depot.client.requests import ClientSettings
 from depot.client.retry import Backoff
 from depot.client.upload import Event, Published, Publisher
+from depot.server.admin_messages import CreateToken
 from hart.archive.package_format import PackageFormat
 from hart.artifact import checksum
 from hart.ident import Ident
@@ -366,6 +368,19 @@ async def test_publishing_to_a_missing_origin_suggests_creating_it(
         await workspace.publish(workspace.build(workspace.app))
     # An error's `next` is the suggested next step.
     assert f"stead origin create {workspace.origin}" in caught.value.next
+
+
+@pytest.mark.asyncio
+async def test_a_publisher_is_told_how_its_key_gets_into_the_depot(workspace: Workspace) -> None:
+    async with workspace.client() as depot:
+        await depot.create_origin(workspace.origin)
+    request = CreateToken("ci", [f"publish:{workspace.origin}"], 600)
+    created = await asyncio.to_thread(run_admin_request, workspace.server.data, request)
+    async with workspace.client(token=created.token) as depot:
+        publisher = Publisher(depot, workspace.keys, [], channel=None, force=False, watch=print)
+        with pytest.raises(DeniedError) as caught:
+            await publisher.publish(workspace.build(workspace.app))
+    assert "stead origin key upload" in caught.value.next
 
 
 @pytest.mark.asyncio

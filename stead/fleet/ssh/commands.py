@@ -7,7 +7,7 @@ from contextlib import contextmanager
 from socketserver import BaseRequestHandler
 from typing import Final
 
-from depot.cli.options import DefaultDepot, use_default_depot
+from depot.client.default_depot import DefaultDepot, use_default_depot
 from depot.default_address import DEFAULT_URL
 from stead.fleet.fleet_file import (
     FleetFile,

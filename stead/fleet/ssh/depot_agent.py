@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import asyncio
 import json
 import shutil
 import socket
@@ -11,7 +12,6 @@ from contextlib import suppress
 from pathlib import Path
 from typing import Final
 
-from depot.cli.options import run_with_depot
 from depot.client.api import Depot
 from hart.keys.format import parse_key
 from stead.fleet.ssh.depot_certificate import ensure_certificate, read_authority
@@ -54,7 +54,7 @@ def start_depot(request: StartDepot, channel: Channel) -> DepotAddress:
     client = Depot(
         f"https://{LOOPBACK}:{DEPOT_PORT}", token=access.token, authority=access.authority
     )
-    run_with_depot(client, lambda depot: add_keys(depot, request.origin_keys))
+    asyncio.run(add_keys(client, request.origin_keys))
     host = f"[{request.address}]" if is_ipv6 else request.address
     return DepotAddress(f"https://{host}:{DEPOT_PORT}", access.authority)
 
@@ -82,10 +82,11 @@ def is_listening() -> bool:
 
 
 async def add_keys(depot: Depot, keys: Sequence[str]) -> None:
-    for text in keys:
-        with suppress(ConflictError):  # The origin exists.
-            await depot.create_origin(parse_key(text, thing="origin key").key.name)
-        await depot.upload_public_key(text)
+    async with depot:
+        for text in keys:
+            with suppress(ConflictError):  # The origin exists.
+                await depot.create_origin(parse_key(text, thing="origin key").key.name)
+            await depot.upload_public_key(text)
 
 
 def grant_access(_: GrantDepotAccess) -> DepotAccess:

@@ -483,12 +483,20 @@ def add_systemd(facts: Facts) -> Facts:
 
 
 def add_depot(facts: Facts, url: str, proxy: str | None) -> Facts:
-    """Add the depot's reachability and clock skew if a depot is configured."""
+    """Add the depot's reachability and clock skew if a depot is configured.
+
+    The running supervisor's depot takes precedence over `url`.
+    """
+    authority = ""
+    if facts.capabilities and facts.capabilities.depot_url:
+        url, authority = facts.capabilities.depot_url, facts.capabilities.depot_authority
     if not url:
         return facts
     try:
         proxy_url = parse_depot_proxy(proxy) if proxy else None
-        depot_time = asyncio.run(fetch_server_time(f"{url.rstrip('/')}/v1/status", proxy_url))
+        depot_time = asyncio.run(
+            fetch_server_time(f"{url.rstrip('/')}/v1/status", proxy_url, authority)
+        )
     except TimeoutError:
         return replace(
             facts, depot_url=url, depot_problem=f"no response within {DEPOT_TIMEOUT_S:g} s"
@@ -500,7 +508,7 @@ def add_depot(facts: Facts, url: str, proxy: str | None) -> Facts:
     return replace(facts, depot_url=url, depot_skew_s=skew_s)
 
 
-async def fetch_server_time(url: str, proxy: str | None) -> float | None:
+async def fetch_server_time(url: str, proxy: str | None, authority: str = "") -> float | None:
     """Request a URL and return its Date header as a Unix time, regardless of the status.
 
     Return None if the header is missing or invalid. Raise OSError or ValueError if the request
@@ -510,11 +518,12 @@ async def fetch_server_time(url: str, proxy: str | None) -> float | None:
 
     from steadlib.http.session import as_os_error, new_session
 
+    tls = ssl.create_default_context(cadata=authority) if authority else True
     timeout = aiohttp.ClientTimeout(total=DEPOT_TIMEOUT_S)
     try:
         async with (
             new_session(timeout=timeout, headers={"User-Agent": "stead"}, proxy=proxy) as session,
-            session.get(url, allow_redirects=False) as response,
+            session.get(url, allow_redirects=False, ssl=tls) as response,
         ):
             date = response.headers.get("Date")
     except aiohttp.ClientError as error:

@@ -74,6 +74,8 @@ async def capabilities(
         missing_limits=missing_limits,
         reserves_memory=host.settings.reserved_memory != 0,
         address=host.sys.ip,
+        depot_url=host.depots.configured_url or "",
+        depot_authority=host.depots.declared_authority,
     )
 
 

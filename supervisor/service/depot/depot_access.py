@@ -91,11 +91,11 @@ class Depots:
         )
         # Cached here because every request opens a new depot client.
         self._role_tokens: RoleTokens | None = None
-        self._declared_url = self._declared_authority = ""
+        self._declared_url = self.declared_authority = ""
 
     def use_declared(self, url: str, authority: str) -> None:
         """Make a fleet's depot the default, and trust a CA certificate for that depot alone."""
-        self._declared_url, self._declared_authority = url, authority
+        self._declared_url, self.declared_authority = url, authority
 
     @asynccontextmanager
     async def _open_client(
@@ -124,7 +124,7 @@ class Depots:
             proxy=proxy,
             pace=client_settings,
             role_tokens=self._role_tokens,
-            authority=self._declared_authority if is_declared else "",
+            authority=self.declared_authority if is_declared else "",
         )
         depot.trust = ChannelTrust(self.tree.root.channels, self.keys)
         if (

@@ -29,6 +29,8 @@ class HostCapabilities(Struct, kw_only=True):
     c_library: str | None = None  # The version of glibc.
     cxx_library: str | None = None  # The GLIBCXX version of libstdc++.
     address: str = ""  # The IP address at which other hosts reach this host's services.
+    depot_url: str = ""  # The supervisor's default depot, if one is configured.
+    depot_authority: str = ""  # The PEM certificate of that depot's private CA.
     is_reboot_due: bool = False
     # For each service that uses a system library which has since been replaced, that library.
     replaced_libraries: dict[str, str] = {}

@@ -87,6 +87,7 @@ def test_a_replaced_library_in_the_supervisor_or_holder_makes_a_reboot_due(
     )
     host = SimpleNamespace(
         services={},
+        depots=SimpleNamespace(configured_url=None, declared_authority=""),
         holder=SimpleNamespace(info=SimpleNamespace(pid=7, missing_limits={})),
         settings=SimpleNamespace(reserved_memory=0),
         sys=SimpleNamespace(ip="127.0.0.1"),
