@@ -10,6 +10,7 @@ supervisor comes from two simulated fleets of two hosts, of which one has adopte
 from __future__ import annotations
 
 import argparse
+import cProfile
 import gc
 import statistics
 import sys
@@ -105,8 +106,10 @@ def compare_gossip(
     return [new[0] / old[0] for new, old in pairs], [new[1] / old[1] for new, old in pairs]
 
 
-def measure_supervisors(names: list[str], seconds: float, *, is_declared: bool) -> list[float]:
-    """Return samples of the CPU time of idle supervisors."""
+def measure_supervisors(
+    names: list[str], seconds: float, *, is_declared: bool
+) -> tuple[list[float], int]:
+    """Return samples of idle supervisors' CPU time, and a count of calls, which has no noise."""
     samples = []
     with tempfile.TemporaryDirectory() as directory, simulated_fleet(Path(directory)) as fleet:
         for name in names:
@@ -121,7 +124,9 @@ def measure_supervisors(names: list[str], seconds: float, *, is_declared: bool) 
             before = time.process_time()
             fleet.wait(seconds)
             samples.append(time.process_time() - before)
-    return samples
+        with cProfile.Profile() as profile:
+            fleet.wait(seconds)
+    return samples, sum(entry.callcount for entry in profile.getstats())
 
 
 def report(name: str, samples: list[float], unit: str, goal: float) -> None:
@@ -142,10 +147,11 @@ def main() -> None:
     traffic, cpu = compare_gossip(args.members, names, args.seconds / 6)
     report("Idle traffic, relative to no declaration", traffic, RATIO, 1.1)
     report("Idle CPU time of gossip, relative to no declaration", cpu, RATIO, 1.1)
-    plain = measure_supervisors(names, args.seconds, is_declared=False)
-    declared = measure_supervisors(names, args.seconds, is_declared=True)
+    plain, plain_calls = measure_supervisors(names, args.seconds, is_declared=False)
+    declared, calls = measure_supervisors(names, args.seconds, is_declared=True)
     ratios = [new / old for new, old in zip(declared, plain, strict=True)]
     report("Idle CPU time of a supervisor, relative to no declaration", ratios, RATIO, 1.1)
+    report("Its function calls, relative to no declaration", [calls / plain_calls], RATIO, 1.1)
 
 
 if __name__ == "__main__":

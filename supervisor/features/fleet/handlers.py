@@ -14,7 +14,7 @@ from supervisor.api.commands.configuration.config_wait import wait_for_stored_co
 from supervisor.api.commands.handlers import handler
 from supervisor.api.commands.services import admission
 from supervisor.api.host import Host
-from supervisor.api.waiter import wait_for_all, wait_for_change
+from supervisor.api.waiter import QUIET_WAIT_S, wait_for_all, wait_for_change
 from supervisor.base import clock
 from supervisor.base.control.client import ProgressCallback, ignore
 from supervisor.base.control.progress import warning
@@ -42,6 +42,7 @@ from supervisor.features.fleet.messages import (
 from supervisor.features.fleet.service_driver import CONVERGED, build_pending
 from supervisor.model.groups.change_outcome import ChangeOutcome, ChangeState
 from supervisor.model.groups.config import ConfigId
+from supervisor.model.lifecycle.events import TRIAL_S
 from supervisor.model.lock.scopes import FLEET_KEY
 from supervisor.model.spec.spec import ServiceGroup
 
@@ -156,8 +157,9 @@ async def publish_fleet(host: Host, request: PublishFleet, say: ProgressCallback
 class FleetWatch:
     """The observer of one revision."""
 
-    def __init__(self, host: Host, revision: int) -> None:
-        self._host, self._revision = host, revision
+    def __init__(self, host: Host, revision: int, say: ProgressCallback) -> None:
+        self._host, self._revision, self._say = host, revision, say
+        self._progress, self._quiet_until = "", clock.now() + QUIET_WAIT_S
         self._revision_id = b""
         self._kind_since: dict[Kind, float] = {}
         self.findings: list[Finding] = []
@@ -167,6 +169,12 @@ class FleetWatch:
         if clock.now() >= self._due_at:
             self._outcome = self._judge()
             self._due_at = clock.now() + PAUSE_PER_HOST_S * len(self._host.ring.members)
+        progress = (
+            outcome.summarize_progress(self.findings) if clock.now() >= self._quiet_until else ""
+        )
+        if progress and progress != self._progress:
+            self._progress, self._quiet_until = progress, clock.now() + QUIET_WAIT_S
+            self._say(progress)
         return self._outcome
 
     def _judge(self) -> ChangeOutcome:
@@ -198,22 +206,34 @@ class FleetWatch:
                     member.services[name] = build_pending("is not serving")
 
 
-@handler(quotes_services=True)
+def find_unproven_config(host: Host, document: Document, group: str) -> int | None:
+    """Return the version that a revision has set, unless it has outlasted a trial period."""
+    if group not in document.content.changed_configs:
+        return None
+    version = document.content.declaration.config_versions[group]
+    latest = host.proposer.latest_config(ServiceGroup.parse(group))
+    is_recent = clock.wall() - document.history[-1].at < TRIAL_S
+    return version if is_recent or latest is None or latest.version != version else None
+
+
+@handler()
 async def await_fleet(host: Host, request: AwaitFleet, say: ProgressCallback) -> None:
     deadline = clock.now() + request.wait_s
-    watch = FleetWatch(host, request.revision)
-    content = read_document(host.records).content
+    watch = FleetWatch(host, request.revision, say)
+    document = read_document(host.records)
+    content = document.content
 
     async def wait_for_config(group: str) -> None:
-        is_changed = group in content.changed_configs
-        version = content.declaration.config_versions[group] if is_changed else None
+        version = find_unproven_config(host, document, group)
         remaining_s = max(1, ceil(deadline - clock.now()))
         await wait_for_stored_config(host, ServiceGroup.parse(group), version, remaining_s, say)
 
     # A group that has yet to start cannot acknowledge its configuration.
     groups = content.declaration.config_versions
     running = [group for group in groups if host.census.serving_members(group)]
-    convergence = wait_for_change(host, watch.observe, request.wait_s, say, recovery_s=inf)
+    convergence = wait_for_change(
+        host, watch.observe, request.wait_s, say, reports_progress=False, recovery_s=inf
+    )
     try:
         await wait_for_all([*map(wait_for_config, running), convergence])
     finally:

@@ -55,7 +55,10 @@ def build_pending(reason: str) -> FleetService:
 def describe_error(error: SteadError) -> FleetService:
     if classify_error(error) is Recovery.PERMANENT and not isinstance(error, NotFoundError):
         return build_status(Convergence.FAILED, str(error), error.next)
-    return replace(build_status(Convergence.PENDING, str(error), error.next), is_blocked=True)
+    hint = error.next
+    if isinstance(error, NotFoundError) and error.data.get("channels") == {}:
+        hint = "correct the ident, or upload the package: stead pkg upload FILE --channel CHANNEL"
+    return replace(build_status(Convergence.PENDING, str(error), hint), is_blocked=True)
 
 
 class Admission:

@@ -19,6 +19,8 @@ class FleetSymptoms(SymptomSource):
 
     async def list_symptoms(self) -> list[Symptom]:
         host, report = self._host, self._converger.report
+        if not report.problem and report.services.keys() <= host.services.keys():
+            return []
         try:
             declaration = read_document(host.records).content.declaration
         except InputError:

@@ -107,6 +107,14 @@ def describe(findings: Sequence[Finding]) -> list[str]:
     return [f"{summarize_names(names)}: {text}" for text, names in hosts.items()]
 
 
+def summarize_progress(findings: Sequence[Finding]) -> str:
+    """Return the most important finding that may still change, or an empty string."""
+    lines = describe([finding for finding in findings if finding.kind <= Kind.PENDING])
+    if len(lines) > 1:
+        return f"{lines[0]} (and {len(lines) - 1} more)"
+    return "".join(lines)
+
+
 def judge(subject: str, findings: Sequence[Finding], lasted_s: float) -> ChangeOutcome:
     """Return the outcome. The first finding has had its kind for `lasted_s`."""
     if not findings:

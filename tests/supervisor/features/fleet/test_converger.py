@@ -10,10 +10,11 @@ from steadlib.errors import ConflictError, DeniedError, ErrorCode, ServiceError,
 from supervisor.cli.options import sign_locally
 from supervisor.features.fleet.converger import Converger
 from supervisor.features.fleet.core.declaration import Declaration
+from supervisor.model.lifecycle.events import TRIAL_S
 from supervisor.model.lock.scopes import FLEET_KEY
 from tests.support.ring.operator_keys import OperatorAccounts
 from tests.support.sim.fleet.checkers import BudgetChecker
-from tests.support.sim.fleet.commands import list_conflicts, list_incidents, run
+from tests.support.sim.fleet.commands import configure, list_conflicts, list_incidents, run
 from tests.support.sim.fleet.declarations import (
     FATAL,
     apply,
@@ -368,3 +369,24 @@ def test_a_service_that_cannot_be_installed_is_an_incident_until_it_is_removed(f
     fleet.until("an incident opens", lambda: list_incidents(host), within_s=400)
     publish(host, declare())
     fleet.until("the incident closes", lambda: not list_incidents(host))
+
+
+def test_only_the_first_apply_watches_a_good_configuration(fleet):
+    (host,) = start(fleet, 1)
+    configure(host, 'word = "second"')
+    declaration = replace(declare(), config_versions={"web.default": 1})
+    for is_watched in (True, False):
+        began_at = fleet.now
+        apply(host, declaration)
+        assert (fleet.now - began_at >= TRIAL_S) is is_watched
+
+
+@pytest.mark.parametrize("strategy", ["none", "rolling"])
+def test_every_apply_reports_a_configuration_that_was_rolled_back(fleet, strategy):
+    (host,) = start(fleet, 1, update_strategy=strategy)
+    configure(host, "crash = true")
+    declaration = replace(declare(update_strategy=strategy), config_versions={"web.default": 1})
+    for _ in range(2):
+        with pytest.raises(ServiceError):
+            apply(host, declaration)
+        fleet.wait(30)
