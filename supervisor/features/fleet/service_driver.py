@@ -27,6 +27,7 @@ from supervisor.features.fleet.core.ownership import Failure, Managed, Target, T
 from supervisor.features.fleet.core.reports import NO_PERMIT
 from supervisor.features.fleet.memory import MemoryFile
 from supervisor.features.fleet.messages import Convergence, FleetService
+from supervisor.features.symptoms.waits import redact_reason
 from supervisor.model.groups.change_outcome import ChangeState
 from supervisor.model.groups.turns import RolloutRole
 from supervisor.model.lifecycle.events import ServiceState
@@ -161,9 +162,12 @@ class ServiceDriver:
             self._memory.save_service(self._name, replace(managed, assigned_in=b""))
             return self._describe_manual("is no longer declared for this host, but was kept")
         successors = [peer.state for peer in self._list_peers()]
-        is_serving = self._service is not None and self._service.serving
-        if is_serving and successors and Convergence.CONVERGED not in successors:
-            return build_pending("stays loaded until one of its declared hosts runs it")
+        is_moving = bool(successors) or ownership.expects_hosts(self._name, content)
+        is_needed = current.should_run and not current.is_job
+        if is_needed and is_moving and Convergence.CONVERGED not in successors:
+            reason = "stays loaded until one of its declared hosts runs it"
+            status = build_status(Convergence.PENDING, reason, "stead fleet status")
+            return replace(status, is_blocked=not successors)
         self._log("is no longer declared for this host; its data and logs are kept")
         self._host.specs.remove(self._name)
         reconcile_all(self._host)
@@ -302,6 +306,7 @@ class ServiceDriver:
         if outcome.state is ChangeState.APPLIED:
             self._memory.save_service(self._name, replace(managed, trial=None))
             return CONVERGED
+        outcome = replace(outcome, reason=redact_reason(service, outcome.reason))
         is_overdue = clock.now() - self._trial_began_at > policy.deadline_s and not outcome.trial_s
         if trial.was_serving and (outcome.state is not ChangeState.PENDING or is_overdue):
             self._record_failure(content, managed, current, outcome.reason)

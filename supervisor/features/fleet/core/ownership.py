@@ -69,6 +69,13 @@ def may_unload(managed: Managed, content: Content) -> bool:
     return bool(content.declaration.services) and managed.assigned_in in content.ancestry
 
 
+def expects_hosts(name: str, content: Content) -> bool:
+    """Return whether a service has a listed host, or a role that hosts are meant to claim."""
+    declaration = content.declaration
+    roles = set(declaration.roles).union(*(host.roles for host in declaration.hosts.values()))
+    return name in declaration.list_services(roles)
+
+
 def choose_target(
     name: str, content: Content, rejections: Mapping[str, str], failure: Failure | None
 ) -> tuple[Target, str]:

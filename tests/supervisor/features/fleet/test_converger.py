@@ -1,6 +1,7 @@
 """Hosts follow the fleet's declaration. The tests run whole supervisors in virtual time."""
 
 import asyncio
+import json
 
 import pytest
 from msgspec.structs import replace
@@ -9,7 +10,7 @@ from hart.keys.format import generate_signing_pair
 from steadlib.errors import ConflictError, DeniedError, ErrorCode, ServiceError, UnavailableError
 from supervisor.cli.options import sign_locally
 from supervisor.features.fleet.converger import Converger
-from supervisor.features.fleet.core.declaration import Declaration
+from supervisor.features.fleet.core.declaration import Declaration, DeclaredHost
 from supervisor.model.lifecycle.events import TRIAL_S
 from supervisor.model.lock.scopes import FLEET_KEY
 from tests.support.ring.operator_keys import OperatorAccounts
@@ -390,3 +391,36 @@ def test_every_apply_reports_a_configuration_that_was_rolled_back(fleet, strateg
         with pytest.raises(ServiceError):
             apply(host, declaration)
         fleet.wait(30)
+
+
+@pytest.mark.parametrize("successor", ["unknown", "off", "unclaimed", "installing"])
+def test_the_last_instance_outlives_a_move_to_a_host_that_does_not_run_it(fleet, successor):
+    old, new = fleet.add_hosts(2)
+    apply(old, declare([old]))
+    moved = declare([new])
+    fleet.depot.is_reachable = False
+    if successor == "unknown":
+        moved = replace(moved, hosts={"h9": DeclaredHost(("web",))})
+    elif successor == "unclaimed":
+        moved = replace(moved, hosts={}, roles={"web": {}})
+    elif successor == "off":
+        new.power_off()
+        fleet.wait(30)
+    with pytest.raises(UnavailableError):
+        apply(old, moved)
+    old.restart()
+    fleet.wait(90)
+    assert old.serves()
+
+
+def test_a_report_quotes_no_secret_that_the_schema_rejects(fleet):
+    host = fleet.add_host()
+    configure(host, 'word = "hunter2value"')
+    word = {"type": "integer", "secret": True}
+    schema = {"additionalProperties": True, "properties": {"word": word}}
+    fleet.publish("t/web/2", {"config.schema.json": json.dumps(schema)})
+    publish(host, declare([host]))
+    assert list_states(host) == ["failed"]
+    reason = read_state(host).hosts[0].services["web"].reason
+    assert "word: " in reason
+    assert "hunter2value" not in reason

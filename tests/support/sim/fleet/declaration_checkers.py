@@ -85,9 +85,13 @@ class DeclarationChecker:
         current = self.get_current(hosts[0])
         displaced = set(self._applies.values()) - set(current.iter_ancestry())
         reports = {member.name: member.services for member in read_state(hosts[0]).hosts}
+        # A service that has moved to a lost host stays where it is.
+        pinned = {role for item in current.declaration.hosts.values() for role in item.roles}
+        stranded = set(current.declaration.list_services(pinned))
+        stranded = stranded.difference(*map(current.list_services, hosts))
         for host in hosts:
             declared = current.list_services(host)
-            for name in sorted({*declared, *host.internals.services}):
+            for name in sorted({*declared, *host.internals.services} - stranded):
                 status = reports.get(host.name, {}).get(name)
                 if status is None or status.state == "pending" or not host.serves(name):
                     yield f"{host} has not settled {name}: {status}"
