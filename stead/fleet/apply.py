@@ -1,7 +1,8 @@
 """Apply a fleet file: check it, show the plan, publish it and wait for the outcome.
 
 Secrets, configuration and electors are written before the declaration, so that services have them
-at their first start. Each step follows from the ring's state, so running the command again resumes.
+at their first start. Secret readers are removed last, once their successors work. Each step follows
+from the ring's state, so running the command again resumes.
 """
 
 from __future__ import annotations
@@ -69,12 +70,16 @@ def apply_to_ring(ring: Ring, fleet: FleetFile, options: ApplyOptions, setup: Ho
         if not options.yes:
             confirm(plan.steps, can_prompt=options.can_prompt)
         plan.secrets.collect_values(can_prompt=options.can_prompt)
-        run_steps(plan.steps)
+        removals = plan.secrets.removals
+        run_steps([step for step in plan.steps if step not in removals])
         revision = publish(ring, plan)
+        if removals:
+            warn("removed readers keep their access until stead apply sees the hosts converge")
         if plan.config.rollbacks:
             raise joined(plan.config.rollbacks)
         if options.wait_s:
             ring.send(AwaitFleet(revision=revision, wait_s=options.wait_s))
+            run_steps(removals)
         if setup.failures:
             raise joined(setup.failures)
     return show_result(plan, setup, revision, options)
@@ -110,12 +115,15 @@ def build_plan(ring: Ring, fleet: FleetFile, setup: HostSetup) -> FleetPlan:
     notes: list[str] = []
     steps = [
         *placement.plan_settings(old, new),
-        *placement.plan_hosts(old, new),
-        *secrets.build_steps(),
+        *placement.plan_hosts(fleet, new, state, setup),
+        *secrets.build_steps(notes),
         *config.build_steps(notes),
         *plan_electors(ring, fleet, new, state, notes),
         *placement.plan_services(new, state),
+        *secrets.removals,
     ]
+    if not steps and new.secret_names.keys() <= old.secret_names.keys():
+        new = replace(new, secret_names=old.secret_names)  # An export has other names for them.
     check_hosts(fleet, new, state, config.verdicts)
     return FleetPlan(
         state=state,

@@ -67,11 +67,22 @@ def check_references(fleet: FleetFile, state: RingState) -> None:
                 f"its binds form a cycle, so it would never start: {' → '.join(cycle)}",
                 next='set binding_mode = "relaxed" in one of these services',
             )
-    for name in map(str, fleet.desired.config):
-        if name not in groups and name not in state.facts.groups:
+    check_tables(fleet, state, groups)
+
+
+def check_tables(fleet: FleetFile, state: RingState, groups: set[str]) -> None:
+    """Reject a table for an unknown group, or for a group that its service is leaving."""
+    vacated = {state.get_declared_group(name) for name in fleet.services}
+    tables = {f'config."{group}"': str(group) for group in fleet.desired.config}
+    for name, secret in fleet.secrets.items():
+        tables |= {
+            f"secret.{name}": key.group for key in secret.keys if key.group in vacated - groups
+        }
+    for table, group in tables.items():
+        if group not in groups and (group in vacated or group not in state.facts.groups):
             raise ConfigError(
-                f'{fleet.source} [config."{name}"]',
-                f"no service is in this group{did_you_mean(name, groups)}",
+                f"{fleet.source} [{table}]",
+                f"no service would be in the group {group}{did_you_mean(group, groups)}",
                 next="correct the group, or add its service to the file",
             )
 

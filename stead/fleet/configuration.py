@@ -8,7 +8,7 @@ from functools import partial
 from msgspec.structs import replace
 
 from hart.config.layers import merge
-from hart.config.secret_reference import KEY, RING, SecretReference
+from hart.config.secret_reference import KEY, RING, SecretReference, references
 from hart.toml import dumps, loads
 from stead.fleet.fleet_file import FleetFile, SecretKey
 from stead.fleet.ring import Ring, RingState
@@ -106,6 +106,9 @@ class ConfigPlan:
                 self.rollbacks.append(self._build_rollback_error(group, version))
                 continue
             effects = self._predict_effects(step) if facts.members else []
+            dropped = references(read_config(facts)).keys() - references(step.config_table or {})
+            if dropped:
+                effects.append("a secret is no longer used")
             yield Step(
                 "configure",
                 group,
@@ -113,6 +116,7 @@ class ConfigPlan:
                 self._state.name_members(facts.members),
                 step.changes,
                 facts.author if any(change.before is not None for change in step.changes) else "",
+                is_removal=bool(dropped),
                 run=partial(self._store, step),
             )
 

@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Collection, Iterator, Mapping
 
 from msgspec import Struct
+from msgspec.structs import replace
 
 from hart.keys.format import parse_key
 from stead.fleet.fleet_file import DEPOT_ROLE, FleetFile
@@ -13,7 +14,7 @@ from stead.fleet.steps import Step
 from steadlib.errors import ConflictError, SteadError
 from supervisor.cli.host.host_plan import diff_fields, get_non_default_fields
 from supervisor.features.fleet.core.declaration import Declaration, DeclaredHost, DeclaredService
-from supervisor.features.fleet.messages import Convergence
+from supervisor.features.fleet.core.outcome import describe, list_findings, require_serving
 from supervisor.model.spec.spec import ReconcileAction, ServiceSpec, reconcile
 
 
@@ -68,6 +69,11 @@ def build_declaration(fleet: FleetFile, state: RingState, setup: HostSetup) -> D
     if not url and fleet.list_hosts([DEPOT_ROLE]):
         url = previous.depot_url
     known_authority = previous.depot_authority if url == previous.depot_url else ""
+    former_hosts = previous.former_hosts
+    if hosts != previous.hosts:
+        secrets = (item for group in state.facts.groups.values() for item in group.secrets.values())
+        unlisted = {reader for secret in secrets for reader in secret.readers} - keys.keys()
+        former_hosts = tuple(sorted(unlisted & list_pinned(previous).union(former_hosts)))
     return Declaration(
         services={
             name: DeclaredService(service.spec.render(), service.roles)
@@ -79,6 +85,8 @@ def build_declaration(fleet: FleetFile, state: RingState, setup: HostSetup) -> D
         depot_authority=setup.depot_authority or known_authority,
         origin_keys=fleet.origin_keys,
         users=fleet.users,
+        secret_names={str(key): name for name, item in fleet.secrets.items() for key in item.keys},
+        former_hosts=former_hosts,
     )
 
 
@@ -114,7 +122,7 @@ def name_hosts(hosts: set[str], declaration: Declaration, state: RingState) -> t
 
 
 def plan_settings(old: Declaration, new: Declaration) -> Iterator[Step]:
-    def describe(declaration: Declaration) -> dict[str, object]:
+    def list_settings(declaration: Declaration) -> dict[str, object]:
         keys = [parse_key(text) for text in declaration.origin_keys]
         return {
             "depot": declaration.depot_url or None,
@@ -122,7 +130,7 @@ def plan_settings(old: Declaration, new: Declaration) -> Iterator[Step]:
             "users": list(declaration.users) or None,
         }
 
-    if changes := tuple(diff_fields(describe(old), describe(new))):
+    if changes := tuple(diff_fields(list_settings(old), list_settings(new))):
         yield Step("change", "fleet", "its settings differ", changes=changes)
     elif old.depot_authority != new.depot_authority:
         yield Step("change", "fleet", "the depot's certificate differs")
@@ -135,7 +143,13 @@ def plan_settings(old: Declaration, new: Declaration) -> Iterator[Step]:
             yield Step("change", f"role {role}", "its settings differ", changes=changes)
 
 
-def plan_hosts(old: Declaration, new: Declaration) -> Iterator[Step]:
+def plan_hosts(
+    fleet: FleetFile, new: Declaration, state: RingState, setup: HostSetup
+) -> Iterator[Step]:
+    old = state.fleet.declaration
+    reader_roles = {role for key in fleet.secret_keys for role in key.roles}
+    trusted = list_pinned(new, None if state.facts.is_locked else reader_roles)
+    trusted_by_name = trusted - {*new.hosts, *setup.member_ids.values()}
     for key in sorted({*old.hosts, *new.hosts}):
         before, after, subject = old.hosts.get(key), new.hosts.get(key), f"host {key}"
         if after is None:
@@ -143,7 +157,10 @@ def plan_hosts(old: Declaration, new: Declaration) -> Iterator[Step]:
             continue
         identity = f"member {after.member_id}" if after.member_id else "not in the ring yet"
         if before is None or (after.member_id and not before.member_id):
-            yield Step("add", subject, f"{identity}; roles: {', '.join(after.roles) or 'none'}")
+            reason = f"{identity}; roles: {', '.join(after.roles) or 'none'}"
+            if is_grant := after.member_id in trusted_by_name:
+                reason += "; verify this ID, because the host gets secrets or permits"
+            yield Step("add", subject, reason, is_grant=is_grant)
         elif before.member_id != after.member_id:
             reason = f"{identity} takes the place of {before.member_id}"
             yield Step("replace", subject, reason, is_removal=True)
@@ -167,7 +184,7 @@ def plan_services(new: Declaration, state: RingState) -> Iterator[Step]:
         author = authors.get(name, "")
         leaving = before - after - (old.hosts.keys() - state.members.keys())
         if leaving or name not in new.services:
-            reason = "it will be unloaded; its data and logs are kept"
+            reason = "it will be unloaded unless it was changed by hand; its data and logs are kept"
             hosts = state.name_members(leaving)
             undoes = "" if new.services.get(name) == old.services[name] else author
             yield Step("stop", name, reason, hosts, undoes=undoes, is_removal=True)
@@ -197,26 +214,28 @@ def plan_spec(
             ReconcileAction.START: ("start", "its desired state is up"),
             ReconcileAction.STOP: ("stop", "its desired state is down"),
         }.get(reconcile(before, after).action, ("change", "no restart is needed"))
-        yield Step(action, after.name, reason, hosts, changes, author)
+        if leaves_group := before.service_group != after.service_group:
+            reason += f"; the configuration of {before.service_group} no longer applies"
+        yield Step(action, after.name, reason, hosts, changes, author, is_removal=leaves_group)
 
 
-def list_drift(declaration: Declaration, state: RingState) -> Iterator[str]:
+def list_drift(declaration: Declaration, state: RingState) -> list[str]:
     """Describe the hosts that are not known to run what the ring already declares."""
-    for key, roles in assign_roles(declaration, state).items():
-        host = state.members.get(key)
-        if host is None:
-            yield f"{name_hosts({key}, declaration, state)[0]} is not in the ring"
-        elif not roles:
-            continue
-        elif not host.is_reachable:
-            yield f"{host.name} is unreachable"
-        elif not host.is_supported:
-            yield f"{host.name} runs a version of Stead that ignores fleet files"
-        elif host.problem:
-            yield f"{host.name}: {host.problem}"
-        elif state.fleet.revision and not host.is_current:
-            yield f"{host.name} has not seen revision {state.fleet.revision} yet"
-        else:
-            for name, service in host.services.items():
-                if name in declaration.services and service.state is not Convergence.CONVERGED:
-                    yield f"{name} on {host.name} is {service.state}: {service.reason}"
+    roles, is_first = assign_roles(declaration, state), not state.fleet.revision
+    hosts = [
+        replace(
+            host,
+            roles=sorted(roles[member_id]),
+            services=dict(host.services),
+            is_current=host.is_current or is_first,
+        )
+        for member_id, host in state.members.items()
+        if roles[member_id] or (host.services and host.is_reachable)
+    ]
+    needed = {
+        key: host
+        for key, host in declaration.hosts.items()
+        if host.roles or host.member_id not in state.members
+    }
+    require_serving(state.fleet.declaration, hosts, lambda group: state.get_group(group).serving)
+    return describe(list_findings(replace(declaration, hosts=needed), hosts))

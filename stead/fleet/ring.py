@@ -27,6 +27,11 @@ class RingState(Struct, frozen=True):
     def get_group(self, group: object) -> GroupFacts:
         return self.facts.groups.get(str(group), GroupFacts())
 
+    def get_declared_group(self, name: str) -> str:
+        """Return a service's group in the ring's declaration, or "" if the service is new."""
+        service = self.fleet.declaration.services.get(name)
+        return str(service.parse().service_group) if service else ""
+
     def is_reachable(self, member_id: str) -> bool:
         return member_id in self.members and self.members[member_id].is_reachable
 

@@ -26,6 +26,7 @@ from steadlib.text import decode_secret_input
 from supervisor.cli.host.host_plan import get_path
 from supervisor.cli.options import get_login_name
 from supervisor.features.fleet.core.declaration import Declaration
+from supervisor.features.fleet.messages import Convergence
 from supervisor.features.fleet.planning_messages import (
     CopyFleetSecret,
     SecretFacts,
@@ -41,7 +42,10 @@ from supervisor.model.secrets import sealed
 
 
 class SecretPlan:
-    """The steps for a file's secrets. `obstacles` holds the reasons why they cannot run."""
+    """The steps for a file's secrets. `obstacles` holds the reasons why they cannot run.
+
+    `removals` holds the steps that remove readers, which must wait until the hosts have converged.
+    """
 
     def __init__(
         self, ring: Ring, fleet: FleetFile, new: Declaration, state: RingState, setup: HostSetup
@@ -51,11 +55,12 @@ class SecretPlan:
         self._needed: dict[str, SecretEntry] = {}
         self._values: dict[str, str] = {}
         self.obstacles: list[SteadError] = []
+        self.removals: list[Step] = []
 
-    def build_steps(self) -> Iterator[Step]:
-        # Readers change first, because that needs a host that can read all of a group's secrets.
+    def build_steps(self, notes: list[str]) -> Iterator[Step]:
+        # Readers are added first, because that needs a host that reads all of a group's secrets.
         for group in sorted({key.group for key in self._fleet.secret_keys}):
-            yield from self._plan_readers(group)
+            yield from self._plan_readers(group, notes)
         for name, secret in self._fleet.secrets.items():
             yield from self._plan_value(name, secret)
 
@@ -66,10 +71,22 @@ class SecretPlan:
         """Return the members for which a new value is encrypted. A claimed role does not count."""
         return sorted(list_pinned(self._new, key.roles) & self._state.members.keys())
 
+    def _list_former_keys(self, name: str, secret: SecretEntry) -> Iterator[SecretKey]:
+        """Yield the keys that a secret had before a key or a service's group was renamed."""
+        names = self._state.fleet.declaration.secret_names
+        paths = [text.partition(":")[2] for text in names if names[text] == name]
+        for key in secret.keys:
+            group = self._state.get_declared_group(key.group.partition(".")[0]) or key.group
+            renamed = [path for path in paths if names.get(f"{group}:{path}") == name]
+            for path in (*renamed, key.key):
+                if f"{group}:{path}" not in self._new.secret_names:
+                    yield replace(key, group=group, key=path)
+
     def _plan_value(self, name: str, secret: SecretEntry) -> Iterator[Step]:
         stored = {key: facts for key in secret.keys if (facts := self._find(key))}
         keys = [key for key in secret.keys if key not in stored]
-        used = {key: facts for key, facts in stored.items() if facts.is_used}
+        sources = (*stored, *self._list_former_keys(name, secret))
+        used = {key: facts for key in sources if (facts := self._find(key)) and facts.is_used}
         if not used and (keys or len({facts.stamp for facts in stored.values()}) > 1):
             keys += stored  # These come last, so that only one of two commands gets to them.
         if not keys:
@@ -89,10 +106,13 @@ class SecretPlan:
         for source, facts in used.items():
             for reader in filter(self._ring.has_socket_of, facts.readers):
                 self._check_identities(f"readers of {step.subject}", readers - set(facts.readers))
-                yield replace(step, run=partial(self._copy, reader, source, keys))
+                reason = f"copy {source} {step.reason}"
+                yield replace(step, reason=reason, run=partial(self._copy, reader, source, keys))
                 return
         is_new = not used and not any(map(self._has_other_value, keys))
         self._needed[name] = replace(secret, is_generated=secret.is_generated and is_new)
+        if self._needed[name].is_generated and not os.environ.get(to_variable(name)):
+            step = replace(step, reason=f"generate a value {step.reason}")
         yield replace(step, run=partial(self._store, name, keys))
 
     def _has_other_value(self, key: SecretKey) -> bool:
@@ -111,7 +131,7 @@ class SecretPlan:
                 value = questions.ask_secret(f"value of the {subject}", twice=True)
             if not value.strip():
                 advice = f"set {to_variable(name)}, or run the command in a terminal"
-                if any(map(self._find, secret.keys)):
+                if any(map(self._find, (*secret.keys, *self._list_former_keys(name, secret)))):
                     advice += "; on a host that reads its other keys, the value is copied"
                 is_generated = self._fleet.secrets[name].is_generated
                 cause = "is not generated, as a key has a value" if is_generated else "has no value"
@@ -157,7 +177,7 @@ class SecretPlan:
             )
             self._ring.send_to(reader, request)
 
-    def _plan_readers(self, group: str) -> Iterator[Step]:
+    def _plan_readers(self, group: str, notes: list[str]) -> Iterator[Step]:
         """Add and remove listed hosts. Readers that the file has never listed are left alone."""
         state, subject = self._state, f"readers of {group}"
         keys = [key for key in self._fleet.secret_keys if key.group == group]
@@ -165,21 +185,34 @@ class SecretPlan:
         if not readers:
             return
         holders = set.intersection(*readers)
-        listed = list_pinned(state.fleet.declaration) | list_pinned(self._new)
-        added = sorted(set(self.list_readers(keys[0])) - holders)
-        removed = sorted((set.union(*readers) & listed) - list_pinned(self._new, keys[0].roles))
-        if not added and not removed:
-            return
-        holder = self._choose_holder(subject, holders, added)
-        if added:
+        wanted = set(self.list_readers(keys[0]))
+        if added := sorted(wanted - holders):
             request = ChangeSecretReaders(group=group, add=added)
-            run = partial(self._change_readers, holder, request)
+            run = partial(
+                self._change_readers, self._choose_holder(subject, holders, added), request
+            )
             yield Step("add", subject, "they have the role", state.name_members(added), run=run)
-        if removed:
-            request = ChangeSecretReaders(group=group, remove=removed)
-            run = partial(self._change_readers, holder, request)
-            hosts = state.name_members(removed)
-            yield Step("remove", subject, "they lack the role", hosts, is_removal=True, run=run)
+        listed = list_pinned(self._new).union(self._new.former_hosts)
+        removed = (set.union(*readers) & listed) - list_pinned(self._new, keys[0].roles)
+        if manual := removed & list_pinned(self._new) & set(self._list_manual_members(group)):
+            names = summarize_names(state.name_members(manual))
+            notes.append(f"the {subject} still include {names}, where it was loaded by hand")
+            removed -= manual
+        # The keys that this command stores are encrypted only for the wanted readers.
+        holders = wanted | holders if len(readers) == len(keys) else wanted
+        if removed and not any(map(state.is_reachable, holders - removed)):
+            notes.append(f"no {subject} are removed, because no other reader is reachable")
+        elif removed:
+            request = ChangeSecretReaders(group=group, remove=sorted(removed))
+            run = partial(self._change_readers, self._choose_holder(subject, holders, ()), request)
+            step = Step("remove", subject, "they lack the role", state.name_members(removed))
+            self.removals.append(replace(step, is_removal=True, run=run))
+
+    def _list_manual_members(self, group: str) -> Iterator[str]:
+        for member_id in self._state.members.keys() & self._state.get_group(group).members:
+            service = self._state.members[member_id].services.get(group.partition(".")[0])
+            if service is None or service.state is Convergence.MANUAL:
+                yield member_id
 
     def _choose_holder(self, subject: str, holders: set[str], added: Collection[str]) -> str:
         """Return the reader that will encrypt the secrets again, or record an obstacle."""

@@ -28,6 +28,7 @@ class Step(Struct, frozen=True):
     changes: tuple[KeyChange, ...] = ()
     undoes: str = ""  # The author of the change that this step overwrites.
     is_removal: bool = False
+    is_grant: bool = False  # Whether it trusts a host because of the name that the host reports.
     run: Callable[[], object] | None = None
 
     def __str__(self) -> str:
@@ -61,10 +62,10 @@ def has_terminal() -> bool:
 
 
 def confirm(steps: Sequence[Step], *, can_prompt: bool) -> None:
-    """Ask for confirmation. If that is not possible, accept everything except removals."""
+    """Ask for confirmation. If that is not possible, accept everything but removals and grants."""
     if can_prompt:
         confirm_steps(len(steps))
-    elif removals := [str(step) for step in steps if step.is_removal]:
+    elif removals := [str(step) for step in steps if step.is_removal or step.is_grant]:
         raise ConflictError(
             "apply",
             f"these steps need confirmation: {summarize_names(removals)}; nothing was published",

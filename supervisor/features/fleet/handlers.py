@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import ssl
+from functools import partial
 from math import ceil, inf
 from typing import Final
 
@@ -19,10 +20,7 @@ from supervisor.base import clock
 from supervisor.base.control.client import ProgressCallback, ignore
 from supervisor.base.control.progress import warning
 from supervisor.base.text import one_line
-from supervisor.features.fleet import (
-    permits,
-    planning,  # noqa: F401  registers its handlers
-)
+from supervisor.features.fleet import permits, planning
 from supervisor.features.fleet.converger import Converger
 from supervisor.features.fleet.core import outcome, reports
 from supervisor.features.fleet.core.declaration import Declaration
@@ -39,7 +37,7 @@ from supervisor.features.fleet.messages import (
     GetFleetStatus,
     PublishFleet,
 )
-from supervisor.features.fleet.service_driver import CONVERGED, build_pending
+from supervisor.features.fleet.service_driver import CONVERGED
 from supervisor.model.groups.change_outcome import ChangeOutcome, ChangeState
 from supervisor.model.groups.config import ConfigId
 from supervisor.model.lifecycle.events import TRIAL_S
@@ -187,23 +185,11 @@ class FleetWatch:
             reason = "was replaced by another change"
             return ChangeOutcome(ChangeState.SUPERSEDED, subject, reason, APPLY_AGAIN)
         declaration, hosts = document.content.declaration, list_hosts(self._host, document)
-        self._require_serving(declaration, hosts)
+        outcome.require_serving(declaration, hosts, partial(planning.list_serving, self._host))
         self.findings = outcome.list_findings(declaration, hosts)
         kind, now = self.findings[0].kind if self.findings else Kind.NOTICE, clock.now()
         self._kind_since = {kind: self._kind_since.get(kind, now)}
         return outcome.judge(subject, self.findings, now - self._kind_since[kind])
-
-    def _require_serving(self, declaration: Declaration, hosts: list[FleetHost]) -> None:
-        """Count a service that has its declared spec as pending while it does not serve."""
-        for name, service in declaration.services.items():
-            spec = service.parse()
-            if spec.is_job or not spec.should_run:
-                continue
-            members = self._host.census.serving_members(spec.service_group)
-            serving = {member.sys.member_id for member in members}
-            for member in hosts:
-                if member.services.get(name) == CONVERGED and member.member_id not in serving:
-                    member.services[name] = build_pending("is not serving")
 
 
 def find_unproven_config(host: Host, document: Document, group: str) -> int | None:

@@ -67,6 +67,10 @@ def get_latest_config(host: Host, group: ServiceGroup) -> ConfigDocument:
         return ConfigDocument(host.group_configs.current_version(group), "", read_error=error.cause)
 
 
+def list_serving(host: Host, group: ServiceGroup) -> list[str]:
+    return [member.sys.member_id for member in host.census.serving_members(group)]
+
+
 def inspect_group(host: Host, group: ServiceGroup) -> GroupFacts:
     used_secrets = {
         reference.name
@@ -85,6 +89,7 @@ def inspect_group(host: Host, group: ServiceGroup) -> GroupFacts:
     latest, electorate = get_latest_config(host, group), host.leases.electorate(group)
     return GroupFacts(
         members=[member.sys.member_id for member in host.census.members(group)],
+        serving=list_serving(host, group),
         electors=[member.hex() for member in electorate.members] if electorate else [],
         secrets=secrets,
         newest_version=host.group_configs.current_version(group),
@@ -156,7 +161,7 @@ def check_config(
     """Describe a configuration as the package would use it, or raise ConfigError."""
     defaults = loads(metadata.default_config, thing="default.toml")
     current = read_table_or_empty(get_latest_config(host, group), group)
-    serving = host.census.serving_members(group)
+    serving = list_serving(host, group)
     schema = None
     if metadata.schema:
         schema = Schema.load(metadata.schema, thing=f"config.schema.json of {metadata.ident}")
@@ -174,7 +179,7 @@ def check_config(
     return GroupVerdict(
         config=dumps(config),
         ports=ports,
-        listening_members=[member.sys.member_id for member in serving if keeps_ports],
+        listening_members=serving if keeps_ports else [],
         secret_keys=sorted(schema.secrets()) if schema else [],
         declared_keys=sorted(schema.declared()) if schema else [],
     )

@@ -14,6 +14,7 @@ class SecretFacts(Struct, kw_only=True):
 
 class GroupFacts(Struct, kw_only=True):
     members: list[str] = []  # Member IDs, like `electors`.
+    serving: list[str] = []
     electors: list[str] = []
     secrets: dict[str, SecretFacts] = {}
     newest_version: int = 0

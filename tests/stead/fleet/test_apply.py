@@ -1,25 +1,33 @@
 """Test `stead apply` and `stead export --fleet` on a simulated fleet."""
 
 import json
-import os
 from itertools import count
 from random import Random
 
 import pytest
 
-import stead
 from stead.fleet.ring import Ring
 from supervisor.api.commands.handlers import HANDLERS
 from supervisor.features.fleet.planning_messages import StoreFleetSecret
 from supervisor.features.notifications.stored_webhook import StoredWebhook
 from supervisor.model.secrets import sealed
-from tests.support.sim.fleet.change_outcomes import VALIDATING_HOOKS
 from tests.support.sim.fleet.commands import GROUP, list_readers, run, set_password
 from tests.support.sim.fleet.fleet import simulated_fleet
+from tests.support.sim.fleet.fleet_files import (
+    add_host,
+    apply,
+    create_token,
+    environ,
+    fleet,
+    get_password,
+    launch,
+    plan,
+    refuse,
+)
 from tests.support.sim.fleet.locked_ring import list_documents, lock, people
 from tests.support.sim.fleet.service import CRASHES
 
-__all__ = ["people"]  # A fixture.
+__all__ = ["environ", "fleet", "people"]  # Fixtures.
 
 pytestmark = pytest.mark.simulation
 FILE = """
@@ -46,71 +54,6 @@ keys = ["db.default:password", "web.default:password"]
 generate = true
 """
 WITH_H3 = FILE.replace("[service.db]", 'h3 = ["web"]\n[service.db]')
-PROPERTIES = {"port": {"type": "integer"}, "token": {"type": "string", "secret": True}}
-SCHEMA = {
-    "config.schema.json": json.dumps({"additionalProperties": True, "properties": PROPERTIES})
-}
-
-
-def launch(fleet):
-    fleet.publish("t/web/1", VALIDATING_HOOKS)
-    fleet.publish("t/db/1", SCHEMA)
-    fleet.add_hosts(2)
-    fleet.wait(5)
-
-
-@pytest.fixture
-def fleet(tmp_path, monkeypatch):
-    with simulated_fleet(tmp_path) as fleet:
-        monkeypatch.setattr("stead.fleet.electors.sleep", fleet.wait)
-        launch(fleet)
-        yield fleet
-
-
-@pytest.fixture
-def environ(monkeypatch):
-    """Return variables that commands get, although the simulator clears their environment."""
-    variables, main = {}, stead.main
-    monkeypatch.setattr(stead, "main", lambda args: os.environ.update(variables) or main(args))
-    return variables
-
-
-def apply(fleet, text, *options, code=0, on=()):
-    result = fleet.hosts[0].stead(*on, "apply", "-", *options, stdin=text)
-    assert result.returncode == code, result.stdout + result.stderr
-    return result
-
-
-def plan(fleet, text):
-    steps = json.loads(apply(fleet, text, "--dry-run", "--json", code=12).stdout)["steps"]
-    return {f"{step['act']} {step['subject']}": step for step in steps}
-
-
-def refuse(fleet, text, code, **options):
-    """Assert that applying a file fails and publishes nothing, and return the error."""
-    documents = list_documents(fleet.hosts[0])
-    result = apply(fleet, text, code=code, **options)
-    assert list_documents(fleet.hosts[0]) == documents
-    return result.stderr
-
-
-def get_password(fleet):
-    """Return the password, which all running services must share."""
-    (password,) = {item.config["password"] for item in fleet.processes if item.ended_at is None}
-    assert password not in ("", "none")
-    return password
-
-
-def add_host(fleet):
-    host = fleet.add_host()
-    fleet.wait(5)
-    return host
-
-
-def create_token(fleet, environ):
-    arguments = ("sup", "token", "create", "--name", "ci", "--role", "administer")
-    environ["STEAD_SUP_TOKEN"] = run(fleet.hosts[0], *arguments).strip()
-    fleet.wait(5)
 
 
 def test_a_file_is_planned_applied_and_exported(fleet):
@@ -120,7 +63,7 @@ def test_a_file_is_planned_applied_and_exported(fleet):
     assert (steps["start web"]["hosts"], steps["start db"]["hosts"]) == (["h1", "h2"], ["h1"])
     assert list_documents(h1) == documents
     assert not h1.internals.installed_packages.list()
-    result = apply(fleet, FILE)
+    result = apply(fleet, FILE, "--yes")
     assert h2.serves(word="good")
     assert not h2.process("db")
     exported = run(h2, "export", "--fleet")
@@ -149,7 +92,7 @@ def test_a_mistake_names_its_place_and_publishes_nothing(fleet):
         ("binds =", f'channel = "{noise}"\nbinds =', 3, "standard input"),
         ("generate = true", "", 2, "STEAD_SECRET_SHARED"),
     ]:
-        assert place in refuse(fleet, FILE.replace(old, new), code)
+        assert place in refuse(fleet, FILE.replace(old, new), code, "--yes")
     fleet.depot.is_reachable = False
     assert "[service.web]" in refuse(fleet, FILE.replace('word = "good"', "port = 5432"), 3)
 
@@ -166,7 +109,7 @@ def test_a_service_that_was_loaded_by_hand_can_be_bound(fleet):
 
 
 def test_removals_need_confirmation_without_a_terminal(fleet):
-    apply(fleet, FILE)
+    apply(fleet, FILE, "--yes")
     without_host = FILE.replace('h2 = ["web"]', "")
     without_service = FILE.partition("[service.web]")[0] + "[role.web]"
     for text in (without_host, without_service, FILE.replace('h2 = ["web"]', "h2 = []")):
@@ -181,7 +124,7 @@ def test_removals_need_confirmation_without_a_terminal(fleet):
 @pytest.mark.parametrize("strategy", ["none", "rolling"])
 def test_applying_again_undoes_no_rollback(fleet, strategy):
     host, text = fleet.hosts[0], FILE.replace("rolling", strategy)
-    apply(fleet, text)
+    apply(fleet, text, "--yes")
     apply(fleet, text.replace("good", "wrong"), code=11)
     fleet.wait(30)
     refuse(fleet, text.replace("good", "wrong"), 11)
@@ -199,7 +142,7 @@ def test_applying_again_undoes_no_rollback(fleet, strategy):
 
 @pytest.mark.long
 def test_applying_again_lifts_no_quarantine(fleet):
-    apply(fleet, FILE)
+    apply(fleet, FILE, "--yes")
     release = fleet.publish("t/web/2", CRASHES)
     fleet.wait(300)
     starts = len(fleet.processes)
@@ -222,11 +165,11 @@ def test_a_host_is_added_and_replaced_with_one_command(people, fleet, is_locked)
     if is_locked:
         lock(fleet.hosts[0], people)
     electors = ("topology", 'electors = ["web"]\ntopology')
-    apply(fleet, FILE.replace(*electors))
+    apply(fleet, FILE.replace(*electors), "--yes")
     password, text = get_password(fleet), WITH_H3.replace(*electors)
     assert "h3" in apply(fleet, text, "--wait", "20", code=7).stderr
     lost = add_host(fleet)
-    apply(fleet, text)
+    apply(fleet, text, "--yes")
     assert lost.serves(password=password)
     fleet.lose_host(lost)
     fleet.wait(60)
@@ -243,7 +186,7 @@ def test_a_token_stores_secrets_but_adds_no_reader(fleet, environ, monkeypatch):
     create_token(fleet, environ)
     url = "https://chat.invalid/hook"
     environ |= {"STEAD_SECRET_SHARED": "from-the-ci\n", "STEAD_SECRET_ALERTS": url}
-    apply(fleet, FILE, on=("--on", "h2"))
+    apply(fleet, FILE, "--yes", on=("--on", "h2"))
     assert get_password(fleet) == "from-the-ci"
     add_host(fleet)
     refuse(fleet, WITH_H3, 8, on=("--on", "h2"))
@@ -254,7 +197,7 @@ def test_a_token_stores_secrets_but_adds_no_reader(fleet, environ, monkeypatch):
 
 def test_a_stored_member_id_does_not_make_a_reader(fleet):
     """A token can publish a declaration, so its member IDs must not be trusted later."""
-    apply(fleet, FILE)
+    apply(fleet, FILE, "--yes")
     host, stranger = fleet.hosts[0], add_host(fleet)
     declaration = host.send_command("fleet state")["declaration"]
     declaration["hosts"]["h4"] = {"roles": ["web"], "member_id": stranger.internals.sys.member_id}
@@ -268,7 +211,7 @@ def test_a_stored_member_id_does_not_make_a_reader(fleet):
 
 
 def test_a_new_key_gets_the_value_that_is_in_use(fleet):
-    apply(fleet, FILE.replace(', "web.default:password"', ""))
+    apply(fleet, FILE.replace(', "web.default:password"', ""), "--yes")
     password = fleet.hosts[0].process("db").config["password"]
     apply(fleet, FILE)
     assert get_password(fleet) == password
@@ -276,7 +219,7 @@ def test_a_new_key_gets_the_value_that_is_in_use(fleet):
 
 def test_a_secret_loses_no_stored_configuration(fleet):
     run(fleet.hosts[0], "config", "apply", GROUP, "password=in-use", "accounts.old=kept")
-    refuse(fleet, FILE, 2)
+    refuse(fleet, FILE, 2, "--yes")
     assert "in-use" not in str(plan(fleet, FILE))
     text = FILE.replace("web.default:password", "web.default:accounts.new")
     step = plan(fleet, f'{text}[keep]\n"{GROUP}" = ["accounts"]')[f"configure {GROUP}"]
@@ -300,18 +243,18 @@ def test_concurrent_commands_store_one_value(fleet, monkeypatch, position):
     def send_late(ring, request, **options):
         if isinstance(request, StoreFleetSecret) and next(numbers) == position:
             fleet.wait(1)
-            apply(fleet, FILE, "--wait", "0")
+            apply(fleet, FILE, "--yes", "--wait", "0")
         return send(ring, request, **options)
 
     monkeypatch.setattr(Ring, "send", send_late)
-    apply(fleet, FILE, code=6)
+    apply(fleet, FILE, "--yes", code=6)
     apply(fleet, FILE)
     assert get_password(fleet)
 
 
 @pytest.mark.long
 def test_applying_again_keeps_the_rollback_of_a_rollout(fleet):
-    apply(fleet, FILE)
+    apply(fleet, FILE, "--yes")
     apply(fleet, FILE.replace("good", "new"))
     run(fleet.hosts[0], "rollout", "rollback", GROUP, "--wait", "200")
     refuse(fleet, FILE.replace("good", "new"), 11)
@@ -331,7 +274,7 @@ def test_an_exported_ring_is_adopted_without_a_restart(fleet, environ):
     text, starts = run(h1, "export", "--fleet"), len(fleet.processes)
     assert "hidden-value" not in text
     assert set(plan(fleet, text)) == {"add host h1", "add host h2", "adopt db", "adopt web"}
-    apply(fleet, text)
+    apply(fleet, text, "--yes")
     apply(fleet, text, "--dry-run")
     assert len(fleet.processes) == starts
 
@@ -363,7 +306,7 @@ def test_applying_again_completes_an_interrupted_command(tmp_path, monkeypatch, 
             monkeypatch.setattr("stead.fleet.electors.sleep", fleet.wait)
             launch(fleet)
             if not is_first:
-                apply(fleet, text)
+                apply(fleet, text, "--yes")
                 add_host(fleet)
             if not interrupt(fleet, monkeypatch, changed, position):
                 break

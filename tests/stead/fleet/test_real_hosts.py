@@ -42,5 +42,5 @@ def test_the_first_file_is_validated_with_its_own_depot_and_key(tmp_path):
         apply("too long", 3)
         apply("good", 12, "--dry-run")
         assert not list(fleet.remote.root.keys.glob("t-*.pub"))
-        apply("good", 0)
+        apply("good", 0, "--yes")
         apply("good", 0, "--dry-run")

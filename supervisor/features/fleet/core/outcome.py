@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Sequence
+from collections.abc import Callable, Iterator, Sequence
 from enum import IntEnum, auto
 from typing import Final
 
@@ -12,6 +12,7 @@ from steadlib.listing import summarize_names
 from supervisor.features.fleet.core.declaration import Declaration
 from supervisor.features.fleet.core.state import Convergence, FleetHost, FleetService
 from supervisor.model.groups.change_outcome import ChangeOutcome, ChangeState
+from supervisor.model.spec.spec import ServiceGroup
 
 # How long an obstacle must last to end the wait. Each host retries at least once in this time.
 PATIENCE_S: Final = 20.0
@@ -48,8 +49,26 @@ STATES: Final = {
 class Finding(Struct, frozen=True, order=True):
     kind: Kind
     text: str
-    host: str
+    host: str  # For a service without any host, this is the name of the service.
     next_step: str = ""
+
+
+def require_serving(
+    declaration: Declaration,
+    hosts: Sequence[FleetHost],
+    list_serving: Callable[[ServiceGroup], list[str]],
+) -> None:
+    """Count a service that has its declared spec as pending while it does not serve."""
+    converged = FleetService(state=Convergence.CONVERGED)
+    pending = FleetService(state=Convergence.PENDING, reason="is not serving")
+    for name, service in declaration.services.items():
+        spec = service.parse()
+        if spec.is_job or not spec.should_run:
+            continue
+        serving = set(list_serving(spec.service_group))
+        for host in hosts:
+            if host.services.get(name) == converged and host.member_id not in serving:
+                host.services[name] = pending
 
 
 def list_findings(declaration: Declaration, hosts: Sequence[FleetHost]) -> list[Finding]:
@@ -62,6 +81,10 @@ def list_findings(declaration: Declaration, hosts: Sequence[FleetHost]) -> list[
     ]
     for host in hosts:
         findings += _examine_host(declaration, host)
+    roles = {role for host in hosts for role in host.roles}
+    roles.update(*(host.roles for host in declaration.hosts.values()))
+    for name in declaration.services.keys() - declaration.list_services(roles):
+        findings.append(Finding(Kind.NOTICE, "no host has one of its roles", name))
     return sorted(findings)
 
 

@@ -1,0 +1,78 @@
+"""Apply fleet files to a simulated fleet."""
+
+import json
+import os
+
+import pytest
+
+import stead
+from tests.support.sim.fleet.change_outcomes import VALIDATING_HOOKS
+from tests.support.sim.fleet.commands import run
+from tests.support.sim.fleet.fleet import simulated_fleet
+from tests.support.sim.fleet.locked_ring import list_documents
+
+PROPERTIES = {"port": {"type": "integer"}, "token": {"type": "string", "secret": True}}
+SCHEMA = {
+    "config.schema.json": json.dumps({"additionalProperties": True, "properties": PROPERTIES})
+}
+
+
+def launch(fleet):
+    fleet.publish("t/web/1", VALIDATING_HOOKS)
+    fleet.publish("t/db/1", SCHEMA)
+    fleet.add_hosts(2)
+    fleet.wait(5)
+
+
+@pytest.fixture
+def fleet(tmp_path, monkeypatch):
+    with simulated_fleet(tmp_path) as fleet:
+        monkeypatch.setattr("stead.fleet.electors.sleep", fleet.wait)
+        launch(fleet)
+        yield fleet
+
+
+@pytest.fixture
+def environ(monkeypatch):
+    """Return variables that commands get, although the simulator clears their environment."""
+    variables, main = {}, stead.main
+    monkeypatch.setattr(stead, "main", lambda args: os.environ.update(variables) or main(args))
+    return variables
+
+
+def apply(fleet, text, *options, code=0, on=()):
+    result = fleet.hosts[0].stead(*on, "apply", "-", *options, stdin=text)
+    assert result.returncode == code, result.stdout + result.stderr
+    return result
+
+
+def plan(fleet, text):
+    steps = json.loads(apply(fleet, text, "--dry-run", "--json", code=12).stdout)["steps"]
+    return {f"{step['act']} {step['subject']}": step for step in steps}
+
+
+def refuse(fleet, text, code, *arguments, **options):
+    """Assert that applying a file fails and publishes nothing, and return the error."""
+    documents = list_documents(fleet.hosts[0])
+    result = apply(fleet, text, *arguments, code=code, **options)
+    assert list_documents(fleet.hosts[0]) == documents
+    return result.stderr
+
+
+def get_password(fleet):
+    """Return the password, which all running services must share."""
+    (password,) = {item.config["password"] for item in fleet.processes if item.ended_at is None}
+    assert password not in ("", "none")
+    return password
+
+
+def add_host(fleet):
+    host = fleet.add_host()
+    fleet.wait(5)
+    return host
+
+
+def create_token(fleet, environ):
+    arguments = ("sup", "token", "create", "--name", "ci", "--role", "administer")
+    environ["STEAD_SUP_TOKEN"] = run(fleet.hosts[0], *arguments).strip()
+    fleet.wait(5)
