@@ -76,10 +76,12 @@ def create_depot_client(url: str | None, auth: str | None) -> Depot:
         (name for name in ("STEAD_TOKEN", "HAB_AUTH_TOKEN") if os.environ.get(name)), "STEAD_TOKEN"
     )
     url = option_or_env(url, "STEAD_DEPOT_URL", "HAB_BLDR_URL")
-    default = DefaultDepot(url) if url else get_default_depot()
+    # Any repository can contain a fleet file, so its depot never gets a variable's token.
+    default = None if url else get_default_depot()
+    default = default or DefaultDepot(url or DEFAULT_URL, option_or_env(None, token_variable))
     depot = Depot(
         default.url,
-        token=option_or_env(auth, token_variable) or default.token,
+        token=auth or default.token,
         authority=default.authority,
         proxy=option_or_env(None, "STEAD_PROXY"),
         retrying=warn_retry,

@@ -4,8 +4,6 @@ from collections.abc import Iterator
 from contextlib import contextmanager
 from typing import NamedTuple
 
-from depot.default_address import DEFAULT_URL
-
 
 class DefaultDepot(NamedTuple):
     """The depot of a command for which no option or variable names one."""
@@ -15,7 +13,7 @@ class DefaultDepot(NamedTuple):
     authority: str = ""  # The PEM certificate of its private CA.
 
 
-_DEFAULTS = [DefaultDepot(DEFAULT_URL)]
+_DEFAULTS: list[DefaultDepot] = []
 
 
 @contextmanager
@@ -27,5 +25,5 @@ def use_default_depot(depot: DefaultDepot) -> Iterator[None]:
         _DEFAULTS.pop()
 
 
-def get_default_depot() -> DefaultDepot:
-    return _DEFAULTS[-1]
+def get_default_depot() -> DefaultDepot | None:
+    return _DEFAULTS[-1] if _DEFAULTS else None

@@ -13,7 +13,7 @@ from stead.fleet.ssh.setup import Setup
 from stead.fleet.steps import Step, confirm, show_steps
 from steadlib.cli.console import show_json
 from steadlib.cli.invocation import use_relay
-from steadlib.errors import EXIT_DIFFERS
+from steadlib.errors import EXIT_DIFFERS, SteadError
 from supervisor.features.fleet.core.declaration import Declaration
 from supervisor.features.fleet.core.validation import validate
 from supervisor.features.fleet.messages import FleetState
@@ -38,6 +38,8 @@ def apply_over_ssh(fleet: FleetFile, options: ApplyOptions) -> int:
         steps = [Step("set up", host, ", ".join(lines)) for host, lines in setup.describe().items()]
         is_new_ring = not any(survey.ring_keys for survey in setup.surveys.values())
         first_steps = plan_new_ring(fleet) if is_new_ring else []
+        if steps and not options.dry_run:
+            check_against_ring(setup)
         if not options.as_json:
             show_steps([*steps, *first_steps] if options.dry_run else steps)
         if not options.dry_run:
@@ -63,6 +65,22 @@ def apply_over_ssh(fleet: FleetFile, options: ApplyOptions) -> int:
             failures=tuple(connections.failures.values()),
         )
         return apply_to_ring(SshRing(result), fleet, options, result)
+
+
+def check_against_ring(setup: Setup) -> None:
+    """Reject an invalid file before the setup changes any host, if a member can be asked."""
+    for entry in setup.list_members():
+        try:
+            with use_relay(entry, setup.connections.relay):
+                state = Ring(None).fetch_state()
+        except SteadError:
+            continue  # The setup may upgrade or repair this host.
+        finally:
+            setup.connections.close_agent(entry)  # It must not outlive an upgrade.
+        if state.fleet.revision:
+            check_references(setup.fleet, state)
+            validate(placement.build_declaration(setup.fleet, state, HostSetup()))
+            return
 
 
 def plan_new_ring(fleet: FleetFile) -> list[Step]:

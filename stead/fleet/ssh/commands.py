@@ -3,26 +3,29 @@
 from __future__ import annotations
 
 from collections.abc import Iterator, Sequence
-from contextlib import contextmanager
+from contextlib import contextmanager, suppress
 from socketserver import BaseRequestHandler
 from typing import Final
 
+from msgspec.structs import replace
+
 from depot.client.default_depot import DefaultDepot, use_default_depot
-from depot.default_address import DEFAULT_URL
 from stead.fleet.fleet_file import (
     FleetFile,
     find_depot_host,
     is_fleet_file,
     parse_fleet_file,
+    parse_hosts,
     read_document,
 )
 from stead.fleet.ssh.connections import Connections
 from stead.fleet.ssh.operations import GrantDepotAccess
 from stead.fleet.ssh.rules import DEPOT_PORT
 from stead.project.dashboard_tunnel import serve
-from steadlib.cli.console import say
+from steadlib.cli.console import say, warn
 from steadlib.cli.invocation import use_relay
-from steadlib.errors import UsageError
+from steadlib.errors import SteadError, UsageError
+from steadlib.fields import Fields
 from steadlib.http.connection import LOOPBACK
 
 # These commands concern one host but change nothing, so Stead may choose the host.
@@ -33,8 +36,22 @@ ALL_HOSTS_COMMANDS: Final = frozenset({"doctor", "sup status", "svc status"})
 
 
 def read_fleet(file: str) -> FleetFile | None:
-    document = read_document(file)
-    return parse_fleet_file(document, file) if is_fleet_file(document) else None
+    """Read as much of a file as is needed to reach the fleet, or return None."""
+    try:
+        document = read_document(file)
+        if not is_fleet_file(document):
+            return None
+        with suppress(SteadError):
+            return parse_fleet_file(document, file)
+        # A mistake elsewhere must not block commands such as a rollback.
+        top = Fields(document, file)
+        table = top.subtable("fleet").table
+        settings = {key: table[key] for key in ("name", "depot") if key in table}
+        fleet = parse_fleet_file({"fleet": settings}, file)
+        return replace(fleet, hosts=parse_hosts(top.subtable("hosts")))
+    except SteadError as error:
+        warn(f"ignoring {error}")
+        return None
 
 
 @contextmanager
@@ -53,7 +70,9 @@ def connect_supervisors(
         if needs_host and path in ANY_HOST_COMMANDS:
             connections.choose_contact(list_service_hosts(fleet, arguments) or fleet.ssh_hosts)
             say(f"on {connections.contact}; choose another host with stead --on HOST {path}")
-        elif needs_host or host == "all":
+        else:
+            say(f"using the fleet {fleet.name} from {fleet.source}")
+        if (needs_host and path in ALL_HOSTS_COMMANDS) or host == "all":
             # Logins may prompt, so they must not count toward the timeout of each host.
             connections.try_each(connections.open_member)
         yield ["--on", "all"] if needs_host and path in ALL_HOSTS_COMMANDS else []
@@ -69,9 +88,13 @@ def list_service_hosts(fleet: FleetFile, arguments: Sequence[str]) -> list[str]:
 @contextmanager
 def connect_depot(fleet: FleetFile) -> Iterator[None]:
     """Make the fleet's depot the default of this process, through SSH if Stead runs that depot."""
-    if not (entry := find_depot_host(fleet)):
-        with use_default_depot(DefaultDepot(fleet.depot_url or DEFAULT_URL)):
+    if fleet.depot_url:
+        say(f"using {fleet.depot_url} from {fleet.source}; to send your token, set STEAD_DEPOT_URL")
+        with use_default_depot(DefaultDepot(fleet.depot_url)):
             yield
+        return
+    if not (entry := find_depot_host(fleet)):
+        yield
         return
     with Connections(fleet) as connections:
         host = connections.open_agent(entry)

@@ -87,6 +87,10 @@ class Connections(ExitStack):
                 self._agents[entry].offer_signing(sign_forwarded)
             return self._agents[entry]
 
+    def close_agent(self, entry: str) -> None:
+        if agent := self._agents.pop(entry, None):
+            agent.close()
+
     def open_member(self, entry: str) -> Host:
         """Return a host's agent, after checking that its supervisor is in the fleet's ring."""
         host = self.open_agent(entry)

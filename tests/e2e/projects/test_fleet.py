@@ -92,6 +92,10 @@ def test_four_empty_hosts_serve_three_tiers_and_survive_changes_of_hosts(lab, an
     added, replacement = lab.boot(2)
     roles[added] = ["web"]
     list_hosts(bob, roles)
+    bob.commit("fleet.toml", "backend:api", "backend:typo")
+    bob.run("apply", "fleet.toml", code=Exit.INVALID_INPUT)
+    assert lab.run(added, "test -e /hab").returncode == 1
+    bob.commit("fleet.toml", "backend:typo", "backend:api")
     follow(bob, APPLY + ORDER, lab.address(added))
 
     lab.power_off(third)
@@ -100,7 +104,11 @@ def test_four_empty_hosts_serve_three_tiers_and_survive_changes_of_hosts(lab, an
     list_hosts(bob, roles)
     bob.run("apply", "fleet.toml", "--yes")
     assert_has_first_order(bob, replacement)
-    bob.run("apply", "fleet.toml", "--dry-run")
+    bob.env["PYTHONPATH"] = str(PROJECT)
+    for line in ("apply fleet.toml --dry-run", "svc logs api", "pkg search api"):
+        bob.run(*line.split(), program=[sys.executable, "-m", "tests.support.macos"])
+    bob.run("--on", depot, "ring", "depart", "web4")
+    bob.run("svc", "status")
 
 
 def test_ci_releases_and_a_backup_restores_the_fleet_on_new_hosts(lab, ann, tmp_path):
