@@ -105,6 +105,7 @@ from supervisor.cluster.rollout.core.progress import (
     is_down_after_revert,
     is_initialized,
     is_prepared,
+    is_switching,
     is_unprepared,
     reports_serving,
     was_failing,
@@ -185,7 +186,13 @@ def _discount_broken_member(
         cause = "was already failing"
         # A broken member relies only on later broken ones, so that they cannot all withdraw.
         up_to_me = positions_before((rollout.position_of(me.id) or 0) + 1)
-        verifiers &= ~(progress.where(was_failing) & up_to_me)
+        broken = progress.where(was_failing) & up_to_me
+        verifiers &= ~broken
+        trying = progress.without(me.id, broken & progress.where(is_switching))
+        if trying and not verifiers:
+            return RolloutDecision(
+                RolloutAction.WAIT, f"{decision.reason}; an earlier member may still succeed"
+            )
     else:
         return decision
     # A serving member outside the roster takes over if all members of the roster withdraw.

@@ -382,6 +382,10 @@ def is_prepared(progress: RolloutProgress, entry: RosterEntry) -> bool:
     return progress.step(entry) is RolloutStep.PREPARED
 
 
+def is_switching(progress: RolloutProgress, entry: RosterEntry) -> bool:
+    return progress.step(entry) is RolloutStep.SWITCHING and progress.is_reachable(entry)
+
+
 def is_initialized(progress: RolloutProgress, entry: RosterEntry) -> bool:
     """Return whether the target's init and release hooks have succeeded on the member."""
     if (report := progress.report(entry)) is None:

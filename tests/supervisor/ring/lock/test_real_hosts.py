@@ -157,7 +157,7 @@ def test_stolen_host_cannot_change_the_ring_or_read_secrets_of_other_hosts(tmp_p
                 lambda before=refusals: count_refusals(hosts[:-1]) > before,
             )
         # The thief runs commands on h3, and then sends unsigned commands to another host.
-        run(stolen, "ring", "key", "add", "--wait", "0.1")
+        run(stolen, "ring", "key", "add", "--wait", "0.1", code=7)  # No other host confirms it.
         stolen.send_command("ring depart", member="h1")
         stolen.send_command(
             "config apply", group=GROUP, body=b'word = "evil"', replace=True, wait_s=0
