@@ -89,7 +89,7 @@ def list_findings(declaration: Declaration, hosts: Sequence[FleetHost]) -> list[
 
 
 def _examine_host(declaration: Declaration, host: FleetHost) -> Iterator[Finding]:
-    is_needed = bool(host.roles or host.services)
+    is_needed = bool(host.roles or (host.services and host.is_reachable))
     if not host.is_reachable:
         hint = "start the host, which then converges by itself, or remove it from the file"
         yield Finding(

@@ -111,6 +111,13 @@ def test_an_invalid_spec_fails_without_a_restart(fleet):
     assert len(fleet.processes) == 1
 
 
+def test_a_lost_host_that_has_left_the_file_is_not_awaited(fleet):
+    first, lost = hosts = fleet.add_hosts(2)
+    apply(first, declare(hosts))
+    lost.power_off()
+    assert apply(first, declare([first])) == 2
+
+
 def test_unreachable_and_older_hosts_are_named(fleet, monkeypatch):
     first, absent, older = hosts = fleet.add_hosts(3)
     declaration = declare(hosts)
