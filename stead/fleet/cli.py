@@ -37,7 +37,8 @@ FLEET_WAIT_S: Final = 600.0  # Hosts download packages, and then restart in turn
     "-y",
     "--yes",
     is_flag=True,
-    help="Do not ask for confirmation (implied without a terminal, except for a fleet's removals).",
+    help="Do not ask for confirmation (implied without a terminal, except for a fleet's removals "
+    "and for hosts that it would trust by name).",
 )
 @click.option(
     "--prune",

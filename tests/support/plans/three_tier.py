@@ -185,7 +185,7 @@ class ThreeTiers(Lab):
     def apply(self):
         path = self.base / "fleet.toml"
         path.write_text(dumps(self.file))
-        self.run("apply", str(path), **self.secret_values)
+        self.run("apply", str(path), "--yes", **self.secret_values)
 
     def ask(self, command, **fields):
         return self.hosts[min(self.hosts)].send_command(command, **fields)
