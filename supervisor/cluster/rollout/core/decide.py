@@ -19,7 +19,7 @@ Moving forward:
 - In addition, failures must be within the budget, no member may have stopped, and every member k or
   more positions earlier must be at rest. With k = 2, the fifth member waits for the first three.
   All members that are moving forward therefore lie within k positions.
-- While no member serves, those that fail with the base do not wait for earlier positions. That
+- While no member serves, those that fail with the base wait only for earlier ones to begin. That
   costs no capacity, and the first member may need them for its quorum.
 - The first member runs a new release's init and release hooks alone, because they may migrate a
   database and few migration tools take a lock. If that member leaves or fails, the next one takes
@@ -642,10 +642,10 @@ def find_turn_blocker(progress: RolloutProgress, position: int, me: MemberInputs
         return _describe_unprepared(progress, entry)
     unfinished = progress.where_not(RolloutProgress.is_at_rest)
     # Every member that is `max_unavailable` or more positions earlier must have finished.
-    entry = progress.first_entry(
-        unfinished & positions_before(position - progress.max_unavailable + 1)
-    )
-    if entry is not None and not _is_group_down(progress, me):
+    earlier = unfinished & positions_before(position - progress.max_unavailable + 1)
+    if _is_group_down(progress, me):
+        earlier &= ~progress.where(is_switching)
+    if (entry := progress.first_entry(earlier)) is not None:
         return f"waiting for {entry.name} ({progress.step(entry)})"
     # A member that has withdrawn verifies nothing, so the next one becomes a canary.
     canaries = list(
