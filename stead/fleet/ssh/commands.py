@@ -72,6 +72,10 @@ def connect_supervisors(
             say(f"on {connections.contact}; choose another host with stead --on HOST {path}")
         else:
             say(f"using the fleet {fleet.name} from {fleet.source}")
+        if not is_per_host and not host:
+            # Some requests about a group, such as a rollout, need a host that runs its service.
+            preferred = list_service_hosts(fleet, arguments)
+            connections.choose_contact(dict.fromkeys([*preferred, *fleet.ssh_hosts]))
         if (needs_host and path in ALL_HOSTS_COMMANDS) or host == "all":
             # Logins may prompt, so they must not count toward the timeout of each host.
             connections.try_each(connections.open_member)
