@@ -3,7 +3,6 @@
 import os
 import re
 import shutil
-import signal
 import subprocess
 import sys
 import time
@@ -119,8 +118,9 @@ def test_ci_releases_and_a_backup_restores_the_fleet_on_new_hosts(lab, ann, tmp_
         while lab.run(first, "ls /hab/cache/keys/*.sym.key").returncode:
             assert interrupted.poll() is None
             time.sleep(0.2)
-        interrupted.send_signal(signal.SIGINT)
+        interrupted.terminate()
         interrupted.communicate()
+    assert interrupted.returncode
     follow(ann, START + ORDER, lab.address(second))
 
     ci = ann.clone("ci")
@@ -132,8 +132,10 @@ def test_ci_releases_and_a_backup_restores_the_fleet_on_new_hosts(lab, ann, tmp_
     tables = re.sub(r'https://[^"]+', lab.create_bucket("backups"), BACKUP_TABLES)
     ann.commit("fleet.toml", new=tables)
     ann.env |= {"STEAD_SECRET_BACKUP_PASSWORD": "first", "STEAD_SECRET_BACKUP_S3_KEY": "second"}
-    for host in (first, second):  # Only the leader's job takes a backup.
-        follow(ann, BACKUP, host)
+    *preparation, job = BACKUP.splitlines()
+    follow(ann, "\n".join(preparation))
+    is_follower = lab.run(first, f"{PSQL} 'SELECT pg_is_in_recovery()'").stdout.strip() == "t"
+    follow(ann, job, second if is_follower else first)
 
     lab.power_off()
     third, fourth = lab.boot(2)
