@@ -91,6 +91,7 @@ nav:
           - guides/lock.md
           - guides/depot.md
           - guides/aws.md
+          - guides/aws-fleet-file.md
           - guides/zero-downtime.md
           - guides/logs-and-metrics.md
           - guides/alerts.md

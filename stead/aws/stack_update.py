@@ -52,7 +52,7 @@ async def preview_changes(
         **change_set,
         TemplateBody=text,
         Parameters=reused_parameters,
-        Capabilities=["CAPABILITY_IAM"],
+        Capabilities=["CAPABILITY_IAM", "CAPABILITY_NAMED_IAM"],
     )
     try:
         return await wait_for_change_set(aws, change_set)

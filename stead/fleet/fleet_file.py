@@ -11,6 +11,7 @@ from msgspec import Struct
 
 from hart.keys.format import PublicSigningKey, parse_key
 from hart.toml import loads
+from stead.fleet.aws_roles import AWS_KEYS, AwsRole, parse_aws_role
 from steadlib.cli.file_arguments import read_argument_text
 from steadlib.errors import FormatError, SteadError
 from steadlib.fields import Fields
@@ -73,6 +74,7 @@ class FleetFile(Struct, frozen=True, kw_only=True):
     users: tuple[str, ...]
     hosts: dict[str, tuple[str, ...]]  # The roles of each host.
     roles: dict[str, dict[str, object]]  # The [role] tables.
+    aws_roles: dict[str, AwsRole]
     services: dict[str, ServiceEntry]
     secrets: dict[str, SecretEntry]  # These include the webhook for alerts.
     desired: DesiredHost  # The specs, [config] and [keep], as a host file would have them.
@@ -144,6 +146,7 @@ def parse_fleet_file(document: Mapping[str, Any], file: str) -> FleetFile:
         users=read_names(settings, "users"),
         hosts=hosts,
         roles=roles,
+        aws_roles=parse_aws_roles(top, settings.text("name", "")),
         services=services,
         secrets=secrets,
         desired=desired,
@@ -189,6 +192,20 @@ def read_tables(top: Fields, section: str, known: Collection[str]) -> Iterator[t
         table = Fields(value, f"{top.subject} [{section}.{name}]")
         require_known_keys(table, known)
         yield validate_name(name, table.subject), table
+
+
+def parse_aws_roles(top: Fields, ring: str) -> dict[str, AwsRole]:
+    roles: dict[str, AwsRole] = {}
+    for name, role in read_tables(top, "role", ["aws"]):
+        if "aws" not in role:
+            continue
+        table = Fields(role.table["aws"], f"{role.subject} aws")
+        require_known_keys(table, AWS_KEYS)
+        if name == DEPOT_ROLE:
+            advice = "create a depot with stead aws template --depot AMI"
+            raise FormatError(table.subject, "cannot run the built-in depot", next=advice)
+        roles[name] = parse_aws_role(name, table, ring, roles)
+    return roles
 
 
 def parse_hosts(table: Fields) -> dict[str, tuple[str, ...]]:

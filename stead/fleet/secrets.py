@@ -16,6 +16,7 @@ from hart.config.secret_names import generate_secret
 from stead.fleet.configuration import build_reference, read_config
 from stead.fleet.fleet_file import FleetFile, SecretEntry, SecretKey, to_variable
 from stead.fleet.placement import HostSetup, list_namesakes, list_pinned
+from stead.fleet.reader_rules import RulePlan
 from stead.fleet.ring import Ring, RingState
 from stead.fleet.steps import Step
 from steadlib.cli import questions
@@ -52,24 +53,28 @@ class SecretPlan:
     ) -> None:
         self._ring, self._fleet, self._new, self._state = ring, fleet, new, state
         self._setup = setup
+        self._rules = RulePlan(ring, fleet, new, state)
         self._needed: dict[str, SecretEntry] = {}
         self._values: dict[str, str] = {}
         self.obstacles: list[SteadError] = []
         self.removals: list[Step] = []
 
     def build_steps(self, notes: list[str]) -> Iterator[Step]:
+        self.removals += self._rules.build_removals(notes)
         # Readers are added first, because that needs a host that reads all of a group's secrets.
         for group in sorted({key.group for key in self._fleet.secret_keys}):
             yield from self._plan_readers(group, notes)
         for name, secret in self._fleet.secrets.items():
             yield from self._plan_value(name, secret)
+        yield from self._rules.build_steps(self.obstacles, notes)
 
     def _find(self, key: SecretKey) -> SecretFacts | None:
         return self._state.get_group(key.group).secrets.get(key.key)
 
     def list_readers(self, key: SecretKey) -> list[str]:
         """Return the members for which a new value is encrypted. A claimed role does not count."""
-        return sorted(list_pinned(self._new, key.roles) & self._state.members.keys())
+        readers = {*list_pinned(self._new, key.roles), self._rules.keepers.get(key.group, "")}
+        return sorted(readers & self._state.members.keys())
 
     def _list_former_keys(self, name: str, secret: SecretEntry) -> Iterator[SecretKey]:
         """Yield the keys that a secret had before a key or a service's group was renamed."""
@@ -92,12 +97,13 @@ class SecretPlan:
         if not keys:
             return
         for key in keys:
+            self._rules.appoint_keeper(key.group)
             if not self.list_readers(key):
                 self.obstacles.append(
                     UnavailableError(
                         f"{self._fleet.source} [secret.{name}]",
                         f"no listed host with the role {' or '.join(key.roles)} is in the ring",
-                        next="list its readers in [hosts]; a role that a host claims is not enough",
+                        next="list its readers in [hosts], or give the role an aws table",
                     )
                 )
         readers = {member_id for key in keys for member_id in self.list_readers(key)}
@@ -198,6 +204,10 @@ class SecretPlan:
             names = summarize_names(state.name_members(manual))
             notes.append(f"the {subject} still include {names}, where it was loaded by hand")
             removed -= manual
+        if self._rules.render(group) and (author := state.get_group(group).rules_author) in removed:
+            (name,) = state.name_members([author])
+            notes.append(f"the {subject} still include {name}, which wrote their rules")
+            removed.remove(author)
         # The keys that this command stores are encrypted only for the wanted readers.
         holders = wanted | holders if len(readers) == len(keys) else wanted
         if removed and not any(map(state.is_reachable, holders - removed)):

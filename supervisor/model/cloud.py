@@ -214,6 +214,14 @@ class SecretStore(Protocol):
     async def read(self, source: str, name: str) -> bytes: ...
 
 
+class HostRoles(Protocol):
+    """The roles of this host in a fleet."""
+
+    def claim_roles(self, roles: Sequence[str]) -> None: ...
+
+    def get_launch_conditions(self) -> dict[str, bool]: ...
+
+
 class InstanceLifecycle(HostPart):
     """The lifecycle events that the cloud provider has scheduled for this host.
 
@@ -223,6 +231,10 @@ class InstanceLifecycle(HostPart):
     name = "instance lifecycle"
     risk_reason = ""  # The reason why this host may be terminated soon.
     wait_reason = ""  # The reason why this new host has not been put in service yet.
+    roles: HostRoles | None = None
+
+    def use_roles(self, roles: HostRoles) -> None:
+        self.roles = roles
 
     @property
     def stop_timeout_s(self) -> float:

@@ -51,6 +51,8 @@ from supervisor.cli.systemd.host_setup import SYSTEM, add_user, run_system_comma
 from supervisor.cli.systemd.systemd_unit import render_unit
 from supervisor.features.clouds.aws.ring_key import get_or_create_key
 from supervisor.features.clouds.aws.scaling.core.launch import require_healthy
+from supervisor.features.fleet.messages import GetFleet
+from supervisor.features.fleet.planning_messages import InspectRing
 from supervisor.model.messages.service_status import GetStatus
 from supervisor.model.messages.supervisor import GetSupervisorStatus
 from supervisor.model.storage.announced_services import announce
@@ -371,10 +373,23 @@ def start_supervisor(settings: BootstrapSettings) -> str:
 def load_services(settings: BootstrapSettings) -> str:
     """Load the services as `stead apply` does, and check that they can receive requests."""
     apply_services(settings, time.monotonic() + settings.wait_s)
+    require_declared_services(settings.root)
     rows = send(settings.root, GetStatus())
     require_healthy(rows)
     count = len(fetch_host_state(settings.root).services)
     return f"{count} loaded" if count else "none"
+
+
+def require_declared_services(root: str | None) -> None:
+    """Raise ServiceError until the supervisor has loaded the services of this host's roles."""
+    fleet = send(root, GetFleet())
+    if not fleet.revision:
+        return
+    member_id, loaded = send(root, InspectRing()).member_id, fetch_host_state(root).services
+    for host in fleet.hosts:
+        for name in sorted(host.services.keys() - loaded) if host.member_id == member_id else ():
+            cause = f"is not loaded: {host.problem or host.services[name].reason}"
+            raise ServiceError(f"service {name}", cause, next="stead fleet status")
 
 
 def apply_services(settings: BootstrapSettings, deadline: float) -> None:

@@ -14,12 +14,14 @@ from dataclasses import replace
 from typing import Any, Final
 
 import click
+from click.core import ParameterSource
 
 from hart.ident import Ident
 from hart.installed.tree import InstalledTree
 from hart.keys.cache import KeyCache, KeyKind, PublicSigningKey, parse_key
 from hart.root import Root
-from hart.toml import dumps
+from hart.toml import dumps, loads
+from stead.aws.fleet_roles import add_roles
 from stead.aws.image_glibc import check_image_glibc
 from stead.aws.stack_update import TEMPLATE_MAX, preview_changes
 from stead.aws.template.changes import read_changes
@@ -29,12 +31,13 @@ from stead.aws.template.service_roles import add_service_roles
 from stead.aws.template.stack import build_fleet_template
 from stead.aws.template.terraform.module import render_module
 from stead.aws.template.yaml_text import render_yaml
+from stead.fleet.fleet_file import FleetFile, is_fleet_file, parse_fleet_file
 from steadlib.cli import declare
 from steadlib.cli.console import format_json, show_rows, standard_output, warn
 from steadlib.cli.file_arguments import read_argument_text
 from steadlib.clouds.aws.client import with_aws
 from steadlib.errors import TrustError, UsageError
-from steadlib.limits import KEY_TEXT_MAX
+from steadlib.limits import HOST_FILE_MAX, KEY_TEXT_MAX
 from steadlib.text import decode_text
 from supervisor.cli.host.host_plan import DesiredHost, parse
 from supervisor.cli.sections import COMMON_SECTION, OTHER_SECTION, option_spec, with_options
@@ -108,8 +111,8 @@ TEMPLATE_OPTIONS: Final = {
             type=click.File("rb"),
             metavar="FILE",
             help=(
-                "File to pass to stead apply on each host. Do not include secrets, because every "
-                "user on the host can read it."
+                "Fleet file, whose AWS roles each get an Auto Scaling group, or host file to apply "
+                "on each host. Every user on a host can read a host file, so omit secrets."
             ),
         ),
         option_spec(
@@ -514,6 +517,17 @@ def build_fleet(
     role_options = options.pop("service_roles")
     # Click passes None if --token is omitted, but Fleet expects a string.
     fleet = Fleet(**options | {"depot_token": options["depot_token"] or ""})
+    source = host_file.name if host_file is not None else ""
+    document = loads(file_text, thing=f"--file {source}", limit=HOST_FILE_MAX)
+    if is_fleet_file(document):
+        file = parse_fleet_file(document, source)
+        _refuse_declared_options(file, fleet)
+        fleet = add_roles(fleet, file)
+        _warn_about_missing_settings(fleet, has_file=False)
+        if operators_file:  # No group is opened, because `stead apply` arranges the permits.
+            operators = render_operators(operators_file, fleet, parse("", thing=source))
+            fleet = replace(fleet, operators=operators)
+        return fleet
     # Each host applies the contents of --file, followed by one table for each --service.
     service_tables = [
         render_service_table(ident, fleet, is_first=ident == services[0]) for ident in services
@@ -534,6 +548,22 @@ def build_fleet(
         origin_keys = find_origin_keys(packages)
     operators = render_operators(operators_file, fleet, desired) if operators_file else ""
     return replace(fleet, origin_keys=origin_keys, operators=operators)
+
+
+def _refuse_declared_options(file: FleetFile, fleet: Fleet) -> None:
+    """Raise UsageError for an option whose setting belongs in the fleet file."""
+    replacements = {
+        "services": ("--service", "add a [service.NAME] table"),
+        "service_roles": ("--service-role", "set service_roles in the role's aws table"),
+        "key_files": ("--origin-key", "set origin_keys in [fleet]"),
+        "depot_url": ("--url", "set depot in [fleet]"),
+    }
+    if fleet.ring != file.name:
+        replacements["ring"] = ("--ring", "set name in [fleet]")
+    for parameter, (option, advice) in replacements.items():
+        source = click.get_current_context().get_parameter_source(parameter)
+        if source is ParameterSource.COMMANDLINE:
+            raise UsageError(option, "cannot be used with a fleet file", next=advice)
 
 
 def render_operators(path: str, fleet: Fleet, desired: DesiredHost) -> str:

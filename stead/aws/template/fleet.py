@@ -8,13 +8,14 @@ from __future__ import annotations
 
 import re
 from collections.abc import Mapping
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 from ipaddress import IPv4Network
-from typing import Final
+from typing import Any, Final
 
 from msgspec import Struct
 
 from depot.routes import DEFAULT_PORT as DEPOT_PORT
+from stead.fleet.aws_roles import AwsRole
 from steadlib.errors import UsageError
 from supervisor.model.spec.spec import ROLE_ARN
 
@@ -167,6 +168,8 @@ class Fleet:
     operators: str = ""  # The contents of the file for `stead sup run --operators`.
     # The public keys that verify the services' packages, as text.
     origin_keys: tuple[str, ...] = ()
+    roles: tuple[AwsRole, ...] = ()  # The roles of a fleet file.
+    role: AwsRole | None = None  # It is set in the results of `list_groups`.
 
     def __post_init__(self) -> None:
         if not RING_NAME.fullmatch(self.ring):
@@ -463,6 +466,26 @@ class Fleet:
                 next="aws elbv2 modify-target-group",
             )
 
+    def list_groups(self) -> list[Fleet]:
+        """Return the settings of each Auto Scaling group of hosts."""
+        return [self._apply_role(role) for role in self.roles] or [self]
+
+    def _apply_role(self, role: AwsRole) -> Fleet:
+        settings: dict[str, Any] = {
+            **role.numbers,
+            "instance_type": role.instance_type or self.instance_type,
+            "existing_service_roles": role.service_roles,
+        }
+        return replace(self, role=role, **settings)
+
+    def qualify(self, name: str) -> str:
+        """Return the logical ID of something that each group has, such as `WebHostScaling`."""
+        return self.role.id_prefix + name if self.role else name
+
+    @property
+    def host_label(self) -> str:
+        return self.role.name if self.role else "host"
+
     @property
     def creates_balancer(self) -> bool:
         return bool(self.port) and not self.listener and not self.existing_target_group
@@ -517,11 +540,13 @@ class Fleet:
     @property
     def proves_identity(self) -> bool:
         """Whether hosts may depend on reader rules for their secrets and permits."""
-        return bool(self.fingerprint or self.operators)
+        return bool(self.fingerprint or self.operators or self.roles)
 
     @property
     def snapshot_url(self) -> str:
-        """The URL where hosts save the ring's state, or "" if they join an existing ring."""
+        """The URL where hosts save the ring's state, or "" if they do not."""
+        if self.role and not self.role.reads_snapshot:
+            return ""
         return "" if self.fingerprint else f"s3://${{RingBucket}}/{self.ring}.snapshot"
 
     @property

@@ -75,22 +75,31 @@ def build_host_resources(fleet: Fleet) -> dict[str, Resource]:
     """
     template = {
         "ImageId": build_image_reference(fleet),
-        "InstanceType": ref("InstanceType"),
-        "IamInstanceProfile": {"Arn": attribute("Arn", "HostProfile")},
+        "InstanceType": ref(fleet.qualify("InstanceType")),
+        "IamInstanceProfile": {"Arn": attribute("Arn", fleet.qualify("HostProfile"))},
         "SecurityGroupIds": [attribute("GroupId", "HostGroup")],
         "MetadataOptions": build_metadata_options(),
         **build_root_disk(fleet),
-        "TagSpecifications": [{"ResourceType": "volume", "Tags": build_tags(fleet, "host")}],
+        "TagSpecifications": [
+            {"ResourceType": "volume", "Tags": build_tags(fleet, fleet.host_label)}
+        ],
         "UserData": encode_user_data(render_host_user_data(fleet)),
     }
-    signals = {"ResourceSignal": {"Count": ref("Hosts"), "Timeout": f"PT{CREATION_MINUTES}M"}}
+    signals = {
+        "ResourceSignal": {
+            "Count": ref(fleet.qualify("Hosts")),
+            "Timeout": f"PT{CREATION_MINUTES}M",
+        }
+    }
     return {
-        "HostTemplate": resource("EC2::LaunchTemplate", {"LaunchTemplateData": template}),
-        "HostScaling": resource(
+        fleet.qualify("HostTemplate"): resource(
+            "EC2::LaunchTemplate", {"LaunchTemplateData": template}
+        ),
+        fleet.qualify("HostScaling"): resource(
             "AutoScaling::AutoScalingGroup",
             _build_group_properties(fleet),
             CreationPolicy=signals,
-            DependsOn=["HostPolicy", *_list_group_dependencies(fleet)],
+            DependsOn=[fleet.qualify("HostPolicy"), *_list_group_dependencies(fleet)],
         ),
         **build_scaling_resources(fleet),
         **build_log_group(fleet),
@@ -100,12 +109,18 @@ def build_host_resources(fleet: Fleet) -> dict[str, Resource]:
 def _build_group_properties(fleet: Fleet) -> dict[str, object]:
     """Return the properties of the Auto Scaling group."""
     group: dict[str, object] = {
-        "MinSize": ref("Hosts"),
-        "MaxSize": {"Fn::If": ["FixedNumber", ref("Hosts"), ref("MaxHosts")]},
+        "MinSize": ref(fleet.qualify("Hosts")),
+        "MaxSize": {
+            "Fn::If": [
+                fleet.qualify("FixedNumber"),
+                ref(fleet.qualify("Hosts")),
+                ref(fleet.qualify("MaxHosts")),
+            ]
+        },
         "VPCZoneIdentifier": list_host_subnet_ids(fleet),
         "LaunchTemplate": {
-            "LaunchTemplateId": ref("HostTemplate"),
-            "Version": attribute("LatestVersionNumber", "HostTemplate"),
+            "LaunchTemplateId": ref(fleet.qualify("HostTemplate")),
+            "Version": attribute("LatestVersionNumber", fleet.qualify("HostTemplate")),
         },
         # With the load balancer's health check, a bad release would cause all hosts to be replaced
         # repeatedly.
@@ -127,7 +142,7 @@ def _build_group_properties(fleet: Fleet) -> dict[str, object]:
                 "DefaultResult": "CONTINUE",
             },
         ],
-        "Tags": [{**tag, "PropagateAtLaunch": True} for tag in build_tags(fleet, "host")],
+        "Tags": [{**tag, "PropagateAtLaunch": True} for tag in build_tags(fleet, fleet.host_label)],
     }
     if fleet.max_age_days:
         group["MaxInstanceLifetime"] = fleet.max_age_days * DAY_S
@@ -155,20 +170,20 @@ def _list_group_dependencies(fleet: Fleet) -> list[str]:
 def build_scaling_resources(fleet: Fleet) -> dict[str, Resource]:
     """Return the scaling policy and the warm pool, if the fleet uses them."""
     resources: dict[str, Resource] = {}
-    group_reference = {"AutoScalingGroupName": ref("HostScaling")}
+    group_reference = {"AutoScalingGroupName": ref(fleet.qualify("HostScaling"))}
     if fleet.scale_cpu:
         metric = {
             "PredefinedMetricSpecification": {"PredefinedMetricType": "ASGAverageCPUUtilization"},
             "TargetValue": fleet.scale_cpu,
         }
         target = {"PolicyType": "TargetTrackingScaling", "TargetTrackingConfiguration": metric}
-        resources["HostLoad"] = resource(
+        resources[fleet.qualify("HostLoad")] = resource(
             "AutoScaling::ScalingPolicy", {**group_reference, **target}
         )
     if fleet.warm_pool:
         # Without a maximum, the pool fills up to the group's MaxSize.
         size = {"MinSize": fleet.warm_pool, "MaxGroupPreparedCapacity": fleet.warm_pool}
-        resources["HostPool"] = resource(
+        resources[fleet.qualify("HostPool")] = resource(
             "AutoScaling::WarmPool", {**group_reference, **size, "PoolState": "Stopped"}
         )
     return resources
@@ -203,10 +218,13 @@ def build_listener(
     return resource("ElasticLoadBalancingV2::Listener", properties)
 
 
-# The number of hosts is fixed if MaxHosts is 0. CloudFormation decides this at deployment, because
-# an existing stack keeps its own value of MaxHosts even if the template has a new default. A stack
-# that has scaled up must then keep its hosts.
-CONDITIONS: Final = {"FixedNumber": {"Fn::Equals": [ref("MaxHosts"), 0]}}
+def build_conditions(fleet: Fleet) -> dict[str, dict[str, list[object]]]:
+    """Return the condition that fixes the number of hosts if MaxHosts is 0.
+
+    CloudFormation decides this at deployment, because an existing stack keeps its own value of
+    MaxHosts even if the template has a new default. A stack that has scaled up must keep its hosts.
+    """
+    return {fleet.qualify("FixedNumber"): {"Fn::Equals": [ref(fleet.qualify("MaxHosts")), 0]}}
 
 
 def build_host_parameters(fleet: Fleet) -> dict[str, Parameter]:
@@ -233,18 +251,18 @@ def build_host_parameters(fleet: Fleet) -> dict[str, Parameter]:
         }
     return {
         **image_parameters,
-        "InstanceType": {
+        fleet.qualify("InstanceType"): {
             "Type": "String",
             "Default": fleet.instance_type or DEFAULT_INSTANCE_TYPES[fleet.arch],
             "Description": "EC2 instance type of the hosts",
         },
-        "Hosts": {
+        fleet.qualify("Hosts"): {
             "Type": "Number",
             "Default": fleet.hosts,
             "MinValue": 0,
             "Description": "Number of hosts",
         },
-        "MaxHosts": max_hosts,
+        fleet.qualify("MaxHosts"): max_hosts,
         "LaunchTimeout": {
             "Type": "Number",
             "Default": HEALTHY_TIMEOUT_S,

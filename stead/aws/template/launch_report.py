@@ -141,4 +141,5 @@ def render_launch_script(fleet: Fleet, install: str) -> str:
         "install": install,
     }
     assignments = " ".join(f"{name}='{value}'" for name, value in settings.items())
-    return f"#!/bin/sh\n{assignments}{SCRIPT_BODY}"
+    body = SCRIPT_BODY.replace("HostScaling", fleet.qualify("HostScaling"))
+    return f"#!/bin/sh\n{assignments}{body}"

@@ -272,6 +272,8 @@ def build_security_groups(fleet: Fleet) -> dict[str, Resource]:
             protocol=protocol,
             SourceSecurityGroupId=attribute("GroupId", "HostGroup"),
         )
+        if fleet.roles:  # Services reach each other on ports that the template does not know.
+            rule |= {"Description": "ring and services", "FromPort": 0, "ToPort": 65535}
         resources[f"Ring{protocol.capitalize()}"] = resource(
             "EC2::SecurityGroupIngress", {"GroupId": attribute("GroupId", "HostGroup"), **rule}
         )

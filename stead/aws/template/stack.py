@@ -5,6 +5,9 @@ The same options always produce the same template.
 
 from __future__ import annotations
 
+from collections.abc import Callable, Mapping
+from typing import TypeVar
+
 from stead.aws.template import depot_storage
 from stead.aws.template.archive import build_archive_statements
 from stead.aws.template.balancer import build_balancer_resources
@@ -13,7 +16,7 @@ from stead.aws.template.depot_host import build_depot_parameters, build_depot_re
 from stead.aws.template.elements import Output, Resource, Template, ref
 from stead.aws.template.endpoints import build_interface_endpoints, build_s3_endpoint
 from stead.aws.template.fleet import Fleet
-from stead.aws.template.hosts import CONDITIONS, build_host_parameters, build_host_resources
+from stead.aws.template.hosts import build_conditions, build_host_parameters, build_host_resources
 from stead.aws.template.network import build_network_resources, build_security_groups
 from stead.aws.template.roles import (
     Permissions,
@@ -24,39 +27,51 @@ from stead.aws.template.roles import (
 )
 from stead.aws.template.service_roles import build_service_role_outputs, build_service_roles
 
+T = TypeVar("T")
+
 
 def build_fleet_template(fleet: Fleet, permissions: Permissions) -> Template:
     return {
         "AWSTemplateFormatVersion": "2010-09-09",
         "Description": f"Hosts of the ring {fleet.ring}, made by stead aws template",
         "Parameters": {
-            **build_host_parameters(fleet),
+            **merge_groups(fleet, build_host_parameters),
             **build_depot_parameters(fleet),
             **depot_storage.build_database_parameters(fleet),
         },
-        "Conditions": CONDITIONS,
+        "Conditions": merge_groups(fleet, build_conditions),
         "Resources": {
             **build_network_resources(fleet),
             **build_security_groups(fleet),
-            **build_role(
-                "Host",
-                [
-                    *build_host_statements(permissions, fleet),
-                    *build_wheel_statements(fleet),
-                    *build_archive_statements(fleet),
-                    *build_session_manager_statements(fleet),
-                ],
-            ),
+            **merge_groups(fleet, lambda group: build_host_role(group, permissions)),
             **build_service_roles(fleet),
             **build_depot_resources(fleet, permissions),
             **build_interface_endpoints(fleet),
             **build_s3_endpoint(fleet),
             **build_balancer_resources(fleet),
             **build_snapshot_bucket(fleet),
-            **build_host_resources(fleet),
+            **merge_groups(fleet, build_host_resources),
         },
         "Outputs": build_outputs(fleet) | build_service_role_outputs(fleet),
     }
+
+
+def merge_groups(fleet: Fleet, build: Callable[[Fleet], Mapping[str, T]]) -> dict[str, T]:
+    """Return the elements of all Auto Scaling groups. Shared ones have the same name in each."""
+    return {name: value for group in fleet.list_groups() for name, value in build(group).items()}
+
+
+def build_host_role(fleet: Fleet, permissions: Permissions) -> dict[str, Resource]:
+    statements = [
+        *build_host_statements(permissions, fleet),
+        *build_wheel_statements(fleet),
+        *build_archive_statements(fleet),
+        *build_session_manager_statements(fleet),
+    ]
+    resources = build_role(fleet.qualify("Host"), statements)
+    if fleet.role:  # The reader rules of `stead apply` match exactly this name.
+        resources[fleet.qualify("HostRole")]["Properties"]["RoleName"] = fleet.role.iam_role
+    return resources
 
 
 def build_snapshot_bucket(fleet: Fleet) -> dict[str, Resource]:
@@ -68,7 +83,11 @@ def build_snapshot_bucket(fleet: Fleet) -> dict[str, Resource]:
 
 def build_outputs(fleet: Fleet) -> dict[str, Output]:
     result: dict[str, Output] = {
-        "Group": {"Description": "Auto Scaling group of the hosts", "Value": ref("HostScaling")}
+        group.qualify("Group"): {
+            "Description": "Auto Scaling group of the hosts",
+            "Value": ref(group.qualify("HostScaling")),
+        }
+        for group in fleet.list_groups()
     }
     if fleet.snapshot_url:
         result["RingSnapshot"] = {

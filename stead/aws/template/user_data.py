@@ -107,7 +107,7 @@ def list_bootstrap_options(fleet: Fleet) -> list[str]:
 
 def list_supervisor_options(fleet: Fleet) -> list[str]:
     """Return the options for `stead sup run` on each host."""
-    options: list[str] = []
+    options = [f"--role {fleet.role.name}"] if fleet.role else []
     if fleet.fingerprint:
         options.append(f"--ring-fingerprint {fleet.fingerprint} --join-with aws-sts")
     if fleet.operators:

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Iterable, Mapping
+from collections.abc import Mapping, Sequence
 from contextlib import suppress
 from functools import partial
 from math import inf
@@ -24,7 +24,7 @@ from supervisor.features.fleet.core import reports
 from supervisor.features.fleet.core.declaration import Declaration
 from supervisor.features.fleet.core.document import Content, Document, pack, read_document
 from supervisor.features.fleet.core.reports import REJECTIONS_FACT, REJECTIONS_KEY, Report
-from supervisor.features.fleet.core.validation import SUBJECT
+from supervisor.features.fleet.core.validation import SUBJECT, validate_role
 from supervisor.features.fleet.memory import MemoryFile
 from supervisor.features.fleet.messages import Convergence, FleetService
 from supervisor.features.fleet.service_driver import REASON_MAX, RETRY_S, ServiceDriver
@@ -59,11 +59,36 @@ class Converger(HostPart):
     def facts(self) -> Mapping[str, bytes]:
         return self._facts
 
-    def claim_roles(self, roles: Iterable[str]) -> None:
-        """Claim roles in addition to those of `--role`, such as the ones in an instance's tag."""
-        claimed = tuple(sorted({*self._host.settings.roles, *roles}))
-        self._claimed_roles = claimed or self._claimed_roles
-        self._host.sync.notify_services_soon()
+    def claim_roles(self, roles: Sequence[str]) -> None:
+        """Claim the roles in an instance's tag, unless `--role` is set."""
+        for role in roles:
+            validate_role(role)
+        if roles and not self._host.settings.roles:
+            self._claimed_roles = tuple(sorted(set(roles)))
+            self._host.sync.notify_services_soon()
+
+    def get_launch_conditions(self) -> dict[str, bool]:
+        """Return what a new host needs besides ready services, and whether it has each of them."""
+        host, report = self._host, self.report
+        if not self._claimed_roles and not report.services:
+            return {}
+        if report.problem or host.sync.waiting_reason or not host.sync.is_initial_sync_complete:
+            return {SUBJECT: False}
+        try:
+            content = read_document(host.records).content
+        except SteadError:
+            return {SUBJECT: False}
+        if not content.id:
+            # Only the snapshot proves that the ring is new. Its hosts await the first apply.
+            is_new_ring = host.settings.ring_snapshot and not host.ring.is_alone
+            return {"a ring without a declaration": True} if is_new_ring else {}
+        declaration = content.declaration
+        roles = declaration.list_roles(host.sys.member_id, self._claimed_roles)
+        services = declaration.list_services(roles)
+        if not services and declaration.roles.keys().isdisjoint(roles):
+            return {}
+        missing = {name: False for name in services if name not in host.services}
+        return {SUBJECT: report.revision_id == content.id, **missing}
 
     async def run(self) -> None:
         host = self._host

@@ -12,5 +12,6 @@ from supervisor.features.fleet.symptoms import FleetSymptoms
 class Hooks(FeatureHooks):
     def create_parts(self, host: Host) -> Iterator[HostPart]:
         converger = Converger(host)
+        host.lifecycle.use_roles(converger)
         yield converger
         yield FleetSymptoms(host, converger)

@@ -36,6 +36,7 @@ from supervisor.features.fleet.planning_messages import (
     SecretFacts,
     StoreFleetSecret,
 )
+from supervisor.gossip.keys.identity import member_id
 from supervisor.model.groups.config import ConfigDocument, parse_document
 from supervisor.model.groups.config_diff import values_equal
 from supervisor.model.groups.web_table import WEB_KEY, has_web_table, without_web_table
@@ -43,6 +44,7 @@ from supervisor.model.secrets import sealed
 from supervisor.model.spec.spec import ServiceGroup, ServiceSpec, check_binds
 from supervisor.model.template_rendering.disclosure import exported_ports, parse_port
 from supervisor.model.template_rendering.release import refuse_non_finite
+from supervisor.ring.admission.secret_permits import read_rules_text, rules_key
 
 
 @handler()
@@ -87,11 +89,16 @@ def inspect_group(host: Host, group: ServiceGroup) -> GroupFacts:
         if (secret := sealed.get_stored_secret(host.records, str(group), name))
     }
     latest, electorate = get_latest_config(host, group), host.leases.electorate(group)
+    rules, rules_text = host.records.get(rules_key(str(group))), ""
+    with suppress(InputError):  # Unreadable rules admit nobody, and can be replaced.
+        rules_text = read_rules_text(rules)
     return GroupFacts(
         members=[member.sys.member_id for member in host.census.members(group)],
         serving=list_serving(host, group),
         electors=[member.hex() for member in electorate.members] if electorate else [],
         secrets=secrets,
+        rules=rules_text,
+        rules_author=member_id(rules.author).hex() if rules else "",
         newest_version=host.group_configs.current_version(group),
         version=latest.version,
         config=None if latest.read_error else latest.text,

@@ -17,6 +17,8 @@ class GroupFacts(Struct, kw_only=True):
     serving: list[str] = []
     electors: list[str] = []
     secrets: dict[str, SecretFacts] = {}
+    rules: str = ""  # The reader rules, and the ID of the member that wrote them.
+    rules_author: str = ""
     newest_version: int = 0
     # The next fields describe the configuration that is in effect or is being rolled out.
     version: int = 0

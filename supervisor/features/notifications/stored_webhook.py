@@ -10,6 +10,7 @@ from collections.abc import Mapping
 from functools import partial
 from typing import TYPE_CHECKING, Final
 
+from hart.config.secret_reference import RING, SecretReference
 from steadlib.errors import SteadError, with_next
 from steadlib.limits import NOTIFY_DEDUP_WINDOW_S, NOTIFY_POLL_S
 from supervisor.base import clock
@@ -25,6 +26,7 @@ from supervisor.features.notifications.message import (
 from supervisor.features.notifications.notifier import Notifier
 from supervisor.features.notifications.webhook import Webhook, send_each
 from supervisor.model.secrets import sealed
+from supervisor.ring.permit_secret import has_rules
 
 if TYPE_CHECKING:
     from supervisor.service.host_interfaces import HostPort
@@ -60,6 +62,7 @@ class StoredWebhook(HostPart):
                 host.records.get(sealed.record_key(SECRETS_GROUP, name))
                 for name in (URL_SECRET_NAME, SIGNING_SECRET_NAME)
             ]
+            self._request_secrets()
             if records != previous_records:
                 previous_records = records
                 url_record, _signing_record = records
@@ -70,6 +73,14 @@ class StoredWebhook(HostPart):
             await asyncio.sleep(NOTIFY_POLL_S)
             if self._notifier is None:  # Without a webhook, there is no need to poll.
                 await changes.wait_until_due()
+
+    def _request_secrets(self) -> None:
+        """Ask for the webhook if reader rules may give it to this host."""
+        host = self._host
+        may_ask = host.settings.aws_identity and has_rules(host.ring, SECRETS_GROUP)
+        names = sealed.list_secret_names(host.records, SECRETS_GROUP) if may_ask else ()
+        references = [SecretReference(RING, f"{SECRETS_GROUP}/{name}") for name in names]
+        host.secrets.set_references(self.name, references)
 
     def _decrypt_webhook(self) -> Webhook | None:
         host = self._host

@@ -91,7 +91,7 @@ def address():
     return f"127.0.0.1:{free_port()}"
 
 
-def bootstrap(*extra_options):
+def bootstrap(*extra_options, role=""):
     options = [
         "--ring",
         "prod",
@@ -103,6 +103,8 @@ def bootstrap(*extra_options):
         "t/web",
     ]
     supervisor_options = ["--own-user", "--no-mdns", "--listen-gossip", address(), "--http-disable"]
+    if role:
+        supervisor_options += ["--role", role]
     return forked.stead("aws", "bootstrap", *options, *extra_options, "--", *supervisor_options)
 
 
@@ -155,6 +157,18 @@ def test_the_supervisor_knows_all_services_before_the_first_is_loaded(host, tmp_
     assert (tmp_path / "announced").read_text() == "db\nweb\n"
     assert read_announced_services(host.sup) == frozenset()
     assert 'group = "blue"' in (host.sup / "specs" / "web.spec").read_text()
+
+
+def test_a_launch_fails_until_the_declared_services_are_loaded(host, tmp_path):
+    file = tmp_path / "fleet.toml"
+    file.write_text('[role.db]\n[service.db]\nident = "t/db"\nroles = ["db"]\n')
+    install_package(host, WEB)
+    assert bootstrap("--create-ring-key", role="db").returncode == 0
+    assert forked.stead("apply", str(file), "--wait", "0").returncode == 0
+    assert bootstrap("--wait", "4", role="db").returncode == 11
+    install_package(host, DB)
+    result = bootstrap("--json", "--wait", "60", role="db")
+    assert json.loads(result.stdout)[-1] == {"step": "services", "result": "2 loaded"}
 
 
 def test_host_file_does_not_overwrite_a_later_configuration(host, tmp_path):

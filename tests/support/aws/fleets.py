@@ -6,6 +6,7 @@ A `Fleet` holds the options for one set of EC2 hosts.
 from __future__ import annotations
 
 from stead.aws.template.fleet import Fleet
+from stead.fleet.aws_roles import AwsRole
 from tests.support.paths import PROJECT
 
 WHEEL = "https://example.org/stead-0.1.0-py3-none-any.whl"
@@ -91,6 +92,21 @@ FLEETS = {
         host_file=HOST_FILE,
         service_roles={"web": ("arn:aws:iam::aws:policy/AmazonS3ReadOnlyAccess",)},
         existing_service_roles=("arn:aws:iam::123456789012:role/worker",),
+    ),
+    "roles": Fleet(
+        wheel=WHEEL,
+        cloudwatch=True,
+        roles=(
+            AwsRole(name="db", account="123456789012", iam_role="stead.prod.db"),
+            AwsRole(
+                name="web-2",
+                account="123456789012",
+                iam_role="stead.prod.web-2",
+                numbers={"scale_cpu": 60, "warm_pool": 1},
+                reads_snapshot=False,
+                service_roles=("arn:aws:iam::123456789012:role/worker",),
+            ),
+        ),
     ),
     "private": Fleet(wheel=WHEEL, nat_gateways=2),
     "existing-network": Fleet(

@@ -31,6 +31,7 @@ ARGUMENT_NAMES: Final = {
     "PathPatternConfig": "path_pattern",
     "PolicyDocument": "policy",
     "RedirectConfig": "redirect",
+    "RoleName": "name",
     "TargetGroupARNs": "target_group_arns",
     "VPCSecurityGroups": "vpc_security_group_ids",
 }

@@ -121,7 +121,7 @@ def convert_resource(name: str, resource: Resource, ring: str) -> TerraformResou
     if "UpdatePolicy" in resource:  # A converter sees only the properties, so pass it as one.
         properties = {**properties, "UpdatePolicy": resource["UpdatePolicy"]}
     arguments = RESOURCE_MAPPINGS[cloudformation_type].convert(properties)
-    if cloudformation_type == "IAM::Role":
+    if cloudformation_type == "IAM::Role" and "RoleName" not in properties:
         # Use a fixed prefix such as `prod-host-`, because the rules that admit hosts to the ring
         # and to the depot match role names with a trailing wildcard.
         purpose = to_snake_case(name).partition("_")[0]
@@ -286,31 +286,42 @@ def render_depot_data_sources(template: Template) -> list[str]:
     return [render_block('data "aws_subnet" "depot"', {"id": subnet})]
 
 
+def list_group_prefixes(template: Template) -> list[str]:
+    """Return the start of the logical IDs of each group of hosts, such as `Host` or `WebHost`."""
+    names = template["Resources"]
+    return [name.removesuffix("Scaling") for name in names if name.endswith("HostScaling")]
+
+
 def adapt_launches(template: Template) -> dict[str, Resource]:
     """Return the template's resources with the launch settings adapted to Terraform."""
     resources = deepcopy(template["Resources"])
-    if find_image_parameter(template):
-        launch_data = resources["HostTemplate"]["Properties"]["LaunchTemplateData"]
-        launch_data["ImageId"] = Expression("data.aws_ssm_parameter.host_image.insecure_value")
-    _remove_stack_signals(resources)
-    # Instead of a signal, Terraform waits until the hosts are in service. It cannot do so if their
-    # packages come from a depot in the same module, which is still empty when the hosts start.
-    if "Depot" not in template["Outputs"]:
-        group = resources["HostScaling"]["Properties"]
-        group["WaitForCapacityTimeout"] = f"{CREATION_MINUTES}m"
-        # Otherwise one failed launch taints the group, and the next apply replaces all its hosts.
-        group["IgnoreFailedScalingActivities"] = True
-    _add_launch_hook_resource(resources)
+    for prefix in list_group_prefixes(template):
+        _adapt_group(template, resources, prefix)
     return resources
 
 
-def _remove_stack_signals(resources: dict[str, Resource]) -> None:
+def _adapt_group(template: Template, resources: dict[str, Resource], prefix: str) -> None:
+    if find_image_parameter(template, prefix):
+        launch_data = resources[f"{prefix}Template"]["Properties"]["LaunchTemplateData"]
+        launch_data["ImageId"] = Expression("data.aws_ssm_parameter.host_image.insecure_value")
+    _remove_stack_signals(resources, prefix)
+    # Instead of a signal, Terraform waits until the hosts are in service. It cannot do so if their
+    # packages come from a depot in the same module, which is still empty when the hosts start.
+    if "Depot" not in template["Outputs"]:
+        group = resources[f"{prefix}Scaling"]["Properties"]
+        group["WaitForCapacityTimeout"] = f"{CREATION_MINUTES}m"
+        # Otherwise one failed launch taints the group, and the next apply replaces all its hosts.
+        group["IgnoreFailedScalingActivities"] = True
+    _add_launch_hook_resource(resources, prefix)
+
+
+def _remove_stack_signals(resources: dict[str, Resource], prefix: str) -> None:
     """Keep the hosts from signaling a CloudFormation stack, and remove their permission for it."""
-    launch_data = resources["HostTemplate"]["Properties"]["LaunchTemplateData"]
+    launch_data = resources[f"{prefix}Template"]["Properties"]["LaunchTemplateData"]
     user_data = launch_data["UserData"]["Fn::Base64"]
     # Hosts send no signal if the stack name is empty.
     user_data["Fn::Sub"] = user_data["Fn::Sub"].replace("${AWS::StackName}", "")
-    policy = resources["HostPolicy"]["Properties"]["PolicyDocument"]
+    policy = resources[f"{prefix}Policy"]["Properties"]["PolicyDocument"]
     policy["Statement"] = [
         statement
         for statement in policy["Statement"]
@@ -318,34 +329,38 @@ def _remove_stack_signals(resources: dict[str, Resource]) -> None:
     ]
 
 
-def _add_launch_hook_resource(resources: dict[str, Resource]) -> None:
+def _add_launch_hook_resource(resources: dict[str, Resource], prefix: str) -> None:
     """Manage the launching lifecycle hook in a resource that is separate from its group.
 
     A change to an initial hook would replace the group and all its hosts. The terminating hook has
     no such resource, because `terraform destroy` would delete it before the hosts have drained.
     """
-    group = resources["HostScaling"]["Properties"]
+    group = resources[f"{prefix}Scaling"]["Properties"]
     group["Lifecycle"] = {"IgnoreChanges": [Expression("initial_lifecycle_hook")]}
     (hook,) = (
         hook
         for hook in group["LifecycleHookSpecificationList"]
         if hook["LifecycleHookName"] == LAUNCH_HOOK
     )
-    resources["HostLaunching"] = resource(
-        "AutoScaling::LifecycleHook", {"AutoScalingGroupName": ref("HostScaling"), **hook}
+    resources[f"{prefix}Launching"] = resource(
+        "AutoScaling::LifecycleHook", {"AutoScalingGroupName": ref(f"{prefix}Scaling"), **hook}
     )
 
 
-def find_image_parameter(template: Template) -> str:
+def find_image_parameter(template: Template, prefix: str) -> str:
     """Return the SSM parameter from which CloudFormation would read the AMI, or ""."""
-    image = template["Resources"]["HostTemplate"]["Properties"]["LaunchTemplateData"]["ImageId"]
+    image = template["Resources"][f"{prefix}Template"]["Properties"]["LaunchTemplateData"][
+        "ImageId"
+    ]
     reference = DYNAMIC_REFERENCE.fullmatch(image if isinstance(image, str) else image["Fn::Sub"])
     return reference["parameter"] if reference else ""
 
 
 def declare_image_source(template: Template) -> Iterator[str]:
     """Yield the data source that reads the hosts' AMI, if the launch template needs one."""
-    if parameter := find_image_parameter(template):
+    # All groups have the same image.
+    parameters = (find_image_parameter(template, name) for name in list_group_prefixes(template))
+    if parameter := max(parameters):
         yield render_block(
             'data "aws_ssm_parameter" "host_image"',
             Block(name=References(template).translate_sub(parameter)),

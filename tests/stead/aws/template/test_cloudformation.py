@@ -76,6 +76,7 @@ def create_existing_resources(aws):
 @pytest.mark.parametrize("name", [name for name in FLEETS if name not in LINT_ONLY])
 def test_a_stack_is_created_updated_and_deleted(aws, name):
     fleet = FLEETS[name]
+    sizes = {group.qualify("Hosts"): "5" for group in fleet.list_groups()}
     template, text = adapt_for_moto(build_fleet_template(fleet, load_permissions()))
     if fleet.vpc or fleet.certificate:
         for placeholder, resource_id in create_existing_resources(aws).items():
@@ -107,7 +108,7 @@ def test_a_stack_is_created_updated_and_deleted(aws, name):
                 operation,
                 TemplateBody=text,
                 Parameters=stack_parameters,
-                Capabilities=["CAPABILITY_IAM"],
+                Capabilities=["CAPABILITY_NAMED_IAM" if fleet.roles else "CAPABILITY_IAM"],
             )
             (stack,) = (await call("DescribeStacks"))["Stacks"]
             resources = (await call("DescribeStackResources"))["StackResources"]
@@ -120,7 +121,7 @@ def test_a_stack_is_created_updated_and_deleted(aws, name):
 
         try:
             status, outputs = await deploy("CreateStack")
-            assert (status, await get_group_sizes()) == ("CREATE_COMPLETE", [(3, 3)])
+            assert (status, await get_group_sizes()) == ("CREATE_COMPLETE", [(3, 3)] * len(sizes))
             assert outputs.keys() == template["Outputs"].keys()
             databases = (await connection.call("rds", "DescribeDBInstances"))["DBInstances"]
             # There is one database if the template declares it, and otherwise none.
@@ -129,8 +130,8 @@ def test_a_stack_is_created_updated_and_deleted(aws, name):
                 (database["StorageEncrypted"], database["PubliclyAccessible"]) == (True, False)
                 for database in databases
             )
-            status, _ = await deploy("UpdateStack", Hosts="5")
-            assert (status, await get_group_sizes()) == ("UPDATE_COMPLETE", [(5, 5)])
+            status, _ = await deploy("UpdateStack", **sizes)
+            assert (status, await get_group_sizes()) == ("UPDATE_COMPLETE", [(5, 5)] * len(sizes))
             await delete_routes(connection, "fleet")
             await call("DeleteStack")
             assert await get_group_sizes() == []

@@ -59,11 +59,12 @@ def generate(example, monkeypatch):
     for placeholder, value in PLACEHOLDERS.items():
         example = example.replace(placeholder, value)
     monkeypatch.setattr(template, "find_origin_keys", lambda _: ())
-    options = template.template.make_context("template", shlex.split(example)).params
-    for name in ("as_json", "format_", "stack_name"):
-        del options[name]
-    files = [options.pop(name) for name in ("host_file", "services", "key_files")]
-    return build_fleet_template(template.build_fleet(*files, options), load_permissions())
+    with template.template.make_context("template", shlex.split(example)) as context:
+        options = context.params
+        for name in ("as_json", "format_", "stack_name"):
+            del options[name]
+        files = [options.pop(name) for name in ("host_file", "services", "key_files")]
+        return build_fleet_template(template.build_fleet(*files, options), load_permissions())
 
 
 @pytest.mark.parametrize(
@@ -74,10 +75,16 @@ def test_the_examples_are_found(source):
 
 
 @pytest.mark.parametrize("source", TEXTS)
-def test_each_example_has_a_depot_and_session_manager(source, monkeypatch):
+def test_each_example_has_a_depot_and_session_manager(source, monkeypatch, tmp_path):
+    monkeypatch.chdir(tmp_path)
+    fleet_file = TEXTS[source].partition("```toml")[2].partition("```")[0]
+    (tmp_path / "fleet.toml").write_text(re.sub("origin_keys.*", "", fleet_file))
     for example in EXAMPLE.findall(TEXTS[source]):
         document = generate(example, monkeypatch)
-        assert re.search(r"--url https?://depot", render_user_data(document)), example
+        if "--file fleet.toml" in example:
+            assert 'depot = "https://depot' in fleet_file
+        else:
+            assert re.search(r"--url https?://depot", render_user_data(document)), example
         for actions in list_actions_by_policy(document).values():
             assert actions >= SESSION_MANAGER, example
 

@@ -44,6 +44,8 @@ class Instance:
     state: str = "running"
     lifecycle_state: str = "Pending:Wait"
     target_state: str = "InService"
+    iam_role: str = ROLE
+    roles_tag: str | None = None
 
 
 class Account:
@@ -210,19 +212,21 @@ class Client:
         return self.cached_identity
 
     async def get(self, path: str) -> str | None:
+        if path == "meta-data/tags/instance/stead-roles":
+            return self._instance.roles_tag
         return self._instance.target_state if path == TARGET_STATE_PATH else None
 
     async def close(self) -> None: ...
 
 
 class RoleProofs:
-    """Proofs that a host has the fleet's role. The signature is the value that it would sign."""
+    """Proofs of an instance's IAM role. The signature is the value that it would sign."""
 
-    def __init__(self, aws: Aws) -> None:
-        self._aws = aws
+    def __init__(self, aws: Aws, role: str) -> None:
+        self._aws, self._role = aws, role
 
     async def prove(self, kind: str, binding: bytes) -> dict[str, object]:
-        return {"kind": kind, "signature": binding.hex()}
+        return {"kind": kind, "signature": binding.hex(), "role": self._role}
 
     async def identify(
         self, rules: JoinRules, proof: Mapping[Any, Any], binding: bytes, _: float
@@ -230,7 +234,7 @@ class RoleProofs:
         if proof["signature"] != binding.hex():
             raise DeniedError("proof", "belongs to another host")
         identity = HostIdentity(
-            proof=ProofKind.STS, account=ACCOUNT, region=REGION, role=ROLE, instance_id=""
+            proof=ProofKind.STS, account=ACCOUNT, region=REGION, role=proof["role"], instance_id=""
         )
         return await admit(self._aws, rules.hosts, identity)
 
@@ -238,7 +242,7 @@ class RoleProofs:
 def open_cloud(account: Account, name: str) -> AwsCloud:
     """Return Stead's AWS integration for one instance of the simulated account."""
     cloud = AwsCloud(cast(Aws, Client(account, name)))
-    cloud.identity = cast(Any, RoleProofs(cloud.aws))
+    cloud.identity = cast(Any, RoleProofs(cloud.aws, account.instances[name].iam_role))
     return cloud
 
 

@@ -104,7 +104,13 @@ class Fleet:
     # --- Hosts
 
     def add_host(
-        self, *, load: bool = True, operators: OperatorList | None = None, **settings: Any
+        self,
+        *,
+        load: bool = True,
+        operators: OperatorList | None = None,
+        iam_role: str = aws.ROLE,
+        roles_tag: str | None = None,
+        **settings: Any,
     ) -> FleetHost:
         """Launch a host, wait for its supervisor, and load the fleet's services if `load` is set.
 
@@ -112,6 +118,8 @@ class Fleet:
         stands for `--operators`.
         """
         host = self._create_host(settings)
+        instance = self.aws.instances[host.name]
+        instance.iam_role, instance.roles_tag = iam_role, roles_tag
         if operators is not None:
             apply_launch_setting(host.settings.ring_state_dir, operators)
         host.power_on()

@@ -73,6 +73,7 @@ NOTICE_POLL_S: Final = 5.0
 # The number of attempts to complete a termination hook, which may become active only after the
 # notice.
 HOOK_TRIES: Final = 3
+ROLES_TAG: Final = "stead-roles"
 HOOK_PREFIX: Final = "stead-"
 LAUNCHING: Final = "autoscaling:EC2_INSTANCE_LAUNCHING"
 TERMINATING: Final = "autoscaling:EC2_INSTANCE_TERMINATING"
@@ -122,6 +123,7 @@ class AutoScaling(InstanceLifecycle):
         self._target_state: str | None = None
         self._target_changed = asyncio.Event()
         self._scaling_group = ""
+        self._has_read_roles = False
         self._last_message = ""
 
     async def run(self) -> None:
@@ -220,6 +222,18 @@ class AutoScaling(InstanceLifecycle):
                 self._pending_shutdown = shutdown
                 self._stop(shutdown.reason)
         self._update_risk(describe_risk(recommendation))
+        await self._read_roles()
+
+    async def _read_roles(self) -> None:
+        """Read the tag once. It is absent unless the instance allows tags in its metadata."""
+        if self.roles is None or self._has_read_roles:
+            return
+        tag = await self._aws.metadata.get(f"meta-data/tags/instance/{ROLES_TAG}")
+        self._has_read_roles = True
+        try:
+            self.roles.claim_roles((tag or "").replace(",", " ").split())
+        except InputError as error:
+            self._log(f"ignoring the tag {ROLES_TAG}: {with_next(error)}", level="warning")
 
     def _update_risk(self, risk_reason: str) -> None:
         """Log and publish a change in whether this instance may be terminated soon."""
@@ -377,7 +391,9 @@ class AutoScaling(InstanceLifecycle):
             if service.spec.should_run and not service.is_unloading and service.job is None
         ]
         missing = read_announced_services(self._host.root.sup) - services.keys()
-        return dict.fromkeys(missing, False) | {
+        conditions = self.roles.get_launch_conditions() if self.roles else {}
+        conditions |= dict.fromkeys(missing, False)
+        return conditions | {
             service.name: service.serving
             and not service.registration.wait_reason
             and not permits.lacks_permit(self._host.ring, str(service.spec.service_group))

@@ -1,0 +1,63 @@
+"""Take the ring and the roles of `stead aws template` from a fleet file."""
+
+from __future__ import annotations
+
+from dataclasses import replace
+
+from stead.aws.template.fleet import RING_NAME, Fleet
+from stead.fleet.fleet_file import FleetFile
+from steadlib.cli.console import warn
+from steadlib.errors import FormatError
+
+
+def add_roles(fleet: Fleet, file: FleetFile) -> Fleet:
+    """Return the fleet with the file's AWS roles. The file's services affect only the warnings."""
+    roles = tuple(role for _, role in sorted(file.aws_roles.items()))
+    if not roles:
+        advice = 'add aws = { account = "123456789012" } to a [role.NAME] table'
+        raise FormatError(file.source, "has no role that runs on AWS", next=advice)
+    if not RING_NAME.fullmatch(file.name):
+        raise FormatError(
+            f"{file.source} [fleet]", "name must be at most 26 letters, digits and hyphens on AWS"
+        )
+    for role in roles:
+        if role.account != roles[0].account:
+            raise FormatError(
+                f"{file.source} [role.{role.name}] aws",
+                f"has another account than the role {roles[0].name}, but a stack has only one",
+                next="correct the account",
+            )
+    if not fleet.fingerprint and not any(role.reads_snapshot for role in roles):
+        raise FormatError(
+            f"{file.source} [role.{roles[0].name}] aws",
+            "no role saves the ring snapshot, so scaling to zero would lose the ring's state",
+            next="remove snapshot = false from one role",
+        )
+    fleet = replace(fleet, ring=file.name, roles=roles)
+    _warn_about_services(fleet, file)
+    for role in roles if fleet.snapshot_url else ():
+        foreign = sorted({key.group for key in file.secret_keys if role.name not in key.roles})
+        if foreign and role.reads_snapshot:
+            warn(
+                f"the role {role.name} can read the secrets of {', '.join(foreign)} from the ring "
+                "snapshot; next: if it must not, set snapshot = false in its aws table"
+            )
+    return fleet
+
+
+def _warn_about_services(fleet: Fleet, file: FleetFile) -> None:
+    if not file.depot_url and not fleet.depot_address:
+        warn("the hosts have no depot; next: set depot in [fleet], or pass --depot AMI")
+    specs = "".join(service.spec.render() for service in file.services.values())
+    if fleet.port and fleet.load_balancer not in specs:
+        warn(
+            "no service will receive requests from the load balancer: "
+            f'none has load_balancers = ["{fleet.load_balancer}"]'
+        )
+    for name, service in file.services.items():
+        for role in filter(None, map(file.aws_roles.get, service.roles)):
+            if service.spec.aws_role and service.spec.aws_role not in role.service_roles:
+                warn(
+                    f"the role {role.name} may not assume the aws_role of {name}; next: add that "
+                    "ARN to service_roles in its aws table"
+                )
