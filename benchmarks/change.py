@@ -131,7 +131,7 @@ class Bench:
         directory.mkdir()
         for name, text in APPLICATION_FILES[language].items():
             (directory / name).write_text(text)
-        (directory / ".env.example").write_text(f"PORT={port}\n")
+        self.run("config", "apply", f"{language}.default", f"port={port}")
         self.run("plan", "init", "--host-runtime", folder=directory)  # Avoid downloading a runtime.
         self.run("pkg", "build", "--load", folder=directory)
         return directory, port

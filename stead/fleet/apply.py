@@ -13,7 +13,7 @@ from msgspec import Struct
 from msgspec.structs import replace
 
 from stead.fleet import placement
-from stead.fleet.checks import check_hosts, check_references
+from stead.fleet.checks import check_hosts, check_references, warn_about_loopback_binds
 from stead.fleet.configuration import ConfigPlan
 from stead.fleet.electors import plan_electors
 from stead.fleet.fleet_file import FleetFile
@@ -125,6 +125,7 @@ def build_plan(ring: Ring, fleet: FleetFile, setup: HostSetup) -> FleetPlan:
     if not steps and new.secret_names.keys() <= old.secret_names.keys():
         new = replace(new, secret_names=old.secret_names)  # An export has other names for them.
     check_hosts(fleet, new, state, config.verdicts)
+    notes += warn_about_loopback_binds(fleet, new, state, config.verdicts)
     return FleetPlan(
         state=state,
         declaration=new,

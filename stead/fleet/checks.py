@@ -15,6 +15,7 @@ from stead.fleet.placement import assign_roles, name_hosts, place_services
 from stead.fleet.ring import RingState
 from steadlib.errors import ConfigError, ConflictError, FormatError, LimitError
 from steadlib.limits import SERVICES_MAX
+from steadlib.listing import summarize_names
 from steadlib.spelling import did_you_mean
 from supervisor.features.fleet.core.declaration import Declaration
 from supervisor.features.fleet.planning_messages import GroupVerdict
@@ -131,6 +132,32 @@ def check_hosts(
                     f"would use port {min(shared)} on {label}, as {first} does",
                     next=f'set another port in [config."{specs[second].service_group}"], or '
                     "change the roles",
+                )
+
+
+def warn_about_loopback_binds(
+    fleet: FleetFile,
+    declaration: Declaration,
+    state: RingState,
+    verdicts: Mapping[str, GroupVerdict],
+) -> Iterator[str]:
+    """Yield a warning for each bind to a service that the client's hosts cannot reach."""
+    hosts = place_services(declaration, state)
+    for name, spec in fleet.desired.services.items():
+        for bind in spec.binds:
+            server = bind.group.partition(".")[0]
+            if bind.group not in verdicts or server not in fleet.services:
+                continue
+            address, _ = find_listener(verdicts[bind.group])
+            if (
+                address
+                and ip_address(address).is_loopback
+                and (remote := hosts[name] - hosts[server])
+            ):
+                names = summarize_names(name_hosts(remote, declaration, state))
+                yield (
+                    f"{server} listens on {address}, so {name} on {names} cannot reach it; next: "
+                    f'set its address in [config."{bind.group}"]'
                 )
 
 

@@ -296,6 +296,8 @@ def shorten_command(cmdline: bytes) -> str:
 
     For a Python interpreter, the script or module is treated as the program.
     """
+    # The launcher of a host bundle passes a line of code, followed by its own path.
+    cmdline = cmdline.rpartition(b"stead.main()\0")[2]
     words = [
         Path(word).name
         for word in cmdline.decode(errors="replace").split("\0")

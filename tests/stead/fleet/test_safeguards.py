@@ -149,3 +149,12 @@ def test_a_service_without_a_host_is_drift(fleet):
     assert json.loads(apply(fleet, text, "--json").stdout)["drift"]
     assert plan(fleet, text) == {}
     assert fleet.hosts[0].stead("fleet", "status", "--check").returncode == 12
+
+
+@pytest.mark.parametrize(("address", "count"), [("127.0.0.1", 1), ("0.0.0.0", 0)])
+def test_a_bind_to_another_hosts_loopback_address_gets_a_warning(fleet, address, count):
+    text = SERVICE.replace("h2 = []", 'h2 = ["db"]') + 'binds = ["db:db.default"]\n'
+    text += '[service.db]\nident = "t/db"\nroles = ["db"]\n'
+    text += f'[config."db.default"]\nbind = "{address}"\n'
+    notes = json.loads(apply(fleet, text, "--dry-run", "--json", code=12).stdout)["notes"]
+    assert sum(address in note for note in notes) == count

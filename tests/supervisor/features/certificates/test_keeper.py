@@ -215,7 +215,7 @@ def test_repeated_crashes_during_an_order_back_off(
     host_with_ca: SimulatedSupervisor, authority: FakeAuthority
 ) -> None:
     host, authority.hangs = host_with_ca, True
-    run_certificate_cli(host, "add", "web", NAME, "--wait", "10")
+    run_certificate_cli(host, "add", "web", NAME, "--wait", "10", code=7)
     for _ in range(10):
         host.kill_supervisor()
         host.wait(30)
@@ -431,7 +431,7 @@ def test_pending_order_does_not_overwrite_an_uploaded_certificate(
     (tmp_path / "key").write_bytes(key)
     (tmp_path / "chain").write_bytes(certificate_for(NAME, key=key))
     run_certificate_cli(
-        host, "add", "web", NAME, "--wait", "75"
+        host, "add", "web", NAME, "--wait", "75", code=7
     )  # By now, validation has been requested.
     run_certificate_cli(
         host, "add", "web", NAME, "--chain", str(tmp_path / "chain"), "--key", str(tmp_path / "key")

@@ -500,3 +500,8 @@ def test_doctor_lists_services_that_run_as_root_because_their_user_is_missing(
 
 def has_user(name: str) -> bool:
     return name in {entry.pw_name for entry in pwd.getpwall()}
+
+
+def test_a_depot_from_the_host_bundle_is_recognized() -> None:
+    line = b"python3\0-P\0-c\0import stead; stead.main()\0/usr/bin/stead\0depot\0serve\0"
+    assert doctor_probes.shorten_command(line) == "stead depot"
