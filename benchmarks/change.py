@@ -18,6 +18,7 @@ import subprocess
 import sys
 import tempfile
 import time
+import tomllib
 from collections.abc import Iterator
 from contextlib import contextmanager, suppress
 from pathlib import Path
@@ -131,8 +132,9 @@ class Bench:
         directory.mkdir()
         for name, text in APPLICATION_FILES[language].items():
             (directory / name).write_text(text)
-        self.run("config", "apply", f"{language}.default", f"port={port}")
         self.run("plan", "init", "--host-runtime", folder=directory)  # Avoid downloading a runtime.
+        name = tomllib.loads((directory / "habitat/plan.toml").read_text())["package"]["name"]
+        self.run("config", "apply", f"{name}.default", f"port={port}")
         self.run("pkg", "build", "--load", folder=directory)
         return directory, port
 

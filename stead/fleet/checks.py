@@ -6,7 +6,6 @@ from collections.abc import Iterator, Mapping
 from contextlib import suppress
 from ipaddress import ip_address
 from itertools import combinations
-from typing import Final
 
 from hart.bundle import find_cycle
 from hart.toml import loads
@@ -18,11 +17,9 @@ from steadlib.limits import SERVICES_MAX
 from steadlib.listing import summarize_names
 from steadlib.spelling import did_you_mean
 from supervisor.features.fleet.core.declaration import Declaration
-from supervisor.features.fleet.planning_messages import GroupVerdict
+from supervisor.features.fleet.planning_messages import ADDRESS_KEYS, GroupVerdict
 from supervisor.model.spec.spec import BindingMode
 from supervisor.model.template_rendering.disclosure import parse_port
-
-ADDRESS_KEYS: Final = ("listen", "bind", "address", "host")
 
 
 def check_references(fleet: FleetFile, state: RingState) -> None:
@@ -171,7 +168,7 @@ def find_port_conflicts(first: GroupVerdict, second: GroupVerdict) -> set[int]:
 
 def find_listener(verdict: GroupVerdict) -> tuple[str, set[int]]:
     """Return the address on which a service listens ("" if it may be any), and its ports."""
-    config = loads(verdict.config, thing="configuration")
+    config = verdict.default_addresses | loads(verdict.config, thing="configuration")
     ports = set(verdict.ports)
     if verdict.unchecked_reason and (port := parse_port(config.get("port"))):
         ports.add(port)

@@ -26,6 +26,7 @@ from supervisor.base import clock
 from supervisor.base.control.client import ProgressCallback
 from supervisor.base.text import flatten_table
 from supervisor.features.fleet.planning_messages import (
+    ADDRESS_KEYS,
     CheckGroups,
     CopyFleetSecret,
     GroupDraft,
@@ -186,6 +187,7 @@ def check_config(
     return GroupVerdict(
         config=dumps(config),
         ports=ports,
+        default_addresses={key: str(defaults[key]) for key in ADDRESS_KEYS if key in defaults},
         listening_members=serving if keeps_ports else [],
         secret_keys=sorted(schema.secrets()) if schema else [],
         declared_keys=sorted(schema.declared()) if schema else [],

@@ -1,9 +1,14 @@
 """The requests with which `stead apply` examines a ring, and stores a fleet file's secrets."""
 
+from typing import Final
+
 from msgspec import Struct
 
 from supervisor.base.control.messages import GroupRequest, OperatorRole, Request
 from supervisor.model.messages.config import StoreSecret
+
+# The configuration keys that may hold the address on which a service listens.
+ADDRESS_KEYS: Final = ("listen", "bind", "address", "host")
 
 
 class SecretFacts(Struct, kw_only=True):
@@ -50,6 +55,7 @@ class GroupVerdict(Struct, kw_only=True):
     error: str = ""
     unchecked_reason: str = ""  # Why the package could not be read.
     ports: list[int] = []
+    default_addresses: dict[str, str] = {}  # The package's defaults for ADDRESS_KEYS.
     listening_members: list[str] = []  # The members that already serve with these ports.
     secret_keys: list[str] = []
     declared_keys: list[str] = []

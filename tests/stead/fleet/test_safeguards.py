@@ -18,6 +18,7 @@ from tests.support.sim.fleet.fleet_files import (
     refuse,
 )
 from tests.support.sim.fleet.locked_ring import lock, people
+from tests.support.sim.fleet.service import DEFAULTS
 
 __all__ = ["environ", "fleet", "people"]  # Fixtures.
 
@@ -151,10 +152,11 @@ def test_a_service_without_a_host_is_drift(fleet):
     assert fleet.hosts[0].stead("fleet", "status", "--check").returncode == 12
 
 
-@pytest.mark.parametrize(("address", "count"), [("127.0.0.1", 1), ("0.0.0.0", 0)])
-def test_a_bind_to_another_hosts_loopback_address_gets_a_warning(fleet, address, count):
+@pytest.mark.parametrize(("config", "count"), [("", 1), ('bind = "0.0.0.0"', 0)])
+def test_a_bind_to_another_hosts_loopback_address_gets_a_warning(fleet, config, count):
+    fleet.publish("t/db/2", {"default.toml": f'bind = "127.0.0.1"\n{DEFAULTS}'})
     text = SERVICE.replace("h2 = []", 'h2 = ["db"]') + 'binds = ["db:db.default"]\n'
     text += '[service.db]\nident = "t/db"\nroles = ["db"]\n'
-    text += f'[config."db.default"]\nbind = "{address}"\n'
+    text += f'[config."db.default"]\n{config}\n'
     notes = json.loads(apply(fleet, text, "--dry-run", "--json", code=12).stdout)["notes"]
-    assert sum(address in note for note in notes) == count
+    assert sum("127.0.0.1" in note for note in notes) == count
