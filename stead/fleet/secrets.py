@@ -262,6 +262,6 @@ class SecretPlan:
     def _change_readers(self, holder: str, request: ChangeSecretReaders) -> None:
         for key in self._ring.send_to(holder, request).keys_to_rotate:
             warn(
-                f"a removed host had access to {key}; to rotate it: "
-                f"stead config apply --secret {request.group} {key} --revoke-old"
+                f"a removed host had access to {key} of {request.group}; next: rotate it in every "
+                "group that shares it, as in docs/reference/secrets.md#rotating-secrets"
             )
