@@ -15,7 +15,6 @@ from typing import TYPE_CHECKING, Any, TypeVar
 
 import click
 
-from depot.client.default_depot import DefaultDepot, get_default_depot
 from depot.default_address import DEFAULT_URL
 from hart.target import Target, host_target
 from steadlib.cli.console import show_outcome, warn
@@ -68,6 +67,7 @@ def create_depot_client(url: str | None, auth: str | None) -> Depot:
     """
     from depot.address import get_plaintext_token_warning
     from depot.client.api import Depot
+    from depot.client.default_depot import DefaultDepot, get_default_depot
 
     def warn_retry(error: SteadError, wait_s: float) -> None:
         warn(f"{error.thing}: {error.cause}; next attempt in {describe_duration(wait_s)}")
