@@ -130,8 +130,13 @@ class CensusSync(HostPart):
 
     def facts(self) -> dict[str, bytes]:
         """Return the ring facts that describe this host and its services."""
+        listed = {member.group for member in self._own_members}
+        lists_all = all(
+            service.spec.service_group in listed or service.spec.is_job or service.is_unloading
+            for service in self._host.services.values()
+        )
         member_facts, self.publish_errors = encode_facts(
-            self._own_members, self._host.sys, self._encoded_facts, build()
+            self._own_members, self._host.sys, self._encoded_facts, build(), lists_all=lists_all
         )
         processes = [
             process

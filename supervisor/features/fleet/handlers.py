@@ -185,7 +185,7 @@ class FleetWatch:
             reason = "was replaced by another change"
             return ChangeOutcome(ChangeState.SUPERSEDED, subject, reason, APPLY_AGAIN)
         declaration, hosts = document.content.declaration, list_hosts(self._host, document)
-        outcome.require_serving(declaration, hosts, partial(planning.list_serving, self._host))
+        outcome.require_serving(declaration, hosts, partial(planning.list_settled, self._host))
         self.findings = outcome.list_findings(declaration, hosts)
         kind, now = self.findings[0].kind if self.findings else Kind.NOTICE, clock.now()
         self._kind_since = {kind: self._kind_since.get(kind, now)}

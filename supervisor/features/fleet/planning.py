@@ -38,6 +38,7 @@ from supervisor.features.fleet.planning_messages import (
     StoreFleetSecret,
 )
 from supervisor.gossip.keys.identity import member_id
+from supervisor.model.groups.census import TurnStep
 from supervisor.model.groups.config import ConfigDocument, parse_document
 from supervisor.model.groups.config_diff import values_equal
 from supervisor.model.groups.web_table import WEB_KEY, has_web_table, without_web_table
@@ -74,6 +75,15 @@ def list_serving(host: Host, group: ServiceGroup) -> list[str]:
     return [member.sys.member_id for member in host.census.serving_members(group)]
 
 
+def list_settled(host: Host, group: ServiceGroup) -> list[str]:
+    """Return the serving members, except those that still run with outdated files."""
+    return [
+        member.sys.member_id
+        for member in host.census.serving_members(group)
+        if member.turn is None or member.turn.step is not TurnStep.WAITING
+    ]
+
+
 def inspect_group(host: Host, group: ServiceGroup) -> GroupFacts:
     used_secrets = {
         reference.name
@@ -95,7 +105,7 @@ def inspect_group(host: Host, group: ServiceGroup) -> GroupFacts:
         rules_text = read_rules_text(rules)
     return GroupFacts(
         members=[member.sys.member_id for member in host.census.members(group)],
-        serving=list_serving(host, group),
+        serving=list_settled(host, group),
         electors=[member.hex() for member in electorate.members] if electorate else [],
         secrets=secrets,
         rules=rules_text,

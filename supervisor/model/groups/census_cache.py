@@ -9,7 +9,7 @@ describes itself or one of its services. A host's health is its state in the rin
 - After a host returns from an absence, its members do not count as serving until it publishes their
   facts again.
 - The members of a rebooted host are inactive or withdrawn until their packages are prepared. Their
-  earlier state is kept in `Census.rebooting` meanwhile.
+  earlier state is kept in `Census.rebooting` meanwhile, unless the host has unloaded them.
 - Members that this host reaches through the private network get their tunnel addresses.
 """
 
@@ -132,6 +132,10 @@ class CensusCache:
             }
             active = {key for key, member in host_members.items() if not member.is_inactive}
             rebooting = {key: rebooting[key] for key in rebooting if key not in active}
+            if rebooting and facts.has_no_other_services(
+                records.get(fact_prefix(host) + facts.HOST_FACT_NAME), len(host_members)
+            ):
+                rebooting = {key: rebooting[key] for key in rebooting if key in host_members}
             if rebooting and health not in (None, MemberHealth.DEPARTED):
                 self._rebooting[host] = rebooting
         if changes:

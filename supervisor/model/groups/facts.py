@@ -123,11 +123,17 @@ EncodedFacts = dict[str, tuple[GroupMember, bytes]]
 
 
 def encode_facts(
-    members: Iterable[GroupMember], sys: Sys, cache: EncodedFacts, build: str = ""
+    members: Iterable[GroupMember],
+    sys: Sys,
+    cache: EncodedFacts,
+    build: str = "",
+    *,
+    lists_all: bool = False,
 ) -> tuple[dict[str, bytes], dict[str, str]]:
     """Return the encoded facts by key, and any encoding errors by group.
 
-    `cache` caches the facts from the previous call and is updated in place.
+    `cache` caches the facts from the previous call and is updated in place. `lists_all` means that
+    no loaded service is missing from `members`.
     """
     facts: dict[str, bytes] = {}
     errors_by_group: dict[str, str] = {}
@@ -152,6 +158,8 @@ def encode_facts(
             body = encode_service_fact(replace(member, exports={}))
         facts[key] = body
     host_fact = {**shallow_dict(sys), "services": len(facts), "knows": list(SUPPORTED_FEATURES)}
+    if lists_all:
+        host_fact["lists_all"] = True
     if build:
         host_fact["build"] = build
     facts[HOST_FACT_NAME] = encode(host_fact)
@@ -412,6 +420,17 @@ def read_service_count(record: Record) -> int:
     """Return the service count in a host fact, or raise FormatError or LimitError."""
     fact = Fields(decode(record.body or b"", thing=record.key, limit=RING_FACT_MAX), record.key)
     return fact.integer("services", maximum=RING_FACTS)
+
+
+def has_no_other_services(record: Record | None, count: int) -> bool:
+    """Return whether a host fact confirms that the host has loaded only `count` services."""
+    if record is None:
+        return False
+    try:
+        fact = Fields(decode(record.body or b"", thing=record.key, limit=RING_FACT_MAX), record.key)
+    except InputError:
+        return False
+    return fact.table.get("lists_all") is True and fact.table.get("services") == count
 
 
 def read_version(record: Record) -> HostVersion:

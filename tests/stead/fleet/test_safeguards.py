@@ -160,3 +160,30 @@ def test_a_bind_to_another_hosts_loopback_address_gets_a_warning(fleet, config, 
     text += f'[config."db.default"]\n{config}\n'
     notes = json.loads(apply(fleet, text, "--dry-run", "--json", code=12).stdout)["notes"]
     assert sum("127.0.0.1" in note for note in notes) == count
+
+
+def test_a_removed_host_that_returns_and_unloads_its_service_holds_no_turn(fleet):
+    add_host(fleet)
+    text = SERVICE.replace("h2 = []", 'h2 = ["web"]\nh3 = ["web"]')
+    apply(fleet, text, "--yes")
+    fleet.hosts[2].power_off()
+    fleet.wait(60)
+    apply(fleet, text.replace('h3 = ["web"]\n', ""), "--yes")
+    fleet.hosts[2].power_on()
+    fleet.wait(30)
+    assert not fleet.hosts[2].internals.services
+    fleet.hosts[0].send_command("reserve turns", wait_s=30)
+
+
+def test_a_member_that_waits_to_restart_has_not_converged(fleet):
+    first, second = fleet.hosts
+    text = SERVICE.replace("h2 = []", 'h2 = ["web"]')
+    apply(fleet, text, "--yes")
+    set_password(first, "old", "--for=h1,h2")
+    fleet.wait(30)
+    first.send_command("reserve turns", wait_s=30)
+    first.stead("config", "apply", "--secret", "web.default", "password", "--wait=0", stdin="new")
+    fleet.wait(20)
+    assert second.serves(password="old")
+    apply(fleet, text, "--dry-run", code=12)
+    apply(fleet, text, "--wait=10", code=7)

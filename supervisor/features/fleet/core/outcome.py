@@ -60,7 +60,7 @@ def require_serving(
 ) -> None:
     """Count a service that has its declared spec as pending while it does not serve."""
     converged = FleetService(state=Convergence.CONVERGED)
-    pending = FleetService(state=Convergence.PENDING, reason="is not serving")
+    pending = FleetService(state=Convergence.PENDING, reason="is not serving, or waits to restart")
     for name, service in declaration.services.items():
         spec = service.parse()
         if spec.is_job or not spec.should_run:
