@@ -185,6 +185,8 @@ def plan_services(new: Declaration, state: RingState) -> Iterator[Step]:
         leaving = before - after - (old.hosts.keys() - state.members.keys())
         if leaving or name not in new.services:
             reason = "it will be unloaded unless it was changed by hand; its data and logs are kept"
+            if after - before:
+                reason += ", but are not copied to its new hosts"
             hosts = state.name_members(leaving)
             undoes = "" if new.services.get(name) == old.services[name] else author
             yield Step("stop", name, reason, hosts, undoes=undoes, is_removal=True)

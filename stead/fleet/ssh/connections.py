@@ -129,6 +129,12 @@ class Connections(ExitStack):
             for entry, host in state.declaration.hosts.items()
             if entry in self.logins and host.member_id in member_ids
         ]
+        if unlisted := [host for host in state.hosts if host.member_id == target and not entries]:
+            raise NotFoundError(
+                f"host {unlisted[0].name}",
+                f"is in the ring, but {self.fleet.source} has no SSH login for it",
+                next=f"list it, or remove it from the ring: stead ring depart {target}",
+            )
         if len(entries) != 1:
             raise NotFoundError(
                 f"host {target}",
