@@ -34,7 +34,8 @@ ROUTER = "192.0.2.1"
 BOOT = r"""
 root=$1/root
 mount --make-rprivate /
-mount -t overlay -o "lowerdir=$2,upperdir=$1/changes,workdir=$1/work,volatile,redirect_dir=on" overlay "$root"
+# Without xino, a directory gets a new inode number when it leaves the cache, and tar then fails.
+mount -t overlay -o "lowerdir=$2,upperdir=$1/changes,workdir=$1/work,volatile,redirect_dir=on,xino=on" overlay "$root"
 [ ! -d "$1/disk" ] || { mkdir -p "$root/hab"; mount --bind "$1/disk" "$root/hab"; }
 mount -t proc proc "$root/proc"
 mount --bind -o ro "$root/proc/sys" "$root/proc/sys"
