@@ -49,6 +49,7 @@ class PublishedState:
         self._missing_releases: tuple[Ident, ...] = ()
         self.rollout_id = ""
         self._split: TrafficSplit | None = None
+        self._is_withdrawn = False
 
     def attribute_to(self, new_rollout_id: str) -> None:
         """Attribute later state changes to the given rollout ID, or to none if it is empty."""
@@ -76,6 +77,11 @@ class PublishedState:
         if split != self._split:
             self._split = split
             self.update()
+
+    def set_withdrawn(self, *, is_withdrawn: bool) -> None:
+        """Leave or rejoin the binds of other services, while the process keeps serving."""
+        self._is_withdrawn = is_withdrawn
+        self.update()
 
     def update(self) -> None:
         """Publish the member entry if it has changed."""
@@ -188,7 +194,7 @@ class PublishedState:
         )
         return dataclasses.replace(
             member,
-            serving=service.serving,
+            serving=service.serving and not self._is_withdrawn,
             is_restarting=self._restart_timer is not None,
             state=str(state),
             # A checksum of the start ID, by which other hosts notice a restart.

@@ -55,6 +55,9 @@ def status(root: str | None, *, check: bool, history: bool, as_json: bool) -> in
             for row in reply.groups
         ]
         show_rows(rows, COLUMNS, as_json=False, empty_message="the file declares no services")
+        for group in reply.groups:
+            if group.held_back:
+                say(f"{group.group}: {group.held_back}")
         if reply.undeclared:
             say(f"running, but not in the file: {summarize_names(reply.undeclared)}")
     return EXIT_DIFFERS if check and not all(row.matches for row in reply.groups) else 0

@@ -27,6 +27,7 @@ from supervisor.features.fleet.core.ownership import Failure, Managed, Target, T
 from supervisor.features.fleet.core.reports import NO_PERMIT
 from supervisor.features.fleet.memory import MemoryFile
 from supervisor.features.fleet.messages import Convergence, FleetService
+from supervisor.features.fleet.withdrawal import Withdrawal
 from supervisor.features.symptoms.waits import redact_reason
 from supervisor.model.groups.change_outcome import ChangeState
 from supervisor.model.groups.turns import RolloutRole
@@ -112,9 +113,10 @@ class ServiceDriver:
     ) -> None:
         self._host, self._name, self._memory, self._list_peers = host, name, memory, list_peers
         self._admission: Admission | None = None
+        self._withdrawal: Withdrawal | None = None
         self._is_late = False  # Whether the change had succeeded elsewhere when it arrived here.
         self._trial_began_at = clock.now()
-        self._needs_turn = self._needs_admission = False
+        self._needs_turn = self._needs_admission = self._needs_withdrawal = False
 
     @property
     def _managed(self) -> Managed | None:
@@ -126,7 +128,7 @@ class ServiceDriver:
 
     def step(self, content: Content, assigned: list[str]) -> FleetService | None:
         """Do what is possible now. Return the status, or None if nothing is left to manage."""
-        self._needs_turn = self._needs_admission = False
+        self._needs_turn = self._needs_admission = self._needs_withdrawal = False
         try:
             current = self._host.specs.get(self._name)
             if current is None and self._service is not None:
@@ -142,13 +144,16 @@ class ServiceDriver:
             self._release_unneeded()
 
     def pause(self) -> None:
-        self._needs_turn = self._needs_admission = False
+        self._needs_turn = self._needs_admission = self._needs_withdrawal = False
         self._release_unneeded()
 
     def _release_unneeded(self) -> None:
         if not self._needs_admission and self._admission is not None:
             self._admission.task.cancel()
             self._admission = None
+        if not self._needs_withdrawal and self._withdrawal is not None:
+            self._withdrawal.cancel()
+            self._withdrawal = None
         if not self._needs_turn and (service := self._service) and service.turn.is_reserved:
             service.turn.cancel_reservation(TURN_CAUSE)
 
@@ -168,6 +173,10 @@ class ServiceDriver:
             reason = "stays loaded until one of its declared hosts runs it"
             status = build_status(Convergence.PENDING, reason, "stead fleet status")
             return replace(status, is_blocked=not successors)
+        if (service := self._service) is not None:
+            self._needs_withdrawal, self._withdrawal = True, self._withdrawal or Withdrawal(service)
+            if not self._withdrawal.is_complete(content.declaration.services, is_moving=is_moving):
+                return build_pending("waiting for its clients to switch")
         self._log("is no longer declared for this host; its data and logs are kept")
         self._host.specs.remove(self._name)
         reconcile_all(self._host)

@@ -52,6 +52,7 @@ def build_group_status(
         running=len(running),
         healthy=len(healthy),
         releases=sorted({str(member.pkg) for member in running}),
+        held_back=next(filter(None, (member.update_blocked_reason for member in running)), ""),
         leader=leader.sys.hostname if leader is not None else "",
         drift=drift,
         matches=not drift and (declared <= healthy or not must_serve),

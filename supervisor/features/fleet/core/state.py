@@ -53,6 +53,7 @@ class GroupStatus(Struct, kw_only=True):
     running: int
     healthy: int
     releases: list[str]
+    held_back: str  # Why the release in its channel is not rolled out, such as a quarantine.
     leader: str
     drift: list[str]
     matches: bool  # Whether there is no drift, and every host that should serve is healthy.

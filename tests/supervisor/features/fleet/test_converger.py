@@ -189,8 +189,10 @@ def test_releases_follow_the_channel_and_stay_quarantined(fleet, strategy):
     good = fleet.publish("t/web/2")
     fleet.until_serving(release=good)
     fleet.wait(30)
-    fleet.publish("t/web/3", CRASHES)
+    bad = fleet.publish("t/web/3", CRASHES)
     fleet.wait(120)
+    if strategy == "rolling":
+        assert bad in first.send_command("fleet status")["groups"][0]["held_back"]
     count = len(fleet.processes)
     apply(first, declare(update_strategy=strategy, health_check_interval=5))
     fleet.wait(120)
@@ -211,6 +213,36 @@ def test_a_moved_service_stops_after_its_successor_serves(fleet):
     apply(old, declare([new]))
     stopped, started = fleet.processes
     assert stopped.ended_at > started.started_at + 5
+
+
+def declare_with_database(*hosts):
+    services = {"web": declare_service("web", binds=["db:db.default"])}
+    services["db"] = declare_service("db", ["db"])
+    return Declaration(services=services, hosts=pin(hosts, "db"))
+
+
+@pytest.mark.parametrize("is_moving", [True, False])
+def test_a_removed_instance_outlives_the_clients_that_name_it(fleet, is_moving):
+    old, new, _ = fleet.add_hosts(3, roles=("web",))
+    fleet.wait(5)
+    apply(old, declare_with_database(old))
+    database = old.process("db")
+    apply(old, declare_with_database(new) if is_moving else declare())
+    clients = [item for item in fleet.processes if old.address[0] in item.config["db"].split()]
+    assert len(clients) >= 3
+    assert max(client.ended_at for client in clients) <= database.ended_at
+
+
+def test_an_instance_that_is_declared_again_returns_to_its_clients(fleet):
+    old, new = fleet.add_hosts(2, roles=("web",))
+    fleet.wait(5)
+    apply(old, declare_with_database(old, new))
+    database = old.process("db")
+    publish(old, declare_with_database(new))
+    fleet.until("it leaves", lambda: len(new.internals.census.serving_members("db.default")) == 1)
+    apply(old, declare_with_database(old, new))
+    assert database.ended_at is None
+    assert len(new.internals.census.serving_members("db.default")) == 2
 
 
 @pytest.mark.parametrize("damage", ["absent", "empty", "unreadable", "older"])

@@ -1,7 +1,7 @@
 """Run the faults of scenario.py on a fleet whose services come from a declaration.
 
 Every host claims the role `web`. Applies change that service's spec, add and remove other services,
-and give roles to hosts. Releases, configurations and files change in between.
+and give roles to hosts. Releases, configurations, secrets and files change in between.
 """
 
 from __future__ import annotations
@@ -33,7 +33,7 @@ from tests.support.sim.fleet.fleet import BALANCER, Fleet
 from tests.support.sim.fleet.host import FleetHost
 from tests.support.sim.fleet.scenario import PAUSE_S, Scenario, Setup
 
-SERVICES: Final = ("cache", "queue")
+SERVICES: Final = ("db", "queue")
 ROLES: Final = ("web", "blue", "green")
 Edit = Callable[[Declaration], Declaration]
 
@@ -69,6 +69,9 @@ class DeclarationScenario(Scenario):
             host, lambda file: self._change_spec(self._pin(host, self._toggle_service(file)))
         )
         self._converge()
+        if self.setup.has_secret:
+            self.operator.set_secret(host)
+            self._converge()
         self._grow_to_size()
         self._converge()
         if lock_time == "later":
@@ -108,6 +111,8 @@ class DeclarationScenario(Scenario):
             update={"max_unavailable": self.setup.max_unavailable, "min_healthy_time": "2s"},
             load_balancers=[BALANCER],
             health_check_interval=interval_s,
+            binds=["db:db.default"] if self.setup.has_bind else [],
+            binding_mode="relaxed",
         )
 
     def _change_spec(self, file: Declaration, *, is_bad: bool = False) -> Declaration:
@@ -152,6 +157,13 @@ class DeclarationScenario(Scenario):
         for _ in range(self.rng.randint(1, 3)):
             self._edit_randomly(host)
             self._pause(longest_pause_s)
+
+    def _add_bound_member(self) -> None:
+        database = {"db": declare_service("db", [self.rng.choice(ROLES)])}
+        self._edit(
+            self.rng.choice([host for host in self.fleet.hosts if host.is_up]),
+            lambda file: replace(file, services=file.services | database),
+        )
 
     def _converge(self) -> None:
         self.checker.await_roles()

@@ -281,10 +281,13 @@ class Scenario:
         if self.setup.has_secret:
             changes += [partial(operator.set_secret, host)] * 3
         if self.setup.has_bind:
-            changes += [operator.add_bound_member] * 3
+            changes += [self._add_bound_member] * 3
         for _ in range(self.rng.choice((1, 1, 2))):
             self.rng.choice(changes)()
             self._pause(longest_pause_s)
+
+    def _add_bound_member(self) -> None:
+        self.operator.add_bound_member()
 
     def _replace_supervisor(self, host: FleetHost) -> None:
         if self.setup.upgrade_s and len(host.loops) % 2:  # Upgrades and crashes alternate.

@@ -12,7 +12,7 @@ import os
 import sys
 import tempfile
 import traceback
-from dataclasses import dataclass, replace
+from dataclasses import dataclass
 from functools import partial
 from pathlib import Path
 from random import Random
@@ -68,8 +68,7 @@ def run_seed(
     """
     rng = Random(f"scenario {seed}")
     setup = Setup.choose(rng)
-    if is_declared:
-        setup, is_varied = replace(setup, has_secret=False, has_bind=False), False
+    is_varied &= not is_declared
     if is_varied:
         setup = setup.vary(Random(f"variation {seed}"))
     lock = LockSetup.choose(Random(f"lock {seed}")) if is_varied and may_lock else None

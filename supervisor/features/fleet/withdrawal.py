@@ -1,0 +1,66 @@
+"""Keep a removed instance running until its clients, which restart in turns, have left it."""
+
+from __future__ import annotations
+
+from collections.abc import Collection
+from typing import Final
+
+from supervisor.base import clock
+from supervisor.model.groups.census import Census, GroupMember, TurnStep
+from supervisor.service.instance import Service
+
+QUIET_S: Final = 5.0  # A client that has asked for no turn in this time needs no restart.
+
+
+def list_clients(census: Census, group: str) -> list[GroupMember]:
+    return [
+        member
+        for name in census.groups
+        for member in census.reachable_members(name)
+        if group in member.binds and name != group
+    ]
+
+
+def is_switching(client: GroupMember) -> bool:
+    return client.turn is not None and client.turn.step not in (TurnStep.IDLE, TurnStep.FAILED)
+
+
+class Withdrawal:
+    """One wait for a service's clients. It ends if they make no progress within its deadline."""
+
+    def __init__(self, service: Service) -> None:
+        self._service = service
+        self._busy_at = clock.now()
+        self._progress_at = clock.now()
+        self._awaited: set[tuple[str, str]] = set()
+        self._finished: set[tuple[str, str]] = set()
+
+    def is_complete(self, declared: Collection[str], *, is_moving: bool) -> bool:
+        """Return whether the service may stop. `declared` has the names of all services."""
+        service, census, now = self._service, self._service.host.census, clock.now()
+        group = str(service.spec.service_group)
+        clients = list_clients(census, group)
+        if not clients or not service.serving:
+            return True
+        # A leader hands over when it stops, and the last instance has nobody to send clients to.
+        own_id, leader = service.host.sys.member_id, census.leader(group)
+        service.published.set_withdrawn(
+            is_withdrawn=is_moving and (leader is None or leader.sys.member_id != own_id)
+        )
+        awaited = {
+            (client.group.service, client.sys.member_id)
+            for client in clients
+            if (is_switching(client) if is_moving else client.group.service in declared)
+        }
+        if finished := self._awaited - awaited - self._finished:
+            self._finished |= finished
+            self._progress_at = now
+        self._awaited = awaited
+        if awaited:
+            self._busy_at = now
+        is_overdue = now >= self._progress_at + service.spec.policy.deadline_s
+        return is_overdue or now >= self._busy_at + QUIET_S
+
+    def cancel(self) -> None:
+        if not self._service.is_unloading:
+            self._service.published.set_withdrawn(is_withdrawn=False)
