@@ -33,7 +33,6 @@ from tests.support.sim.fleet.fleet import BALANCER, Fleet
 from tests.support.sim.fleet.host import FleetHost
 from tests.support.sim.fleet.scenario import PAUSE_S, Scenario, Setup
 
-SERVICES: Final = ("db", "queue")
 ROLES: Final = ("web", "blue", "green")
 Edit = Callable[[Declaration], Declaration]
 
@@ -45,6 +44,7 @@ class DeclarationScenario(Scenario):
         super().__init__(fleet, setup, rng)
         self.checker = DeclarationChecker(fleet)
         self.admins = Administrators(fleet, people, [], ["*"])
+        self._services = ("db" if setup.has_bind else "cache", "queue")
         self._intervals = count(FATAL_INTERVAL_S + 1)
         crash_fatal_specs(fleet)
 
@@ -59,7 +59,7 @@ class DeclarationScenario(Scenario):
         fleet = self.fleet
         fleet.balancer.warm_up_s = self.setup.warm_up_s
         self.operator.publish_release()
-        for name in SERVICES:
+        for name in self._services:
             fleet.publish(f"t/{name}/1")
         host = self._add_host()
         lock_time = self.rng.choice(("never", "never", "first", "later"))
@@ -120,7 +120,7 @@ class DeclarationScenario(Scenario):
         return replace(file, services={**file.services, "web": web})
 
     def _toggle_service(self, file: Declaration) -> Declaration:
-        services, name = dict(file.services), self.rng.choice(SERVICES)
+        services, name = dict(file.services), self.rng.choice(self._services)
         if services.pop(name, None) is None or self.rng.random() < 0.3:
             services[name] = declare_service(name, [self.rng.choice(ROLES)])
         return replace(file, services=services)
