@@ -12,7 +12,7 @@ from collections.abc import Sequence
 from msgspec import Struct
 from msgspec.structs import replace
 
-from stead.fleet import placement
+from stead.fleet import placement, rotation
 from stead.fleet.checks import check_hosts, check_references, warn_about_loopback_binds
 from stead.fleet.configuration import ConfigPlan
 from stead.fleet.electors import plan_electors
@@ -22,8 +22,16 @@ from stead.fleet.ring import Ring, RingState
 from stead.fleet.secrets import SecretPlan
 from stead.fleet.steps import Step, confirm, show_steps
 from steadlib.cli.console import say, show_json, warn
-from steadlib.errors import EXIT_DIFFERS, InputError, SteadError, joined, with_next
+from steadlib.errors import (
+    EXIT_DIFFERS,
+    InputError,
+    SteadError,
+    UnavailableError,
+    joined,
+    with_next,
+)
 from steadlib.listing import summarize_names
+from supervisor.cli.host.host_plan import DesiredHost
 from supervisor.features.fleet.core.declaration import Declaration
 from supervisor.features.fleet.messages import AwaitFleet, PublishFleet
 
@@ -35,6 +43,7 @@ class ApplyOptions(Struct, frozen=True, kw_only=True):
     can_prompt: bool
     as_json: bool
     wait_s: float
+    rotated_secrets: tuple[str, ...] = ()
 
 
 class FleetPlan(Struct, frozen=True, kw_only=True):
@@ -56,6 +65,16 @@ def apply_fleet(fleet: FleetFile, options: ApplyOptions) -> int:
 
 def apply_to_ring(ring: Ring, fleet: FleetFile, options: ApplyOptions, setup: HostSetup) -> int:
     plan = build_plan(ring, fleet, setup)
+    is_unchecked = any(verdict.unchecked_reason for verdict in plan.config.verdicts.values())
+    if is_unchecked and setup.depot_url and not plan.state.fleet.revision:
+        return publish_depot(ring, fleet, options, setup)
+    rotations = []
+    for name in options.rotated_secrets:
+        rotations.append(plan.secrets.plan_rotation(name, options.wait_s))
+        keys = fleet.secrets[name].keys
+        plan.notes.extend(rotation.warn_about_outage(name, keys, plan.config.verdicts))
+    plan.steps.extend(rotations)
+    plan.drift.extend(rotation.list_diverged(fleet, plan.state, options.rotated_secrets))
     if not options.as_json:
         show_steps(plan.steps)
     for line in (*plan.notes, *plan.drift):
@@ -65,24 +84,50 @@ def apply_to_ring(ring: Ring, fleet: FleetFile, options: ApplyOptions, setup: Ho
         for obstacle in plan.secrets.obstacles:
             warn(with_next(obstacle))
     else:
-        if plan.secrets.obstacles:
-            raise joined(plan.secrets.obstacles)
-        if not options.yes:
-            confirm(plan.steps, can_prompt=options.can_prompt)
-        plan.secrets.collect_values(can_prompt=options.can_prompt)
-        removals = plan.secrets.removals
-        run_steps([step for step in plan.steps if step not in removals])
-        revision = publish(ring, plan)
-        if removals:
-            warn("removed readers keep their access until stead apply sees the hosts converge")
-        if plan.config.rollbacks:
-            raise joined(plan.config.rollbacks)
-        if options.wait_s:
-            ring.send(AwaitFleet(revision=revision, wait_s=options.wait_s))
-            run_steps(removals)
+        revision = run_plan(ring, plan, rotations, options)
         if setup.failures:
             raise joined(setup.failures)
     return show_result(plan, setup, revision, options)
+
+
+def run_plan(ring: Ring, plan: FleetPlan, rotations: list[Step], options: ApplyOptions) -> int:
+    """Confirm and run the steps, wait for the hosts, and return the revision."""
+    if plan.secrets.obstacles:
+        raise joined(plan.secrets.obstacles)
+    if not options.yes:
+        confirm(plan.steps, can_prompt=options.can_prompt)
+    plan.secrets.collect_values(can_prompt=options.can_prompt)
+    removals = plan.secrets.removals
+    run_steps([step for step in plan.steps if step not in (*removals, *rotations)])
+    revision = publish(ring, plan)
+    if removals:
+        warn("removed readers keep their access until stead apply sees the hosts converge")
+    if plan.config.rollbacks:
+        raise joined(plan.config.rollbacks)
+    if options.wait_s:
+        wait = AwaitFleet(revision=revision, wait_s=options.wait_s, known_drift=plan.drift)
+        if plan.steps != rotations or not rotations:  # Differing keys can prevent convergence.
+            ring.send(wait)
+        run_steps([*removals, *rotations])
+        if rotations:
+            ring.send(wait)
+    return revision
+
+
+def publish_depot(ring: Ring, fleet: FleetFile, options: ApplyOptions, setup: HostSetup) -> int:
+    """Begin a fleet without its services, which would start unvalidated after the upload."""
+    hosts = {entry: fleet.hosts[entry] for entry in fleet.ssh_hosts}
+    bare = replace(fleet, hosts=hosts, services={}, secrets={}, desired=DesiredHost())
+    code = apply_to_ring(ring, bare, replace(options, wait_s=0, rotated_secrets=()), setup)
+    error = UnavailableError(
+        "the services",
+        "are not declared yet, because the new depot lacks the packages to validate them",
+        next="run stead pkg upload FILE --channel stable, and apply the file again",
+    )
+    if options.wait_s:
+        raise error
+    warn(with_next(error))
+    return code
 
 
 def show_result(plan: FleetPlan, setup: HostSetup, revision: int, options: ApplyOptions) -> int:
@@ -92,7 +137,7 @@ def show_result(plan: FleetPlan, setup: HostSetup, revision: int, options: Apply
         drift = [*map(str, setup.failures), *plan.drift]
         result = {"steps": steps, "drift": drift, "notes": plan.notes, "revision": revision}
         show_json({**result, "applied": not options.dry_run})
-    elif not differs:
+    elif not differs and revision == plan.state.fleet.revision:
         say("nothing to do: the fleet matches the file")
     elif options.wait_s and not options.dry_run:
         say("done")
@@ -146,7 +191,7 @@ def run_steps(steps: Sequence[Step]) -> None:
             step.run()
         except SteadError as error:
             error.data |= {"done": done, "failed": str(step)}
-            advice = "apply the file again to resume"
+            advice = "repeat the command to resume"
             error.next = f"{error.next}; then {advice}" if error.next else advice
             raise
         done.append(str(step))

@@ -50,6 +50,12 @@ FLEET_WAIT_S: Final = 600.0  # Hosts download packages, and then restart in turn
     is_flag=True,
     help="Configure only groups that have no configuration yet; use it on new hosts.",
 )
+@click.option(
+    "--rotate",
+    multiple=True,
+    metavar="SECRET",
+    help="Give all keys of this secret of a fleet file a new value; may be repeated.",
+)
 @seconds_option(
     "--wait",
     "wait_s",
@@ -67,6 +73,7 @@ def apply(
     as_json: bool,
     *,
     keep_config: bool,
+    rotate: tuple[str, ...] = (),
 ) -> int:
     """Configure a whole fleet, or this host, to match FILE.
 
@@ -97,6 +104,9 @@ def apply(
     port = 8080
     """
     document = read_document(file)
+    if rotate and (wait_s == 0 or not is_fleet_file(document)):
+        advice = "omit --wait 0" if wait_s == 0 else "stead config apply --secret GROUP KEY"
+        raise UsageError("--rotate", "needs a fleet file, and waits for its hosts", next=advice)
     if not is_fleet_file(document):
         desired = parse_tables(document, name_source(file))
         if prune:
@@ -125,6 +135,7 @@ def apply(
         can_prompt=has_terminal() and not as_json and file != "-",
         as_json=as_json,
         wait_s=FLEET_WAIT_S if wait_s is None else wait_s,
+        rotated_secrets=tuple(dict.fromkeys(rotate)),
     )
     fleet = parse_fleet_file(document, file)
     if fleet.ssh_hosts and not root and not get_remote_host():

@@ -109,6 +109,7 @@ class ConfigPlan:
             dropped = references(read_config(facts)).keys() - references(step.config_table or {})
             if dropped:
                 effects.append("a secret is no longer used")
+            declared_version = self._state.fleet.declaration.config_versions.get(group)
             yield Step(
                 "configure",
                 group,
@@ -116,6 +117,7 @@ class ConfigPlan:
                 self._state.name_members(facts.members),
                 step.changes,
                 facts.author if any(change.before is not None for change in step.changes) else "",
+                undoes_manual_change=facts.version != declared_version,
                 is_removal=bool(dropped),
                 run=partial(self._store, step),
             )

@@ -16,7 +16,7 @@ from steadlib.cli.file_arguments import read_argument_text
 from steadlib.errors import FormatError, SteadError
 from steadlib.fields import Fields
 from steadlib.limits import HOST_FILE_MAX, KEY_TEXT_MAX
-from steadlib.spelling import did_you_mean
+from steadlib.spelling import did_you_mean, find_nearest
 from supervisor.cli.host.host_file import read_host_file
 from supervisor.cli.host.host_plan import (
     DesiredHost,
@@ -31,6 +31,7 @@ from supervisor.features.notifications.message import (
     URL_SECRET_NAME,
 )
 from supervisor.model.spec.spec import SPEC_KEYS, ServiceGroup, ServiceSpec, Topology
+from supervisor.model.spec.update_policy import POLICY_KEYS
 
 DEPOT_ROLE: Final = "depot"
 TABLES: Final = ("fleet", "hosts", "role", "service", "config", "keep", "secret")
@@ -165,13 +166,17 @@ def to_variable(secret_name: str) -> str:
     return f"STEAD_SECRET_{secret_name.upper().replace('-', '_')}"
 
 
-def require_known_keys(table: Fields, known: Collection[str]) -> None:
+def require_known_keys(table: Fields, known: Collection[str], page: str = "fleet-file.md") -> None:
     for key in table.table:
         if key not in known:
+            suggestion = did_you_mean(key, known)
+            nearest = find_nearest(key, {*known, *POLICY_KEYS}) if key not in POLICY_KEYS else key
+            if "update" in known and nearest and nearest not in known:
+                suggestion = f"; did you mean update.{nearest}?"
             raise FormatError(
                 table.subject,
-                f"unknown key {key!r}{did_you_mean(key, known)}",
-                next="use the keys in docs/reference/fleet-file.md",
+                f"unknown key {key!r}{suggestion}",
+                next=f"use the keys in docs/reference/{page}",
             )
 
 
@@ -226,7 +231,7 @@ def parse_services(
     tables, spec_tables = {}, {}
     for name, values in get_subtables(document, "service", source).items():
         tables[name] = Fields(values, f"{source} [service.{name}]")
-        require_known_keys(tables[name], {*SPEC_KEYS, *PLACEMENT_KEYS})
+        require_known_keys(tables[name], {*SPEC_KEYS, *PLACEMENT_KEYS}, "spec-file.md")
         spec_tables[name] = {key: values[key] for key in values if key not in PLACEMENT_KEYS}
     config_tables = {name: document.get(name, {}) for name in ("config", "keep")}
     desired = parse_tables({"service": spec_tables, **config_tables}, source)

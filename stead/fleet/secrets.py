@@ -1,7 +1,7 @@
 """Store a fleet file's missing secrets, and give the listed hosts of their roles access.
 
-A value that a configuration has used is never replaced. All secrets are stored before any
-configuration refers to them, so the value of an interrupted command is unused and can be replaced.
+A value that a configuration has used is replaced only by `--rotate`. All secrets are stored before
+any configuration refers to them, so the value of an interrupted command is unused and replaceable.
 """
 
 from __future__ import annotations
@@ -18,16 +18,18 @@ from stead.fleet.fleet_file import FleetFile, SecretEntry, SecretKey, to_variabl
 from stead.fleet.placement import HostSetup, list_namesakes, list_pinned
 from stead.fleet.reader_rules import RulePlan
 from stead.fleet.ring import Ring, RingState
+from stead.fleet.rotation import order_keys
 from stead.fleet.steps import Step
 from steadlib.cli import questions
-from steadlib.cli.console import warn
+from steadlib.cli.console import say, warn
 from steadlib.errors import ConflictError, DeniedError, SteadError, UnavailableError, UsageError
 from steadlib.listing import summarize_names
+from steadlib.spelling import did_you_mean
 from steadlib.text import decode_secret_input
 from supervisor.cli.host.host_plan import get_path
 from supervisor.cli.options import get_login_name
 from supervisor.features.fleet.core.declaration import Declaration
-from supervisor.features.fleet.messages import Convergence
+from supervisor.features.fleet.messages import AwaitFleet, Convergence
 from supervisor.features.fleet.planning_messages import (
     CopyFleetSecret,
     SecretFacts,
@@ -121,6 +123,29 @@ class SecretPlan:
             step = replace(step, reason=f"generate a value {step.reason}")
         yield replace(step, run=partial(self._store, name, keys))
 
+    def plan_rotation(self, name: str, wait_s: float) -> Step:
+        if (secret := self._fleet.secrets.get(name)) is None:
+            cause = f"is not in {self._fleet.source}{did_you_mean(name, self._fleet.secrets)}"
+            raise UsageError(f"secret {name}", cause, next="name one of its [secret] tables")
+        source = "generate a value" if self._needed.setdefault(name, secret).is_generated else "ask"
+        if os.environ.get(to_variable(name)):
+            source = f"use {to_variable(name)}"
+        order = ", then ".join(" and ".join(map(str, keys)) for keys in order_keys(secret.keys))
+        run = partial(self._rotate, name, wait_s)
+        reason = f"{source} for {order}; the old value is lost, as is any data encrypted with it"
+        return Step("rotate", f"secret {name}", reason, is_removal=True, run=run)
+
+    def _rotate(self, name: str, wait_s: float) -> None:
+        """Replace a value without a fallback, because a rollback would restore only one key."""
+        state = self._ring.fetch_state()
+        for keys in order_keys(self._fleet.secrets[name].keys):
+            say(f"changing {', '.join(map(str, keys))}")
+            self._store(name, keys, rotated_at=state.facts.now)
+            stamps = {f"{key.group}/{key.key}": state.facts.now for key in keys}
+            self._ring.send(
+                AwaitFleet(revision=state.fleet.revision, wait_s=wait_s, secret_stamps=stamps)
+            )
+
     def _has_other_value(self, key: SecretKey) -> bool:
         """Return whether the key is set in plain text, or from another source of secrets."""
         value = get_path(read_config(self._state.get_group(key.group)), key.key.split("."))
@@ -147,12 +172,14 @@ class SecretPlan:
                 value = validate_webhook_url(value, subject)
             self._values[name] = value
 
-    def _store(self, name: str, keys: Sequence[SecretKey]) -> None:
+    def _store(self, name: str, keys: Sequence[SecretKey], rotated_at: float = 0) -> None:
         for key in keys:
+            # A rotation keeps the readers that the file does not list, such as EC2 instances.
+            hosts = [] if rotated_at else self.list_readers(key)
             recipients = self._ring.send(
-                GetSecretRecipients(group=key.group, key=key.key, hosts=self.list_readers(key))
+                GetSecretRecipients(group=key.group, key=key.key, hosts=hosts)
             )
-            if recipients.revision:
+            if recipients.revision and not rotated_at:
                 self._require_unchanged(key)
             secret = sealed.seal(
                 key.group,
@@ -160,11 +187,17 @@ class SecretPlan:
                 self._values[name],
                 [bytes.fromhex(reader) for reader in recipients.readers],
                 by=get_login_name(),
-                at=self._state.facts.now,
+                at=rotated_at or self._state.facts.now,
             )
             body, revision = secret.encode_body(), recipients.revision
             self._ring.send(
-                StoreFleetSecret(group=key.group, key=key.key, body=body, revision=revision)
+                StoreFleetSecret(
+                    group=key.group,
+                    key=key.key,
+                    body=body,
+                    revision=revision,
+                    has_default_readers=not hosts,
+                )
             )
 
     def _require_unchanged(self, key: SecretKey) -> None:
@@ -261,7 +294,7 @@ class SecretPlan:
 
     def _change_readers(self, holder: str, request: ChangeSecretReaders) -> None:
         for key in self._ring.send_to(holder, request).keys_to_rotate:
-            warn(
-                f"a removed host had access to {key} of {request.group}; next: rotate it in every "
-                "group that shares it, as in docs/reference/secrets.md#rotating-secrets"
-            )
+            advice = "rotate it as in docs/reference/secrets.md#rotating-secrets"
+            if name := self._new.secret_names.get(f"{request.group}:{key}"):
+                advice = f"unless it encrypts data, apply the file with --rotate {name}"
+            warn(f"a removed host had access to {key} of {request.group}; next: {advice}")

@@ -27,6 +27,7 @@ class Step(Struct, frozen=True):
     hosts: tuple[str, ...] = ()
     changes: tuple[KeyChange, ...] = ()
     undoes: str = ""  # The author of the change that this step overwrites.
+    undoes_manual_change: bool = False
     is_removal: bool = False
     is_grant: bool = False  # Whether it trusts a host because of the name that the host reports.
     run: Callable[[], object] | None = None
@@ -52,7 +53,8 @@ def show_steps(steps: Sequence[Step]) -> None:
         if step.is_removal:
             symbol = "-"
         place = f" on {summarize_names(step.hosts)}" if step.hosts else ""
-        undone = f"; overwrites the change by {step.undoes}" if step.undoes else ""
+        verb = "overwrites the change" if step.undoes_manual_change else "last applied"
+        undone = f"; {verb} by {step.undoes}" if step.undoes else ""
         headline = format_value(f"{symbol} {step}{place}: {step.reason}{undone}")
         show_lines([headline, *format_changes(step.changes)])
 

@@ -189,6 +189,7 @@ class Hosts(ExitStack):
         self.is_locked = False
         self.server_releases: dict[str, str] = {}  # The exact releases to start, by server kind.
         self.has_broken_tunnel = False
+        self.is_fleet = False  # Whether these are the SSH hosts of a fleet file.
         self.is_isolated_by_default = True  # A restore takes this from the backup.
         # Commands that set up hosts replace this with `Programs.install`.
         self.install_programs: Callable[[Sequence[str]], None] = lambda _: None

@@ -31,10 +31,14 @@ def _list_serving(services: Services) -> set[str]:
 
 
 def list_down_services(service: str, services: Services) -> list[str]:
-    """Return the services of the project `service` that should be serving on a host but are not."""
+    """Return the services of the project `service` that should be serving on a host but are not.
+
+    If `service` is empty, all of the host's services count.
+    """
+    names = [*list_possible_services(service), WEB_SERVER] if service else list(services)
     return [
         name
-        for name in (*list_possible_services(service), WEB_SERVER)
+        for name in names
         if (row := services.get(name)) is not None
         and row.schedule is UNSET
         and row.ident != BACKUP_PACKAGE  # Visitors do not depend on the archiver.

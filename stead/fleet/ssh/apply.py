@@ -47,7 +47,7 @@ def apply_over_ssh(fleet: FleetFile, options: ApplyOptions) -> int:
                 confirm(steps, can_prompt=options.can_prompt)
             setup.run()
         elif members := setup.list_members():
-            setup.choose_contact(members)
+            setup.choose_contact(members, skips_old=True)  # The setup would upgrade them.
         if not connections.contact:  # This dry run has no supervisor to ask.
             if options.as_json:
                 rows = [step.to_json_row() for step in (*steps, *first_steps)]

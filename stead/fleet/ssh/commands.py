@@ -79,6 +79,7 @@ def connect_supervisors(
         if (needs_host and path in ALL_HOSTS_COMMANDS) or host == "all":
             # Logins may prompt, so they must not count toward the timeout of each host.
             connections.try_each(connections.open_member)
+            connections.skips_removed_hosts = True
         yield ["--on", "all"] if needs_host and path in ALL_HOSTS_COMMANDS else []
 
 

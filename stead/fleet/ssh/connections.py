@@ -4,9 +4,11 @@ from __future__ import annotations
 
 import threading
 from collections.abc import Callable, Iterable, Mapping
-from contextlib import ExitStack
+from contextlib import ExitStack, suppress
 from functools import partial
 from typing import Any
+
+from msgspec.structs import replace
 
 from stead.fleet.fleet_file import FleetFile
 from stead.project.agent_protocol.operations import Forward
@@ -14,11 +16,14 @@ from stead.project.configuration.project_file import Login
 from stead.project.hosts import Host, is_set_up, map_concurrently
 from stead.project.signing import sign_forwarded
 from stead.project.ssh_transport.ssh import Ssh, is_interactive
-from steadlib.cli.console import warn
+from steadlib.cli.console import say, warn
 from steadlib.errors import ConflictError, FormatError, NotFoundError, SteadError
+from steadlib.listing import summarize_names
+from steadlib.messages import to_plain
 from steadlib.wire import decode_map
 from supervisor.base.control.client import PartCallback, ProgressCallback, ignore
 from supervisor.features.fleet.messages import GetFleet
+from supervisor.model.messages.ring import ListMembers
 
 
 class Connections(ExitStack):
@@ -39,6 +44,7 @@ class Connections(ExitStack):
         self.logins = {entry: Login.parse(entry) for entry in fleet.ssh_hosts}
         self.failures: dict[str, SteadError] = {}
         self.contact = ""  # The host that receives the requests for the whole ring.
+        self.skips_removed_hosts = False  # Whether `--on all` leaves them out.
         self._sessions: dict[str, Ssh] = {}
         self._agents: dict[str, Host] = {}
         self._locks = {entry: threading.RLock() for entry in self.logins}
@@ -143,6 +149,22 @@ class Connections(ExitStack):
             )
         return entries[0]
 
+    def list_removed_hosts(self, contact: Host) -> set[str]:
+        """Return the IDs of the members that are not listed and have no role, and name them."""
+        removed = {}
+        with suppress(SteadError):  # An older supervisor has no declaration.
+            state = contact.send(GetFleet())
+            listed = {host.member_id for host in state.declaration.hosts.values()}
+            listed |= {agent.member_id for agent in self._agents.values()}
+            removed = {
+                host.member_id: host.name
+                for host in state.hosts
+                if state.revision and not host.roles and host.member_id not in listed
+            }
+        if names := summarize_names(sorted(removed.values())):
+            say(f"skipping the ring members that are not in {self.fleet.source}: {names}")
+        return set(removed)
+
     def relay(
         self,
         target: str,
@@ -155,10 +177,16 @@ class Connections(ExitStack):
         operation = Forward(str(fields.pop("command")), fields, with_parts=on_part is not ignore)
         decode = partial(decode_map, subject="reply")
         host = self.open_member(self.find_entry(target))
+        is_for_ring = target in ("", self.fleet.source)
+        lists_members = is_for_ring and request["command"] == ListMembers.command_name()
         try:
+            if lists_members and self.skips_removed_hosts:
+                removed, listing = self.list_removed_hosts(host), host.send(ListMembers())
+                rows = [row for row in listing.rows if row.member not in removed]
+                return to_plain(replace(listing, rows=rows))
             return host.call(operation, told=say, sink=lambda chunk: on_part(decode(chunk)["part"]))
         except SteadError as error:
-            if target in ("", self.fleet.source):  # The error concerns the ring, not the contact.
+            if is_for_ring:  # The error concerns the ring, not the contact.
                 error.thing = error.thing.removeprefix(f"{host.label}: ")
             error.next = error.next.removeprefix(host.ssh.login.sudo_prefix)
             raise

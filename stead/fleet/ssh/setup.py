@@ -25,7 +25,7 @@ from stead.project.preflight import check_host_requirements
 from stead.project.steps import install, ring
 from stead.project.steps.ring_addresses import assign_addresses, get_ip
 from stead.project.steps.settings import wait_for_replication
-from steadlib.errors import ConflictError, UnavailableError
+from steadlib.errors import ConflictError, ErrorCode, SteadError, UnavailableError
 from steadlib.polling import poll_until
 from supervisor.features.fleet.messages import GetFleet
 from supervisor.model.messages.ring import JoinRing
@@ -94,12 +94,17 @@ class Setup:
         if self.depot_host in connections.usable:
             connections.try_each(self._start_depot, [self.depot_host])
 
-    def choose_contact(self, entries: list[str]) -> None:
+    def choose_contact(self, entries: list[str], *, skips_old: bool = False) -> None:
         """Choose the member with the newest declaration, or else the one with the most peers."""
         ranks: dict[str, tuple[int, int]] = {}
 
         def rank(entry: str) -> None:
-            state = self.connections.open_member(entry).send(GetFleet())
+            try:
+                state = self.connections.open_member(entry).send(GetFleet())
+            except SteadError as error:
+                if skips_old and error.error_code == ErrorCode.UNKNOWN_COMMAND:
+                    return
+                raise
             ranks[entry] = state.revision, sum(host.is_reachable for host in state.hosts)
 
         self.connections.try_each(rank, entries)

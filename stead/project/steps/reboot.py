@@ -31,10 +31,14 @@ READ_INHIBITORS: Final = (
 )
 
 
+def get_service(hosts: Hosts) -> str:
+    return "" if hosts.is_fleet else hosts.project.service
+
+
 def plan_reboots(hosts: Hosts, labels: Sequence[str], wait_s: float) -> tuple[list[str], list[str]]:
     """Return the hosts in the order in which they reboot, and the plan for the user to confirm."""
     services = {host.label: host.services for host in hosts.configured}
-    order = reboot_rules.order_hosts(hosts.project.service, labels, services, hosts.data_host.label)
+    order = reboot_rules.order_hosts(get_service(hosts), labels, services, hosts.data_host.label)
     require_others_serving(hosts, order[0])
     plan = []
     for label in order:
@@ -50,12 +54,12 @@ def plan_reboots(hosts: Hosts, labels: Sequence[str], wait_s: float) -> tuple[li
 def require_others_serving(hosts: Hosts, label: str) -> None:
     """Raise ConflictError if the project is down on a host other than `label`."""
     for host in hosts.configured:
-        down = reboot_rules.list_down_services(hosts.project.service, host.services)
+        down = reboot_rules.list_down_services(get_service(hosts), host.services)
         if down and host.label != label:
             raise ConflictError(
                 label,
                 f"cannot be rebooted while {host.label} is not serving {', '.join(down)}",
-                next=hosts.project.format_command("status"),
+                next=hosts.project.format_command("fleet status" if hosts.is_fleet else "status"),
             )
 
 
@@ -102,7 +106,7 @@ def reserve_turns(hosts: Hosts, host: Host, timeout_s: float) -> None:
         raise ConflictError(
             host.label,
             "runs a version of Stead that is too old for this command",
-            next=hosts.project.format_command("up"),
+            next=hosts.project.format_command("apply fleet.toml" if hosts.is_fleet else "up"),
         ) from None
 
 
@@ -135,7 +139,7 @@ def wait_until_recovered(hosts: Hosts, host: Host, deadline: float) -> Host:
         with suppress(UnavailableError):
             rebooted.refresh_services()
             pending = reboot_rules.list_unrecovered_services(
-                hosts.project.service, host.services, rebooted.services
+                get_service(hosts), host.services, rebooted.services
             )
             if not pending and not private_network.are_links_up(hosts, rebooted):
                 pending = ["the private network"]
@@ -146,7 +150,7 @@ def wait_until_recovered(hosts: Hosts, host: Host, deadline: float) -> Host:
     raise (ServiceError if has_failed else UnavailableError)(
         host.label,
         f"has rebooted, but these did not become healthy in time: {', '.join(pending)}",
-        next=hosts.project.format_command("status"),
+        next=hosts.project.format_command("fleet status" if hosts.is_fleet else "status"),
     )
 
 

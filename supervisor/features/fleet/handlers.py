@@ -11,6 +11,7 @@ from msgspec.structs import replace
 
 from steadlib.errors import ConflictError, FormatError, InputError
 from steadlib.limits import FACT_NAME_MAX
+from supervisor.api.commands.configuration.config_secret import observe_secret
 from supervisor.api.commands.configuration.config_wait import wait_for_stored_config
 from supervisor.api.commands.handlers import handler
 from supervisor.api.commands.services import admission
@@ -18,7 +19,7 @@ from supervisor.api.host import Host
 from supervisor.api.waiter import QUIET_WAIT_S, wait_for_all, wait_for_change
 from supervisor.base import clock
 from supervisor.base.control.client import ProgressCallback, ignore
-from supervisor.base.control.progress import warning
+from supervisor.base.control.progress import WarningEvent, get_event, warning
 from supervisor.base.text import one_line
 from supervisor.features.fleet import permits, planning
 from supervisor.features.fleet.converger import Converger
@@ -202,8 +203,22 @@ def find_unproven_config(host: Host, document: Document, group: str) -> int | No
     return version if is_recent or latest is None or latest.version != version else None
 
 
+async def wait_for_secret(
+    host: Host, location: str, request: AwaitFleet, say: ProgressCallback
+) -> None:
+    group, _, key = location.partition("/")
+    secret = planning.inspect_group(host, ServiceGroup.parse(group)).secrets.get(key)
+    readers = set(secret.readers if secret else ())
+    observe = partial(observe_secret, host, location, request.secret_stamps[location], readers)
+    # A client fails until its server has the value too.
+    await wait_for_change(host, observe, request.wait_s, say, recovery_s=inf)
+
+
 @handler()
 async def await_fleet(host: Host, request: AwaitFleet, say: ProgressCallback) -> None:
+    if locations := request.secret_stamps:
+        await wait_for_all(wait_for_secret(host, location, request, say) for location in locations)
+        return
     deadline = clock.now() + request.wait_s
     watch = FleetWatch(host, request.revision, say)
     document = read_document(host.records)
@@ -212,7 +227,13 @@ async def await_fleet(host: Host, request: AwaitFleet, say: ProgressCallback) ->
     async def wait_for_config(group: str) -> None:
         version = find_unproven_config(host, document, group)
         remaining_s = max(1, ceil(deadline - clock.now()))
-        await wait_for_stored_config(host, ServiceGroup.parse(group), version, remaining_s, say)
+
+        def report(message: str) -> None:
+            """Leave unchanged groups and unreachable hosts to the fleet's own findings."""
+            if version and get_event(message) != WarningEvent():
+                say(message)
+
+        await wait_for_stored_config(host, ServiceGroup.parse(group), version, remaining_s, report)
 
     # A group that has yet to start cannot acknowledge its configuration.
     groups = content.declaration.config_versions
@@ -224,5 +245,6 @@ async def await_fleet(host: Host, request: AwaitFleet, say: ProgressCallback) ->
         await wait_for_all([*map(wait_for_config, running), convergence])
     finally:
         for line in outcome.describe([item for item in watch.findings if item.kind is Kind.NOTICE]):
-            say(warning(line))
+            if line not in request.known_drift:
+                say(warning(line))
     await wait_for_all(wait_for_config(group) for group in groups if group not in running)

@@ -52,6 +52,8 @@ class AwaitFleet(Request[None], tag="fleet outcome"):
     required_role = OperatorRole.VIEW
     revision: int
     wait_s: Duration
+    known_drift: list[str] = []  # The warnings that the client has already shown.
+    secret_stamps: dict[str, float] = {}  # If set, only these values are awaited, by GROUP/KEY.
 
 
 class FleetStatus(Struct, kw_only=True):

@@ -1,5 +1,6 @@
 """Follow the fleet tutorial on empty hosts. Run pytest with `-s` to see the durations."""
 
+import json
 import os
 import re
 import shutil
@@ -12,10 +13,13 @@ import pytest
 
 from tests.support.builder.workshop import Workshop
 from tests.support.lab.laptop import Exit
+from tests.support.lab.old_release import OldLaptop
 from tests.support.paths import PROJECT
 from tests.support.plans.packages import build_plan
 from tests.support.plans.three_tier import build_variant
+from tests.support.release_builds import build_released
 from tests.support.tutorials import FLEET_TUTORIAL, parse_shell_blocks
+from tests.support.waiting import until
 
 pytestmark = [pytest.mark.slow, pytest.mark.network, pytest.mark.timeout(2400)]
 
@@ -106,8 +110,8 @@ def test_four_empty_hosts_serve_three_tiers_and_survive_changes_of_hosts(lab, an
     bob.env["PYTHONPATH"] = str(PROJECT)
     for line in ("apply fleet.toml --dry-run", "svc logs api", "pkg search api"):
         bob.run(*line.split(), program=[sys.executable, "-m", "tests.support.macos"])
-    bob.run("--on", depot, "ring", "depart", "web4")
     bob.run("svc", "status")
+    bob.run("--on", depot, "ring", "depart", "web4")
 
 
 def test_ci_releases_and_a_backup_restores_the_fleet_on_new_hosts(lab, ann, tmp_path):
@@ -146,3 +150,62 @@ def test_ci_releases_and_a_backup_restores_the_fleet_on_new_hosts(lab, ann, tmp_
     ann.commit("fleet.toml", "repository =", f"{RESTORE_LINE}repository =")
     follow(ann, START)
     assert_has_first_order(ann, fourth)
+
+
+def test_a_locked_fleet_is_operated_from_a_terminal_and_replaces_its_depot(lab, ann, tmp_path):
+    prepare(ann, tmp_path)
+    depot, first, added = lab.boot(3)
+    list_hosts(ann, {depot: ["depot"], first: ["db", "web"]})
+    ann.commit("fleet.toml", 'settings.synchronous_standby_names = "ANY 1 (*)"', "port = 8080")
+    ann.commit("fleet.toml", "users =", "alerts = true\nusers =")
+    _, upload, _ = START.splitlines()
+    ann.run_on_terminal("apply", "fleet.toml", code=Exit.UNAVAILABLE)
+    follow(ann, upload)
+    ann.run("apply", "fleet.toml", code=Exit.INVALID_INPUT)  # nginx has the same port.
+    assert not ann.json("--on", first, "svc", "status")
+    ann.commit("fleet.toml", "port = 8080", "")
+    url, alerts = lab.start_webhook()
+    assert url not in ann.run_on_terminal("apply", "fleet.toml", password=url)
+
+    ann.env["STEAD_OPERATOR_KEY"] = key = str(tmp_path / "operator")
+    subprocess.run(["ssh-keygen", "-qt", "ed25519", "-N", "", "-C", "ann", "-f", key], check=True)
+    ann.run("ring", "lock", f"{key}.pub")
+    lab.power_off(depot)
+    ann.run("apply", "fleet.toml", code=Exit.UNAVAILABLE)
+    list_hosts(ann, {first: ["db", "web"], added: ["depot", "web"]})
+    ann.run("apply", "fleet.toml", "--yes", "--wait=0")
+    follow(ann, upload)
+    ann.run("apply", "fleet.toml", "--yes")
+    follow(ann, ORDER, lab.address(added))
+    assert len(ann.json("svc", "status")) == 2
+
+    with ann.start("host", "reboot", added, "--yes") as command:
+        until("the host reboots", lambda: lab.complete_reboots() or command.poll(), within_s=120)
+        output = command.communicate()[0]
+    assert command.returncode == 0, output
+    ann.run("apply", "fleet.toml", "--rotate", "shop_password", "--yes")
+    follow(ann, ORDER, lab.address(added))
+    ann.run("apply", "fleet.toml", "--dry-run")
+    until("the lost host is reported", lambda: "web1" in str(alerts), within_s=300)
+
+
+@pytest.mark.cold
+def test_applying_a_file_upgrades_a_host_without_restarting_its_service(lab, ann, tmp_path):
+    (host,) = lab.boot(1)
+    old = OldLaptop(lab, build_released("9d43c1ec"), tmp_path / "old").create("greeter")
+    old.run("up", f"--host={host}", "--yes")
+
+    def query(command):
+        return json.loads(lab.run(host, f"stead {command} --json").stdout)
+
+    build, pid = query("sup status")["build"], query("svc status greeter")[0]["pid"]
+    ann.folder.mkdir()
+    text = f'fleet.name = "{query("ring status")["ring"]}"\nhosts."{host}" = []'
+    (ann.folder / "fleet.toml").write_text(text)
+    assert ann.json("apply", "fleet.toml", "--dry-run", code=Exit.PROBLEM_FOUND)["steps"]
+    ann.run("apply", "fleet.toml", code=Exit.CONFLICT)
+    assert query("sup status")["build"] == build
+    ann.run_on_terminal("apply", "fleet.toml")
+    assert query("sup status")["build"] != build
+    assert query("svc status greeter")[0]["pid"] == pid
+    ann.run("apply", "fleet.toml", "--dry-run")

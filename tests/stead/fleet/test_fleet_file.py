@@ -72,3 +72,8 @@ def test_a_secret_key_is_never_published(tmp_path):
     (tmp_path / "acme.pub").write_text(KEY.text())
     with pytest.raises(InputError):
         parse(tmp_path, EXAMPLE.replace("users", 'origin_keys = ["acme.pub"]\nusers'))
+
+
+def test_a_misplaced_update_setting_names_its_table():
+    with pytest.raises(InputError, match=r"update\.min_healthy_time"):
+        parse_fleet_file({"service": {"web": {"min_healthy_time_s": 1}}}, "fleet.toml")

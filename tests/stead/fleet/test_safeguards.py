@@ -187,3 +187,15 @@ def test_a_member_that_waits_to_restart_has_not_converged(fleet):
     assert second.serves(password="old")
     apply(fleet, text, "--dry-run", code=12)
     apply(fleet, text, "--wait=10", code=7)
+
+
+def test_a_stopped_service_and_a_removed_host_are_each_reported_once(fleet):
+    apply(fleet, FILE.replace("h2 = []", 'h2 = ["web"]'), "--yes")
+    fleet.hosts[1].power_off()
+    fleet.wait(60)
+    text = FILE.replace("h2 = []", "")
+    assert apply(fleet, text, "--yes").stderr.count("h2") <= 1
+    run(fleet.hosts[0], "svc", "stop", "web")
+    fleet.wait(5)
+    lines = apply(fleet, text).stderr.splitlines()
+    assert len(set(lines)) == len(lines)

@@ -165,7 +165,7 @@ class Laptop:
         return result
 
     def run_on_terminal(self, *args: str, password: str = "", code: int = 0) -> str:
-        """Run `stead` on a terminal, enter `password` at each prompt, and return the output."""
+        """Run `stead` on a terminal, enter `password` or "y" at prompts, and return the output."""
         master_fd, slave_fd = os.openpty()
         streams, output = dict.fromkeys(("stdin", "stdout", "stderr"), slave_fd), ""
         with subprocess.Popen(
@@ -183,8 +183,10 @@ class Laptop:
                         output += unscramble(terminal.read(4096).decode(errors="replace"))
                     except OSError:  # The last process that wrote to the terminal has exited.
                         break
-                    if re.search(r"password .*: $", output):
+                    if re.search(r"(password |the secret |for confirmation).*: $", output):
                         terminal.write(f"{password}\n".encode())
+                    elif output.endswith("[y/N]: "):
+                        terminal.write(b"y\n")
                 process.wait()
         print(f"$ stead {' '.join(args)}\n{output}", flush=True)
         assert process.returncode == code, output

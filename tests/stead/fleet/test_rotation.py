@@ -1,0 +1,58 @@
+"""Test `stead apply --rotate` on a simulated fleet."""
+
+import pytest
+
+from supervisor.features.notifications.stored_webhook import StoredWebhook
+from supervisor.model.secrets import sealed
+from tests.support.sim.fleet.commands import set_password
+from tests.support.sim.fleet.fleet_files import apply, environ, fleet, get_password, plan, refuse
+from tests.support.sim.fleet.locked_ring import lock, people
+
+__all__ = ["environ", "fleet", "people"]  # Fixtures.
+
+pytestmark = [pytest.mark.simulation, pytest.mark.long]
+FILE = """
+hosts = { h1 = ["db"], h2 = ["web"] }
+service.db = { ident = "t/db", roles = ["db"] }
+service.web = { ident = "t/web", roles = ["web"] }
+secret.shared = { keys = ["db.default:password", "web.default:password"], generate = true }
+"""
+
+
+@pytest.mark.parametrize("is_locked", [False, True])
+def test_a_differing_copy_is_drift_until_a_rotation(people, fleet, is_locked):
+    if is_locked:
+        lock(fleet.hosts[0], people)
+    apply(fleet, FILE, "--yes")
+    old = get_password(fleet)
+    set_password(fleet.hosts[0], "by-hand")
+    assert plan(fleet, FILE) == {}
+    refuse(fleet, FILE, 12, "--rotate=shared", "--dry-run")
+    refuse(fleet, FILE, 2, "--rotate=shared", "--wait=0")
+    refuse(fleet, FILE, 2, "--rotate=typo")
+    refuse(fleet, FILE, 6, "--rotate=shared")
+    apply(fleet, FILE, "--rotate=shared", "--yes")
+    assert get_password(fleet) not in (old, "by-hand")
+    apply(fleet, FILE, "--dry-run")
+
+
+def test_a_server_with_a_second_password_drops_the_old_one_last(fleet, environ):
+    apply(fleet, FILE, "--yes")
+    environ["STEAD_SECRET_SHARED"] = "new"
+    text = FILE.replace("keys = [", 'keys = ["db.default:second_password", ')
+    apply(fleet, text, "--rotate=shared", "--yes")
+    assert get_password(fleet) == "new"
+    assert fleet.processes[-2:] == [fleet.hosts[1].process(), fleet.hosts[0].process("db")]
+    apply(fleet, text, "--dry-run")
+
+
+def test_a_single_key_without_a_service_is_rotated(fleet, environ, monkeypatch):
+    monkeypatch.setattr(StoredWebhook, "_set_webhook", lambda *_: None)  # Send nothing.
+    host = fleet.hosts[1].internals
+    for url in ("http://127.0.0.1/old", "http://127.0.0.1/new"):
+        environ["STEAD_SECRET_ALERTS"] = url
+        apply(fleet, FILE + "fleet.alerts = true", "--rotate=alerts", "--yes")
+        fleet.wait(5)
+        assert (
+            sealed.read(host.records, host.ring.identity.key, "stead.notifications/webhook") == url
+        )
