@@ -27,21 +27,8 @@ def add_roles(fleet: Fleet, file: FleetFile) -> Fleet:
                 f"has another account than the role {roles[0].name}, but a stack has only one",
                 next="correct the account",
             )
-    if not fleet.fingerprint and not any(role.reads_snapshot for role in roles):
-        raise FormatError(
-            f"{file.source} [role.{roles[0].name}] aws",
-            "no role saves the ring snapshot, so scaling to zero would lose the ring's state",
-            next="remove snapshot = false from one role",
-        )
     fleet = replace(fleet, ring=file.name, roles=roles)
     _warn_about_services(fleet, file)
-    for role in roles if fleet.snapshot_url else ():
-        foreign = sorted({key.group for key in file.secret_keys if role.name not in key.roles})
-        if foreign and role.reads_snapshot:
-            warn(
-                f"the role {role.name} can read the secrets of {', '.join(foreign)} from the ring "
-                "snapshot; next: if it must not, set snapshot = false in its aws table"
-            )
     return fleet
 
 

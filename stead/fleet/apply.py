@@ -146,7 +146,7 @@ def show_result(plan: FleetPlan, setup: HostSetup, revision: int, options: Apply
 
 def build_plan(ring: Ring, fleet: FleetFile, setup: HostSetup) -> FleetPlan:
     """Validate the file and compare it with the ring, without changing anything."""
-    state = ring.fetch_state()
+    state = ring.fetch_state(fleet.aws_roles)
     check_references(fleet, state)
     old, new = state.fleet.declaration, placement.build_declaration(fleet, state, setup)
     try:

@@ -14,10 +14,7 @@ from supervisor.model.spec.spec import ROLE_ARN
 
 # These settings override the options of `stead aws template`, and have the same limits.
 NUMBER_LIMITS: Final = {"hosts": 1024, "scale_cpu": 100, "warm_pool": 1024, "max_age_days": 365}
-AWS_KEYS: Final = (
-    *("account", "iam_role", "instance_type", "snapshot", "service_roles"),
-    *NUMBER_LIMITS,
-)
+AWS_KEYS: Final = ("account", "iam_role", "instance_type", "service_roles", *NUMBER_LIMITS)
 ACCOUNT: Final = re.compile(r"[0-9]{12}")
 IAM_ROLE: Final = re.compile(r"[\w+=,.@-]{1,64}", re.ASCII)
 INSTANCE_TYPE: Final = re.compile(r"[a-z][a-z0-9-]*\.[a-z0-9-]+")
@@ -31,7 +28,6 @@ class AwsRole(Struct, frozen=True, kw_only=True):
     iam_role: str
     instance_type: str = ""
     numbers: Mapping[str, int] = {}  # The keys of NUMBER_LIMITS that the file sets.
-    reads_snapshot: bool = True
     service_roles: tuple[str, ...] = ()  # The ARNs that its hosts may assume for services.
 
     @property
@@ -56,7 +52,6 @@ def parse_aws_role(name: str, table: Fields, ring: str, others: Mapping[str, Aws
             for key, limit in NUMBER_LIMITS.items()
             if key in table
         },
-        reads_snapshot=table.flag("snapshot", default=True),
         service_roles=tuple(table.texts("service_roles", ())),
     )
     if not IAM_ROLE.fullmatch(role.iam_role):

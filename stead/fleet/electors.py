@@ -1,4 +1,4 @@
-"""Make the listed hosts of a service's `electors` roles the electorate of its group."""
+"""Make the hosts or instances of a service's `electors` roles the electorate of its group."""
 
 from __future__ import annotations
 
@@ -20,6 +20,7 @@ from supervisor.model.messages.lease import SetElectorate
 # A change is refused until a majority knows the previous one, which takes a few gossip rounds.
 RETRIES: Final = 30
 RETRY_DELAY_S: Final = 1.0
+INSTANCE_ELECTORS: Final = 3  # A fixed number does not change when the group scales.
 
 
 def plan_electors(
@@ -36,7 +37,18 @@ def plan_electors(
             )
         current = set(state.get_group(group).electors)
         wanted = list_pinned(declaration, service.electors)
-        if not listed:
+        if not listed and state.list_role_keys(service.electors):
+            instances = state.list_instances(service.electors)
+            wanted = choose_instances(current, instances, state)
+            if reason := explain_delay(current, wanted, state):
+                notes.append(f"the electors of {group} are not set, because {reason}")
+                continue
+            if len(wanted) < INSTANCE_ELECTORS:
+                notes.append(
+                    f"{group} cannot elect a leader again if it loses an elector; "
+                    "next: run three instances, and apply the file again"
+                )
+        if not listed and not wanted:
             if service.electors and not current:
                 notes.append(
                     f"{group} has no listed electors: stead lease electorate {group} HOST…"
@@ -53,6 +65,31 @@ def plan_electors(
                 is_removal=bool(current - wanted),
                 run=partial(change_electors, ring, group, list_stages(current, wanted, state)),
             )
+
+
+def choose_instances(current: set[str], instances: set[str], state: RingState) -> set[str]:
+    """Return an odd number of instances. An unreachable elector stays until one can replace it."""
+    candidates = set(filter(state.is_reachable, instances)) | (current & instances)
+    ranked = sorted(
+        candidates, key=lambda id_: (not state.is_reachable(id_), id_ not in current, id_)
+    )[: max(INSTANCE_ELECTORS, len(current))]
+    # A smaller electorate would not grow again when Auto Scaling replaces the missing instance.
+    is_short = len(ranked) < min(len(current), INSTANCE_ELECTORS)
+    if is_short and set(filter(state.is_reachable, current)) <= instances:
+        return current
+    return set(ranked if len(ranked) % 2 else ranked[:-1])
+
+
+def explain_delay(current: set[str], wanted: set[str], state: RingState) -> str:
+    """Return why instances cannot become the electors now, or an empty string."""
+    if not wanted:
+        return "no instance of its roles is running; apply the file again when they are"
+    if current and 2 * sum(map(state.is_reachable, current)) <= len(current):
+        return "no majority of the present ones is reachable"
+    # The two sides of a partition would each choose their own first electorate.
+    if not current and (reason := state.facts.missing_hosts_reason):
+        return f"{reason}; apply the file again when all instances have joined"
+    return ""
 
 
 def list_stages(current: set[str], wanted: set[str], state: RingState) -> list[list[str]]:

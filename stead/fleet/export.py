@@ -11,18 +11,21 @@ from msgspec.structs import replace
 
 from hart.config.layers import dotted
 from hart.config.secret_reference import RING, references
+from stead.fleet.aws_roles import parse_aws_role
 from stead.fleet.configuration import read_config
+from stead.fleet.electors import choose_instances
 from stead.fleet.fleet_file import DEPOT_ROLE, HOST, NAME, to_variable
 from stead.fleet.placement import list_pinned
+from stead.fleet.reader_rules import render_rule
 from stead.fleet.ring import Ring, RingState
 from steadlib.cli.console import warn
 from steadlib.errors import ConflictError
+from steadlib.fields import Fields
 from supervisor.cli.host.host_plan import get_non_default_fields, get_path, strip_secrets
 from supervisor.features.fleet.core.declaration import Declaration, DeclaredHost, DeclaredService
 from supervisor.features.fleet.planning_messages import (
     CheckGroups,
     GroupDraft,
-    GroupFacts,
     GroupVerdict,
 )
 from supervisor.features.notifications.message import SECRETS_GROUP, URL_SECRET_NAME
@@ -33,6 +36,8 @@ from supervisor.model.spec.spec import ServiceSpec, Topology
 def export_fleet(ring: Ring) -> dict[str, Any]:
     """Return the tables of a fleet file, without any secret value."""
     state = ring.fetch_state()
+    if state.facts.has_role_key:
+        state = ring.fetch_state(list_aws_roles(state.fleet.declaration))
     declaration = state.fleet.declaration if state.fleet.revision else survey_hosts(ring, state)
     specs = [
         ServiceSpec.parse(item.spec, thing=name) for name, item in declaration.services.items()
@@ -55,7 +60,7 @@ def export_fleet(ring: Ring) -> dict[str, Any]:
     }
     for group, verdict in ring.send(CheckGroups(drafts=drafts)).items():
         if state.get_group(group).config:
-            export_group(document, group, state.get_group(group), verdict, declaration)
+            export_group(document, group, state, verdict, declaration)
     tables = [*document["service"].values(), *document["secret"].values()]
     used = {role for table in tables for role in (*table["roles"], *table.get("electors", ()))}
     for role in sorted((used ^ list_assigned_roles(declaration)) - {DEPOT_ROLE}):
@@ -93,27 +98,55 @@ def list_assigned_roles(declaration: Declaration) -> set[str]:
     return {role for host in declaration.hosts.values() for role in host.roles}
 
 
-def find_roles(declaration: Declaration, members: set[str], usual: Collection[str]) -> list[str]:
-    """Return roles that exactly these hosts have, or an empty list if there are none."""
-    contained = [
+def list_aws_roles(declaration: Declaration) -> list[str]:
+    return [role for role, table in declaration.roles.items() if "aws" in table]
+
+
+def find_roles(
+    declaration: Declaration, members: set[str], usual: Collection[str], aws_roles: set[str]
+) -> list[str]:
+    """Return roles with exactly these listed hosts and AWS roles, or else an empty list."""
+    on_aws = set(list_aws_roles(declaration))
+    contained = aws_roles | {
         role
-        for role in sorted(list_assigned_roles(declaration))
+        for role in list_assigned_roles(declaration) - on_aws
         if list_pinned(declaration, [role]) <= members
-    ]
-    matches = (roles for roles in (usual, contained) if list_pinned(declaration, roles) == members)
-    return list(next(matches, ()))
+    }
+    for roles in (usual, sorted(contained)):
+        if list_pinned(declaration, roles) == members and on_aws.intersection(roles) == aws_roles:
+            return list(roles)
+    return []
+
+
+def find_reading_roles(
+    declaration: Declaration, state: RingState, group: str, key: str, usual: Collection[str]
+) -> tuple[str, ...]:
+    """Return the roles that describe a secret's readers, or an empty tuple if none do."""
+    facts = state.get_group(group)
+    readers = set(facts.secrets[key].readers).difference(facts.excluded)
+    aws_roles = set()
+    for name in list_aws_roles(declaration):
+        table = Fields(declaration.roles[name]["aws"], f"[role.{name}] aws")
+        role = parse_aws_role(name, table, state.fleet.ring, {})
+        if state.list_role_keys([name]) & readers or render_rule(role) in facts.rules:
+            aws_roles.add(name)
+    return tuple(find_roles(declaration, list_pinned(declaration) & readers, usual, aws_roles))
 
 
 def export_settings(declaration: Declaration, state: RingState) -> dict[str, object]:
     roles = list_assigned_roles(declaration)
-    webhook = state.get_group(SECRETS_GROUP).secrets.get(URL_SECRET_NAME)
-    senders = list_pinned(declaration).intersection(webhook.readers) if webhook else None
+    senders = tuple(roles.union(list_aws_roles(declaration)))
+    has_alerts = (
+        URL_SECRET_NAME in state.get_group(SECRETS_GROUP).secrets
+        and find_reading_roles(declaration, state, SECRETS_GROUP, URL_SECRET_NAME, senders)
+        == senders
+    )
     settings = {
         "name": state.fleet.ring,
         "depot": "" if DEPOT_ROLE in roles else declaration.depot_url,
         "origin_keys": list(declaration.origin_keys),
         "users": list(declaration.users),
-        "alerts": senders == list_pinned(declaration, roles),
+        "alerts": has_alerts and bool(senders),
     }
     return {key: value for key, value in settings.items() if value}
 
@@ -123,7 +156,21 @@ def export_service(
 ) -> dict[str, object]:
     roles = list(declaration.services[spec.name].roles)
     table = {**get_non_default_fields(spec), "roles": roles}
-    electors = find_roles(declaration, set(state.get_group(spec.service_group).electors), roles)
+    voters = set(state.get_group(spec.service_group).electors)
+    aws_roles = [
+        role
+        for role in list_aws_roles(declaration)
+        if voters & (state.list_instances([role]) | list_pinned(declaration, [role]))
+    ]
+    if list_pinned(declaration, aws_roles) or not aws_roles:
+        electors = find_roles(declaration, voters, roles, set(aws_roles))
+    else:
+        matches = (
+            candidate
+            for candidate in (roles, aws_roles)
+            if choose_instances(voters, state.list_instances(candidate), state) == voters
+        )
+        electors = next(matches, [])
     if spec.topology is Topology.LEADER and electors != roles:
         table["electors"] = electors
     return table
@@ -132,25 +179,26 @@ def export_service(
 def export_group(
     document: dict[str, Any],
     group: str,
-    facts: GroupFacts,
+    state: RingState,
     verdict: GroupVerdict,
     declaration: Declaration,
 ) -> None:
     """Add a group's [secret], [config] and [keep] entries to the document."""
+    facts = state.get_group(group)
     config = read_config(facts)
     secrets = {
-        path: facts.secrets[key]
+        path: key
         for path, reference in references(config).items()
         if (key := ".".join(map(str, path))) in facts.secrets
         and (reference.source, reference.name) == (RING, f"{group}/{key}")
     }
-    reader_sets = {
-        frozenset(list_pinned(declaration) & {*item.readers}) for item in secrets.values()
-    }
     service = group.partition(".")[0]
     usual = document["service"].get(service, {}).get("roles", ())
+    role_sets = {
+        find_reading_roles(declaration, state, group, key, usual) for key in secrets.values()
+    }
     # If no roles describe the readers, the secrets stay references in the configuration.
-    if len(reader_sets) == 1 and (roles := find_roles(declaration, {*reader_sets.pop()}, usual)):
+    if len(role_sets) == 1 and (roles := list(role_sets.pop())):
         for path in ([*map(str, path)] for path in secrets):
             name = "_".join([service, *path])
             if NAME.fullmatch(name) and to_variable(name) not in map(

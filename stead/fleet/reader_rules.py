@@ -3,7 +3,7 @@
 Only a reader can pass a secret on, so each group needs a first one, its *keeper*. That is a listed
 host of the role, or else the host to which the operator applies the file. No claim affects the
 choice. In an unlocked ring, the rules cover only the secrets that their author reads, so the keeper
-also writes the rules.
+also writes the rules. Hosts with role keys need neither rules nor a keeper.
 """
 
 from __future__ import annotations
@@ -12,6 +12,7 @@ from collections.abc import Iterable, Iterator
 from functools import partial
 from typing import Final
 
+from stead.fleet.aws_roles import AwsRole
 from stead.fleet.fleet_file import FleetFile
 from stead.fleet.placement import list_pinned
 from stead.fleet.ring import Ring, RingState
@@ -25,11 +26,12 @@ HEADER: Final = "# Written by stead apply from the fleet file.\n"
 RULE_START: Final = "[[host]]\n"
 
 
+def render_rule(role: AwsRole) -> str:
+    return f'{RULE_START}account = "{role.account}"\nrole = "{role.iam_role}"\n'
+
+
 def render_rules(fleet: FleetFile, roles: Iterable[str]) -> str:
-    rules = "".join(
-        f'{RULE_START}account = "{role.account}"\nrole = "{role.iam_role}"\n'
-        for role in filter(None, map(fleet.aws_roles.get, roles))
-    )
+    rules = "".join(map(render_rule, filter(None, map(fleet.aws_roles.get, sorted(roles)))))
     return HEADER + rules if rules else ""
 
 
@@ -60,7 +62,7 @@ class RulePlan:
 
     def appoint_keeper(self, group: str) -> None:
         """Choose the host that receives a group's new values, if the group has AWS readers."""
-        if self.render(group):
+        if self.render(group) and not self._state.facts.has_role_key:
             self.keepers[group] = self._choose_keeper(group)
 
     def _list_pinned(self, group: str) -> set[str]:
@@ -84,10 +86,10 @@ class RulePlan:
             return False
         return self._state.facts.is_locked or author in (self._list_holders(group) or {author})
 
-    def build_steps(self, obstacles: list[SteadError], notes: list[str]) -> Iterator[Step]:
+    def build_steps(self, obstacles: list[SteadError]) -> Iterator[Step]:
         state = self._state
         for group in sorted(filter(self.render, self._roles)):
-            if self._is_current(group):
+            if state.facts.has_role_key or self._is_current(group):
                 continue
             subject, keeper = f"reader rules of {group}", self._choose_keeper(group)
             holders = self._list_holders(group)
@@ -104,8 +106,6 @@ class RulePlan:
             if not is_reader:
                 reason += "; this host gets access too, and passes it on"
             dropped = set(before.split(RULE_START)) - {"", *text.split(RULE_START)}
-            if dropped:
-                notes.append(describe_remaining_readers(group))
             yield Step(
                 "change" if before else "add",
                 subject,
@@ -122,6 +122,8 @@ class RulePlan:
         declared = {str(service.spec.service_group) for service in self._fleet.services.values()}
         for group, facts in state.facts.groups.items():
             is_kept = self.render(group) if group in self._roles else group in declared
+            if state.facts.has_role_key and group in self._roles:
+                is_kept = facts.rules == self.render(group)
             if is_kept or not facts.rules.startswith(HEADER):
                 continue
             readers = {reader for secret in facts.secrets.values() for reader in secret.readers}
@@ -130,7 +132,6 @@ class RulePlan:
                 writers = [ring.member_id]
             subject = f"reader rules of {group}"
             if writers:
-                notes.append(describe_remaining_readers(group))
                 run = partial(self._write, max(writers, key=ring.has_socket_of), group, "")
                 yield Step("remove", subject, "no AWS role needs them", is_removal=True, run=run)
             elif readers:
@@ -147,10 +148,3 @@ class RulePlan:
         missing = sorted((self._list_pinned(group) & self._state.members.keys()) - holders)
         if missing and member_id in holders:
             self._ring.send_to(member_id, ChangeSecretReaders(group=group, add=missing))
-
-
-def describe_remaining_readers(group: str) -> str:
-    return (
-        f"hosts that the earlier rules of {group} have admitted keep their access; to end it: "
-        f"stead config secret-readers {group} --remove HOST"
-    )

@@ -35,9 +35,24 @@ class RingState(Struct, frozen=True):
     def is_reachable(self, member_id: str) -> bool:
         return member_id in self.members and self.members[member_id].is_reachable
 
+    def list_role_keys(self, roles: Iterable[str]) -> set[str]:
+        """Return the IDs under which the keys of these roles are readers."""
+        return {key.id for key in map(self.facts.role_keys.get, roles) if key}
+
+    def list_instances(self, roles: Iterable[str]) -> set[str]:
+        """Return the members that have proved that they have the key of one of these roles."""
+        keys = filter(None, map(self.facts.role_keys.get, roles))
+        return {member for key in keys for member in key.members if member in self.members}
+
+    def to_recipients(self, reader_ids: Iterable[str]) -> list[str]:
+        """Return readers as a request names them: hosts by ID, and roles by public key."""
+        keys = {key.id: key.public_key for key in self.facts.role_keys.values()}
+        return sorted(keys.get(reader, reader) for reader in reader_ids)
+
     def name_members(self, member_ids: Iterable[str]) -> tuple[str, ...]:
-        names = (self.members[id_].name if id_ in self.members else id_[:8] for id_ in member_ids)
-        return tuple(sorted(names))
+        names = {key.id: f"role {role}" for role, key in self.facts.role_keys.items()}
+        names |= {member_id: host.name for member_id, host in self.members.items()}
+        return tuple(sorted(names.get(member_id, member_id[:8]) for member_id in member_ids))
 
 
 @contextmanager
@@ -74,9 +89,9 @@ class Ring:
         """Return whether `send_to` uses that host's control socket instead of a token."""
         return member_id == self.member_id and not self.remote_host
 
-    def fetch_state(self) -> RingState:
+    def fetch_state(self, aws_roles: Iterable[str] = ()) -> RingState:
         try:
-            facts = self.send(InspectRing())
+            facts = self.send(InspectRing(roles=tuple(aws_roles)))
         except SteadError as error:
             is_unknown = legacy_text.is_about_command(error.thing, InspectRing.command_name())
             if error.error_code != ErrorCode.UNKNOWN_COMMAND and not is_unknown:

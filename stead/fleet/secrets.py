@@ -1,4 +1,4 @@
-"""Store a fleet file's missing secrets, and give the listed hosts of their roles access.
+"""Store a fleet file's missing secrets, and give the listed hosts and keys of their roles access.
 
 A value that a configuration has used is replaced only by `--rotate`. All secrets are stored before
 any configuration refers to them, so the value of an interrupted command is unused and replaceable.
@@ -15,6 +15,7 @@ from msgspec.structs import replace
 from hart.config.secret_names import generate_secret
 from stead.fleet.configuration import build_reference, read_config
 from stead.fleet.fleet_file import FleetFile, SecretEntry, SecretKey, to_variable
+from stead.fleet.instance_readers import check_role_keys, list_permits, plan_instances
 from stead.fleet.placement import HostSetup, list_namesakes, list_pinned
 from stead.fleet.reader_rules import RulePlan
 from stead.fleet.ring import Ring, RingState
@@ -56,27 +57,42 @@ class SecretPlan:
         self._ring, self._fleet, self._new, self._state = ring, fleet, new, state
         self._setup = setup
         self._rules = RulePlan(ring, fleet, new, state)
+        self._secrets = fleet.secrets | list_permits(fleet, state)
+        self._keys = [key for secret in self._secrets.values() for key in secret.keys]
         self._needed: dict[str, SecretEntry] = {}
         self._values: dict[str, str] = {}
-        self.obstacles: list[SteadError] = []
+        self.obstacles: list[SteadError] = list(check_role_keys(fleet, state))
         self.removals: list[Step] = []
 
     def build_steps(self, notes: list[str]) -> Iterator[Step]:
-        self.removals += self._rules.build_removals(notes)
+        fleet, state = self._fleet, self._state
         # Readers are added first, because that needs a host that reads all of a group's secrets.
-        for group in sorted({key.group for key in self._fleet.secret_keys}):
+        for group in sorted({key.group for key in self._keys}):
             yield from self._plan_readers(group, notes)
-        for name, secret in self._fleet.secrets.items():
+        for step in plan_instances(self._ring, fleet, self._new, state, notes):
+            if step.is_removal:
+                self.removals.append(step)
+            else:
+                yield step
+        self.removals += self._rules.build_removals(notes)
+        for name, secret in self._secrets.items():
             yield from self._plan_value(name, secret)
-        yield from self._rules.build_steps(self.obstacles, notes)
+        yield from self._rules.build_steps(self.obstacles)
 
     def _find(self, key: SecretKey) -> SecretFacts | None:
         return self._state.get_group(key.group).secrets.get(key.key)
 
     def list_readers(self, key: SecretKey) -> list[str]:
-        """Return the members for which a new value is encrypted. A claimed role does not count."""
+        """Return the members and role keys that read a secret. A claimed role does not count."""
         readers = {*list_pinned(self._new, key.roles), self._rules.keepers.get(key.group, "")}
-        return sorted(readers & self._state.members.keys())
+        return sorted(
+            (readers & self._state.members.keys()) | self._state.list_role_keys(key.roles)
+        )
+
+    def _list_recipients(self, key: SecretKey) -> list[str]:
+        """Add the running instances, which need a new value as soon as a configuration uses it."""
+        instances = self._state.list_instances(key.roles)
+        return self._state.to_recipients(instances.union(self.list_readers(key)))
 
     def _list_former_keys(self, name: str, secret: SecretEntry) -> Iterator[SecretKey]:
         """Yield the keys that a secret had before a key or a service's group was renamed."""
@@ -100,7 +116,7 @@ class SecretPlan:
             return
         for key in keys:
             self._rules.appoint_keeper(key.group)
-            if not self.list_readers(key):
+            if not self.list_readers(key) and self._fleet.aws_roles.keys().isdisjoint(key.roles):
                 self.obstacles.append(
                     UnavailableError(
                         f"{self._fleet.source} [secret.{name}]",
@@ -164,7 +180,7 @@ class SecretPlan:
                 advice = f"set {to_variable(name)}, or run the command in a terminal"
                 if any(map(self._find, (*secret.keys, *self._list_former_keys(name, secret)))):
                     advice += "; on a host that reads its other keys, the value is copied"
-                is_generated = self._fleet.secrets[name].is_generated
+                is_generated = self._secrets[name].is_generated
                 cause = "is not generated, as a key has a value" if is_generated else "has no value"
                 raise UsageError(subject, f"{cause}; nothing was published", next=advice)
             value = decode_secret_input(os.fsencode(value), subject)
@@ -175,7 +191,7 @@ class SecretPlan:
     def _store(self, name: str, keys: Sequence[SecretKey], rotated_at: float = 0) -> None:
         for key in keys:
             # A rotation keeps the readers that the file does not list, such as EC2 instances.
-            hosts = [] if rotated_at else self.list_readers(key)
+            hosts = [] if rotated_at else self._list_recipients(key)
             recipients = self._ring.send(
                 GetSecretRecipients(group=key.group, key=key.key, hosts=hosts)
             )
@@ -212,21 +228,21 @@ class SecretPlan:
                 group=key.group,
                 key=key.key,
                 source=f"{source.group}/{source.key}",
-                readers=self.list_readers(key),
+                readers=self._list_recipients(key),
             )
             self._ring.send_to(reader, request)
 
     def _plan_readers(self, group: str, notes: list[str]) -> Iterator[Step]:
         """Add and remove listed hosts. Readers that the file has never listed are left alone."""
         state, subject = self._state, f"readers of {group}"
-        keys = [key for key in self._fleet.secret_keys if key.group == group]
+        keys = [key for key in self._keys if key.group == group]
         readers = [set(facts.readers) for facts in map(self._find, keys) if facts]
         if not readers:
             return
-        holders = set.intersection(*readers)
+        holders = set.intersection(*readers).difference(state.get_group(group).excluded)
         wanted = set(self.list_readers(keys[0]))
         if added := sorted(wanted - holders):
-            request = ChangeSecretReaders(group=group, add=added)
+            request = ChangeSecretReaders(group=group, add=state.to_recipients(added))
             run = partial(
                 self._change_readers, self._choose_holder(subject, holders, added), request
             )
@@ -243,6 +259,7 @@ class SecretPlan:
             removed.remove(author)
         # The keys that this command stores are encrypted only for the wanted readers.
         holders = wanted | holders if len(readers) == len(keys) else wanted
+        removed -= state.list_instances(keys[0].roles)
         if removed and not any(map(state.is_reachable, holders - removed)):
             notes.append(f"no {subject} are removed, because no other reader is reachable")
         elif removed:

@@ -208,6 +208,7 @@ class Settings(Struct, frozen=True, kw_only=True):
     auto_scaling: bool = False
     cloudwatch: str = ""  # The CloudWatch log group for logs, decisions and metrics.
     ring_snapshot: str = ""  # The URL of the object that stores the ring's state.
+    role_key: str = ""  # The URL, without a suffix, of the key pair of this host's role.
     report_releases: bool = False  # Report the running releases to the depot.
     package_cleanup: bool = True  # Remove the downloaded releases that nothing needs.
     keep_latest_packages: int | None = None  # Habitat's limit on the releases of each service.
@@ -388,6 +389,7 @@ ARGUMENTS: Final[tuple[tuple[str, str, bool | ValueParser], ...]] = (
     ("no-package-cleanup", "package_cleanup", False),
     ("keep-latest-packages", "keep_latest_packages", int),
     ("ring-snapshot", "ring_snapshot", str),
+    ("role-key", "role_key", str),
     ("ring", "ring.name", str),
     (
         "listen-gossip",

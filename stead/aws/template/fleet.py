@@ -545,9 +545,13 @@ class Fleet:
     @property
     def snapshot_url(self) -> str:
         """The URL where hosts save the ring's state, or "" if they do not."""
-        if self.role and not self.role.reads_snapshot:
-            return ""
         return "" if self.fingerprint else f"s3://${{RingBucket}}/{self.ring}.snapshot"
+
+    @property
+    def role_key_url(self) -> str:
+        """The URL, without a suffix, of the key pair of this group's role, or ""."""
+        has_key = self.role and self.snapshot_url
+        return f"s3://${{RingBucket}}/roles/{self.host_label}" if has_key else ""
 
     @property
     def event_buses(self) -> list[str]:

@@ -43,9 +43,7 @@ def choose_scope(action: str, fleet: Fleet, feature: str = "") -> IamScope:
     if feature == "ring-key":
         return build_parameter_scope(action, fleet.ring_key_parameter)
     if feature == "ring-snapshot":
-        if action == "s3:ListBucket":
-            return {"Resource": arn("s3:::${RingBucket}")}
-        return {"Resource": arn(fleet.snapshot_url.replace("s3://", "s3:::"))}
+        return _choose_snapshot_scope(action, fleet)
     if feature == "service-roles":
         return {"Resource": list_service_role_arns(fleet)}
     if feature == "launch" and action == "ssm:PutParameter":
@@ -58,6 +56,19 @@ def choose_scope(action: str, fleet: Fleet, feature: str = "") -> IamScope:
         return {"Resource": arn("route53:::healthcheck/*")}
     service, _, _operation = action.partition(":")
     return _choose_service_scope(service, fleet)
+
+
+def _choose_snapshot_scope(action: str, fleet: Fleet) -> IamScope:
+    """Allow the snapshot, the role's own key pair, and reading the other roles' public keys."""
+    if action == "s3:ListBucket":
+        return {"Resource": arn("s3:::${RingBucket}")}
+    snapshot, own = (
+        url.replace("s3://", "s3:::") for url in (fleet.snapshot_url, fleet.role_key_url)
+    )
+    if not own:
+        return {"Resource": arn(snapshot)}
+    public = f"{own.rpartition('/')[0]}/*" if action == "s3:GetObject" else own
+    return {"Resource": [arn(snapshot), arn(f"{own}.key"), arn(f"{public}.pub")]}
 
 
 def _choose_service_scope(service: str, fleet: Fleet) -> IamScope:
@@ -81,14 +92,10 @@ def _choose_service_scope(service: str, fleet: Fleet) -> IamScope:
             "Resource": arn(f"servicediscovery:{REGION_AND_ACCOUNT}:service/*"),
             "Condition": ring_tag_condition,
         },
-        "ssm": {
-            "Resource": arn(f"ssm:{REGION_AND_ACCOUNT}:parameter{PARAMETER_PREFIX}/{fleet.ring}/*")
-        },
-        "secretsmanager": {
-            "Resource": arn(
-                f"secretsmanager:{REGION_AND_ACCOUNT}:secret:{secret_prefix}/{fleet.ring}/*"
-            )
-        },
+        "ssm": _build_secrets_scope(f"ssm:{REGION_AND_ACCOUNT}:parameter{PARAMETER_PREFIX}", fleet),
+        "secretsmanager": _build_secrets_scope(
+            f"secretsmanager:{REGION_AND_ACCOUNT}:secret:{secret_prefix}", fleet
+        ),
         # The second ARN is for `stead aws doctor`, which probes a nonexistent log group.
         "logs": {
             "Resource": [
@@ -100,6 +107,14 @@ def _choose_service_scope(service: str, fleet: Fleet) -> IamScope:
         "sts": {"Resource": list(fleet.member_roles)},
     }
     return scopes[service]
+
+
+def _build_secrets_scope(prefix: str, fleet: Fleet) -> IamScope:
+    """Allow the names under `RING/`, and those under `RING.ROLE/` for that role alone."""
+    shared = arn(f"{prefix}/{fleet.ring}/*")
+    if fleet.role is None:
+        return {"Resource": shared}
+    return {"Resource": [shared, arn(f"{prefix}/{fleet.ring}.{fleet.role.name}/*")]}
 
 
 def build_bus_arn(bus: str) -> Value:

@@ -116,6 +116,8 @@ def list_supervisor_options(fleet: Fleet) -> list[str]:
         options.append("--aws-identity")
     if fleet.snapshot_url:
         options.append(f"--ring-snapshot {fleet.snapshot_url}")
+    if fleet.role_key_url:
+        options.append(f"--role-key {fleet.role_key_url}")
     if fleet.cloudwatch:
         options.append(f"--cloudwatch {fleet.log_group}")
     options += [f"--notify {target}" for target in fleet.notify]

@@ -113,6 +113,11 @@ RUN_OPTIONS: Final = {
             ),
         ),
         option_spec(
+            "--role-key",
+            metavar="s3://BUCKET/PREFIX/ROLE",
+            help="Keep secrets under this role's key instead of in the snapshot [default: none].",
+        ),
+        option_spec(
             "--operators",
             type=EXISTING_FILE,
             help=(
@@ -388,6 +393,7 @@ def build_run_settings(
         "cloudwatch",
         "report_releases",
         "ring_snapshot",
+        "role_key",
         "keep_latest_packages",
     )
     plain_settings.setdefault("update_period_s", PRESETS[ring.preset].update_period_s)

@@ -77,6 +77,9 @@ async def expel(host: Host, request: ExpelMember, say: ProgressCallback) -> Memb
                 f"`stead ring key export {ring.name}` in the parameter"
             )
         )
+    if host.settings.role_key:
+        page = "docs/reference/ring-snapshots.md#replace-a-role-key"
+        say(progress.warning(f"if {name} had a role key, replace that too, as in {page}"))
     unconfirmed = key_rotation.find_members_without_key(
         key.id, ring_key.get_key_usage(host), live_before
     )

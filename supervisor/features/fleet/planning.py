@@ -18,6 +18,7 @@ from hart.metafiles import Metadata
 from hart.toml import dumps, loads
 from steadlib.errors import ConfigError, InputError, NotFoundError, SteadError, UsageError
 from supervisor.api.commands.configuration import config_secret
+from supervisor.api.commands.configuration.config import format_author
 from supervisor.api.commands.configuration.config_change import read_table_or_empty
 from supervisor.api.commands.handlers import handler
 from supervisor.api.commands.services import admission
@@ -25,24 +26,28 @@ from supervisor.api.host import Host
 from supervisor.base import clock
 from supervisor.base.control.client import ProgressCallback
 from supervisor.base.text import flatten_table
+from supervisor.features.fleet.core.validation import validate_role
 from supervisor.features.fleet.planning_messages import (
     ADDRESS_KEYS,
     CheckGroups,
     CopyFleetSecret,
+    ExcludeReaders,
     GroupDraft,
     GroupFacts,
     GroupVerdict,
     InspectRing,
     RingFacts,
+    RoleKey,
     SecretFacts,
     StoreFleetSecret,
 )
+from supervisor.features.snapshots import role_key
 from supervisor.gossip.keys.identity import member_id
 from supervisor.model.groups.census import TurnStep
 from supervisor.model.groups.config import ConfigDocument, parse_document
 from supervisor.model.groups.config_diff import values_equal
 from supervisor.model.groups.web_table import WEB_KEY, has_web_table, without_web_table
-from supervisor.model.secrets import sealed
+from supervisor.model.secrets import removed_readers, sealed
 from supervisor.model.spec.spec import ServiceGroup, ServiceSpec, check_binds
 from supervisor.model.template_rendering.disclosure import exported_ports, parse_port
 from supervisor.model.template_rendering.release import refuse_non_finite
@@ -52,16 +57,34 @@ from supervisor.ring.admission.secret_permits import read_rules_text, rules_key
 @handler()
 async def inspect_ring(host: Host, request: InspectRing, say: ProgressCallback) -> RingFacts:
     await admission.await_ring(host, say)
+    proven = {peer.id.hex(): role_key.read_proven_key(host, peer) for peer in host.ring.members}
+    role_keys = await fetch_role_keys(host, request.roles, proven) if host.settings.role_key else {}
     stored_groups = {key.split("/")[1] for key in host.records.keys("group/")}
     return RingFacts(
         member_id=host.sys.member_id,
         now=clock.wall(),
         is_locked=host.records.is_locked,
+        has_role_key=bool(host.settings.role_key),
+        key_holders=[member for member, key in proven.items() if key],
+        role_keys=role_keys,
+        missing_hosts_reason=host.ring.missing_hosts_reason,
         groups={
             name: inspect_group(host, ServiceGroup.parse(name))
             for name in sorted(stored_groups.union(host.census.groups))
         },
     )
+
+
+async def fetch_role_keys(
+    host: Host, roles: tuple[str, ...], proven: Mapping[str, bytes]
+) -> dict[str, RoleKey]:
+    keys = {}
+    for role in roles:
+        validate_role(role)
+        if key := await role_key.fetch_public_key(host, role):
+            members = [member for member in proven if proven[member] == key]
+            keys[role] = RoleKey(public_key=key.hex(), id=member_id(key).hex(), members=members)
+    return keys
 
 
 def get_latest_config(host: Host, group: ServiceGroup) -> ConfigDocument:
@@ -93,6 +116,7 @@ def inspect_group(host: Host, group: ServiceGroup) -> GroupFacts:
     secrets = {
         name: SecretFacts(
             readers=sorted(reader.hex() for reader in secret.get_reader_ids()),
+            admitted=[member_id(reader).hex() for reader in secret.list_admitted()],
             stamp=secret.at,
             is_used=f"{group}/{name}" in used_secrets,
         )
@@ -103,11 +127,13 @@ def inspect_group(host: Host, group: ServiceGroup) -> GroupFacts:
     rules, rules_text = host.records.get(rules_key(str(group))), ""
     with suppress(InputError):  # Unreadable rules admit nobody, and can be replaced.
         rules_text = read_rules_text(rules)
+    excluded = removed_readers.get_removed_readers(host.records, str(group))
     return GroupFacts(
         members=[member.sys.member_id for member in host.census.members(group)],
         serving=list_settled(host, group),
         electors=[member.hex() for member in electorate.members] if electorate else [],
         secrets=secrets,
+        excluded=[member_id(reader).hex() for reader in excluded],
         rules=rules_text,
         rules_author=member_id(rules.author).hex() if rules else "",
         newest_version=host.group_configs.current_version(group),
@@ -245,7 +271,23 @@ def find_rolled_back_version(
 async def store_secret(host: Host, request: StoreFleetSecret, _: ProgressCallback) -> None:
     group, key = config_secret.parse_secret_name(host, request)
     config_secret.check_with_features(host, group, key, "apply")
-    await config_secret.store_value(host, request)
+    instances = (peer for peer in host.ring.members if role_key.read_proven_key(host, peer))
+    secret = sealed.parse(request.body).with_admitted(
+        peer.announcement.public_key for peer in instances
+    )
+    await config_secret.store_value(host, replace(request, body=secret.encode_body()))
+
+
+@handler()
+async def exclude_readers(host: Host, request: ExcludeReaders, _: ProgressCallback) -> None:
+    group = str(ServiceGroup.parse(request.group))
+    excluded = [config_secret.find_reader(host, group, reader) for reader in request.exclude]
+    allowed = config_secret.find_public_keys(host, request.allow)
+    rows = removed_readers.build_removal_rows(excluded)
+    rows |= removed_readers.build_undo_rows(host.records, group, allowed)
+    await host.ring.add_rows(removed_readers.make_table_key(group), rows)
+    author = format_author(host, request)
+    host.journal.write("config", group, "removed readers changed", by=author)
 
 
 @handler()

@@ -13,6 +13,7 @@ ADDRESS_KEYS: Final = ("listen", "bind", "address", "host")
 
 class SecretFacts(Struct, kw_only=True):
     readers: list[str]  # Member IDs.
+    admitted: list[str]  # The readers that a rule or a role key has added.
     stamp: float  # The keys that one command has given the same value have the same stamp.
     is_used: bool  # Whether any stored version of the configuration refers to it.
 
@@ -22,6 +23,7 @@ class GroupFacts(Struct, kw_only=True):
     serving: list[str] = []
     electors: list[str] = []
     secrets: dict[str, SecretFacts] = {}
+    excluded: list[str] = []  # The removed readers.
     rules: str = ""  # The reader rules, and the ID of the member that wrote them.
     rules_author: str = ""
     newest_version: int = 0
@@ -31,15 +33,26 @@ class GroupFacts(Struct, kw_only=True):
     author: str = ""
 
 
+class RoleKey(Struct, kw_only=True):
+    public_key: str
+    id: str  # The ID under which it is a reader.
+    members: list[str]  # The members that have proved that they have it.
+
+
 class RingFacts(Struct, kw_only=True):
     member_id: str  # The responding host.
     now: float
     is_locked: bool
     groups: dict[str, GroupFacts]
+    has_role_key: bool = False  # Whether the responding host has one, and can look up the others.
+    key_holders: list[str] = []  # The members that have any role key.
+    role_keys: dict[str, RoleKey] = {}
+    missing_hosts_reason: str = ""  # Why some running hosts may not be in this host's ring.
 
 
 class InspectRing(Request[RingFacts], tag="fleet inspect"):
     required_role = OperatorRole.ADMINISTER
+    roles: tuple[str, ...] = ()  # The roles whose keys are needed.
 
 
 class GroupDraft(Struct, kw_only=True):
@@ -73,6 +86,14 @@ class CheckGroups(Request[dict[str, GroupVerdict]], tag="fleet check"):
 
 class StoreFleetSecret(StoreSecret, tag="fleet secret store"):
     required_role = OperatorRole.ADMINISTER
+
+
+class ExcludeReaders(GroupRequest[None], tag="fleet secret exclude", kw_only=True):
+    """Record removals, which the remaining readers carry out, or let hosts be admitted again."""
+
+    required_role = OperatorRole.ADMINISTER
+    exclude: tuple[str, ...] = ()
+    allow: tuple[str, ...] = ()
 
 
 class CopyFleetSecret(GroupRequest[None], tag="fleet secret copy", kw_only=True):

@@ -1,7 +1,9 @@
-"""Validate `stead sup run --role`."""
+"""Validate `stead sup run --role` and `--role-key`."""
 
+import re
 from collections.abc import Mapping
 
+from steadlib.errors import UsageError
 from supervisor.features.fleet.core.validation import validate_role
 from supervisor.model.settings import Settings
 
@@ -9,3 +11,11 @@ from supervisor.model.settings import Settings
 def check_settings(settings: Settings, environ: Mapping[str, str]) -> None:
     for role in settings.roles:
         validate_role(role)
+    scheme = settings.ring_snapshot.partition(":")[0]
+    is_valid = scheme and re.fullmatch(rf"{scheme}://[^/\s]+/\S*[^/\s]", settings.role_key)
+    if settings.role_key and not is_valid:
+        raise UsageError(
+            "--role-key",
+            "needs --ring-snapshot, and a URL of the same kind",
+            next="use --ring-snapshot s3://BUCKET/prod.snapshot --role-key s3://BUCKET/roles/ROLE",
+        )

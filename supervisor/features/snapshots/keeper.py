@@ -31,7 +31,7 @@ from steadlib.files import write_atomic
 from steadlib.listing import summarize_names
 from supervisor.base import clock
 from supervisor.base.condition import ChangeWatch
-from supervisor.features.snapshots import transfer
+from supervisor.features.snapshots import role_key, transfer
 from supervisor.features.snapshots.content import (
     LINEAGE_KEY,
     SAVED_KEYS,
@@ -52,6 +52,7 @@ from supervisor.features.snapshots.rules import (
 )
 from supervisor.features.symptoms.core.incidents import RING_GROUP, IncidentKind, Symptom
 from supervisor.features.symptoms.symptom_watch import SymptomSource
+from supervisor.gossip.keys.identity import MemberKey
 from supervisor.gossip.keys.keyring import NONCE, read_key_id
 from supervisor.gossip.records.records import NO_REVISION
 from supervisor.model.groups.census import ServiceFailure
@@ -92,6 +93,8 @@ class SnapshotKeeper(SymptomSource):
         cloud = host.clouds.get_provider(Feature.SNAPSHOTS, scheme)
         self._stored_object = cloud.stored_object(url)
         self._lock = asyncio.Lock()
+        self._role_key: MemberKey | None = None
+        self._facts: dict[str, bytes] = {}
         self._restore_pending_file = host.settings.ring_state_dir / "RESTORE_PENDING"
         # A host is new until it has completed its first restore.
         self._is_new = self._restore_pending_file.exists() or not select_records(host.records)
@@ -108,6 +111,9 @@ class SnapshotKeeper(SymptomSource):
         if self._is_new:
             write_atomic(self._restore_pending_file, b"")
             host.sync.hold_services(f"{url} has not been read yet")
+
+    def facts(self) -> dict[str, bytes]:
+        return self._facts
 
     async def run(self) -> None:
         host = self._host
@@ -284,11 +290,13 @@ class SnapshotKeeper(SymptomSource):
         if version and not self._predates_expulsion(data):
             stored = await asyncio.to_thread(decrypt, data, keyring, thing=self._url)
             await self._restore(stored, force=force)
-        current = transfer.take_snapshot(host, stored)
-        current = dataclasses.replace(
-            current, hosts=current.hosts | {host.ring.identity.key.public_key}
-        )
-        self._missing_secrets = transfer.list_missing_secrets(host, current)
+        current = transfer.take_snapshot(host, stored, adds_values=not host.settings.role_key)
+        public_key = self._role_key.public_key if self._role_key else b""
+        if not public_key:
+            current = dataclasses.replace(
+                current, hosts=current.hosts | {host.ring.identity.key.public_key}
+            )
+        self._missing_secrets = transfer.list_missing_secrets(host, current, public_key)
         # The lineage record identifies the ring that a snapshot belongs to. It is published only if
         # this write succeeds.
         if host.records.get(LINEAGE_KEY) is None:
@@ -317,11 +325,18 @@ class SnapshotKeeper(SymptomSource):
         """Return the object's content and version. The version is empty if it does not exist."""
         try:
             async with asyncio.timeout(READ_TIMEOUT_S):
+                await self._load_role_key()
                 return await self._stored_object.read(SIZE_MAX)
         except TimeoutError:
             raise UnavailableError(
                 self._url, f"did not respond within {READ_TIMEOUT_S:g} s"
             ) from None
+
+    async def _load_role_key(self) -> None:
+        if self._host.settings.role_key and self._role_key is None:
+            self._role_key = await role_key.load(self._host)
+            self._facts = {role_key.FACT_NAME: role_key.build_proof(self._host, self._role_key)}
+            self._host.ring.publish()
 
     async def _view_ring(self) -> RingView:
         """Return the view of the ring, after checking that its missing hosts still exist."""
@@ -370,6 +385,10 @@ class SnapshotKeeper(SymptomSource):
             host.journal.write("ring", "snapshot", f"restored {count} records from {self._url}")
         self._restored = (stored, count, 0)
         self._may_be_outdated = False
+        if plan.restores_secrets and self._role_key:
+            # The snapshot has values only if hosts without a role key have saved it.
+            await transfer.restore_secrets(host, dataclasses.replace(stored, hosts=frozenset()))
+            await role_key.share_secrets(host, self._role_key)
         if plan.restores_releases:
             await transfer.restore_releases(
                 host, stored, removes_former_hosts=plan.removes_former_hosts

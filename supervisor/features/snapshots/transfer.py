@@ -63,7 +63,7 @@ def list_releases(host: Host) -> dict[str, str]:
     return releases
 
 
-def take_snapshot(host: Host, previous: Snapshot) -> Snapshot:
+def take_snapshot(host: Host, previous: Snapshot, *, adds_values: bool = True) -> Snapshot:
     """Return a snapshot of the ring's current state.
 
     `previous` supplies the secrets that this host cannot decrypt.
@@ -73,9 +73,11 @@ def take_snapshot(host: Host, previous: Snapshot) -> Snapshot:
     readers: set[bytes] = set()
     for group, name, record, secret in sealed.iter_secrets(host.records):
         readers.update(secret.readers)
+        if not adds_values and record.signature not in previous.values:
+            continue
         if host.records.is_locked and (
             data_key := previous.data_keys.get(record.signature)
-            or sealed.open_data_key(secret, host.ring.identity.key)
+            or (sealed.open_data_key(secret, host.ring.identity.key) if adds_values else None)
         ):
             data_keys[record.signature] = data_key
         if record.signature in previous.values:
@@ -112,11 +114,11 @@ def choose_format(host: Host) -> int | None:
     return LOCKED_FORMAT if is_known else None
 
 
-def list_missing_secrets(host: Host, snapshot: Snapshot) -> list[str]:
+def list_missing_secrets(host: Host, snapshot: Snapshot, role_key: bytes = b"") -> list[str]:
     return [
         f"{group}/{name}"
-        for group, name, record, _ in sealed.iter_secrets(host.records)
-        if record.signature not in snapshot.values
+        for group, name, record, secret in sealed.iter_secrets(host.records)
+        if record.signature not in snapshot.values and role_key not in secret.readers
     ]
 
 

@@ -22,7 +22,17 @@ from supervisor.gossip.records.records import Records
 HOST_FACTS: Final = frozenset(
     {
         # These describe only their author.
-        *("at-risk", "certificate", "ec2", "host", "identity", "keys", "lock", "revocations"),
+        *(
+            "at-risk",
+            "certificate",
+            "ec2",
+            "host",
+            "identity",
+            "role-key",
+            "keys",
+            "lock",
+            "revocations",
+        ),
         # These are reports to people. A host must be able to report that it has no permit.
         *("events", "findings", "notifications", "release-report", "troubles"),
         # A reader asks AWS before it acts on these.

@@ -33,6 +33,7 @@ GROUP_SCOPES: Final[Mapping[str, tuple[str, ...]]] = {
     **dict.fromkeys(("deploy hold", "deploy lift"), ("freeze",)),
     "config secret apply": (*SECRETS, *CONFIG),
     **dict.fromkeys(("config secret store", "fleet secret store", "fleet secret copy"), SECRETS),
+    "fleet secret exclude": ("removed-readers/*",),
     "config secret-readers": (*SECRETS, "secret-rules"),
     **{f"certificate {verb}": CERTIFICATES for verb in ("add", "authority", "dns")},
     "certificate remove": (*CERTIFICATES, "secret/tls-hosts.*"),

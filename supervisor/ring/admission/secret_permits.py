@@ -95,6 +95,14 @@ def find_terminated_readers(ring: Ring, group: str) -> frozenset[sealed.PublicKe
     return terminated - _find_required_readers(ring.records, group)
 
 
+def find_gone_readers(ring: Ring, group: str, secret: sealed.SealedSecret) -> set[sealed.PublicKey]:
+    # After a restart, the member table lacks the peers that have not responded yet.
+    announcements = (*ring.saved_announcements, *(peer.announcement for peer in ring.members))
+    known_hosts = {announcement.public_key for announcement in announcements}
+    known_hosts |= _find_required_readers(ring.records, group)
+    return select_surplus(secret, known_hosts) | find_terminated_readers(ring, group)
+
+
 def _find_required_readers(records: Records, group: str) -> set[sealed.PublicKey]:
     """Return the rules' author, unless an operator's signature makes the rules apply."""
     rules = records.get(rules_key(group))
@@ -307,14 +315,6 @@ class SecretPermits(HostPart):
         position = live_readers.index(self._ring.identity.key.id)
         return now - first_seen_at >= position * TAKEOVER_DELAY_S
 
-    def _find_gone_readers(self, group: str, secret: sealed.SealedSecret) -> set[sealed.PublicKey]:
-        ring = self._ring
-        # After a restart, the member table lacks the peers that have not responded yet.
-        announcements = (*ring.saved_announcements, *(peer.announcement for peer in ring.members))
-        known_hosts = {announcement.public_key for announcement in announcements}
-        known_hosts |= _find_required_readers(ring.records, group)
-        return select_surplus(secret, known_hosts) | find_terminated_readers(ring, group)
-
     async def _grant_access(
         self,
         group: str,
@@ -344,7 +344,7 @@ class SecretPermits(HostPart):
                     name,
                     member_key,
                     add=[public_key_of_host],
-                    gone=self._find_gone_readers(group, secret),
+                    gone=find_gone_readers(self._ring, group, secret),
                     keeps_data_key=records.is_locked,
                 ).with_admitted([*secret.list_admitted(), public_key_of_host])
                 try:

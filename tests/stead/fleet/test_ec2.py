@@ -11,6 +11,8 @@ from stead.aws.template.fleet import Fleet as Stack
 from stead.aws.template.user_data import list_supervisor_options
 from stead.fleet.fleet_file import parse_fleet_file
 from supervisor.cli.host import sup_run
+from supervisor.features.snapshots.content import decrypt
+from supervisor.gossip.keys.identity import MemberKey
 from supervisor.model.lock.operators_file import parse_operators
 from supervisor.model.secrets import sealed
 from tests.support.sim.fleet.aws import ACCOUNT, SNAPSHOT_URL
@@ -35,7 +37,7 @@ name = "fleet"
 [role.db]
 aws = {{ account = "{ACCOUNT}" }}
 [role.web]
-aws = {{ account = "{ACCOUNT}", snapshot = false }}
+aws = {{ account = "{ACCOUNT}" }}
 [service.db]
 ident = "t/db"
 roles = ["db"]
@@ -56,11 +58,18 @@ roles = ["web"]
 [config."worker.default"]
 port = 9000
 """
+LEADER = FILE.replace('ident = "t/db"', 'ident = "t/db"\ntopology = "leader"')
+WORD = '[secret.word]\nkeys = ["web.default:word"]\ngenerate = true\n'
+# Instances without role keys depend on reader rules, as in Auto Scaling groups of your own.
+with_rules = pytest.mark.parametrize("fleet", ["rules"], indirect=True)
+with_keys_or_rules = pytest.mark.parametrize("fleet", ["keys", "rules"], indirect=True)
 
 
 @pytest.fixture
-def fleet(tmp_path):
+def fleet(tmp_path, request, monkeypatch):
     with simulated_fleet(tmp_path) as fleet:
+        monkeypatch.setattr("stead.fleet.electors.sleep", fleet.wait)
+        fleet.has_keys = getattr(request, "param", "keys") == "keys"
         fleet.publish("t/web/1")
         fleet.publish("t/db/1")
         yield fleet
@@ -83,7 +92,10 @@ def launch(fleet, name, operators=None, **overrides):
         "aws_identity": bool(options["aws_identity"]),
         "ring_snapshot": SNAPSHOT_URL if options["ring_snapshot"] else "",
         "iam_role": role.iam_role,
+        "role_key": options["role_key"].replace("${RingBucket}", "fleet"),
     }
+    if not fleet.has_keys:
+        settings |= {"role_key": "", "ring_snapshot": SNAPSHOT_URL if name == "db" else ""}
     return fleet.add_host(operators=operators, **settings | overrides)
 
 
@@ -101,11 +113,33 @@ def await_in_service(host, *services):
 def start(fleet, operators=None):
     db, web = launch(fleet, "db", operators), launch(fleet, "web", operators)
     await_in_service(db)
-    refuse(fleet, FILE, 6)  # The first reader needs confirmation.
-    apply(fleet, FILE, "--yes")
+    if fleet.has_keys:
+        await_in_service(web)
+        apply(fleet, FILE)
+    else:
+        refuse(fleet, FILE, 6)  # The first reader needs confirmation.
+        apply(fleet, FILE, "--yes")
     return db, await_in_service(web, "web")
 
 
+def list_readable(host):
+    """Return the groups of the secrets that a host can decrypt with its own key or its role's."""
+    ring, (role,) = host.internals.ring, host.settings.roles
+    keys = {ring.identity.key.public_key}
+    if host.fleet.has_keys:
+        keys.add(MemberKey(host.fleet.aws.role_keys[f"roles/{role}.key"]).public_key)
+        snapshot = decrypt(host.fleet.aws.snapshot, ring.keyring, thing="")
+        assert (snapshot.values, snapshot.data_keys) == ({}, {})
+    secrets = sealed.iter_secrets(ring.records)
+    return {group for group, _, _, secret in secrets if keys & secret.readers.keys()}
+
+
+def scale_to_zero(fleet):
+    for host in list(fleet.hosts):
+        fleet.remove_host(host)
+
+
+@with_keys_or_rules
 def test_a_stack_is_replaced_extended_and_scaled_to_zero(fleet, operators):
     db, web = start(fleet, operators)
     password = get_password(fleet)
@@ -121,8 +155,7 @@ def test_a_stack_is_replaced_extended_and_scaled_to_zero(fleet, operators):
     assert web.process() is process
     await_in_service(launch(fleet, "web", operators), "web", "worker")
 
-    for host in list(fleet.hosts):
-        fleet.remove_host(host)
+    scale_to_zero(fleet)
     web = launch(fleet, "web", operators)
     fleet.wait(30)
     db = await_in_service(launch(fleet, "db", operators), "db")
@@ -132,6 +165,7 @@ def test_a_stack_is_replaced_extended_and_scaled_to_zero(fleet, operators):
     apply(fleet, FILE + WORKER, "--dry-run")
 
 
+@with_keys_or_rules
 def test_a_claim_or_a_tag_gives_neither_secrets_nor_permits(fleet, operators):
     db, _ = start(fleet, operators)
     claimants = [
@@ -166,21 +200,23 @@ def test_a_host_waits_for_the_snapshot(fleet):
     await_in_service(host)
 
 
+@with_rules
 def test_a_first_host_without_a_snapshot_or_a_declaration_is_not_replaced(fleet):
     host = launch(fleet, "web", roles_tag="not/valid")
     fleet.wait(1000)
     assert get_state(host) == "InService"
 
 
+@with_rules
 def test_rules_follow_the_file(fleet, operators):
     first, _ = start(fleet, operators)
     fleet.remove_host(first)
     await_in_service(launch(fleet, "db", operators), "db")
     fleet.hosts.reverse()  # The file is now applied on a host that did not write the rules.
-    text = FILE + '[secret.word]\nkeys = ["web.default:word"]\ngenerate = true\n'
+    text = FILE + WORD
     apply(fleet, text, "--yes")
     await_in_service(launch(fleet, "web", operators), "web")
-    renamed = text.replace("snapshot = false", 'iam_role = "other"')
+    renamed = text.replace(" }\n[service", ', iam_role = "other" }\n[service')
     assert plan(fleet, renamed)["change reader rules of web.default"]["removal"]
     text = FILE[: FILE.index("[service.web]")]
     apply(fleet, text, "--yes")
@@ -188,6 +224,7 @@ def test_rules_follow_the_file(fleet, operators):
     apply(fleet, text, "--dry-run")
 
 
+@with_keys_or_rules
 def test_instances_get_the_webhook_for_alerts(fleet, environ, monkeypatch):
     monkeypatch.setattr("supervisor.features.notifications.stored_webhook.send_each", AsyncMock())
     environ["STEAD_SECRET_ALERTS"] = url = "https://127.0.0.1/hook"
@@ -196,9 +233,11 @@ def test_instances_get_the_webhook_for_alerts(fleet, environ, monkeypatch):
     apply(fleet, text, "--yes")
     ring = await_in_service(launch(fleet, "web"), "web").internals.ring
     assert sealed.read(ring.records, ring.identity.key, "stead.notifications/webhook") == url
+    assert tomllib.loads(run(fleet.hosts[0], "export", "--fleet"))["fleet"]["alerts"]
     apply(fleet, text, "--dry-run")
 
 
+@with_rules
 def test_a_token_cannot_set_rules_but_can_add_a_service(fleet, environ):
     await_in_service(launch(fleet, "db"))
     web = launch(fleet, "web")
@@ -210,6 +249,7 @@ def test_a_token_cannot_set_rules_but_can_add_a_service(fleet, environ):
     assert web.serves("worker")
 
 
+@with_rules
 def test_listed_hosts_and_instances_share_a_role(fleet, operators):
     fleet.add_hosts(3, operators=operators, aws_identity=False, auto_scaling=False)
     fleet.wait(5)
@@ -224,3 +264,156 @@ def test_listed_hosts_and_instances_share_a_role(fleet, operators):
     for host in fleet.hosts[-2:]:
         fleet.lose_host(host)
     await_in_service(launch(fleet, "web", operators), "web")
+
+
+@pytest.mark.parametrize("order", [("web", "db"), ("db", "web")])
+def test_each_role_recovers_only_its_own_secrets(fleet, operators, order):
+    db, web = start(fleet, operators)
+    password = get_password(fleet)
+    apply(fleet, FILE + WORD)  # The host of db stores a secret that it cannot read.
+    assert (list_readable(db), list_readable(web)) == ({"db.default"}, {"web.default"})
+    scale_to_zero(fleet)
+    for role, other in (order, order[::-1]):
+        host = await_in_service(launch(fleet, role, operators), role)
+        assert host.serves(role, password=password)
+        assert list_readable(host) == {f"{role}.default"}
+        key = host.internals.ring.identity.key.public_key
+        assert host.internals.records.may_run(key, f"{other}.default") == (operators is None)
+    apply(fleet, FILE + WORD, "--dry-run")
+
+
+@pytest.mark.parametrize("names_host", [False, True])
+def test_a_value_that_is_rotated_by_hand_survives(fleet, operators, names_host):
+    db, web = start(fleet, operators)
+    if not names_host:
+        fleet.remove_host(web)
+    arguments = ("--for", web.name) if names_host else ("--wait", "0")
+    result = db.stead(
+        "config", "apply", "--secret", "web.default", "password", *arguments, stdin="new"
+    )
+    assert result.returncode == 0, result.stderr
+    scale_to_zero(fleet)
+    hosts = [launch(fleet, "web", operators) for _ in range(4)]
+    assert all(await_in_service(host, "web").serves(password="new") for host in hosts)
+    assert not plan(fleet, FILE)  # The only drift is that db has no host.
+
+
+@with_keys_or_rules
+def test_instances_lose_and_regain_access_with_their_role(fleet, operators):
+    db, web = start(fleet, operators)
+    both = FILE.replace('roles = ["db"]', 'roles = ["db", "web"]')
+    for _ in range(2):
+        apply(fleet, both, "--yes")
+        assert web.serves("db", password=get_password(fleet))
+        apply(fleet, run(db, "export", "--fleet"), "--dry-run")
+        assert plan(fleet, FILE)["remove AWS readers of db.default"]["removal"]
+        apply(fleet, FILE, "--yes")
+        apply(fleet, FILE, "--dry-run")
+        fleet.wait(60)
+        assert list_readable(web) == {"web.default"}
+    assert list_readable(await_in_service(launch(fleet, "web", operators), "web")) == {
+        "web.default"
+    }
+
+
+@with_keys_or_rules
+def test_an_export_keeps_the_aws_roles_of_a_secret(fleet):
+    db, _ = start(fleet)
+    text = FILE + '[secret.own]\nkeys = ["db.default:password"]\nroles = ["db", "web"]\n'
+    apply(fleet, text.replace('"db.default:password", ', ""), "--yes")
+    exported = run(db, "export", "--fleet")
+    assert tomllib.loads(exported)["secret"]["db_password"]["roles"] == ["db", "web"]
+    apply(fleet, exported, "--dry-run")
+
+
+def test_a_file_needs_the_keys_of_its_roles_but_no_login(fleet, environ):
+    await_in_service(launch(fleet, "db"))
+    refuse(fleet, FILE, 7, "--yes")
+    web = await_in_service(launch(fleet, "web"))
+    fleet.add_host(ring_snapshot="", auto_scaling=False)
+    create_token(fleet, environ)
+    refuse(fleet, FILE, 8, "--yes", on=("--on", "h3"))
+    apply(fleet, FILE + '[hosts]\nh3 = ["db"]\n', "--yes", on=("--on", "h2"))
+    assert fleet.hosts[2].serves("db", password=get_password(fleet))
+    assert list_readable(web) == {"web.default"}
+
+
+@with_rules
+def test_a_snapshot_with_values_moves_to_role_keys(fleet, operators):
+    start(fleet, operators)
+    password = get_password(fleet)
+    scale_to_zero(fleet)
+    fleet.has_keys = True
+    db = await_in_service(launch(fleet, "db", operators), "db")
+    web = launch(fleet, "web", operators)
+    fleet.wait(30)
+    apply(fleet, FILE, "--yes")
+    fleet.wait(60)
+    assert web.serves(password=password)
+    assert (list_readable(db), list_readable(web)) == ({"db.default"}, {"web.default"})
+
+
+def test_a_role_key_is_replaced(fleet, operators):
+    db, web = start(fleet, operators)
+    old_key = MemberKey(fleet.aws.role_keys.pop("roles/web.key")).public_key
+    web.power_off()
+    web.power_on()
+    fleet.wait(60)
+    apply(fleet, FILE, "--yes")
+    await_in_service(launch(fleet, "web", operators), "web")
+    fleet.wait(30)
+    assert all(old_key not in row[3].readers for row in sealed.iter_secrets(db.internals.records))
+
+
+def test_a_running_stack_is_locked(fleet, people):
+    db, _ = start(fleet)
+    path = people.write_file("ann")
+    run(db, "ring", "lock", path)
+    apply(fleet, FILE, "--yes")
+    scale_to_zero(fleet)
+    web = launch(fleet, "web", parse_operators(Path(path).read_text(), "operators"))
+    assert list_readable(await_in_service(web, "web")) == {"web.default"}
+
+
+def list_electors(host):
+    return set(
+        host.send_command("fleet inspect")["groups"].get("db.default", {}).get("electors", ())
+    )
+
+
+def list_ids(hosts):
+    return {host.internals.sys.member_id for host in hosts}
+
+
+def test_instances_become_electors_and_replace_each_other(fleet, operators):
+    web = await_in_service(launch(fleet, "web", operators))
+    hosts = [await_in_service(launch(fleet, "db", operators)) for _ in range(3)]
+    apply(fleet, LEADER)
+    assert list_electors(web) == list_ids(hosts)
+    for terminate in (fleet.remove_host, fleet.lose_host, fleet.lose_host):
+        terminate(hosts.pop(0))
+        fleet.wait(60)
+        apply(fleet, LEADER, "--wait", "0")  # This must not shrink the electorate.
+        hosts.append(await_in_service(launch(fleet, "db", operators), "db"))
+        fleet.until("it votes", lambda: list_electors(web) == list_ids(hosts), within_s=600)
+    exported = run(web, "export", "--fleet")
+    assert "electors" not in tomllib.loads(exported)["service"]["db"]
+    scale_to_zero(fleet)
+    hosts = [launch(fleet, "db", operators) for _ in range(3)]
+    fleet.wait(60)
+    apply(fleet, LEADER)
+    assert list_electors(await_in_service(hosts[0], "db")) == list_ids(hosts)
+
+
+def test_neither_a_claim_nor_a_partition_creates_electors(fleet):
+    hosts = [await_in_service(launch(fleet, "db")) for _ in range(3)]
+    for _ in range(2):
+        await_in_service(launch(fleet, "web", roles=("db",)))
+    fleet.isolate(hosts[0])
+    fleet.wait(120)
+    apply(fleet, LEADER, "--wait", "0")
+    assert not list_electors(hosts[0])
+    fleet.heal()
+    fleet.wait(120)
+    apply(fleet, LEADER, "--wait", "0")
+    assert list_electors(hosts[0]) == list_ids(hosts)

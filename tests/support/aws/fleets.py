@@ -103,7 +103,6 @@ FLEETS = {
                 account="123456789012",
                 iam_role="stead.prod.web-2",
                 numbers={"scale_cpu": 60, "warm_pool": 1},
-                reads_snapshot=False,
                 service_roles=("arn:aws:iam::123456789012:role/worker",),
             ),
         ),

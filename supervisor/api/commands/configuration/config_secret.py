@@ -10,6 +10,7 @@ The ring stores each secret encrypted for specific hosts, which are called its r
 
 from __future__ import annotations
 
+import re
 from collections.abc import Iterable
 from contextlib import ExitStack, suppress
 from functools import partial
@@ -107,11 +108,16 @@ def format_readers(host: Host, readers: Iterable[sealed.PublicKey]) -> list[str]
 
 
 def find_public_keys(host: Host, hosts: Iterable[str]) -> list[sealed.PublicKey]:
-    """Return the public keys of the named ring members.
+    """Return the public keys of the named ring members. A role key is given in hexadecimal.
 
     Raise NotFoundError or ConflictError if a name does not identify exactly one member.
     """
-    return [find_member(host.ring, name).announcement.public_key for name in hosts]
+    return [
+        bytes.fromhex(name)
+        if re.fullmatch("[0-9a-f]{64}", name)
+        else find_member(host.ring, name).announcement.public_key
+        for name in hosts
+    ]
 
 
 def _list_shared_secrets(host: Host, group: str) -> list[sealed.SealedSecret]:

@@ -2,6 +2,7 @@
 
 import json
 import re
+from fnmatch import fnmatchcase
 
 import pytest
 
@@ -37,9 +38,35 @@ def test_each_role_has_its_own_group_and_identity(generate):
         launch = str(resources[f"{prefix}Template"])
         for part in ("--ring shop", f"--role {role} ", f"={prefix}Scaling&", f"{prefix}Profile"):
             assert part in launch
-        for name in ("Template", "Policy"):
-            assert ("RingBucket" in str(resources[prefix + name])) == (role == "worker")
+        assert f"--role-key s3://${{RingBucket}}/roles/{role}" in launch
         assert (f"{prefix}Load" in resources) == (role == "web")
+
+
+def test_a_role_can_neither_read_nor_replace_the_secrets_of_another(generate):
+    text = FILE.replace("worker", "web2")  # One name is a prefix of the other.
+    policy = json.loads(generate(text, "--json").stdout)["Resources"]["WebHostPolicy"]
+
+    def allows(action, name):
+        for statement in policy["Properties"]["PolicyDocument"]["Statement"]:
+            if any(fnmatchcase(action, pattern) for pattern in statement["Action"]):
+                scope = statement["Resource"]
+                for arn in scope if isinstance(scope, list) else [scope]:
+                    if arn == "*" or fnmatchcase(name, arn["Fn::Sub"].rpartition(":")[2]):
+                        return True
+        return False
+
+    for action, name in (
+        ("s3:GetObject", "${RingBucket}/roles/%s.key"),
+        ("s3:PutObject", "${RingBucket}/roles/%s.key"),
+        ("s3:PutObject", "${RingBucket}/roles/%s.pub"),
+        ("ssm:GetParameter", "parameter/stead/shop.%s/password"),
+        ("secretsmanager:GetSecretValue", "stead/shop.%s/password"),
+    ):
+        assert allows(action, name % "web")
+        assert not allows(action, name % "web2")
+    assert allows("s3:GetObject", "${RingBucket}/roles/web2.pub")
+    assert allows("s3:PutObject", "${RingBucket}/shop.snapshot")
+    assert not allows("s3:GetObjectVersion", "${RingBucket}/shop.snapshot")
 
 
 @pytest.mark.parametrize("format_", ["yaml", "terraform"])
@@ -61,7 +88,6 @@ def test_services_do_not_affect_the_template(generate, format_, tmp_path, monkey
         ('"123456789012"', "123456789012", "[role.web] aws"),
         ('name = "shop"', "", "[role.web] aws"),
         ('name = "shop"', 'name = "my_shop"', "[fleet]"),
-        ("hosts = 3", "snapshot = false", "[role.web] aws"),
         ("hosts = 3", 'iam_role = "Stead.shop.web"', "[role.worker] aws"),
         ('2", hosts = 3', '3"', "[role.worker] aws"),
         ("m6i.large", "large", "[role.worker] aws"),

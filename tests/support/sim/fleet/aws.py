@@ -1,4 +1,4 @@
-"""An AWS account in memory, with one Auto Scaling group, one target group and one S3 object.
+"""An AWS account in memory, with one Auto Scaling group, one target group and one S3 bucket.
 
 It replaces only the API client, so Stead's own AWS integration runs in the simulation. No request
 leaves the process.
@@ -58,11 +58,14 @@ class Account:
         self.is_refreshing = False  # Whether an instance refresh is in progress.
         self.snapshot = b""
         self._snapshot_version = 0
+        self.role_keys: dict[str, bytes] = {}  # The other objects, by key.
 
     def respond(self, operation: str, request: Mapping[str, Any]) -> dict[str, Any]:
         match operation:
             case "DescribeInstances":
                 return {"Reservations": [{"Instances": self._list_instances(request["Filters"])}]}
+            case "GetObject" | "PutObject" if request["Key"].startswith("roles/"):
+                return self._respond_for_role_key(request)
             case "GetObject":
                 return self._get_object()
             case "PutObject":
@@ -85,6 +88,17 @@ class Account:
             if instance.id in values.get("instance-id", [instance.id])
             and instance.state in values.get("instance-state-name", [instance.state])
         ]
+
+    def _respond_for_role_key(self, request: Mapping[str, Any]) -> dict[str, Any]:
+        key = request["Key"]
+        data = self.role_keys.get(key, b"")
+        if "Body" in request:
+            if request.get("IfMatch", "") != data.hex():
+                raise with_code(ConflictError(key, "has changed"), "PreconditionFailed")
+            self.role_keys[key] = request["Body"]
+        elif not data:
+            raise with_code(NotFoundError(key, "does not exist"), "NoSuchKey")
+        return {"Body": ObjectBody(data), "ContentLength": len(data), "ETag": data.hex()}
 
     def _get_object(self) -> dict[str, Any]:
         if not self._snapshot_version:
