@@ -174,6 +174,8 @@ def _check_admission(host: Host, proposal: Proposal) -> None:
         names = permit_secret.name_hosts(host.ring, hosts)
         use_rules = f"run stead config secret-readers {group} --rules FILE"
         remedy = "start its hosts with --aws-identity" if has_rules else use_rules
+        if host.settings.role_key:
+            remedy = "apply the fleet file again"
         if matches_any(group, lock.operators.open_groups):
             raise replacement_hosts.build_admission_error(group, names, f"first {remedy}")
         if is_first and not matches_any(group, wanted.closed_groups or ()):

@@ -368,6 +368,7 @@ def test_a_role_key_is_replaced(fleet, operators):
 def test_a_running_stack_is_locked(fleet, people):
     db, _ = start(fleet)
     path = people.write_file("ann")
+    Path(path).write_text(Path(path).read_text() + "\npermitted-hosts *\n")
     run(db, "ring", "lock", path)
     apply(fleet, FILE, "--yes")
     scale_to_zero(fleet)
