@@ -418,3 +418,15 @@ def test_neither_a_claim_nor_a_partition_creates_electors(fleet):
     fleet.wait(120)
     apply(fleet, LEADER, "--wait", "0")
     assert list_electors(hosts[0]) == list_ids(hosts)
+
+
+def test_a_rotation_reaches_only_the_remaining_roles(fleet, operators):
+    _, web = start(fleet, operators)
+    apply(fleet, FILE.replace('roles = ["db"]', 'roles = ["db", "web"]'), "--yes")
+    old_password = get_password(fleet)
+    apply(fleet, FILE, "--yes", "--rotate", "shared")
+    password = get_password(fleet)
+    assert password != old_password
+    assert list_readable(web) == {"web.default"}
+    scale_to_zero(fleet)
+    assert await_in_service(launch(fleet, "db", operators), "db").serves("db", password=password)
