@@ -34,6 +34,7 @@ FEATURES: Final[tuple[str, ...]] = (
     "snapshots",
     "projects",
     "certificates",
+    "static_files",
     "notifications",
     "symptoms",
     "incidents",

@@ -12,6 +12,7 @@ from builder.plan.model import Image, Plan, Problem, Service, StepTexts
 from builder.plan.source import RELATIVE, FolderSource
 from builder.plan.table_reader import TableReader, brief
 from hart.image.settings import is_storable_path
+from hart.runtime.assets import URL_PATH_PATTERN
 
 REFERENCE: Final = re.compile(
     r"(?P<name>(?:[a-zA-Z0-9][a-zA-Z0-9.-]*(?::[0-9]+)?/)?[a-z0-9][a-z0-9._/-]*)"
@@ -48,6 +49,7 @@ def read_image(table: TableReader) -> Image:
         archive=table.take_text("archive", pattern=RELATIVE, what=INSIDE) or "",
         ports=ports if has_ports else None,
         config_files=table.take_map("config_files", TableReader.take_text),
+        static=_take_static(table),
         share_volumes=table.take("share_volumes", bool, default=False),
         directory=table.take_text("directory") or "",
         user=table.take_text("user") or "",
@@ -58,6 +60,16 @@ def read_image(table: TableReader) -> Image:
             table.problem("config_files", f"{brief(path)} in config_files is not an absolute path")
     table.finish()
     return image
+
+
+def _take_static(table: TableReader) -> dict[str, str]:
+    static = table.take_map("static", TableReader.take_text)
+    for path, directory in static.items():
+        if not URL_PATH_PATTERN.fullmatch(path):
+            table.problem("static", f'{brief(path)} in static is not a URL path, such as "/static"')
+        if not is_storable_path(directory.rstrip("/")):
+            table.problem("static", f"{brief(directory)} in static is not an absolute path below /")
+    return {path.rstrip("/") or "/": directory.rstrip("/") for path, directory in static.items()}
 
 
 def _take_paths(table: TableReader, key: str) -> tuple[str, ...]:
@@ -82,7 +94,7 @@ def find_conflicts(plan: Plan) -> Iterator[Problem]:
         ("service", "user"): (service.user == "root", 'set user = "root" in [image]'),
         ("service", "listen"): (service.listen, "use ports in [image]"),
         ("service", "data"): (service.data, "use volumes or data_files in [image]"),
-        ("service", "assets"): (service.assets, "let the image serve these files"),
+        ("service", "assets"): (service.assets, "use static in [image]"),
         ("service", "ready"): (
             service.ready and service.ready.kind in ("fd", "notify"),
             "use an http, tcp or exec probe",

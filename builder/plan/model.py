@@ -132,6 +132,7 @@ class Image:
     data_files: tuple[str, ...] = ()
     disposable: tuple[str, ...] = ()
     config_files: dict[str, str] = field(default_factory=dict)
+    static: dict[str, str] = field(default_factory=dict)
     share_volumes: bool = False
     user: str = ""
     directory: str = ""

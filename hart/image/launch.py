@@ -12,6 +12,7 @@ from msgspec import Struct
 from hart.image.owners import Owner
 from hart.image.settings import RUN_IMAGE, ImageSettings
 from hart.metafiles import port_number
+from hart.runtime.proxy_trust import PROXY_TRUST
 from steadlib.errors import UsageError
 from steadlib.linux.enter_view import Step
 
@@ -91,7 +92,7 @@ def parse_request(data: bytes, image: ImageSettings, initial: Mapping[str, str])
         name: value
         for name, _, value in (assignment.partition("=") for assignment in assignments)
         if name not in SHELL_VARIABLES
-        and (initial.get(name) != value or PASSED_VARIABLE.fullmatch(name))
+        and (initial.get(name) != value or name in PROXY_TRUST or PASSED_VARIABLE.fullmatch(name))
     }
     host_ports = map(port_number, inbound.split(","))
     url_ports = [match[1] for match in map(LOCAL_SERVER_URL.match, exported.values()) if match]

@@ -50,6 +50,7 @@ class ImageSettings(Struct, frozen=True, kw_only=True, omit_defaults=True):
     data_files: tuple[str, ...] = ()  # The same for single files, such as a database beside code.
     disposable: tuple[str, ...] = ()  # The paths whose contents an update may discard.
     config_files: dict[str, str] = {}  # Maps rendered files in config/ to paths in the image.
+    static: dict[str, str] = {}  # Maps URL paths to the directories that the proxy serves.
     share_volumes: bool = False  # Whether an old and a new instance may use the volumes together.
 
     @property
@@ -64,6 +65,7 @@ class ImageSettings(Struct, frozen=True, kw_only=True, omit_defaults=True):
             *self.data_files,
             *self.disposable,
             *self.config_files.values(),
+            *self.static.values(),
             *(f"/{name}" for name in self.config_files),
         ):
             if not is_storable_path(path):

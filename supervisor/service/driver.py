@@ -359,7 +359,12 @@ class ServiceDriver:
                     prepared.render_listen_addresses(rendering.context),
                 )
             job_arguments = service.job.mark_run_started() if service.job is not None else ()
-            pid = await service.run.process.start(prepared, job_arguments, term=rendering.term)
+            pid = await service.run.process.start(
+                prepared,
+                job_arguments,
+                term=rendering.term,
+                trusts_proxy=service.host.firewall.hides_behind_proxy(service.spec),
+            )
         except UnavailableError:
             # The connection to the holder is lost. This supervisor will exit, and the next one will
             # find out whether the process was started.

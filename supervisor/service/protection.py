@@ -50,6 +50,10 @@ class BaseFirewall(HostPart):
         """Return what other hosts need to know about a service's closed ports, if it has any."""
         return None
 
+    def hides_behind_proxy(self, spec: ServiceSpec) -> bool:
+        """Return whether visitors can reach a service only through the reverse proxy."""
+        return False
+
     def list_rejections(self, name: str) -> list[Rejection]:
         """Return the connections of an isolated service that the current rules have rejected."""
         return []

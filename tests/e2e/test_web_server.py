@@ -85,6 +85,8 @@ class Handler(http.server.BaseHTTPRequestHandler):
         if self.path == "/continue":
             continues.set()
         body = f"{word} {self.path} {self.headers['X-Forwarded-Proto']}".encode()
+        if self.path == "/headers":
+            body = str(self.headers).encode()
         self.send_response(200)
         self.send_header("Content-Length", str(len(body)))
         self.end_headers()
@@ -464,6 +466,22 @@ def test_a_service_can_respond_while_the_upload_is_running(shared_proxy: Running
                 assert response.readline() == lines[0]
                 upload.sendall(last)
                 assert (response.read(), response.will_close) == (lines[1], True)
+
+
+@pytest.mark.parametrize("trusted", [[], ["127.0.0.0/8"]])
+def test_visitors_cannot_supply_forwarding_headers(root: Root, trusted) -> None:
+    forged = dict.fromkeys(("Forwarded", "X_Real_IP"), "192.0.2.66")
+    if not trusted:
+        names = ("X_Forwarded_Port", "X_Forwarded_Ssl", "X_Forwarded_Host", "Client_IP")
+        forged |= dict.fromkeys(names, "192.0.2.66")
+    with running_proxy(root, f"trusted-proxies = {trusted}\n") as (host, port, _):
+        until_served(host, port)
+        chain = "192.0.2.66, 198.51.100.1"
+        _, text = get(port, "shop.example.org", "/headers", X_Forwarded_For=chain, **forged)
+    client = "198.51.100.1" if trusted else "127.0.0.1"
+    assert "192.0.2.66" not in text
+    assert f"X-Real-Ip: {client}" in text
+    assert f"X-Forwarded-For: {client}" in text
 
 
 def test_new_certificate_is_used_without_a_restart(root: Root) -> None:

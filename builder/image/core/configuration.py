@@ -62,6 +62,7 @@ def build_settings(
         data_files=data_files,
         disposable=disposable,
         config_files=image.config_files,
+        static={path: tree.resolve(directory) for path, directory in image.static.items()},
         share_volumes=image.share_volumes,
     )
 

@@ -7,7 +7,9 @@ from collections.abc import Sequence
 from typing import Any, Final
 
 from hart.image.launch import Launch, Request
+from hart.image.launcher.network import INBOUND_ADDRESS
 from hart.image.owners import list_mappings
+from hart.runtime.proxy_trust import TRUSTED_ADDRESSES_VARIABLE
 from steadlib.linux.enter_view import CLONE_NEWUSER
 
 # Images expect these, because Docker grants them. They count only in the image's namespaces.
@@ -53,7 +55,12 @@ def build_process(launch: Launch, request: Request, *, has_terminal: bool) -> di
     image = launch.image
     groups = [image.gid, *image.groups, *([0] if launch.needs_service_group else [])]
     held = CAPABILITIES if image.uid == 0 else ()
-    environment = {"HOSTNAME": get_hostname(launch), **image.environment, **request.environment}
+    environment = {
+        "HOSTNAME": get_hostname(launch),
+        TRUSTED_ADDRESSES_VARIABLE: f"127.0.0.1,{INBOUND_ADDRESS}",
+        **image.environment,
+        **request.environment,
+    }
     return {
         "terminal": has_terminal,
         "user": {"uid": image.uid, "gid": image.gid, "additionalGids": groups, "umask": 0o022},

@@ -144,6 +144,12 @@ class Firewall(BaseFirewall):
         service = next(service for service in inputs.services if service.name == name)
         return build_exposure(service, ports)
 
+    def hides_behind_proxy(self, spec: ServiceSpec) -> bool:
+        exposure = self.get_exposure(spec.name)
+        if exposure is None or self._problem or self._table.find_obstacle():
+            return False
+        return bool(exposure.web_ports) and all(item.is_group for item in exposure.publications)
+
     def list_rejections(self, name: str) -> list[Rejection]:
         names = [service.name for service in self._inputs.services if service.is_isolated]
         ruleset = self._ruleset

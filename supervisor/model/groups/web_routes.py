@@ -70,6 +70,7 @@ class WebRoute:
     addresses: tuple[str, ...]
     local: bool
     assets: tuple[tuple[str, str], ...] = ()
+    static: tuple[str, ...] = ()
     split: TrafficSplit | None = None
 
     def to_template_data(self) -> dict[str, object]:
@@ -80,7 +81,10 @@ class WebRoute:
             "domains": list(self.domains),
             "addresses": list(self.addresses),
             "assets": assets,
+            "static": list(self.static),
         }
+        if not self.static:
+            del data["static"]
         if self.split is None:
             del data["split"]
         else:
@@ -209,6 +213,7 @@ class GroupRoutes:
         is_selected = self._select_best_members(tables)
         local: list[str] = []
         assets: tuple[tuple[str, str], ...] = ()
+        static: tuple[str, ...] = ()
         split = None
         index = bisect_left(self._members, member_id, key=get_member_id)
         local_member = self._members[index] if index < len(self._members) else None
@@ -218,7 +223,7 @@ class GroupRoutes:
             and get_member_id(local_member) == member_id
             and get_domains_and_paths(local_member) in tables
         ):
-            assets = local_member.web.assets
+            assets, static = local_member.web.assets, local_member.web.static
             if is_selected[index]:
                 # The local member goes first, under its loopback address.
                 local = [format_member_address(LOCALHOST, local_member)]
@@ -232,6 +237,7 @@ class GroupRoutes:
             addresses=addresses,
             local=bool(local),
             assets=assets,
+            static=static,
             split=split,
         )
 

@@ -59,7 +59,7 @@ class WebTable(Struct, frozen=True):
     """The domains and paths that the reverse proxy routes to a service.
 
     `port` is the exported port that receives the requests. `assets` pairs request paths with local
-    directories. Neither `assets` nor `split` is published to other hosts.
+    directories. Only the domains, the paths and the port are published to other hosts.
     """
 
     domains: tuple[str, ...]
@@ -67,6 +67,7 @@ class WebTable(Struct, frozen=True):
     port: int = 0
     assets: tuple[tuple[str, str], ...] = ()
     split: TrafficSplit | None = None
+    static: tuple[str, ...] = ()  # The URL paths of an image's static directories.
 
     def to_wire(self) -> dict[str, list[str] | int]:
         return {"domains": list(self.domains), "paths": list(self.paths), "port": self.port}

@@ -670,7 +670,9 @@ def build_web_table(
         (path, str(prepared.package.path / directory))
         for path, directory in prepared.assets.items()
     )
-    return replace(read_web_table(cfg[WEB_KEY], subject), port=port, assets=assets)
+    paths = prepared.image_view.image.static if prepared.image_view else ()
+    static = tuple(sorted(paths, key=len, reverse=True))
+    return replace(read_web_table(cfg[WEB_KEY], subject), port=port, assets=assets, static=static)
 
 
 def suggest_set_command(group: str, key: str) -> str:

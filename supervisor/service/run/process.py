@@ -22,6 +22,7 @@ from typing import TYPE_CHECKING, Any, Final
 from hart.runtime import service_dir
 from hart.runtime.image_view import ImageView
 from hart.runtime.private_view import PrivateView, find_view_obstacle
+from hart.runtime.proxy_trust import PROXY_TRUST
 from hart.runtime.view import wrap_command
 from steadlib.errors import SteadError
 from steadlib.files import write_atomic
@@ -145,7 +146,12 @@ class ServiceProcess:
         return self.has_reported_ready
 
     async def start(
-        self, prepared: PreparedRelease, args: Sequence[str] = (), *, term: int = 0
+        self,
+        prepared: PreparedRelease,
+        args: Sequence[str] = (),
+        *,
+        term: int = 0,
+        trusts_proxy: bool = False,
     ) -> int:
         """Start the process with the given arguments and return its PID.
 
@@ -154,6 +160,9 @@ class ServiceProcess:
         """
         containment = prepared.containment
         env = dict(prepared.env)
+        if trusts_proxy:
+            declared = prepared.image_view.image.environment if prepared.image_view else {}
+            env = {name: declared.get(name, value) for name, value in PROXY_TRUST.items()} | env
         if term:
             env[LEADER_TERM] = str(term)
         has_private_view = prepared.private_view is not None and not find_view_obstacle()

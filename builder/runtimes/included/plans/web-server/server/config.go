@@ -10,6 +10,7 @@ type settings struct {
 	Routes string `json:"routes"`
 	Data   string `json:"data"`
 	Counts string `json:"counts"`
+	Static string `json:"static"`
 	Cfg    struct {
 		HTTPSPort      int      `json:"https-port"`
 		WaitS          int      `json:"wait-s"`

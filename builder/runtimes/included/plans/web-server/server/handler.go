@@ -137,6 +137,7 @@ func (h *Routes) ServeHTTP(w http.ResponseWriter, r *http.Request, next caddyhtt
 	if h.Settings.Cfg.Compression {
 		restoreIfMatch(r.Header)
 	}
+	replaceForwardingHeaders(r)
 	chosen := h.startChoice(r, matched, host)
 	if matched.Split != nil {
 		chosen.split = matched.Split
@@ -146,6 +147,9 @@ func (h *Routes) ServeHTTP(w http.ResponseWriter, r *http.Request, next caddyhtt
 		}
 	}
 	forward := func(w http.ResponseWriter) error {
+		if h.serveStatic(w, r, matched) {
+			return nil
+		}
 		return h.Settings.explainError(r, h.releases.serve(w, r, matched.Group, h.routes, next))
 	}
 	return requestCounts.serve(protectUpload(w, r), matched.Group, clientAddress(r), forward)
@@ -161,8 +165,7 @@ func (h *Routes) startChoice(r *http.Request, matched *route, host string) *choi
 
 // wasForwardedFromTLS reports whether a trusted load balancer received the request over HTTPS.
 func wasForwardedFromTLS(r *http.Request) bool {
-	trusted, _ := caddyhttp.GetVar(r.Context(), caddyhttp.TrustedProxyVarKey).(bool)
-	return trusted && strings.EqualFold(r.Header.Get("X-Forwarded-Proto"), "https")
+	return isFromTrustedProxy(r) && strings.EqualFold(r.Header.Get("X-Forwarded-Proto"), "https")
 }
 
 // findRedirect returns the URL of the request on the site's canonical domain and with HTTPS, or ""

@@ -14,6 +14,7 @@ type route struct {
 	Addresses []string `json:"addresses"`
 	Local     bool     `json:"local"`
 	Assets    []assets `json:"assets"` // assets of the local member
+	Static    []string `json:"static"` // its static URL paths, the longest first
 	Split     *split   `json:"split"`  // set while the local member's update is being checked
 
 	site *site // nil if the service has no rules

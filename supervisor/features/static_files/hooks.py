@@ -1,0 +1,86 @@
+"""Give each reverse proxy a socket on which it gets the static directories of images.
+
+The proxy sends `GROUP URL_PATH`, at most twice per second for each of them. The response is one
+byte, with the descriptors of the directories.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import os
+import socket
+from collections.abc import Iterator
+from contextlib import suppress
+from pathlib import Path
+from typing import Final
+
+from steadlib import local_socket
+from steadlib.errors import SteadError
+from supervisor.api.feature_hooks import FeatureHooks
+from supervisor.api.host import Host
+from supervisor.base.condition import ChangeWatch
+from supervisor.base.part import HostPart
+
+SOCKET_NAME: Final = "static.sock"
+QUESTION_MAX: Final = 4096
+QUESTION_TIMEOUT_S: Final = 1.0
+Proxy = tuple[Path, int]  # The directory and the UID of a reverse proxy.
+
+
+class Hooks(FeatureHooks):
+    def create_parts(self, host: Host) -> Iterator[HostPart]:
+        if host.can_switch_user:  # Only root runs images.
+            yield StaticFiles(host)
+
+
+class StaticFiles(HostPart):
+    name = "static files"
+
+    def __init__(self, host: Host) -> None:
+        self._host = host
+
+    async def run(self) -> None:
+        changes = ChangeWatch(self._host.sync.services_notified)
+        servers: dict[Proxy, asyncio.Task[None]] = {}
+        async with asyncio.TaskGroup() as tasks:
+            while True:
+                changes.consume_if_due()
+                proxies = set(self._iter_proxies())
+                for proxy in servers.keys() - proxies:
+                    servers.pop(proxy).cancel()
+                for proxy in proxies - servers.keys():
+                    servers[proxy] = tasks.create_task(self._serve(*proxy))
+                await changes.wait_until_due()
+
+    def _iter_proxies(self) -> Iterator[Proxy]:
+        for service in self._host.services.values():
+            prepared = service.run.prepared
+            if prepared and prepared.receives_routes and prepared.service_dir.exists():
+                yield prepared.service_dir, prepared.account.uid or 0
+
+    async def _serve(self, directory: Path, uid: int) -> None:
+        loop = asyncio.get_running_loop()
+        with local_socket.bind(directory / SOCKET_NAME) as listener:
+            os.chown(directory / SOCKET_NAME, uid, -1)
+            listener.setblocking(False)
+            listener.listen()
+            while True:
+                connection, _ = await loop.sock_accept(listener)
+                # Without a response, the proxy keeps the directories that it has.
+                with connection, suppress(OSError, SteadError):
+                    async with asyncio.timeout(QUESTION_TIMEOUT_S):
+                        question = await loop.sock_recv(connection, QUESTION_MAX)
+                    group, _, path = question.decode(errors="replace").partition(" ")
+                    await self._respond(connection, group, path)
+
+    async def _respond(self, connection: socket.socket, group: str, path: str) -> None:
+        from hart.image.static_directories import send_directories
+
+        for service in self._host.services.values():
+            prepared = (service.overlap.serving_old_run or service.run).prepared
+            if str(service.spec.service_group) == group and prepared and prepared.image_view:
+                image = prepared.image_view.image
+                await asyncio.to_thread(
+                    send_directories, connection, prepared.service_dir, image, path
+                )
+                return
