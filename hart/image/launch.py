@@ -12,9 +12,9 @@ from msgspec import Struct
 from hart.image.owners import Owner
 from hart.image.settings import RUN_IMAGE, ImageSettings
 from hart.metafiles import port_number
-from hart.runtime.proxy_trust import PROXY_TRUST
 from steadlib.errors import UsageError
 from steadlib.linux.enter_view import Step
+from steadlib.proxy_trust import PROXY_TRUST
 
 LAUNCH_VARIABLE: Final = "STEAD_LAUNCH"
 LAUNCHER_PID_VARIABLE: Final = "STEAD_LAUNCHER_PID"

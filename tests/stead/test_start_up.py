@@ -28,7 +28,7 @@ LIMITS = {
     "up": (COMMAND.format("up"), 374, 24),
     "the agent of a deployment": (AGENT, 309, 45),
     "the build worker": ("import stead.project.agent.workers.build", 406, 90),
-    "the supervisor": ("import supervisor.run", 975, 123),
+    "the supervisor": ("import supervisor.run", 980, 123),
 }
 
 

@@ -9,8 +9,8 @@ from typing import Any, Final
 from hart.image.launch import Launch, Request
 from hart.image.launcher.network import INBOUND_ADDRESS
 from hart.image.owners import list_mappings
-from hart.runtime.proxy_trust import TRUSTED_ADDRESSES_VARIABLE
 from steadlib.linux.enter_view import CLONE_NEWUSER
+from steadlib.proxy_trust import TRUSTED_ADDRESSES_VARIABLE
 
 # Images expect these, because Docker grants them. They count only in the image's namespaces.
 CAPABILITIES: Final = tuple(

@@ -22,10 +22,10 @@ from typing import TYPE_CHECKING, Any, Final
 from hart.runtime import service_dir
 from hart.runtime.image_view import ImageView
 from hart.runtime.private_view import PrivateView, find_view_obstacle
-from hart.runtime.proxy_trust import PROXY_TRUST
 from hart.runtime.view import wrap_command
 from steadlib.errors import SteadError
 from steadlib.files import write_atomic
+from steadlib.proxy_trust import PROXY_TRUST
 from supervisor.base import clock
 from supervisor.holder.client.connection import Exited, HolderClient
 from supervisor.holder.protocol import HeldProcess, StartRequest
