@@ -43,6 +43,8 @@ def plan_electors(
             if reason := explain_delay(current, wanted, state):
                 notes.append(f"the electors of {group} are not set, because {reason}")
                 continue
+            if set(filter(state.is_reachable, wanted)) - instances:
+                notes.append(f"{group} keeps its electors until enough instances can replace them")
             if len(wanted) < INSTANCE_ELECTORS:
                 notes.append(
                     f"{group} cannot elect a leader again if it loses an elector; "
@@ -74,8 +76,7 @@ def choose_instances(current: set[str], instances: set[str], state: RingState) -
         candidates, key=lambda id_: (not state.is_reachable(id_), id_ not in current, id_)
     )[: max(INSTANCE_ELECTORS, len(current))]
     # A smaller electorate would not grow again when Auto Scaling replaces the missing instance.
-    is_short = len(ranked) < min(len(current), INSTANCE_ELECTORS)
-    if is_short and set(filter(state.is_reachable, current)) <= instances:
+    if len(ranked) < min(len(current), INSTANCE_ELECTORS):
         return current
     return set(ranked if len(ranked) % 2 else ranked[:-1])
 

@@ -7,7 +7,11 @@ from collections.abc import Iterator, Mapping, Sequence
 from msgspec.structs import replace
 
 from stead.fleet.fleet_file import FleetFile, SecretKey
+from stead.fleet.placement import list_pinned
 from stead.fleet.ring import RingState
+from steadlib.errors import UnavailableError
+from steadlib.listing import summarize_names
+from supervisor.features.fleet.core.declaration import Declaration
 from supervisor.features.fleet.planning_messages import GroupVerdict
 
 
@@ -23,6 +27,23 @@ def order_keys(keys: Sequence[SecretKey]) -> list[list[SecretKey]]:
     seconds = list(map(to_second_key, servers))
     clients = [key for key in keys if key not in (*servers, *seconds)]
     return [stage for stage in (seconds, clients, servers) if stage]
+
+
+def require_reachable(
+    name: str, keys: Sequence[SecretKey], declaration: Declaration, state: RingState
+) -> None:
+    """Refuse to change a shared secret while a host may keep serving with its old value."""
+    for key in keys if len(keys) > 1 else ():
+        members = set(state.get_group(key.group).members)
+        absent = {member for member in members if not state.is_reachable(member)}
+        if absent != members:  # Auto Scaling replaces the instances among them.
+            absent &= list_pinned(declaration, key.roles)
+        if absent:
+            raise UnavailableError(
+                f"secret {name}",
+                f"cannot be rotated without {summarize_names(state.name_members(absent))}",
+                next="start the unreachable hosts, or replace them",
+            )
 
 
 def warn_about_outage(

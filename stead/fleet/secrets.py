@@ -19,7 +19,7 @@ from stead.fleet.instance_readers import check_role_keys, list_permits, plan_ins
 from stead.fleet.placement import HostSetup, list_namesakes, list_pinned
 from stead.fleet.reader_rules import RulePlan
 from stead.fleet.ring import Ring, RingState
-from stead.fleet.rotation import order_keys
+from stead.fleet.rotation import order_keys, require_reachable
 from stead.fleet.steps import Step
 from steadlib.cli import questions
 from steadlib.cli.console import say, warn
@@ -71,13 +71,21 @@ class SecretPlan:
             yield from self._plan_readers(group, notes)
         for step in plan_instances(self._ring, fleet, self._new, state, notes):
             if step.is_removal:
-                self.removals.append(step)
+                run = partial(self._remove_instances, step.subject)
+                self.removals.append(replace(step, run=run))
             else:
                 yield step
         self.removals += self._rules.build_removals(notes)
         for name, secret in self._secrets.items():
             yield from self._plan_value(name, secret)
         yield from self._rules.build_steps(self.obstacles)
+
+    def _remove_instances(self, subject: str) -> None:
+        """Plan a removal again and run it, because more instances may have launched meanwhile."""
+        state = self._ring.fetch_state(self._fleet.aws_roles)
+        for step in plan_instances(self._ring, self._fleet, self._new, state, []):
+            if step.is_removal and step.subject == subject and step.run:
+                step.run()
 
     def _find(self, key: SecretKey) -> SecretFacts | None:
         return self._state.get_group(key.group).secrets.get(key.key)
@@ -93,6 +101,15 @@ class SecretPlan:
         """Add the running instances, which need a new value as soon as a configuration uses it."""
         instances = self._state.list_instances(key.roles)
         return self._state.to_recipients(instances.union(self.list_readers(key)))
+
+    def _list_rotated_recipients(self, key: SecretKey) -> list[str]:
+        """Keep the members that were added by hand. An empty list keeps all present readers."""
+        state, facts = self._state, self._find(key)
+        if not state.facts.has_role_key or facts is None:
+            return []
+        manual = (state.members.keys() & facts.readers) - {*facts.admitted}
+        readers = manual.union(state.list_instances(key.roles), self.list_readers(key))
+        return state.to_recipients(readers.difference(state.get_group(key.group).excluded))
 
     def _list_former_keys(self, name: str, secret: SecretEntry) -> Iterator[SecretKey]:
         """Yield the keys that a secret had before a key or a service's group was renamed."""
@@ -146,6 +163,7 @@ class SecretPlan:
         source = "generate a value" if self._needed.setdefault(name, secret).is_generated else "ask"
         if os.environ.get(to_variable(name)):
             source = f"use {to_variable(name)}"
+            warn(f"{to_variable(name)} must hold a new value; it is not compared with the old one")
         order = ", then ".join(" and ".join(map(str, keys)) for keys in order_keys(secret.keys))
         run = partial(self._rotate, name, wait_s)
         reason = f"{source} for {order}; the old value is lost, as is any data encrypted with it"
@@ -153,11 +171,13 @@ class SecretPlan:
 
     def _rotate(self, name: str, wait_s: float) -> None:
         """Replace a value without a fallback, because a rollback would restore only one key."""
-        state = self._ring.fetch_state()
-        for keys in order_keys(self._fleet.secrets[name].keys):
+        all_keys, now = self._fleet.secrets[name].keys, self._ring.fetch_state().facts.now
+        for keys in order_keys(all_keys):
+            self._state = state = self._ring.fetch_state(self._fleet.aws_roles)
+            require_reachable(name, all_keys, self._new, state)
             say(f"changing {', '.join(map(str, keys))}")
-            self._store(name, keys, rotated_at=state.facts.now)
-            stamps = {f"{key.group}/{key.key}": state.facts.now for key in keys}
+            self._store(name, keys, rotated_at=now)
+            stamps = {f"{key.group}/{key.key}": now for key in keys}
             self._ring.send(
                 AwaitFleet(revision=state.fleet.revision, wait_s=wait_s, secret_stamps=stamps)
             )
@@ -190,8 +210,7 @@ class SecretPlan:
 
     def _store(self, name: str, keys: Sequence[SecretKey], rotated_at: float = 0) -> None:
         for key in keys:
-            # A rotation keeps the readers that the file does not list, such as EC2 instances.
-            hosts = [] if rotated_at else self._list_recipients(key)
+            hosts = self._list_rotated_recipients(key) if rotated_at else self._list_recipients(key)
             recipients = self._ring.send(
                 GetSecretRecipients(group=key.group, key=key.key, hosts=hosts)
             )
@@ -283,7 +302,8 @@ class SecretPlan:
                 UnavailableError(
                     subject,
                     "cannot change, because no host that reads the secrets is reachable",
-                    next="start such a host, or store the values again with "
+                    next="start such a host, also if its role was renamed or removed; if the "
+                    "values are lost, replace them with "
                     "stead config apply --secret GROUP KEY --for HOST",
                 )
             )
@@ -314,4 +334,4 @@ class SecretPlan:
             advice = "rotate it as in docs/reference/secrets.md#rotating-secrets"
             if name := self._new.secret_names.get(f"{request.group}:{key}"):
                 advice = f"unless it encrypts data, apply the file with --rotate {name}"
-            warn(f"a removed host had access to {key} of {request.group}; next: {advice}")
+            warn(f"a former reader had access to {key} of {request.group}; next: {advice}")

@@ -866,6 +866,12 @@ class Ring:
             return ""
         return self.discovery_runner.explain_not_joined(self._known_addresses)
 
+    @property
+    def missing_instances_reason(self) -> str:
+        """Like `missing_hosts_reason`, but instances that are still launching always count."""
+        runner = self.discovery_runner
+        return runner.explain_not_joined(self._known_addresses, awaits_all=True) if runner else ""
+
     async def recheck_missing_hosts(self, *, waits_for_launching: bool) -> None:
         """Update `missing_hosts_reason` with the cloud provider's current list of instances."""
         if self.discovery_runner is not None:

@@ -67,7 +67,7 @@ async def inspect_ring(host: Host, request: InspectRing, say: ProgressCallback) 
         has_role_key=bool(host.settings.role_key),
         key_holders=[member for member, key in proven.items() if key],
         role_keys=role_keys,
-        missing_hosts_reason=host.ring.missing_hosts_reason,
+        missing_hosts_reason=host.ring.missing_instances_reason,
         groups={
             name: inspect_group(host, ServiceGroup.parse(name))
             for name in sorted(stored_groups.union(host.census.groups))

@@ -14,6 +14,7 @@ from __future__ import annotations
 import asyncio
 import dataclasses
 import secrets
+from contextlib import suppress
 from typing import TYPE_CHECKING, Final
 
 from msgspec.structs import replace
@@ -95,6 +96,10 @@ class SnapshotKeeper(SymptomSource):
         self._lock = asyncio.Lock()
         self._role_key: MemberKey | None = None
         self._facts: dict[str, bytes] = {}
+        # Without its proof, a restarted host would seem to have lost its role.
+        self._proof_file = host.settings.ring_state_dir / "ROLE_PROOF"
+        if host.settings.role_key and self._proof_file.exists():
+            self._facts[role_key.FACT_NAME] = self._proof_file.read_bytes()
         self._restore_pending_file = host.settings.ring_state_dir / "RESTORE_PENDING"
         # A host is new until it has completed its first restore.
         self._is_new = self._restore_pending_file.exists() or not select_records(host.records)
@@ -250,6 +255,9 @@ class SnapshotKeeper(SymptomSource):
                 self._may_be_outdated = False
             if ring.is_serving:
                 self._allow_services_to_start()
+                if self._role_key and not host.shutdown_reason:
+                    with suppress(SteadError):  # The next sync tries again.
+                        await role_key.share_secrets(host, self._role_key)
             elif self._is_new:
                 host.sync.hold_services(f"the ring snapshot has not been restored: {error}")
         return self._last_error
@@ -337,6 +345,7 @@ class SnapshotKeeper(SymptomSource):
             self._role_key = await role_key.load(self._host)
             self._facts = {role_key.FACT_NAME: role_key.build_proof(self._host, self._role_key)}
             self._host.ring.publish()
+            write_atomic(self._proof_file, self._facts[role_key.FACT_NAME])
 
     async def _view_ring(self) -> RingView:
         """Return the view of the ring, after checking that its missing hosts still exist."""

@@ -21,6 +21,7 @@ from supervisor.model.cloud import StoredObject
 from supervisor.model.groups.fact_view import read_host_fact
 from supervisor.model.secrets import sealed
 from supervisor.model.secrets.removed_readers import get_removed_readers
+from supervisor.model.secrets.restrictions import get_allowed_readers
 from supervisor.ring.admission.secret_permits import find_gone_readers
 from supervisor.ring.lock.core.trust import PERMIT_SECRET
 
@@ -47,8 +48,9 @@ async def load(host: Host) -> MemberKey:
         seed = secrets.token_bytes(sealed.KEY_BYTES)
         if not await _open(host, private_url).write(seed, replacing=""):
             raise UnavailableError(private_url, "is being created by another host")
+        host.journal.write("ring", "snapshot", f"created the role key {private_url}")
     key = MemberKey(seed)
-    published, version = await _read(host, public_url)
+    published, version = await _open(host, public_url).read(sealed.KEY_BYTES)
     if published != key.public_key:
         await _open(host, public_url).write(key.public_key, replacing=version)
     return key
@@ -83,6 +85,8 @@ async def share_secrets(host: Host, key: MemberKey) -> None:
         removed = get_removed_readers(host.records, group)
         if len(pair & secret.readers.keys()) != 1 or pair & removed:
             continue
+        if get_allowed_readers(host.records, group, name) is not None:
+            continue  # An operator has restricted this certificate to particular hosts.
         # One write admits all hosts that were launched together.
         peers = (
             peer.announcement.public_key

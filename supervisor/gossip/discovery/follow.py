@@ -74,7 +74,9 @@ class DiscoveryRunner:
         """Return the source's current error message, or an empty string if it has none."""
         return self._source_errors[source.name].current_error or source.error_reporter.current_error
 
-    def explain_not_joined(self, own_addresses: Collection[Address]) -> str:
+    def explain_not_joined(
+        self, own_addresses: Collection[Address], *, awaits_all: bool = False
+    ) -> str:
         """Explain why no member has been reached through `--join` yet.
 
         Return an empty string if the `--join` sources list no host other than this one. Hosts given
@@ -87,7 +89,8 @@ class DiscoveryRunner:
                 return f"{source.name}: {error}"
             if source.name not in self.discovered:
                 return f"{source.name} has not responded yet"
-            if missing := self.discovered[source.name].difference(own_addresses, self._not_awaited):
+            ignored = () if awaits_all else self._not_awaited
+            if missing := self.discovered[source.name].difference(own_addresses, ignored):
                 names = summarize_names(_name_hosts(source, missing))
                 return f"{source.name} lists hosts that have not responded: {names}"
         return ""

@@ -78,7 +78,9 @@ def encode_rules(text: str, author: str, at: float) -> bytes:
     return encode({"text": text, "by": author, "at": at})
 
 
-def keeps_readers_in_rollback(records: Records, group: str, secret: sealed.SealedSecret) -> bool:
+def keeps_readers_in_rollback(
+    records: Records, group: str, secret: sealed.SealedSecret, *, has_role_keys: bool
+) -> bool:
     """Return whether a secret has a fallback that its readers can read, or can request by a rule.
 
     No host may encrypt the fallback for them unasked, because any host could have attached it.
@@ -86,7 +88,8 @@ def keeps_readers_in_rollback(records: Records, group: str, secret: sealed.Seale
     if secret.fallback is None:
         return False
     has_rules = bool(read_rules_text(records.get(rules_key(group))))
-    return has_rules or secret.readers.keys() <= secret.fallback.readers.keys()
+    instances = secret.list_admitted() if has_role_keys else ()  # They admit themselves again.
+    return has_rules or secret.readers.keys() - instances <= secret.fallback.readers.keys()
 
 
 def find_terminated_readers(ring: Ring, group: str) -> frozenset[sealed.PublicKey]:

@@ -217,7 +217,9 @@ class SecretTrial:
         if secret.at != stamp or secret.fallback is None:
             return False
         is_reader = host.ring.identity.key.public_key in secret.fallback.readers
-        if not is_reader or not keeps_readers_in_rollback(host.records, group, secret):
+        if not is_reader or not keeps_readers_in_rollback(
+            host.records, group, secret, has_role_keys=bool(host.settings.role_key)
+        ):
             raise ConflictError(f"secret {name}", "has readers that were added later")
         restored = replace(secret.fallback, undoes=stamp, failure=failure)
         await host.ring.put(key, restored.encode_body(), expect=record.version.major)

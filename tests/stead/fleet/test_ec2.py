@@ -10,8 +10,11 @@ import pytest
 from stead.aws.template.fleet import Fleet as Stack
 from stead.aws.template.user_data import list_supervisor_options
 from stead.fleet.fleet_file import parse_fleet_file
+from steadlib.errors import UnavailableError
 from supervisor.cli.host import sup_run
+from supervisor.features.snapshots import role_key
 from supervisor.features.snapshots.content import decrypt
+from supervisor.features.snapshots.keeper import LAUNCH_WAIT_S
 from supervisor.gossip.keys.identity import MemberKey
 from supervisor.model.lock.operators_file import parse_operators
 from supervisor.model.secrets import sealed
@@ -430,3 +433,66 @@ def test_a_rotation_reaches_only_the_remaining_roles(fleet, operators):
     assert list_readable(web) == {"web.default"}
     scale_to_zero(fleet)
     assert await_in_service(launch(fleet, "db", operators), "db").serves("db", password=password)
+
+
+def test_an_instance_keeps_its_access_while_it_cannot_read_its_key(fleet, monkeypatch):
+    _, web = start(fleet)
+    monkeypatch.setattr(role_key, "load", AsyncMock(side_effect=UnavailableError("S3", "is down")))
+    web.kill_supervisor()
+    fleet.wait(60)
+    apply(fleet, FILE, "--dry-run")
+
+
+def test_an_instance_that_launches_during_a_removal_loses_access_too(fleet, monkeypatch):
+    start(fleet)
+    apply(fleet, FILE.replace('roles = ["db"]', 'roles = ["db", "web"]'), "--yes")
+
+    def confirm(*_, **__):
+        await_in_service(launch(fleet, "web"), "db", "web")
+
+    monkeypatch.setattr("stead.fleet.apply.confirm", confirm)
+    apply(fleet, FILE)
+    fleet.wait(60)
+    assert list_readable(fleet.hosts[-1]) == {"web.default"}
+
+
+def test_a_rotation_drops_an_admitted_key_that_is_no_member(fleet):
+    db, _ = start(fleet)
+    ring, spare = db.internals.ring, MemberKey(bytes(32)).public_key
+    location = ("db.default", "password")
+    secret = sealed.get_stored_secret(ring.records, *location)
+    secret = sealed.change_readers(secret, *location, ring.identity.key, add=[spare])
+    body = secret.with_admitted([*secret.list_admitted(), spare]).encode_body()
+    db._run(ring.put(sealed.record_key(*location), body, expect=None))
+    apply(fleet, FILE, "--yes", "--rotate", "shared")
+    assert spare not in sealed.get_stored_secret(ring.records, *location).readers
+
+
+def test_damaged_objects_do_not_keep_an_instance_from_a_serving_ring(fleet):
+    start(fleet)
+    fleet.wait(30)
+    fleet.aws.snapshot = fleet.aws.role_keys["roles/web.pub"] = b"damaged"
+    await_in_service(launch(fleet, "web"), "web")
+
+
+def test_launching_instances_set_no_electors_in_a_partition(fleet):
+    for role in ("db", "web"):
+        await_in_service(launch(fleet, role))
+    apply(fleet, LEADER)
+    scale_to_zero(fleet)
+    hosts = [launch(fleet, "db") for _ in range(2)]
+    fleet.isolate(hosts[0])
+    fleet.wait(LAUNCH_WAIT_S + 120)
+    for host in hosts:
+        host.stead("apply", "-", "--wait", "0", stdin=LEADER)
+        assert not list_electors(host)
+
+
+def test_a_restricted_certificate_is_not_shared_within_a_role(fleet):
+    _, web = start(fleet)
+    ring, location = web.internals.ring, ("web.default", "tls-hosts.shop.test")
+    readers = [ring.identity.key.public_key]
+    body = sealed.seal(*location, "value", readers, by="ann", at=1).encode_body()
+    web._run(ring.put(sealed.record_key(*location), body, expect=None))
+    fleet.wait(60)
+    assert list(sealed.get_stored_secret(ring.records, *location).readers) == readers

@@ -21,6 +21,8 @@ def build_state(reachable):
         ("cde", "abcde", "abcde", "cde"),
         ("abcde", "abcdef", "abcdef", "abcde"),
         ("abc", "ab", "ab", "abc"),
+        ("abc", "ab", "abc", "abc"),
+        ("abc", "xy", "abcxy", "abc"),
         ("abc", "abcd", "abd", "abd"),
         ("abc", "xyz", "abcxyz", "xyz"),
     ],

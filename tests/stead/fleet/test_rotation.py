@@ -56,3 +56,10 @@ def test_a_single_key_without_a_service_is_rotated(fleet, environ, monkeypatch):
         assert (
             sealed.read(host.records, host.ring.identity.key, "stead.notifications/webhook") == url
         )
+
+
+def test_clients_keep_their_value_while_a_server_is_unreachable(fleet):
+    apply(fleet, FILE, "--yes")
+    fleet.isolate(fleet.hosts[1])
+    fleet.wait(60)
+    refuse(fleet, FILE, 7, "--rotate=shared", "--yes")

@@ -199,7 +199,9 @@ async def store_value(
             gone |= previous.list_dropped()
     if allows_rollback:
         secret = secret.with_fallback(choose_fallback(host, group, name), gone)
-        if not keeps_readers_in_rollback(host.records, group, secret):
+        if not keeps_readers_in_rollback(
+            host.records, group, secret, has_role_keys=bool(host.settings.role_key)
+        ):
             secret = secret.without_history()
     if excluded := [key for key in secret.readers if not may_read(host.records, group, name, key)]:
         raise ConflictError(
