@@ -16,6 +16,7 @@ import msgspec
 from builder.build_state import Session
 from builder.execution.environment_merge import merge_environments
 from builder.plan.checks import get_dotted_key, is_port
+from builder.plan.connections import list_all_connections
 from builder.plan.model import COUNTS, Plan, Probe, Process, Service, in_place
 from builder.plan.private_content import without_credentials
 from hart.closure import merge_tdeps, runtime_path
@@ -243,6 +244,10 @@ def render_service_toml(service: Service, image: ImageSettings | None = None) ->
         )
         if setting
     }
+    if (connections := list_all_connections(service)) or service.connections is not None:
+        # `stead set` reads these names. The hooks contain the values.
+        shared = service.connections or {}
+        tables["connections"] = {"shared": list(shared), "all": list(dict(connections))}
     if service.assets:
         tables["assets"] = service.assets
     for key, probe in (("ready", service.ready), ("health", service.health)):
@@ -268,6 +273,8 @@ def build_process_table(process: Process) -> dict[str, object]:
         "instances": process.instances,
         **process.schedule,
         "timeout_s": process.timeout_s,
+        "stop_signal": process.stop_signal,
+        "stop_timeout_s": process.stop_timeout_s,
         "limits": process.limits or None,
         **probes,
     }

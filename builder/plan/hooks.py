@@ -13,14 +13,17 @@ from __future__ import annotations
 import re
 from dataclasses import replace
 
+from builder.plan import connection_script
+from builder.plan.connection_script import render_preamble
 from builder.plan.folder import Folder
-from builder.plan.initial_data import prepend_data_setup
+from builder.plan.initial_data import SHELL_SHEBANG, prepend_data_setup
 from builder.plan.model import Plan
 from hart.image.settings import RUN_IMAGE
 from hart.runtime.processes import PROCESS_HOOK_PREFIX, get_hook_name
 from hart.template.habitat import translate
+from steadlib.errors import PlanError
 
-EXPORT_ENV_TABLE = "{{#each cfg.env}}export {{sh @key}}={{sh this}}; {{/each}}"
+EXPORT_ENV_TABLE = connection_script.EXPORT_ENV_TABLE
 
 
 def prepare_for_packaging(plan: Plan, plan_files: Folder) -> Folder:
@@ -33,13 +36,16 @@ def prepare_for_packaging(plan: Plan, plan_files: Folder) -> Folder:
     if plan.service is not None and plan.service.run:
         hooks["run"] = render_run_hook(plan.service.run).encode()
     if plan.image is not None:
-        script = f'{{{{#if (lookup cfg "env")}}}}{EXPORT_ENV_TABLE}{{{{/if}}}}\nexec {RUN_IMAGE}'
+        script = f"exec {RUN_IMAGE}"
+        if plan.service is None or plan.service.connections is None:
+            script = f"{connection_script.EXPORT_OPTIONAL_ENV_TABLE}\n{script}"
         hooks.setdefault("run", render_run_hook(script).encode())
     processes = plan.service.processes if plan.service is not None else {}
     hooks |= {
         get_hook_name(name): render_run_hook(process.run).encode()
         for name, process in processes.items()
     }
+    hooks = {name: _prepend_preamble(plan, name, text) for name, text in hooks.items()}
     data_paths = plan.service.data if plan.service is not None else ()
     if data_paths and processes:
         # An init hook ensures that the data is seeded before any process starts.
@@ -80,6 +86,23 @@ def prepare_for_packaging(plan: Plan, plan_files: Folder) -> Folder:
         config_install=translate_files(plan_files.config_install, "config_install"),
         stead_only=tuple(stead_only_reasons),
     )
+
+
+def _prepend_preamble(plan: Plan, hook: str, script: bytes) -> bytes:
+    process = hook.removeprefix(PROCESS_HOOK_PREFIX) if hook.startswith(PROCESS_HOOK_PREFIX) else ""
+    preamble = render_preamble(plan, process)
+    if not preamble or hook in ("install", "uninstall"):  # These hooks run without a service.
+        return script
+    text = script.decode()
+    shebang = SHELL_SHEBANG.match(text)
+    if shebang is None and text.startswith("#!"):
+        raise PlanError(
+            f"hooks/{hook}",
+            "must be a shell script to receive [connections] and [service] setup",
+            next="start it with #!/bin/sh, and run the program from there",
+        )
+    head = shebang[0] if shebang else ""
+    return (head + preamble + text.removeprefix(head)).encode()
 
 
 # Matches quoted text and template expressions, in which a separator doesn't end a command. A

@@ -11,6 +11,7 @@ from builder.plan.conda_dependency import CondaDependency
 from builder.plan.model import Image, Plan, Problem, Service, StepTexts
 from builder.plan.source import RELATIVE, FolderSource
 from builder.plan.table_reader import TableReader, brief
+from hart.image.host_names import is_valid_host
 from hart.image.settings import is_storable_path
 from hart.runtime.assets import URL_PATH_PATTERN
 
@@ -50,6 +51,8 @@ def read_image(table: TableReader) -> Image:
         ports=ports if has_ports else None,
         config_files=table.take_map("config_files", TableReader.take_text),
         static=_take_static(table),
+        hosts=table.take_map("hosts", _take_host),
+        init=table.take("init", bool, default=False),
         share_volumes=table.take("share_volumes", bool, default=False),
         directory=table.take_text("directory") or "",
         user=table.take_text("user") or "",
@@ -60,6 +63,15 @@ def read_image(table: TableReader) -> Image:
             table.problem("config_files", f"{brief(path)} in config_files is not an absolute path")
     table.finish()
     return image
+
+
+def _take_host(table: TableReader, name: str) -> str | None:
+    target = table.take_text(name)
+    if target is None or is_valid_host(name, target):
+        return target
+    examples = 'db = "postgresql", cache = "redis:6380" or web = "self"'
+    table.problem(name, f"{name} = {brief(target)} is not an entry of hosts, such as {examples}")
+    return None
 
 
 def _take_static(table: TableReader) -> dict[str, str]:

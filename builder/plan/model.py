@@ -75,6 +75,9 @@ class Process:
     instances: int | None = None
     schedule: dict[str, str] = field(default_factory=dict)
     timeout_s: float | None = None
+    stop_signal: str | None = None
+    stop_timeout_s: int | None = None
+    connections: dict[str, str] = field(default_factory=dict)  # These extend the service's.
     limits: dict[str, int | float | str] = field(default_factory=dict)
     ready: Probe | None = None
     health: Probe | None = None
@@ -85,6 +88,8 @@ class Service:
     """A plan's [service] table. `run` is None if the plan provides hooks/run instead."""
 
     run: str | None = None
+    setup: str = ""  # Shell code with which every script begins.
+    connections: dict[str, str] | None = None  # The [connections] table, if the plan has one.
     user: str = "hab"
     group: str = "hab"
     stop_signal: str | None = None
@@ -133,6 +138,8 @@ class Image:
     disposable: tuple[str, ...] = ()
     config_files: dict[str, str] = field(default_factory=dict)
     static: dict[str, str] = field(default_factory=dict)
+    hosts: dict[str, str] = field(default_factory=dict)  # Maps host names to binds or "self".
+    init: bool = False
     share_volumes: bool = False
     user: str = ""
     directory: str = ""

@@ -18,6 +18,7 @@ from typing import Any, TypeVar
 
 from builder.plan.build_settings import BuildSettings
 from builder.plan.build_table import read_build
+from builder.plan.connections import VARIABLE, add_implied_binds, read_connections
 from builder.plan.image_table import PATH_KEYS, add_image, find_conflicts, read_image
 from builder.plan.model import TEMPLATE, Plan, Problem, Process, Service, StepTexts, cross_check
 from builder.plan.processes import read_processes
@@ -41,7 +42,6 @@ T = TypeVar("T")
 # flags and in colon-separated lists.
 DIRECTORY = re.compile(r"""(?!/)(?!(?:.*/)?\.\.(?:/|\Z))[^\s\x00-\x1f\x7f:;"'$`\\]{1,255}""")
 KEY = re.compile(r"[A-Za-z0-9_-]+(\.[A-Za-z0-9_-]+)*")
-VARIABLE = re.compile(r"[A-Za-z_][A-Za-z0-9_]*")
 FORBIDDEN_VARIABLES = (
     "PATH",
     "LD_RUN_PATH",
@@ -118,6 +118,7 @@ PLACES = {
             "process": "[process.NAME]",
             "service": "[service]",
             "steps": "[steps]",
+            "connections": "[connections]",
             "exports": "[exports]",
             "binds": "[binds]",
             "binds_optional": "[binds_optional]",
@@ -256,7 +257,10 @@ def read_top(top: TableReader) -> Plan:
     exports = top.take_table("exports")
     exposes = _take_exposes(top, exports)
     # These optional tables are read only if present, but may always be suggested for a typo.
-    top.known.update(("service", "process", "bundle", "source", "image"))
+    top.known.update(("service", "process", "bundle", "source", "image", "connections"))
+    if top.has("connections"):
+        connections = read_connections(top, allows_files=top.has("image"))
+        service = replace(service or Service(), connections=connections)
     if top.has("process") and (processes := take_processes(top)):
         service = replace(service or Service(), processes=processes)
     bundle = take_bundle(top) if top.has("bundle") else {}
@@ -304,7 +308,7 @@ def read_top(top: TableReader) -> Plan:
         plan = add_image(plan, read_image(top.take_table("image")))
     for reader in (package, steps, config, environment, top):
         reader.finish()
-    return plan
+    return add_implied_binds(plan)
 
 
 def _take_identity(package: TableReader) -> tuple[str | None, str | None, str | None]:

@@ -7,8 +7,9 @@ from __future__ import annotations
 
 from typing import Final
 
+from builder.plan.connections import read_connections
 from builder.plan.model import Process
-from builder.plan.service import DAY_S, read_amounts, read_probe
+from builder.plan.service import DAY_S, read_amounts, read_probe, read_stop_signal
 from builder.plan.table_reader import TableReader
 from hart.runtime.probes import HEALTH_DEFAULTS, READY_DEFAULTS
 from hart.runtime.processes import INSTANCES_MAX, PROCESS_NAME
@@ -45,6 +46,9 @@ def read_process(reader: TableReader, name: str) -> Process | None:
         instances=table.take_whole("instances", low=0, high=INSTANCES_MAX),
         schedule=schedule_settings,
         timeout_s=table.take_seconds("timeout_s", DAY_S * 30, zero=False),
+        stop_signal=read_stop_signal(table),
+        stop_timeout_s=table.take_whole("stop_timeout_s", low=0, high=DAY_S),
+        connections=read_connections(table, allows_files=False),
         limits=read_amounts(table, "limits", LIMITS),
         ready=read_probe(table, "ready", READY_DEFAULTS),
         health=read_probe(table, "health", HEALTH_DEFAULTS),

@@ -44,18 +44,13 @@ def read_service(reader: TableReader) -> Service:
         "shutdown_timeout": "stop_timeout_s",
         "stop_timeout": "stop_timeout_s",
     }
-    signal = reader.take_text("stop_signal")
-    if signal is not None:
-        signal = signal.upper().removeprefix("SIG")
-        if signal not in SIGNALS:
-            reader.problem("stop_signal", f"{signal!r} is not one of {' '.join(SIGNALS)}")
-            signal = None
     user = reader.take_text("user", pattern=ACCOUNT, what="a user name")
     service = Service(
         run=reader.take_text("run", lines=True),
+        setup=reader.take_text("setup", lines=True) or "",
         user=user or "hab",
         group=reader.take_text("group", pattern=ACCOUNT, what="a group name") or user or "hab",
-        stop_signal=signal,
+        stop_signal=read_stop_signal(reader),
         stop_timeout_s=reader.take_whole("stop_timeout_s", low=0, high=DAY_S),
         new_privileges=reader.take("new_privileges", bool, default=False),
         private_tmp=reader.take("private_tmp", bool, default=False),
@@ -79,6 +74,16 @@ def read_service(reader: TableReader) -> Service:
         reader.problem("readable_paths" if is_readable_wrong else "writable_paths", problem)
     reader.finish()
     return service
+
+
+def read_stop_signal(reader: TableReader) -> str | None:
+    signal = reader.take_text("stop_signal")
+    if signal is not None:
+        signal = signal.upper().removeprefix("SIG")
+        if signal not in SIGNALS:
+            reader.problem("stop_signal", f"{signal!r} is not one of {' '.join(SIGNALS)}")
+            signal = None
+    return signal
 
 
 def _check_probes_against_listen(reader: TableReader, service: Service) -> None:

@@ -9,6 +9,7 @@ from typing import Final
 
 from msgspec import Struct
 
+from hart.image.host_names import SELF, render_bind_address, split_target
 from hart.image.owners import Owner
 from hart.image.settings import RUN_IMAGE, ImageSettings
 from hart.metafiles import port_number
@@ -18,13 +19,25 @@ from steadlib.proxy_trust import PROXY_TRUST
 
 LAUNCH_VARIABLE: Final = "STEAD_LAUNCH"
 LAUNCHER_PID_VARIABLE: Final = "STEAD_LAUNCHER_PID"
+LAUNCHER_FORMAT_VARIABLE: Final = "STEAD_LAUNCHER_FORMAT"
+FILE_VARIABLE: Final = "STEAD_SECRET_FILE_"  # An index in `secret_files` follows.
+SERVER_VARIABLE: Final = "STEAD_SERVER_"  # The name of a bind follows.
 REQUEST_FD: Final = 9
 # The image does not get these variables, which the launcher and the hook's shell have set.
-SHELL_VARIABLES: Final = (LAUNCHER_PID_VARIABLE, "PWD", "OLDPWD", "SHLVL", "_")
+SHELL_VARIABLES: Final = (
+    LAUNCHER_PID_VARIABLE,
+    LAUNCHER_FORMAT_VARIABLE,
+    "PWD",
+    "OLDPWD",
+    "SHLVL",
+    "_",
+)
 # Of the variables that the hook has not changed, only these make sense in the image.
 PASSED_VARIABLE: Final = re.compile(r"TZ|TERM|LEADER_TERM|(?:AWS|STEAD)_\w+")
 # Matches a URL such as the DATABASE_URL of a project, whose server is on this host.
 LOCAL_SERVER_URL: Final = re.compile(r"[\w+]+://\S*@127\.0\.0\.1:(\d+)")
+
+Address = tuple[str, int]
 
 
 class Launch(Struct, frozen=True, kw_only=True):
@@ -53,6 +66,12 @@ class Request(Struct, frozen=True, kw_only=True):
     listen_address: str
     inbound_ports: list[tuple[int, int]]
     outbound_ports: list[int]
+    servers: dict[str, Address] = {}  # The addresses of the binds that have host names.
+    files: dict[str, str] = {}  # The contents of the secret files, by path.
+
+
+def _list_named_binds(image: ImageSettings) -> list[str]:
+    return sorted({split_target(target)[0] for target in image.hosts.values()} - {SELF})
 
 
 def build_command_template(image: ImageSettings, binds: Mapping[str, Sequence[str]]) -> str:
@@ -68,13 +87,18 @@ def build_command_template(image: ImageSettings, binds: Mapping[str, Sequence[st
         for key in keys
         if "port" in key.lower()
     )
+    servers = "".join(
+        f"{{{{#if bind.{bind}}}}}"
+        f"export {SERVER_VARIABLE}{bind}={':'.join(render_bind_address(bind))}{{{{/if}}}}\n"
+        for bind in _list_named_binds(image)
+    )
     return f"""#!/bin/sh
 if [ "$PPID" != "${LAUNCHER_PID_VARIABLE}" ]; then
   echo '{RUN_IMAGE}: must be the last command of a hook; write: exec {RUN_IMAGE}' >&2
   exit 2
 fi
 printf '%s\\0' {render_if_set("cfg.host")} {inbound}, {outbound}, "$#" "$@" >&{REQUEST_FD}
-exec /usr/bin/env -0 >&{REQUEST_FD}
+{servers}exec /usr/bin/env -0 >&{REQUEST_FD}
 """
 
 
@@ -94,12 +118,24 @@ def parse_request(data: bytes, image: ImageSettings, initial: Mapping[str, str])
         if name not in SHELL_VARIABLES
         and (initial.get(name) != value or name in PROXY_TRUST or PASSED_VARIABLE.fullmatch(name))
     }
+    servers = {}
+    for bind in _list_named_binds(image):
+        host, _, port = exported.pop(SERVER_VARIABLE + bind, "").rpartition(":")
+        if port_number(port):
+            servers[bind] = (host, port_number(port))
+    files = {
+        path: content
+        for index, path in enumerate(image.secret_files)
+        if (content := exported.pop(f"{FILE_VARIABLE}{index}", None)) is not None
+    }
     host_ports = map(port_number, inbound.split(","))
     url_ports = [match[1] for match in map(LOCAL_SERVER_URL.match, exported.values()) if match]
     outbound_ports = set(map(port_number, [*outbound.split(","), *url_ports]))
     return Request(
         argv=argv,
         environment=exported,
+        servers=servers,
+        files=files,
         listen_address=address.removesuffix(","),
         inbound_ports=[
             pair for pair in zip(host_ports, image.ports.values(), strict=False) if pair[0]

@@ -18,6 +18,7 @@ from steadlib.errors import ServiceError
 from steadlib.linux.enter_view import CLONE_NEWUSER, call
 
 CLONE_NEWNET: Final = 0x4000_0000
+CLONE_NEWPID: Final = 0x2000_0000
 PR_SET_SECUREBITS, SECBIT_NO_SETUID_FIXUP = 28, 4
 
 

@@ -17,6 +17,7 @@ from typing import TYPE_CHECKING, Final
 import msgspec
 from msgspec import Struct
 
+from hart.image.host_names import is_valid_host
 from steadlib.errors import FormatError
 
 if TYPE_CHECKING:
@@ -51,6 +52,9 @@ class ImageSettings(Struct, frozen=True, kw_only=True, omit_defaults=True):
     disposable: tuple[str, ...] = ()  # The paths whose contents an update may discard.
     config_files: dict[str, str] = {}  # Maps rendered files in config/ to paths in the image.
     static: dict[str, str] = {}  # Maps URL paths to the directories that the proxy serves.
+    hosts: dict[str, str] = {}  # See host_names.py.
+    secret_files: tuple[str, ...] = ()  # The paths whose contents the hooks supply.
+    init: bool = False  # Whether a separate first process reaps the orphans.
     share_volumes: bool = False  # Whether an old and a new instance may use the volumes together.
 
     @property
@@ -60,7 +64,10 @@ class ImageSettings(Struct, frozen=True, kw_only=True, omit_defaults=True):
     def __post_init__(self) -> None:
         if not self.root_digest.isalnum():
             raise ValueError("root_digest is not hexadecimal")
+        if not all(is_valid_host(name, target) for name, target in self.hosts.items()):
+            raise ValueError("hosts has an invalid entry")
         for path in (
+            *self.secret_files,
             *self.volumes,
             *self.data_files,
             *self.disposable,

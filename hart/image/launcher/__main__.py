@@ -12,6 +12,7 @@ import hashlib
 import json
 import os
 import signal
+import socket
 import sys
 import time
 from collections.abc import Callable, Mapping, Sequence
@@ -23,13 +24,15 @@ import msgspec
 
 from hart.image.launch import (
     LAUNCH_VARIABLE,
+    LAUNCHER_FORMAT_VARIABLE,
     LAUNCHER_PID_VARIABLE,
     REQUEST_FD,
+    Address,
     Launch,
     Request,
     parse_request,
 )
-from hart.image.launcher import mounts, network, runtime_spec
+from hart.image.launcher import mounts, network, relay, runtime_spec
 from hart.image.launcher.processes import (
     CONTAINER,
     POLL_S,
@@ -63,6 +66,7 @@ def run_hook(launch: Launch, argv: Sequence[str]) -> tuple[int, bytes]:
         if pid == 0:
             os.dup2(output.fileno(), REQUEST_FD)
             os.environ[LAUNCHER_PID_VARIABLE] = str(os.getppid())
+            os.environ[LAUNCHER_FORMAT_VARIABLE] = "2"
             steps = [word for step in launch.hook_steps for word in step]
             user = [*map(str, launch.owner), ""]
             os._exit(enter_view.main(str(len(launch.hook_steps)), *steps, *user, *argv))
@@ -105,9 +109,18 @@ def join_instance(launch: Launch, request: Request, layer: Layer) -> int:
 def run_instance(launch: Launch, request: Request, layer: Layer) -> int:
     resolv_conf, dns_server = network.translate_resolver(network.read_host_file("/etc/resolv.conf"))
     hostname = runtime_spec.get_hostname(launch)
+    is_main = layer.record.process == MAIN_PROCESS
+    names, routes = relay.plan_routes(launch.image.hosts, request, is_main=is_main)
+    relayed_ports = {port for _, port in routes}
+    request = msgspec.structs.replace(
+        request, outbound_ports=sorted(set(request.outbound_ports) - relayed_ports)
+    )
     files = {
+        **request.files,
         "/etc/resolv.conf": resolv_conf,
-        "/etc/hosts": network.translate_hosts(network.read_host_file("/etc/hosts"), hostname),
+        "/etc/hosts": network.translate_hosts(
+            network.read_host_file("/etc/hosts"), hostname, names
+        ),
         "/etc/hostname": f"{hostname}\n",
     }
     mounts.mount_root(layer)
@@ -117,9 +130,11 @@ def run_instance(launch: Launch, request: Request, layer: Layer) -> int:
 
     def send_signal(pid: int, signum: int) -> None:
         if signum == signal.SIGTERM:
-            stop_container(pid, launch.stop_signal)
+            stop_container(pid, launch.stop_signal, has_init=launch.image.init)
+        elif signum == signal.SIGINT:
+            stop_container(pid, signum, has_init=launch.image.init)
         else:
-            (stop_container if signum == signal.SIGINT else os.kill)(pid, signum)
+            os.kill(pid, signum)
 
     with (
         create_namespaces(launch.owner) as namespaces,
@@ -129,12 +144,15 @@ def run_instance(launch: Launch, request: Request, layer: Layer) -> int:
         options = network.list_outbound_options(request, dns_server)
         processes.start_pasta(options, namespaces, launch.owner)
         network.create_inbound_interface(namespaces)
+        if routes:
+            start_relay(launch, routes, namespaces, processes)
+        pid_namespace = processes.start_init(namespaces) if launch.image.init else ""
         container = runtime_spec.build_container(
-            launch, process, str(mounts.ROOT), str(namespaces), binds
+            launch, process, str(mounts.ROOT), str(namespaces), binds, pid_namespace
         )
         processes.start_runc(layer.runtime, ["run"], container)
-        if layer.record.process == MAIN_PROCESS and request.inbound_ports:
-            if port := wait_for_port(request, namespaces, processes):
+        if is_main and request.inbound_ports:
+            if port := wait_for_port(request, namespaces, processes, relayed_ports):
                 layer.mark_started()
                 options = network.list_inbound_options(request, port)
                 processes.start_pasta(options, namespaces, launch.owner)
@@ -144,12 +162,30 @@ def run_instance(launch: Launch, request: Request, layer: Layer) -> int:
         return wait_for_exit(processes)
 
 
-def wait_for_port(request: Request, namespaces: Path, processes: Processes) -> int | None:
+def start_relay(
+    launch: Launch, routes: Mapping[Address, Address], namespaces: Path, processes: Processes
+) -> None:
+    with network.enter_network(namespaces):
+        listeners = {
+            socket.create_server(address, backlog=socket.SOMAXCONN): destination
+            for address, destination in routes.items()
+        }
+    fds = [listener.fileno() for listener in listeners]
+    processes.fork("relay", lambda: relay.serve(listeners, launch.owner), fds)
+    for listener in listeners:
+        listener.close()
+
+
+def wait_for_port(
+    request: Request, namespaces: Path, processes: Processes, relayed_ports: set[int]
+) -> int | None:
     """Return the image's main port once it is open, or None if the container exits first."""
     _, expected = request.inbound_ports[0]
     started_at, elapsed_s, last_hint = time.monotonic(), 0.0, ""
     while processes.wait(min(POLL_S + elapsed_s / 50, PORT_POLL_MAX_S)) is None:
-        reachable, local = network.list_open_ports(namespaces, request.outbound_ports)
+        reachable, local = network.list_open_ports(
+            namespaces, [*request.outbound_ports, *relayed_ports]
+        )
         if expected in reachable or (reachable and not expected):
             return expected or reachable[0]
         elapsed_s = time.monotonic() - started_at

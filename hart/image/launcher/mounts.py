@@ -95,7 +95,7 @@ def stage_mounts(launch: Launch, layer: Layer, files: Mapping[str, str]) -> Iter
             os.lchown(link, *launch.owner)
     for kind, paths in ((READ, launch.readable_paths), (WRITE, launch.writable_paths)):
         yield from (_stage(kind, path, path) for path in paths if Path(path).exists())
-    contents = {path: text.encode() for path, text in files.items()}
+    contents = {path: os.fsencode(text) for path, text in files.items()}
     for name, path in launch.image.config_files.items():
         with open_entry(service_dir, f"config/{name}") as entry:
             if (content := read_bounded(entry)) is None:

@@ -12,8 +12,8 @@ import fcntl
 import os
 import socket
 import struct
-from collections.abc import Sequence
-from contextlib import suppress
+from collections.abc import Iterator, Mapping, Sequence
+from contextlib import contextmanager, suppress
 from ipaddress import IPv4Address, ip_address
 from pathlib import Path
 from typing import Final
@@ -74,7 +74,7 @@ def translate_resolver(resolv_conf: str) -> tuple[str, str]:
     return "".join(f"{line}\n" for line in lines), local_server
 
 
-def translate_hosts(hosts: str, hostname: str) -> str:
+def translate_hosts(hosts: str, hostname: str, names: Mapping[str, str] | None = None) -> str:
     """Return the image's /etc/hosts, which has the host's entries for other machines."""
     lines = [
         "127.0.0.1 localhost",
@@ -82,6 +82,10 @@ def translate_hosts(hosts: str, hostname: str) -> str:
         f"{HOST_ADDRESS} host.docker.internal host.containers.internal",
         *(line for line in hosts.splitlines() if not line.lstrip().startswith(("127.", "::1"))),
     ]
+    if names:  # Resolvers return all entries for a name, so the plan's must be the only one.
+        lines = [" ".join(word for word in line.split() if word not in names) for line in lines]
+        lines = [line for line in lines if " " in line]
+        lines += [f"{address} {name}" for name, address in names.items()]
     return "".join(f"{line}\n" for line in lines)
 
 
@@ -127,10 +131,16 @@ def list_open_ports(namespaces: Path, excluded: Sequence[int]) -> tuple[list[int
 
 def create_inbound_interface(namespaces: Path) -> None:
     """Create the interface of the second pasta, and route the replies to its clients through it."""
+    with enter_network(namespaces):
+        _configure_interface()
+
+
+@contextmanager
+def enter_network(namespaces: Path) -> Iterator[None]:
     with open("/proc/self/ns/net", "rb") as own, (namespaces / "ns/net").open("rb") as target:
         call("network namespace", "setns", target.fileno(), CLONE_NEWNET)
         try:
-            _configure_interface()
+            yield
         finally:
             call("network namespace", "setns", own.fileno(), CLONE_NEWNET)
 

@@ -8,15 +8,17 @@ import select
 import shutil
 import signal
 import subprocess
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Callable, Iterator, Mapping, Sequence
 from contextlib import contextmanager, suppress
 from pathlib import Path
 from typing import IO, Final
 
 from hart.image.launcher.mounts import STAGE
+from hart.image.namespaces import CLONE_NEWPID
 from hart.image.owners import Owner
 from steadlib.errors import ServiceError
 from steadlib.linux import procfs
+from steadlib.linux.enter_view import CLONE_NEWUSER, call
 from steadlib.linux.system_calls import memfd_create, pidfd_open
 
 CONTAINER: Final = "instance"
@@ -24,6 +26,7 @@ PID_FILE: Final = STAGE / "pid"
 # The guard outlives a killed launcher. It then kills the command, and in any case its own group.
 GUARD_SCRIPT: Final = f"read -r _ || {{ read -r pid <{PID_FILE}; kill -9 -$pid $pid; }}; kill -9 0"
 SYS_RT_SIGTIMEDWAIT: Final = {"x86_64": b"128", "aarch64": b"137"}.get(os.uname().machine)
+PR_SET_DUMPABLE: Final = 4
 POLL_S: Final = 0.01
 
 
@@ -34,6 +37,7 @@ class Processes:
         self._path, self._group = path, guard_pid
         self._pasta_logs: dict[subprocess.Popen[bytes], IO[bytes]] = {}
         self._pidfds: list[int] = []
+        self._helpers: dict[int, str] = {}  # The names of the forked processes, by PID.
         self._runc: subprocess.Popen[bytes] | None = None
 
     def _find_program(self, name: str) -> str:
@@ -68,6 +72,54 @@ class Processes:
             while not os.fstat(pid_file.fileno()).st_size and self.wait(POLL_S) is None:
                 pass
 
+    def fork(self, name: str, run: Callable[[], None], kept_fds: Sequence[int] = ()) -> int:
+        """Run a function in a process that lives as long as the container, and return its PID."""
+        if (pid := os.fork()) == 0:
+            try:
+                os.setpgid(0, self._group)
+                for signum in signal.valid_signals():
+                    if callable(signal.getsignal(signum)):
+                        signal.signal(signum, signal.SIG_IGN)
+                # The guard's pipe and the layer's lock must close when the launcher exits.
+                for fd in {int(path.name) for path in Path("/proc/self/fd").iterdir()}:
+                    if fd != 2 and fd not in kept_fds:
+                        with suppress(OSError):
+                            os.close(fd)
+                run()
+            except OSError as error:
+                os.write(2, f"stead: {name}: {error}\n".encode())
+            finally:
+                os._exit(1)
+        self._helpers[pid] = name
+        self._pidfds.append(pidfd_open(pid))
+        return pid
+
+    def start_init(self, namespaces: Path) -> str:
+        """Create a PID namespace whose first process reaps orphans, and return its path."""
+
+        def run() -> None:
+            with (namespaces / "ns/user").open("rb") as user:
+                call("user namespace", "setns", user.fileno(), CLONE_NEWUSER)
+            os.setgroups([])
+            os.setgid(0)
+            os.setuid(0)
+            # The image must not reach the host's files or the launcher's memory through /proc/1.
+            call("init", "prctl", PR_SET_DUMPABLE, 0, 0, 0, 0)
+            call("PID namespace", "unshare", CLONE_NEWPID)
+            signal.signal(signal.SIGCHLD, signal.SIG_IGN)  # The kernel then reaps the children.
+            if os.fork():
+                os.wait()
+            while True:
+                signal.pause()
+
+        path = Path(f"/proc/{self.fork('init', run)}/ns/pid_for_children")
+        own_namespace = Path("/proc/self/ns/pid").readlink()
+        while True:
+            with suppress(FileNotFoundError):  # The link is missing until the first process exists.
+                if path.readlink() != own_namespace:
+                    return str(path)
+            self.wait(POLL_S)
+
     def start_runc(
         self, state: Path, arguments: Sequence[str], config: Mapping[str, object]
     ) -> None:
@@ -90,6 +142,9 @@ class Processes:
             if code < 0:
                 raise ServiceError("runc", f"was killed by signal {-code}")
             return code
+        for pid, name in self._helpers.items():
+            if os.waitid(os.P_PID, pid, os.WEXITED | os.WNOHANG | os.WNOWAIT):
+                raise ServiceError(f"the image's {name}", "has exited")
         for pasta, log in self._pasta_logs.items():
             if pasta.poll() is not None:
                 log.seek(0)
@@ -102,6 +157,9 @@ class Processes:
     def reap(self) -> None:
         for process in filter(None, (self._runc, *self._pasta_logs)):
             process.wait()
+        for pid in self._helpers:
+            os.kill(pid, signal.SIGKILL)
+            os.waitpid(pid, 0)
 
 
 @contextmanager
@@ -129,7 +187,7 @@ def read_container_pid() -> int | None:
     return None
 
 
-def stop_container(init_pid: int, signum: int) -> None:
+def stop_container(init_pid: int, signum: int, *, has_init: bool = False) -> None:
     """Send the stop signal to the first process, or to its children if it cannot receive it.
 
     The kernel drops the signals for which the first process has no handler. That is the case for a
@@ -144,4 +202,4 @@ def stop_container(init_pid: int, signum: int) -> None:
         for pid in children:
             os.kill(pid, signum)
     else:
-        os.kill(init_pid, signal.SIGKILL)
+        os.kill(init_pid, signum if has_init else signal.SIGKILL)

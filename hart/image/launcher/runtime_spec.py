@@ -73,7 +73,12 @@ def build_process(launch: Launch, request: Request, *, has_terminal: bool) -> di
 
 
 def build_container(
-    launch: Launch, process: dict[str, Any], root: str, namespaces: str, binds: Sequence[BindMount]
+    launch: Launch,
+    process: dict[str, Any],
+    root: str,
+    namespaces: str,
+    binds: Sequence[BindMount],
+    pid_namespace: str = "",
 ) -> dict[str, Any]:
     """`namespaces` is the /proc directory of a process in the user and network namespaces."""
     uid, gid = launch.owner
@@ -101,7 +106,8 @@ def build_container(
             "namespaces": [
                 {"type": "user", "path": f"{namespaces}/ns/user"},
                 {"type": "network", "path": f"{namespaces}/ns/net"},
-                *({"type": kind} for kind in ("mount", "pid", "ipc", "uts", "cgroup")),
+                {"type": "pid", "path": pid_namespace},  # An empty path creates a namespace.
+                *({"type": kind} for kind in ("mount", "ipc", "uts", "cgroup")),
             ],
             "uidMappings": uid_mappings,
             "gidMappings": gid_mappings,

@@ -40,6 +40,8 @@ class ProcessSettings(Struct, frozen=True, kw_only=True):
     run_timeout_s: float | None
     probes: Probes
     containment: Containment
+    stop_signal: str = ""
+    stop_timeout_s: float | None = None
 
 
 def parse_processes(
@@ -67,6 +69,8 @@ def parse_processes(
             instances=instances,
             schedule=job_schedule,
             run_timeout_s=run_timeout_s,
+            stop_signal=fields.text("stop_signal", ""),
+            stop_timeout_s=fields.seconds("stop_timeout_s", None),
             probes=parse_probes(fields.table, hooks=frozenset(), interval_s=None, subject=location),
             containment=build_containment(
                 with_limits, {}, new_privileges=new_privileges, subject=location

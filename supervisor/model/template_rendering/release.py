@@ -345,13 +345,19 @@ def prepare_extra_process(
     """Adapt a prepared release for an additional process, given that process's spec."""
     process_name, _, _ = process.partition(".")  # The instance "worker.2" belongs to "worker".
     settings = prepared.processes[process_name]
-    drain = DrainSettings(wait_s=0.0)
+    if settings.stop_signal:
+        signum = parse_signal(settings.stop_signal, subject=f"stop signal of {process}")
+        if view := prepared.image_view:  # The launcher translates SIGTERM.
+            prepared = replace(prepared, image_view=dataclasses.replace(view, stop_signal=signum))
+        else:
+            prepared = replace(prepared, stop_signal=signum)
+    timeout_s = settings.stop_timeout_s
     plan = build_service_plan(
         spec,
-        prepared.package.metadata.shutdown_timeout_s,
+        prepared.package.metadata.shutdown_timeout_s if timeout_s is None else timeout_s,
         hooks=frozenset(),
         probes=settings.probes,
-        drain=drain,
+        drain=DrainSettings(wait_s=0.0),
         hook_timeouts={},
     )
     release = replace(prepared, process=process, processes={}, listen=(), is_second_instance=False)

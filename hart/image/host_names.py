@@ -1,0 +1,32 @@
+"""Define the host names by which an image reaches its servers and its own main process."""
+
+from __future__ import annotations
+
+import re
+from typing import Final
+
+from hart.runtime.backing_services import BACKING_SERVICES
+
+SELF: Final = "self"
+HOST_NAME: Final = re.compile(r"(?!localhost\Z)[A-Za-z0-9_][A-Za-z0-9_.-]{0,252}")
+TARGET: Final = re.compile(rf"{SELF}|(?:{'|'.join(BACKING_SERVICES)})(?::[1-9][0-9]{{0,4}})?")
+
+
+def is_valid_host(name: str, target: str) -> bool:
+    is_well_formed = HOST_NAME.fullmatch(name) and TARGET.fullmatch(target)
+    return bool(is_well_formed) and split_target(target)[1] < 65536
+
+
+def split_target(target: str) -> tuple[str, int]:
+    """Return the bind of a target such as `redis:6380`, and its port in the image."""
+    if target == SELF:
+        return SELF, 0
+    bind, _, port = target.partition(":")
+    return bind, int(port or BACKING_SERVICES[bind].port)
+
+
+def render_bind_address(bind: str) -> tuple[str, str]:
+    """Return templates for a server's address and port. A local one may listen only on loopback."""
+    ip = f"bind.{bind}.first.sys.ip"
+    host = f"{{{{#if (eq {ip} sys.ip)}}}}127.0.0.1{{{{else}}}}{{{{sh {ip}}}}}{{{{/if}}}}"
+    return host, f"{{{{sh bind.{bind}.first.cfg.port}}}}"
