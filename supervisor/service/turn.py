@@ -195,6 +195,7 @@ class Turn(ServicePart):
             is_cluster=service.spec.strategy is Strategy.ROLLING
             and service.run.prepared is not None
             and service.run.prepared.templates.uses_peers,
+            electors=service.host.leases.list_elector_ids(group) if self.is_reserved else (),
             policy=service.spec.policy,
             now=clock.now(),
             wants_turn=self._wants_turn,

@@ -186,8 +186,11 @@ class Leases(HostPart):
         return documents.read_electorate(self.host.records.get(documents.electorate_key(group)))
 
     def count_electors(self, group: ServiceGroup) -> int:
+        return len(self.list_elector_ids(group))
+
+    def list_elector_ids(self, group: ServiceGroup) -> list[str]:
         electorate = self.electorate(group)
-        return len(electorate.members) if electorate is not None else 0
+        return [member.hex() for member in electorate.members] if electorate is not None else []
 
     def has_quorum(self, group: ServiceGroup) -> bool:
         """Return whether a majority of the electors is known to be alive.

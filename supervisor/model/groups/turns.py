@@ -65,6 +65,7 @@ class TurnInputs(Struct, frozen=True, kw_only=True):
     is_cluster: bool = False  # Whether it is a rolling group whose templates name its peers.
     policy: Policy
     now: float
+    electors: Sequence[str] = ()  # If there are any, other lost hosts count as replaced.
     wants_turn: bool = False
     failover_since: float = inf  # The time since which it wants the turn for a failover.
     is_reserved: bool = False  # Whether it wants the turn for a reboot that has yet to begin.
@@ -296,6 +297,7 @@ def _find_quorum_blocker(inputs: TurnInputs) -> str:
         member
         for member in (*inputs.members, *inputs.inactive)
         if member.sys.member_id != inputs.member_id and not member.is_removed
+        if member.is_reachable or not inputs.electors or member.sys.member_id in inputs.electors
     ]
     down = [member for member in others if not (member.serving and member.is_reachable)]
     if not down or 2 * (len(others) - len(down)) > len(others) + 1:

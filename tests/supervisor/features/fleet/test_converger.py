@@ -28,7 +28,7 @@ from tests.support.sim.fleet.declarations import (
 )
 from tests.support.sim.fleet.fleet import BALANCER, simulated_fleet
 from tests.support.sim.fleet.locked_ring import list_members, lock
-from tests.support.sim.fleet.service import CRASHES
+from tests.support.sim.fleet.service import CRASHES, PEERS, extend_config
 
 pytestmark = pytest.mark.slow
 
@@ -368,6 +368,21 @@ def test_a_leader_group_restarts_for_a_new_spec(fleet):
     run(first, "lease", "electorate", "web.default", "h1", "h2", "h3")
     apply(first, declare(hosts, topology="leader"))
     apply(first, declare(hosts, topology="leader", health_check_interval=5))
+
+
+def test_a_replaced_elector_does_not_count_against_the_majority(fleet):
+    fleet.publish("t/web/2", extend_config(peers=PEERS))
+    settings = {"topology": "leader", "update_strategy": "rolling"}
+    first, *_, lost = fleet.add_hosts(4)
+    fleet.wait(5)
+    publish(first, declare(fleet.hosts, **settings))
+    fleet.wait(5)
+    run(first, "lease", "electorate", "web.default", "h1", "h2", "h3")
+    apply(first, declare(fleet.hosts, **settings))
+    lost.power_off()
+    fleet.wait(60)
+    apply(first, declare(fleet.hosts[:3], health_check_interval=5, **settings))
+    assert list(map(read_interval, fleet.hosts[:3])) == [5] * 3
 
 
 def test_the_file_can_stop_a_service_and_make_it_a_job(fleet):
