@@ -103,6 +103,10 @@ WRAPPERS: Final = {
         ),
         interpreter="node",
     ),
+    "forever start": Wrapper(
+        value_options=("-l", "-o", "-e", "-m", "-p", "--uid", "--id", "--pidFile", "--minUptime"),
+        interpreter="node",
+    ),
     "node-dev": Wrapper(value_options=("--watch", "--ignore"), interpreter="node"),
     "supervisor": Wrapper(
         value_options=(
@@ -225,7 +229,7 @@ OPTIONS_BY_PROGRAM: Final = {
     ),
 }
 ENV_FILE_OPTIONS: Final = ("--env-file", "--env-file-if-exists")
-PRODUCTION_COMMANDS: Final = {"fastapi dev": "fastapi run"}
+PRODUCTION_COMMANDS: Final = {"fastapi dev": "fastapi run", "pm2 start": "pm2-runtime start"}
 NESTED_WRAPPERS_MAX: Final = 5  # Wrappers can be nested, as in `dotenv -- nodemon app.js`.
 # The options of a wrapper that its interpreter, ts-node, also needs.
 TS_NODE_FLAGS: Final = frozenset({"--transpile-only", "-T", "--files", "--swc", "--esm"})

@@ -26,7 +26,7 @@ from builder.detect.runtime_version import LANGUAGES
 from builder.plan.folder import PlanPlace
 from builder.plan.marker import render_marker
 from hart.runtime.backing_services import BACKING_SERVICES
-from steadlib.errors import SteadError
+from steadlib.errors import SteadError, with_next
 from steadlib.files import make_dirs, translate_os_errors
 
 
@@ -119,7 +119,7 @@ def generate_locked_plan(
     except SteadError as error:  # The network or the package manager may be unavailable.
         if error.data.get("no_build"):  # A build would fail in the same way.
             raise
-        say(f"cannot create a lock file: {error.thing} {error.cause}")
+        say(f"cannot create a lock file: {with_next(error)}")
         return plan
     if lock_path is not None:
         say(f"wrote {os.path.relpath(lock_path, app_dir)}")

@@ -39,6 +39,7 @@ STACK_TRACE_LINE: Final = re.compile(
     r"recent|\s+file \".*\", line \d+|goroutine \d+ |\W*error\W*$|.*(?:re-run maven|full stack "
     r"trace|complete log of this run|run with `rust_backtrace)"
 )
+PYTHON_FRAMES: Final = re.compile(r'(?m)^( +)File ".*", line \d+.*\n(?:\1 .*\n)*')
 
 
 def run_tool(
@@ -80,7 +81,7 @@ def extract_error(output: str, *, count: int = 6) -> str:
     """
     lines = [
         "".join(char for char in line if char.isprintable()).rstrip()
-        for line in output.expandtabs().splitlines()
+        for line in PYTHON_FRAMES.sub("", output).expandtabs().splitlines()
     ]
     lines = [line.strip() for line in lines if line.strip() and not STACK_TRACE_LINE.match(line)]
     first_error = next((index for index, line in enumerate(lines) if ERROR_LINE.match(line)), None)

@@ -467,7 +467,8 @@ def get_bin_directory(lock: str | None, parent_workspace: Workspace | None) -> s
 
 def needs_dev_dependency(manifest: dict[str, Any], program: str, command: str) -> bool:
     """Return whether the start command needs a development dependency, such as ts-node."""
-    words = {program, *re.findall(r"[\w@/-]+", command)}
+    words = {program, *re.findall(r"[\w@./-]+", command)}
+    words |= {word.removesuffix("/register").rpartition(".bin/")[2] for word in words}
     # These packages install ts-node as a dependency.
     if "ts-node" in words:
         words |= {"ts-node-dev", "tsnd"}

@@ -19,6 +19,7 @@ from collections.abc import Callable, Iterable, Iterator, Sequence
 from contextlib import contextmanager
 from pathlib import Path
 from typing import Final
+from urllib.parse import unquote
 
 from packaging.utils import parse_sdist_filename, parse_wheel_filename
 from packaging.version import InvalidVersion, Version
@@ -151,9 +152,21 @@ def pin(file: Path, context: FetchContext) -> Path:
             raise UnavailableError(
                 str(file), "locking requires uv, or pip 25.1 or newer", next="pipx install uv"
             )
+        _refuse_missing_paths(file)
         output = "\n".join(line for line in output.splitlines() if not IGNORED_RELEASE.search(line))
         raise UnavailableError(str(file), f"could not be locked: {extract_error(output)}", next="")
     return lock_file
+
+
+def _refuse_missing_paths(manifest: Path) -> None:
+    """Name a requirement that refers to another machine, as `pip freeze` writes it under conda."""
+    for match in re.finditer(r"([\w.-]+) *@ *file://(/[^\s\"'#$]+)", manifest.read_text("latin-1")):
+        if not Path(unquote(match[2])).exists():
+            raise UnavailableError(
+                str(manifest),
+                f"could not be locked: the path in `{match[0]}` does not exist",
+                next=f"write {match[1]}==VERSION, as `pip list --format=freeze` does",
+            )
 
 
 def _build_lock_command(

@@ -6,6 +6,7 @@ import pytest
 
 from builder.detect.application import Application, StartCommand
 from builder.detect.development import strip_development_tools
+from builder.detect.languages.node import needs_dev_dependency
 
 APPLICATION = Application(
     name="shop", files=("package.json", "config/prod.env"), texts={"package.json": "{}"}
@@ -41,6 +42,8 @@ COMMANDS = {  # Maps each original command to the production command.
     (
         "python manage.py migrate && poetry run gunicorn a:b"
     ): "python manage.py migrate && gunicorn a:b",
+    "pm2 start a.js -i 2": "pm2-runtime start a.js -i 2",
+    "forever start -l a.log -a a.js": "node a.js",
     "npx nodemon a.js": "node a.js",
     "npx tsx --inspect a.ts": "npx tsx a.ts",
     "set -a; . ./.env; set +a; node server.js": "node server.js",
@@ -83,3 +86,17 @@ def test_nodemon_is_replaced_by_the_command_in_nodemon_json() -> None:
         strip_development_tools(StartCommand(command="nodemon"), application).command
         == "node --import tsx src/a.ts"
     )
+
+
+@pytest.mark.parametrize(
+    ("command", "is_needed"),
+    [
+        ("node server.js", False),
+        ("node -r ts-node/register a.ts", True),
+        ("node --import=tsx a.ts", True),
+        ("node_modules/.bin/tsx a.ts", True),
+    ],
+)
+def test_only_whole_words_name_a_development_package(command, is_needed) -> None:
+    manifest = {"devDependencies": dict.fromkeys(("@eslint/js", "@types/node", "ts-node", "tsx"))}
+    assert needs_dev_dependency(manifest, "node", command) == is_needed

@@ -113,3 +113,9 @@ def test_package_manager_is_terminated_with_its_parent(tmp_path: Path) -> None:
     assert b"KeyboardInterrupt" in result.stderr
     with pytest.raises(ProcessLookupError):
         os.kill(int((tmp_path / "pid").read_text()), 0)
+
+
+def test_a_python_traceback_is_reduced_to_its_last_line() -> None:
+    frames = '  File "a.py", line 1, in run\n    return run()\n           ^^^^^\n' * 9
+    output = f"ERROR: Exception:\nTraceback (most recent call last):\n{frames}OSError: no file\n"
+    assert extract_error(output) == "ERROR: Exception:; OSError: no file"
