@@ -72,7 +72,7 @@ def build_declaration(fleet: FleetFile, state: RingState, setup: HostSetup) -> D
     former_hosts = previous.former_hosts
     if hosts != previous.hosts:
         secrets = (item for group in state.facts.groups.values() for item in group.secrets.values())
-        unlisted = {reader for secret in secrets for reader in secret.readers} - keys.keys()
+        unlisted = set(state.members).union(*(secret.readers for secret in secrets)) - keys.keys()
         former_hosts = tuple(sorted(unlisted & list_pinned(previous).union(former_hosts)))
     return Declaration(
         services={

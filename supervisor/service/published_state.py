@@ -18,7 +18,7 @@ from hart.installed.tree import InstalledPackage
 from steadlib.errors import SteadError
 from steadlib.limits import CRASH_LOOP_FAILURES
 from supervisor.base import clock
-from supervisor.model.groups.census import GroupMember, stamp_state_change
+from supervisor.model.groups.census import GroupMember, TurnStep, stamp_state_change
 from supervisor.model.groups.web_table import TrafficSplit
 from supervisor.model.lifecycle.events import UP_STATES, ServiceHealth, ServiceState
 from supervisor.model.template_rendering.core.context import collect_exports
@@ -173,8 +173,9 @@ class PublishedState:
         service, machine = self._service, self._service.machine
         old_run = service.overlap.serving_old_run
         run = old_run or service.run
-        # A service that has stopped for a planned reboot stays listed, so that it keeps its turn.
-        is_rebooting = service.turn.is_reserved and bool(service.host.shutdown_reason)
+        # A service that has stopped for a reboot stays listed, so that it keeps its turn.
+        keeps_turn = service.turn.is_reserved or service.turn.report.step is TurnStep.FAILED
+        is_rebooting = keeps_turn and bool(service.host.shutdown_reason)
         if (
             run.prepared is None
             or run.cfg is None

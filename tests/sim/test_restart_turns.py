@@ -9,8 +9,9 @@ import json
 
 import pytest
 
+from supervisor.model.messages.supervisor import ReserveTurns
 from tests.support.sim.fleet.fleet import BALANCER, simulated_fleet
-from tests.support.sim.fleet.service import CONFIG, CRASH
+from tests.support.sim.fleet.service import CONFIG, CRASH, WRONG_PASSWORD
 
 pytestmark = [pytest.mark.simulation, pytest.mark.long]
 BIND = {"binds": ["db:db.default"]}
@@ -203,3 +204,18 @@ def test_turn_survives_a_supervisor_crash(fleet):
     next(host for host in hosts if host.name == restarting[0]).kill_supervisor()
     fleet.until("all hosts use both databases", lambda: count_with_two_databases(hosts) == 3)
     assert set(healthy_counts) == {2}
+
+
+@pytest.mark.parametrize("is_planned", [False, True])
+def test_a_member_that_has_not_recovered_keeps_its_turn_through_a_reboot(fleet, is_planned):
+    hosts, healthy_counts = start_group(fleet)
+    use_secret(fleet, hosts[0], healthy_counts)
+    set_password(hosts[0], WRONG_PASSWORD, "--revoke-old")
+    fleet.wait(120)
+    (broken,) = (host for host in hosts if not host.serves())
+    others = [host.process() for host in hosts if host is not broken]
+    if is_planned:
+        broken.send_command(ReserveTurns.command_name(), wait_s=60)
+    broken.shut_down()
+    fleet.wait(60)
+    assert [process.ended_at for process in others] == [None, None]

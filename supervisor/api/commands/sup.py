@@ -82,6 +82,15 @@ async def reserve_turns(host: Host, request: ReserveTurns, say: ProgressCallback
 
     Every host reserves in the order of the groups, so that two hosts never wait for each other.
     """
+    try:
+        await _await_turns(host, request, say)
+    except (ConflictError, asyncio.CancelledError):  # The client may have gone.
+        for service in host.services.values():
+            service.turn.cancel_reservation()
+        raise
+
+
+async def _await_turns(host: Host, request: ReserveTurns, say: ProgressCallback) -> None:
     deadline = clock.now() + request.wait_s
     quiet_until = clock.now() + QUIET_WAIT_S
     reason = ""
@@ -93,8 +102,6 @@ async def reserve_turns(host: Host, request: ReserveTurns, say: ProgressCallback
             return
         if clock.now() >= deadline:
             cause = waiting.turn.wait_reason or "is waiting for a turn"
-            for service in services:
-                service.turn.cancel_reservation()
             raise ConflictError(f"service {waiting.name}", cause, next=f"stead why {waiting.name}")
         if waiting.turn.wait_reason not in ("", reason) and clock.now() >= quiet_until:
             reason = waiting.turn.wait_reason

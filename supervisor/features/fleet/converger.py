@@ -55,6 +55,7 @@ class Converger(HostPart):
         self._prepared: Declaration | None = None  # The declaration whose users and keys exist.
         self._peers: dict[str, list[FleetService]] | None = None  # It is valid for one step.
         host.depots.use_declared(*self.memory.current.depot)
+        host.sync.set_retired(frozenset(self.memory.current.retired_hosts))
 
     def facts(self) -> Mapping[str, bytes]:
         return self._facts
@@ -145,6 +146,7 @@ class Converger(HostPart):
         declaration = content.declaration
         roles = declaration.list_roles(host.sys.member_id, claimed_roles)
         assigned = declaration.list_services(roles)
+        self._retire_hosts(declaration)
         if roles and declaration is not self._prepared:
             await asyncio.to_thread(self._prepare_host, declaration)
             if declaration.services or declaration.depot_url:
@@ -173,6 +175,19 @@ class Converger(HostPart):
             claimed_roles=claimed_roles,
             services=services,
         )
+
+    def _retire_hosts(self, declaration: Declaration) -> None:
+        """Drop the lost hosts that have left the file from the groups, unless they claim a role."""
+        host = self._host
+        retired = tuple(
+            member
+            for member in map(bytes.fromhex, declaration.former_hosts)
+            if not (reports.read_report(host.records, member) or Report()).claimed_roles
+        )
+        if retired != self.memory.current.retired_hosts:
+            self.memory.save(retired_hosts=retired)
+            host.sync.set_retired(frozenset(retired))
+            host.sync.notify_services_soon()
 
     def _prepare_host(self, declaration: Declaration) -> None:
         for text in declaration.origin_keys:

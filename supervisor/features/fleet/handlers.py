@@ -187,6 +187,7 @@ class FleetWatch:
             return ChangeOutcome(ChangeState.SUPERSEDED, subject, reason, APPLY_AGAIN)
         declaration, hosts = document.content.declaration, list_hosts(self._host, document)
         outcome.require_serving(declaration, hosts, partial(planning.list_settled, self._host))
+        outcome.explain_failures(declaration, hosts, self._host.census)
         self.findings = outcome.list_findings(declaration, hosts)
         kind, now = self.findings[0].kind if self.findings else Kind.NOTICE, clock.now()
         self._kind_since = {kind: self._kind_since.get(kind, now)}

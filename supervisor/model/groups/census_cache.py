@@ -28,6 +28,7 @@ from supervisor.gossip.messages import MemberHealth, MemberId, Record
 from supervisor.gossip.record_types import DEPARTED_KEY_PREFIX, departed_key, fact_prefix
 from supervisor.model.groups import facts
 from supervisor.model.groups.census import (
+    REACHABLE,
     Census,
     GroupMember,
     MemberKey,
@@ -82,6 +83,12 @@ class CensusCache:
         self._errors: list[str] = []
         self._census = Census()
         self._screen: MembershipPort | None = None
+        self._retired: frozenset[MemberId] = frozenset()
+
+    def set_retired(self, hosts: frozenset[MemberId]) -> None:
+        """Omit these hosts while they are unreachable, because they cannot unload anything."""
+        self._retired = hosts
+        self._health_change_reader = ChangeReader[MemberId]()  # This examines all hosts again.
 
     def refresh(
         self,
@@ -119,6 +126,8 @@ class CensusCache:
             changed_hosts.update(self._facts_by_host)
         for host in changed_hosts - {own_id}:
             health, old_facts = get_health(host), self._facts_by_host.get(host, {})
+            if host in self._retired and health not in REACHABLE:
+                health = None
             host_members = index_members(self._read_members(host, records, health))
             old_members = self._remote_members.pop(host, {})
             changes |= diff_members(old_members, host_members)

@@ -152,7 +152,7 @@ def _has_shut_down_in_turn(member: GroupMember) -> bool:
 
     It counts as restarting until the deadline, and then as departed.
     """
-    return _get_step(member) is TurnStep.ACTIVE and member.state == ServiceState.DOWN
+    return _get_step(member) in HELD_STEPS and member.state == ServiceState.DOWN
 
 
 def _as_starting(member: GroupMember) -> GroupMember:

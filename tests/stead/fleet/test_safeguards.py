@@ -199,3 +199,17 @@ def test_a_stopped_service_and_a_removed_host_are_each_reported_once(fleet):
     fleet.wait(5)
     lines = apply(fleet, text).stderr.splitlines()
     assert len(set(lines)) == len(lines)
+
+
+def test_a_lost_host_leaves_its_groups_with_its_line(fleet):
+    text = 'service.db = { ident = "t/db", roles = ["db"] }\n[hosts]\nh1 = ["db"]\n'
+    first, lost = fleet.hosts
+    apply(fleet, text + 'h2 = ["db"]')
+    lost.power_off()
+    fleet.wait(60)
+    assert len(first.internals.census.members("db.default")) == 2
+    apply(fleet, text, "--yes")
+    assert len(first.internals.census.members("db.default")) == 1
+    lost.power_on()
+    fleet.wait(60)
+    assert not lost.internals.services

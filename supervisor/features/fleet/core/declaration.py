@@ -39,7 +39,7 @@ class Declaration(Struct, frozen=True, kw_only=True, omit_defaults=True):
     users: tuple[str, ...] = ()
     config_versions: dict[str, int] = {}  # The version that the file has set, by group.
     secret_names: dict[str, str] = {}  # The [secret] table of each GROUP:KEY.
-    former_hosts: tuple[str, ...] = ()  # The IDs of removed hosts that may still read secrets.
+    former_hosts: tuple[str, ...] = ()  # The IDs of removed hosts that are members or readers.
 
     def list_roles(self, member_id: str, claimed_roles: Iterable[str] = ()) -> list[str]:
         """Return the roles that are pinned to a member, and those that it claims."""

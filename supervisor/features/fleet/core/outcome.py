@@ -7,15 +7,20 @@ from enum import IntEnum, auto
 from typing import Final
 
 from msgspec import Struct
+from msgspec.structs import replace
 
 from steadlib.listing import summarize_names
 from supervisor.features.fleet.core.declaration import Declaration
 from supervisor.features.fleet.core.state import Convergence, FleetHost, FleetService
+from supervisor.model.groups.census import Census
 from supervisor.model.groups.change_outcome import ChangeOutcome, ChangeState
 from supervisor.model.spec.spec import ServiceGroup
 
 # How long an obstacle must last to end the wait. Each host retries at least once in this time.
 PATIENCE_S: Final = 20.0
+NOT_SERVING: Final = FleetService(
+    state=Convergence.PENDING, reason="is not serving, or waits to restart"
+)
 
 
 class Kind(IntEnum):
@@ -60,7 +65,6 @@ def require_serving(
 ) -> None:
     """Count a service that has its declared spec as pending while it does not serve."""
     converged = FleetService(state=Convergence.CONVERGED)
-    pending = FleetService(state=Convergence.PENDING, reason="is not serving, or waits to restart")
     for name, service in declaration.services.items():
         spec = service.parse()
         if spec.is_job or not spec.should_run:
@@ -68,7 +72,17 @@ def require_serving(
         serving = set(list_serving(spec.service_group))
         for host in hosts:
             if host.services.get(name) == converged and host.member_id not in serving:
-                host.services[name] = pending
+                host.services[name] = NOT_SERVING
+
+
+def explain_failures(declaration: Declaration, hosts: Sequence[FleetHost], census: Census) -> None:
+    """Give the cause for each service that does not serve because it has failed."""
+    by_id = {host.member_id: host.services for host in hosts}
+    for name, service in declaration.services.items():
+        for member in census.reachable_members(service.parse().service_group):
+            services = by_id.get(member.sys.member_id, {})
+            if member.failure is not None and services.get(name) == NOT_SERVING:
+                services[name] = replace(NOT_SERVING, reason=member.failure.reason)
 
 
 def list_findings(declaration: Declaration, hosts: Sequence[FleetHost]) -> list[Finding]:

@@ -57,6 +57,7 @@ class Memory(Struct, frozen=True, kw_only=True, omit_defaults=True):
     ancestry: tuple[bytes, ...] = ()
     claimed_roles: tuple[str, ...] = ()
     depot: tuple[str, str] = ("", "")  # The URL and the CA certificate.
+    retired_hosts: tuple[bytes, ...] = ()
     services: dict[str, Managed] = {}
     rejections: dict[str, str] = {}
 

@@ -29,6 +29,8 @@ def validate(declaration: Declaration) -> None:
             raise FormatError(f"host {name}", "has an invalid member ID", next="stead ring members")
         if host.member_id and (other := names_by_id.setdefault(host.member_id, name)) != name:
             raise ConfigError(f"host {name}", f"is the same member as {other}", next="list it once")
+    if not all(map(MEMBER_ID.fullmatch, declaration.former_hosts)):
+        raise FormatError("a former host", "has an invalid member ID")
     for user in declaration.users:
         if not USER_NAME.fullmatch(user):
             raise FormatError(f"user {user!r}", "is not a valid user name")
