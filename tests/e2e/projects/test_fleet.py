@@ -101,6 +101,7 @@ def test_four_empty_hosts_serve_three_tiers_and_survive_changes_of_hosts(lab, an
     bob.commit("fleet.toml", "backend:typo", "backend:api")
     follow(bob, APPLY + ORDER, lab.address(added))
 
+    lost_address = lab.address(third)
     lab.power_off(third)
     assert "web4" in bob.stead("apply", "fleet.toml", code=Exit.UNAVAILABLE)
     roles[replacement] = roles.pop(third)
@@ -111,6 +112,12 @@ def test_four_empty_hosts_serve_three_tiers_and_survive_changes_of_hosts(lab, an
     for line in ("apply fleet.toml --dry-run", "svc logs api", "pkg search api"):
         bob.run(*line.split(), program=[sys.executable, "-m", "tests.support.macos"])
     bob.run("svc", "status")
+    addresses = lab.run(first, "cat /hab/svc/api/config/orders.json").stdout
+    assert lab.address(replacement) in addresses
+    assert lost_address not in addresses
+    with lab.complete_reboots():
+        bob.run("host", "reboot", first, second, "--yes")
+    bob.run("fleet", "status", "--check")
     bob.run("--on", depot, "ring", "depart", "web4")
 
 

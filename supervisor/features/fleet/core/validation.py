@@ -21,16 +21,7 @@ DEPOT_URL: Final = re.compile(r"https?://[^\s/@]+(/\S*)?")
 def validate(declaration: Declaration) -> None:
     """Raise InputError for a declaration that hosts could not follow."""
     _validate_services(declaration)
-    names_by_id: dict[str, str] = {}
-    for name, host in declaration.hosts.items():
-        for role in host.roles:
-            validate_role(role)
-        if host.member_id and not MEMBER_ID.fullmatch(host.member_id):
-            raise FormatError(f"host {name}", "has an invalid member ID", next="stead ring members")
-        if host.member_id and (other := names_by_id.setdefault(host.member_id, name)) != name:
-            raise ConfigError(f"host {name}", f"is the same member as {other}", next="list it once")
-    if not all(map(MEMBER_ID.fullmatch, declaration.former_hosts)):
-        raise FormatError("a former host", "has an invalid member ID")
+    _validate_hosts(declaration)
     for user in declaration.users:
         if not USER_NAME.fullmatch(user):
             raise FormatError(f"user {user!r}", "is not a valid user name")
@@ -50,6 +41,19 @@ def validate_role(role: str) -> None:
         raise FormatError(
             f"role {role!r}", "is not a valid name", next="use up to 64 letters, digits, - and _"
         )
+
+
+def _validate_hosts(declaration: Declaration) -> None:
+    names_by_id: dict[str, str] = {}
+    for name, host in declaration.hosts.items():
+        for role in host.roles:
+            validate_role(role)
+        if host.member_id and not MEMBER_ID.fullmatch(host.member_id):
+            raise FormatError(f"host {name}", "has an invalid member ID", next="stead ring members")
+        if host.member_id and (other := names_by_id.setdefault(host.member_id, name)) != name:
+            raise ConfigError(f"host {name}", f"is the same member as {other}", next="list it once")
+    if not all(map(MEMBER_ID.fullmatch, declaration.former_hosts)):
+        raise FormatError("a former host", "has an invalid member ID")
 
 
 def _validate_services(declaration: Declaration) -> None:
