@@ -11,7 +11,7 @@ from typing import Any
 
 import click
 
-from builder.cli.plan_update import update_plan
+from builder.cli.plan_update import show_questions, update_plan
 from builder.detect.folder_plan import generate_locked_plan
 from builder.detect.image.generate import (
     find_build_settings,
@@ -25,6 +25,7 @@ from builder.detect.plan_text import GeneratedPlan
 from builder.plan.folder import PlanPlace, locate, read_text
 from builder.plan.model import Plan
 from builder.plan.plan_toml import read_plan
+from builder.plan.questions import QUESTIONS_FILE, render_questions
 from builder.plan.render import build_example_context, read_mock, render
 from builder.plan.template import starter
 from builder.source.scheme import FetchContext
@@ -154,7 +155,7 @@ def plan_init(
         directory = get_plan_directory(Path(), detected.relative_root, process)
         check_no_plan_exists(directory)
     if detected:
-        files = detected.files
+        files = list_new_files(detected)
     else:
         files = example_files(name, directory, origin, minimal=minimal, shell=shell)
     written, skipped = write_missing(directory, files)
@@ -165,12 +166,19 @@ def plan_init(
         )
         return
     show_written(detected, written, skipped)
+    show_questions(detected.questions if detected else {})
     if not detected:
         say(f"next: stead plan check {directory}, then stead pkg build {directory}")
     elif process or detected.relative_root:
         say(f"next: stead pkg build {directory}")
     else:
         say("next: stead pkg build")
+
+
+def list_new_files(detected: GeneratedPlan) -> dict[str, str]:
+    """Return a new plan's files. The questions come first, so that no plan exists without them."""
+    questions = {QUESTIONS_FILE: render_questions(detected.questions)} if detected.questions else {}
+    return questions | detected.files
 
 
 def show_written(detected: GeneratedPlan | None, written: list[str], skipped: list[str]) -> None:

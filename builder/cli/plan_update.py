@@ -13,6 +13,7 @@ from builder.detect.plan_text import GeneratedPlan
 from builder.plan.folder import read_text
 from builder.plan.marker import MARKER
 from builder.plan.plan_toml import read_plan
+from builder.plan.questions import Question
 from hart.target import host_target
 from hart.toml import loads
 from steadlib.cli.console import say, show_json
@@ -71,6 +72,7 @@ def update_plan(
         return
     for finding in detected.findings:
         say(str(finding))
+    show_questions(detected.questions)
     for path in files:
         say(f"wrote {new_directory / path}")
     for path in backups:
@@ -81,6 +83,13 @@ def update_plan(
             f"stead config apply {service_name} --unset KEY"
         )
     say("next: stead pkg build --load")
+
+
+def show_questions(questions: dict[str, Question]) -> None:
+    for name, question in questions.items():
+        say(f"omitted: {name}: {question.problem}")
+        for line in question.advice.split("\n"):
+            say(f"    {line}")
 
 
 def regenerate_plan(

@@ -11,8 +11,11 @@ from builder.detect.application import Application, Finding
 from builder.detect.configuration.start_script import DATA_DIR
 from builder.detect.configuration.variables import SYSTEM_VARIABLE
 from builder.detect.docker_and_procfile import compose_roles, declared, hints
+from builder.detect.docker_and_procfile.compose_file import Service
 from builder.detect.file_names import find_misnamed_files
 from builder.detect.runtime_version import report_unknown_versions
+from builder.plan.questions import Question
+from hart.config.secret_names import is_secret
 from steadlib.listing import summarize_names
 
 LISTED_ITEMS_MAX = 3  # The maximum number of names or line numbers in one message.
@@ -96,3 +99,28 @@ def report_skipped_files(application: Application) -> Iterator[Finding]:
             what=f"source files not scanned for ports and data paths ({cause}): {listing}",
             skipped=True,
         )
+
+
+def format_set_command(names: Collection[str]) -> str:
+    """Return the commands that set variables. Standard input can provide only one secret."""
+    keys = [name if name.isupper() else f"env.{name}" for name in names]
+    plain = " ".join(f"{key}=VALUE" for key in keys if not is_secret(key))
+    return "\n".join(f"stead set {words}" for words in (plain, *filter(is_secret, keys)) if words)
+
+
+def ask_about_file(file: str, names: Collection[str]) -> tuple[str, Question]:
+    problem = f"{file} is not deployed" + (
+        f", so these are unset: {', '.join(names)}" if names else ""
+    )
+    advice = f"put the production values that you need into it, and run:\nstead set --from {file}"
+    return f"env_file.{posixpath.basename(file).lstrip('.')}", Question(problem, advice, [file])
+
+
+def ask_about_service(service: Service, main: Service) -> tuple[str, Question]:
+    address = re.compile(rf"(?:^|//|@){re.escape(service.name)}(?:[:/]|$)")
+    values = main.environment | main.samples
+    names = [name for name, value in values.items() if address.search(value)]
+    advice = "if the application needs it, run it as a separate project or elsewhere"
+    advice += f", and set its address:\n{format_set_command(names)}" if names else "; then accept"
+    problem = f"{service.name} has another image or user, and is not deployed"
+    return f"service.{service.name}", Question(problem, advice, names)

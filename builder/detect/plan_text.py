@@ -66,6 +66,7 @@ from builder.detect.port import (
 from builder.detect.servers import configure_server_port, enable_socket_activation
 from builder.detect.writes import DATABASE_SUFFIXES, DataPath
 from builder.plan.accepted_version import describe_requirement
+from builder.plan.questions import Question
 
 ENV_FILE_HINT = re.compile(r"\.env\b|\benv-|dotenv")
 # The findings for these keys also become comments in the plan's [service] table.
@@ -106,6 +107,7 @@ class GeneratedPlan(Struct, frozen=True, kw_only=True):
     lacks_lock_file: bool = False
     relative_root: str = ""
     start_source: str = ""  # The file from which the start command was guessed.
+    questions: dict[str, Question] = {}
 
 
 def render_plan(
@@ -255,10 +257,11 @@ def report_external_needs(
     application: Application, requirements: Sequence[ServiceRequirement]
 ) -> list[Finding]:
     """Return findings for the services that the package needs but doesn't contain."""
+    image, file = postgresql_image.find_image(application), hints.find_compose_file(application)
     bound = {requirement.service.name for requirement in requirements}
     return [
         *map(report_required_service, requirements),
-        *postgresql_image.report_variant(application, is_bound="postgresql" in bound),
+        *postgresql_image.report_variant(image, file, is_bound="postgresql" in bound),
         *report_unpackaged_services(application),
     ]
 
@@ -433,10 +436,9 @@ def report_missing_settings(variables: Iterable[Variable]) -> Iterator[Finding]:
 
 def report_required_service(requirement: ServiceRequirement) -> Finding:
     """Return the finding for a backing service that the plan binds to."""
-    message = (
-        f"needs {requirement.service.title}: the {requirement.service.name} bind sets "
-        f"{', '.join(requirement.variables)}"
-    )
+    message = f"needs {requirement.service.title}"
+    if requirement.variables:
+        message += f": the {requirement.service.name} bind sets {', '.join(requirement.variables)}"
     return Finding(
         what=message,
         file=requirement.location,

@@ -54,7 +54,7 @@ CLIENTS: Final = {
         schemes=r"postgres(?:ql)?(?:\+\w+)?|pgsql",
         prefixes=r"PG|POSTGRES(?:QL)?_?",
         libraries=r"pg|pg-promise|postgres|psycopg[23]?(?:-binary)?|asyncpg|github\.com/(?:lib/pq|jackc/pgx/v\d)|tokio-postgres|postgresql",
-        url="postgresql://{account}:{password}@{host}:{port}/{account}",
+        url="postgresql://{account}:{password}@{host}:{port}/{database}",
         is_sql=True,
     ),
     "mariadb": Client(
@@ -63,7 +63,7 @@ CLIENTS: Final = {
         prefixes=r"MYSQL_?|MARIADB_?",
         libraries=r"mysql2?|mysqlclient|PyMySQL|pymysql|aiomysql|asyncmy|mysql-connector(?:-python|-java|-j)?|mariadb(?:-java-client)?"
         r"|github\.com/go-sql-driver/mysql|ext-(?:mysqli|pdo_mysql)",
-        url="mysql://{account}:{password}@{host}:{port}/{account}",
+        url="mysql://{account}:{password}@{host}:{port}/{database}",
         is_sql=True,
     ),
     "redis": Client(
@@ -98,7 +98,7 @@ TEMPLATES_BY_SUFFIX: Final = {  # Maps the suffix of a variable name to the temp
     r"PORT": "{port}",
     r"(?:USER|USERNAME)": "{account}",
     r"(?:PASS|PASSWORD|PASSWD|PW)": "{password}",
-    r"(?:NAME|DATABASE|DB|DBNAME)": "{account}",
+    r"(?:NAME|DATABASE|DB|DBNAME)": "{database}",
 }
 DEPENDENCY_FILE: Final = re.compile(
     r"package\.json|[\w/.-]*requirements[\w/.-]*\.(?:txt|in)|pyproject\.toml|Pipfile|go\.mod|Cargo\.toml|Gemfile|composer\.json|pom\.xml"
@@ -120,7 +120,7 @@ LIBPQ_KEYWORDS: Final = {
     "port": "{port}",
     "user": "{account}",
     "password": "{password}",
-    "dbname": "{account}",
+    "dbname": "{database}",
 }
 LIBPQ_PARAMETER: Final = re.compile(rf"\b({'|'.join(LIBPQ_KEYWORDS)})=\S*")
 # Matches a variable that selects the database engine, such as DB_CONNECTION.
@@ -129,21 +129,22 @@ DRIVER_VARIABLE: Final = re.compile(
 )
 SQLITE: Final = re.compile(r"(?i)sqlite")
 SOURCE_SUFFIXES: Final = sorted(set().union(*OPTIONAL_PATTERNS) - {".tsx", ".ru"})
-PLACEHOLDER: Final = re.compile(r"\{(host|port|account|password)\}")
+PLACEHOLDER: Final = re.compile(r"\{(host|port|account|database|password)\}")
 
 
 class ServiceRequirement(Struct, frozen=True, kw_only=True):
     """A backing service that the application requires.
 
     `location` is the file or source line that shows the requirement. `variables` maps environment
-    variables to value templates, in which {host}, {port}, {account} and {password} stand for the
-    service's connection details. The account is both the user name and the database name.
+    variables to value templates, in which {host}, {port}, {account}, {database} and {password}
+    stand for the service's connection details. `settings` belong in its table in default.toml.
     """
 
     service: BackingService
     location: str
     variables: Mapping[str, str]
     variant: Variant | None = None  # This is set only for PostgreSQL.
+    settings: Mapping[str, str] = {}
 
 
 def detect_required_services(
@@ -166,7 +167,7 @@ def detect_required_services(
         name: value
         for service in compose_services
         if service.name not in services_by_host
-        for name, value in hints.sample_environment(application, service).items()
+        for name, value in (service.environment | service.samples).items()
     }
     code_locations = {
         variable.name: variable.location for variable in find_variables(application, *suffixes)
@@ -236,8 +237,8 @@ def build_connection_variables(
         prefixes = f"{prefixes}|{GENERIC_DATABASE_PREFIXES}"
     variables: dict[str, str] = {}
     for variable, value in values.items():
-        if not {"TEST", "TESTING", "SHADOW"}.isdisjoint(variable.upper().split("_")):
-            continue  # Test suites and migration tools empty such a database.
+        if is_for_tests(variable):
+            continue
         if template := build_value_template(variable, value, service_name, prefixes, hosts):
             variables[variable] = template
     if not variables or service_name != "postgresql":
@@ -248,6 +249,11 @@ def build_connection_variables(
         if re.fullmatch(rf"(?:\w+_)?(?:{prefixes})SSL_?MODE", variable)
     ]
     return disable_tls(variables, mode_variables, is_go=is_go)
+
+
+def is_for_tests(variable: str) -> bool:
+    """Return whether test suites or migration tools empty the database that a variable names."""
+    return not {"TEST", "TESTING", "SHADOW"}.isdisjoint(variable.upper().split("_"))
 
 
 def find_service_reference(
@@ -343,7 +349,7 @@ def build_value_template(
     template = get_template_for_variable(variable, prefixes)
     if template is None:
         return ""
-    if template == "{account}" and not service.account:
+    if template in ("{account}", "{database}") and not service.account:
         return ""
     if template == "{password}" and not service.password_key:
         return ""
@@ -364,7 +370,7 @@ def build_url_template(address: re.Match[str], service: BackingService) -> str:
     path = address["path"] or ""
     query = address["query"] or ""
     if service.account:
-        path = "/{account}"
+        path = "/{database}"
     if scheme.startswith("jdbc:"):
         login = ""
     elif service.account:
@@ -412,6 +418,22 @@ def report_unpackaged_services(application: Application) -> Iterator[Finding]:
             yield Finding(what=message, file=location, key="default.toml: env" if variables else "")
 
 
+def format_connection(bind: str, template: str) -> str:
+    """Convert a template to a value of the plan's [connections] table."""
+    if template == CLIENTS[bind].url:
+        return f"{bind}.url"
+    text = PLACEHOLDER.sub(rf"{{{bind}.\1}}", template).replace(".account}", ".user}")
+    return text.strip("{}") if PLACEHOLDER.fullmatch(template) else text
+
+
+def collect_connections(requirements: Iterable[ServiceRequirement]) -> dict[str, str]:
+    return {
+        name: format_connection(requirement.service.name, template)
+        for requirement in requirements
+        for name, template in requirement.variables.items()
+    }
+
+
 def render_exports(requirements: Sequence[ServiceRequirement]) -> Iterator[str]:
     """Yield the run script lines that export the connection variables of bound services.
 
@@ -425,6 +447,7 @@ def render_exports(requirements: Sequence[ServiceRequirement]) -> Iterator[str]:
             "host": f"${name}",
             "port": f"{{{{sh {first_member}.cfg.port}}}}",
             "account": f"{{{{sh cfg.{name}.account}}}}",
+            "database": f"{{{{sh cfg.{name}.account}}}}",
             "password": f"{{{{sh cfg.{name}.password}}}}",
         }
         yield f"{{{{#if bind.{name}}}}}"

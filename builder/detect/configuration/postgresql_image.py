@@ -7,7 +7,7 @@ from collections.abc import Iterator
 from typing import Final
 
 from builder.detect.application import Application, Finding
-from builder.detect.docker_and_procfile.hints import find_compose_file, read_compose
+from builder.detect.docker_and_procfile.hints import read_compose
 from hart.runtime.postgresql_variant import OLDEST_VERSION, Variant, require_supported
 from steadlib.errors import FormatError, with_next
 
@@ -29,27 +29,28 @@ EXTENSIONS: Final = {
 VERSION: Final = re.compile(r"(?:.*\bpg)?(9|[1-9][0-9])(?![0-9])")
 
 
+def parse_variant(reference: str, oldest: int = OLDEST_VERSION) -> Variant:
+    """Return an image's variant, or the oldest supported one if its version is too old."""
+    image = reference.partition("@")[0].rpartition("/")[2]
+    version = VERSION.match(image.partition(":")[2])
+    names = (name for pattern, name in EXTENSIONS.items() if re.search(pattern, image))
+    return Variant(max(int(version[1]), oldest) if version else 0, frozenset(names))
+
+
+def find_image(application: Application) -> str:
+    services = read_compose(application).services.values()
+    return next((one.base_image for one in services if re.fullmatch(IMAGES, one.pulled_name)), "")
+
+
 def detect_variant(application: Application) -> Variant:
-    """Return the declared variant, or the oldest supported one if its version is too old."""
-    declared = _read_variant(application)
-    return Variant(declared.version and max(declared.version, OLDEST_VERSION), declared.extensions)
+    return parse_variant(find_image(application))
 
 
-def _read_variant(application: Application) -> Variant:
-    for service in read_compose(application).services.values():
-        if re.fullmatch(IMAGES, service.pulled_name):
-            image = service.image.partition("@")[0].rpartition("/")[2]
-            version = VERSION.match(image.partition(":")[2])
-            names = (name for pattern, name in EXTENSIONS.items() if re.search(pattern, image))
-            return Variant(int(version[1]) if version else 0, frozenset(names))
-    return Variant()
-
-
-def report_variant(application: Application, *, is_bound: bool) -> Iterator[Finding]:
-    if (variant := detect_variant(application)) == Variant():
+def report_variant(reference: str, file: str, *, is_bound: bool) -> Iterator[Finding]:
+    if (variant := parse_variant(reference)) == Variant():
         return
     message = f"uses {variant}"
-    if is_raised := (declared := _read_variant(application)) != variant:
+    if is_raised := (declared := parse_variant(reference, 0)) != variant:
         message += f", because Stead does not support version {declared.version}"
     if not is_bound:
         message += ": set database, postgresql-version and postgresql-extensions in stead.toml"
@@ -58,4 +59,4 @@ def report_variant(application: Application, *, is_bound: bool) -> Iterator[Find
     except FormatError as error:
         message = with_next(error)
     key = "default.toml: postgresql" if is_bound else ""
-    yield Finding(what=message, file=find_compose_file(application), key=key, guessed=is_raised)
+    yield Finding(what=message, file=file, key=key, guessed=is_raised)

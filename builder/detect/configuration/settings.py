@@ -15,7 +15,7 @@ from msgspec.structs import replace
 
 from builder.detect.application import Application, Port, StartCommand
 from builder.detect.configuration.backing_services import ServiceRequirement
-from builder.detect.configuration.toml_text import quote_string, render_entries
+from builder.detect.configuration.toml_text import render_entries
 from builder.detect.configuration.variables import Variable, find_variables
 from builder.detect.docker_and_procfile import hints
 from builder.detect.port import SHELL_PORT_VARIABLE
@@ -159,9 +159,8 @@ def render_default_toml(
                 f"[{requirement.service.name}]  # credentials for the {requirement.service.name} "
                 "bind"
             )
-            if requirement.service.account:
-                lines.append(f"account = {quote_string(requirement.service.account)}")
-            lines.append('password = ""')
+            login = {"account": requirement.service.account} if requirement.service.account else {}
+            lines += render_entries({**login, **requirement.settings, "password": ""})
         if (variant := requirement.variant) and variant.version:
             lines.append(f"server_version = {variant.version}  # for a new server")
         if variant and variant.extensions:
@@ -210,6 +209,9 @@ def render_schema(
     for requirement in requirements:
         if requirement.service.password_key:
             login = {"account": {"type": "string"}} if requirement.service.account else {}
+            if login:
+                login["database"] = {"type": "string"}
+            login["literal_password"] = {"type": "string"}
             if requirement.variant:
                 login["server_version"] = {"type": "integer"}
                 login["server_extensions"] = {"type": "array"}

@@ -8,28 +8,45 @@ from __future__ import annotations
 
 import dataclasses
 import posixpath
+import re
 import shlex
 from collections.abc import Callable, Mapping
+from contextlib import suppress
 from dataclasses import dataclass
 from typing import Any, Final, TypeVar
 
 import yaml
 from msgspec import Struct, field
 
-from builder.detect.docker_and_procfile.dockerfile import parse_port
+from builder.detect.docker_and_procfile.dockerfile import parse_dockerfile, parse_port
 from builder.detect.docker_and_procfile.interpolation import interpolate
 from builder.detect.docker_and_procfile.unread import Unread
-from builder.detect.docker_and_procfile.yaml_text import load_documents
-from builder.plan.private_names import is_example
+from builder.detect.docker_and_procfile.yaml_text import Override, load_documents
+from builder.plan.private_names import EXAMPLE_WORD, is_example
 from hart.config import dotenv
 
 COMPOSE_FILES: Final = ("compose.yaml", "compose.yml", "docker-compose.yml", "docker-compose.yaml")
 EXTENDS_MAX: Final = 10  # A longer chain of `extends` is assumed to be circular.
-# The keys that only configure Docker itself, and have no counterpart in a plan.
-IGNORED_KEYS: Final = frozenset({
-    "container_name", "develop", "hostname", "init", "labels", "links", "logging", "networks",
-    "platform", "pull_policy", "stdin_open", "tty",
-})  # fmt: skip
+# The service keys of the Compose specification. "docker" keys only configure Docker itself, and
+# "noted" ones only tune or restrict a container. An unknown key is reported too.
+KEY_TABLE: Final = {
+    "carried": """build command container_name cpus depends_on deploy entrypoint env_file
+        environment expose extends healthcheck hostname image init links mem_limit networks
+        pids_limit ports privileged profiles restart scale secrets stop_grace_period stop_signal
+        tmpfs user volumes working_dir""",
+    "docker": """annotations attach develop label_file labels logging platform pull_policy
+        pull_refresh_after stdin_open tty""",
+    "noted": """blkio_config cap_drop cgroup cgroup_parent cpu_count cpu_percent cpu_period
+        cpu_quota cpu_rt_period cpu_rt_runtime cpu_shares cpuset dns dns_opt dns_search domainname
+        isolation mac_address mem_reservation mem_swappiness memswap_limit oom_kill_disable
+        oom_score_adj read_only security_opt shm_size storage_opt ulimits userns_mode""",
+    "reported": """cap_add configs credential_spec device_cgroup_rules devices external_links
+        extra_hosts gpus group_add ipc models network_mode pid post_start pre_stop provider runtime
+        sysctls use_api_socket uts volumes_from""",
+}
+KEYS: Final = {key: kind for kind, keys in KEY_TABLE.items() for key in keys.split()}
+LIST_KEYS: Final = ("ports", "expose", "volumes", "env_file", "secrets", "tmpfs", "extra_hosts")
+LIMIT_KEYS: Final = {"mem_limit": "memory", "cpus": "cpus", "pids_limit": "pids"}
 T = TypeVar("T")
 
 
@@ -40,6 +57,8 @@ class Build(Struct, frozen=True):
     dockerfile: str = "Dockerfile"
     target: str = ""
     args: Mapping[str, str] = field(default_factory=dict)
+    unset_args: tuple[str, ...] = ()
+    secrets: Mapping[str, str] = field(default_factory=dict)  # Maps IDs to variables or files.
 
 
 @dataclass(frozen=True, slots=True)
@@ -66,7 +85,8 @@ class Service:
     `environment` includes the variables of the readable `env_files`. `unset` names the variables
     in it that the user must supply: they are empty or contain an unresolved reference.
     `entrypoint`, `command` and `healthcheck` are None if the image's setting applies, and empty if
-    it is disabled. `depends_on` maps services to conditions.
+    it is disabled. `depends_on` maps services to conditions. `samples` holds example or private
+    values of unset variables, and `absent_files` the names in each private or missing `env_file`.
     """
 
     name: str
@@ -89,15 +109,26 @@ class Service:
     restart: str = ""
     replicas: int = 1
     privileged: bool = False
-    cap_add: list[str] = dataclasses.field(default_factory=list)
-    devices: list[str] = dataclasses.field(default_factory=list)
-    network_mode: str = ""
+    init: bool = False
+    stop_signal: str = ""
+    stop_grace_period: str = ""
+    base_image: str = ""  # The image, or the one that a single-stage Dockerfile extends.
+    aliases: list[str] = dataclasses.field(default_factory=list)
+    limits: dict[str, str] = dataclasses.field(default_factory=dict)
+    secrets: dict[str, str] = dataclasses.field(default_factory=dict)  # Maps paths to names.
+    samples: dict[str, str] = dataclasses.field(default_factory=dict)
+    absent_files: dict[str, list[str]] = dataclasses.field(default_factory=dict)
+    skipped_keys: list[str] = dataclasses.field(default_factory=list)
     unread: list[Unread] = dataclasses.field(default_factory=list)
 
     @property
     def pulled_name(self) -> str:
-        """The image's name without its registry and tag, or "" if the image is built."""
-        return "" if self.build else self.image.partition("@")[0].rpartition("/")[2].split(":")[0]
+        """The base image's name without its registry and tag."""
+        return self.base_image.partition("@")[0].rpartition("/")[2].split(":")[0]
+
+    @property
+    def words(self) -> tuple[str, ...]:
+        return (*(self.entrypoint or ()), *(self.command or ()))
 
 
 class ComposeFile(Struct, frozen=True):
@@ -107,24 +138,36 @@ class ComposeFile(Struct, frozen=True):
     unread: tuple[Unread, ...]
 
 
-def parse_compose(path: str, texts: Mapping[str, str]) -> ComposeFile:
-    """Parse `texts[path]`. `texts` also provides the files of `extends` and `env_file`.
+def parse_compose(
+    path: str, texts: Mapping[str, str], private: Mapping[str, str] | None = None
+) -> ComposeFile:
+    """Parse `texts[path]`. `texts` also provides the files that it refers to.
 
-    Variable references take their defaults. An example file in `env_file` provides only names.
+    Variables come from a .env file in `texts`, or take their defaults. Example files and `private`
+    files provide only names and samples. An incomplete file overrides the default one beside it.
     """
-    parser = _Parser(texts)
-    services = {name: Service(name=name) for name in parser.load(path)}
-    for name, service in services.items():
-        parser.apply_definition(service, path, name)
-        from_files: dict[str, str] = {}
-        for env_file in service.env_files:
-            values = dotenv.read(texts.get(env_file, "")).values
-            if is_example(posixpath.basename(env_file)):
-                from_files = dict.fromkeys(values, "") | from_files
-            else:
-                from_files.update(values)
-        service.environment = from_files | service.environment
+    parser = _Parser(path, texts, private or {})
+    paths = [path]
+    if any(not {"image", "build", "extends"} & set(table) for table in parser.load(path).values()):
+        bases = (parser.locate(path, name) for name in COMPOSE_FILES)
+        paths[:0] = [base for base in bases if base in texts and base != path][:1]
+    for file in paths:
+        parser.load(file)
+    services: dict[str, Service] = {}
+    for file in dict.fromkeys([*parser.included, *paths]):
+        for name in parser.load(file):
+            parser.apply_definition(services.setdefault(name, Service(name=name)), file, name)
+    for service in services.values():
+        parser.read_env_files(service)
+        service.aliases += [
+            alias for name, _, alias in parser.links if alias and name == service.name
+        ]
         service.volumes = list({mount.target: mount for mount in service.volumes}.values())
+        service.base_image = service.image
+        if build := service.build:
+            text = texts.get(posixpath.normpath(f"{build.context}/{build.dockerfile}"), "")
+            stages = parse_dockerfile(text, build.args).stages
+            service.base_image = stages[0].image if len(stages) == 1 else ""
     return ComposeFile(services, tuple(parser.unread))
 
 
@@ -136,10 +179,43 @@ def _expect(value: object, kind: type[T]) -> T:
 
 
 class _Parser:
-    def __init__(self, texts: Mapping[str, str]) -> None:
-        self.texts = texts
+    def __init__(self, path: str, texts: Mapping[str, str], private: Mapping[str, str]) -> None:
+        self.texts, self.private = texts, private
+        self.variables = dotenv.read(texts.get(self.locate(path, ".env"), "")).values
+        self.samples = self.read_samples(self.locate(path, ".env"))
+        self.included: list[str] = []
+        self.optional_files: set[str] = set()
+        self.links: list[tuple[str, str, str]] = []
+        self.secret_sources: dict[str, str] = {}
         self.unread: list[Unread] = []
         self.definitions: dict[str, dict[str, dict[str, Any]]] = {}
+
+    def read_samples(self, path: str) -> Mapping[str, str]:
+        """Return the values of a private .env file, or else those of its example."""
+        examples = {
+            re.sub(r"[._-]", "", EXAMPLE_WORD.sub("", name)): text
+            for name, text in self.texts.items()
+            if is_example(posixpath.basename(name))
+        }
+        names = (re.sub(r"[._-]", "", name) for name in (path, self.locate(path, ".env")))
+        example = next(filter(None, map(examples.get, names)), "")
+        return dotenv.read(self.private.get(path) or self.texts.get(path) or example).values
+
+    def read_env_files(self, service: Service) -> None:
+        for name in service.unset:
+            with suppress(ValueError):
+                text = service.environment[name] or f"${{{name}:-}}"
+                service.samples[name] = interpolate(text, self.samples)
+        for file in reversed(service.env_files):
+            values = self.read_samples(file)
+            new = {name: text for name, text in values.items() if name not in service.environment}
+            if file not in self.texts or is_example(posixpath.basename(file)):
+                if file in self.private or file not in self.optional_files:
+                    service.absent_files[file] = [name for name in values if values[name]]
+                service.samples |= new
+                service.unset.update(new)
+                new = dict.fromkeys(new, "")
+            service.environment = new | service.environment
 
     def load(self, path: str) -> Mapping[str, dict[str, Any]]:
         """Return the unparsed service definitions of a file."""
@@ -148,9 +224,18 @@ class _Parser:
         tables = self.definitions[path] = {}
         try:
             for document in filter(None, load_documents(self.texts.get(path, ""))):
-                if "include" in _expect(document, dict):
-                    self.unread.append(Unread("include", "is not supported"))
-                for name, table in _expect(document.get("services"), dict).items():
+                includes = _expect(_expect(document, dict).get("include") or [], list)
+                for entry in includes:
+                    file = self.locate(path, self.read_fields(entry, "path")("path"))
+                    self.included.append(file)
+                    if not self.load(file) and file not in self.texts:
+                        self.unread.append(Unread("include", f"{file} is missing"))
+                for name, entry in _expect(document.get("secrets") or {}, dict).items():
+                    get = self.read_fields(entry or {})
+                    file = get("file") and f"./{self.locate(path, get('file'))}"
+                    self.secret_sources[name] = get("environment") or file
+                services = document.get("services", {} if includes else None)
+                for name, table in _expect(services, dict).items():
                     if isinstance(table, dict):
                         tables.setdefault(str(name), {}).update(table)
                     else:
@@ -169,10 +254,11 @@ class _Parser:
             raise ValueError(f"refers to {name} in {path}, which is missing or extends itself")
         for key in sorted(table, key=lambda key: key != "extends"):
             value = table[key]
-            if value is None or key in IGNORED_KEYS or str(key).startswith("x-"):
+            if isinstance(value, Override) and isinstance(getattr(service, key, None), list):
+                getattr(service, key).clear()
+            if value is None or KEYS.get(key) == "docker" or str(key).startswith("x-"):
                 continue
-            is_list = key in ("ports", "expose", "volumes", "env_file", "devices")
-            for entry in value if is_list and isinstance(value, list) else [value]:
+            for entry in value if key in LIST_KEYS and isinstance(value, list) else [value]:
                 try:
                     if key == "extends":
                         base = self.read_fields(entry, "service")
@@ -185,28 +271,50 @@ class _Parser:
 
     def apply_key(self, service: Service, path: str, key: str, value: Any) -> None:  # noqa: C901  one case per key
         match key:
+            case _ if KEYS.get(key) == "noted":
+                service.skipped_keys.append(key)
+            case "extra_hosts" if "host.docker.internal" in str(value):
+                pass  # Every image knows this name.
+            case "container_name" | "hostname":
+                service.aliases.append(self.expand(value))
+            case "networks":
+                for network in filter(None, value.values() if isinstance(value, dict) else ()):
+                    service.aliases += self.read_words(_expect(network, dict).get("aliases", []))
+            case "links":
+                self.links += [link.partition(":") for link in self.read_words(value)]
+            case "mem_limit" | "cpus" | "pids_limit":
+                service.limits[LIMIT_KEYS[key]] = self.expand(value)
+            case "tmpfs":
+                service.volumes.append(Mount(self.expand(value).partition(":")[0], kind="tmpfs"))
             case "working_dir" if "$" in self.expand(value):
                 raise ValueError("refers to a variable that has no default")
-            case "image" | "user" | "working_dir" | "restart" | "network_mode":
+            case "image" | "user" | "working_dir" | "restart" | "stop_signal" | "stop_grace_period":
                 setattr(service, key, self.expand(value))
-            case "profiles" | "cap_add":
-                getattr(service, key).extend(map(self.expand, _expect(value, list)))
+            case "profiles":
+                service.profiles.extend(map(self.expand, _expect(value, list)))
             case "command" | "entrypoint":
                 setattr(service, key, self.read_words(value))
             case "ports" | "expose":
                 getattr(service, key).append(self.read_port(value))
             case "volumes":
                 service.volumes.append(self.read_mount(value))
-            case "devices":
-                service.devices.append(self.read_fields(value, "source")("source"))
+            case "secrets":
+                get = self.read_fields(value, "source")
+                target = posixpath.join("/run/secrets", get("target") or get("source"))
+                service.secrets[target] = get("source")
             case "env_file":
                 service.env_files.append(self.locate(path, self.read_fields(value, "path")("path")))
+                if self.read_fields(value)("required") == "false":
+                    self.optional_files.add(service.env_files[-1])
             case "environment":
                 service.environment.update(self.read_variables(value, service.unset))
             case "build":
                 unset: set[str] = set()
                 service.build = self.read_build(value, path, service.build, unset)
-                if unset:
+                for name in ("ssh", "additional_contexts"):
+                    if isinstance(value, dict) and name in value:
+                        raise ValueError(f"{name} is not supported")
+                if unset := unset.difference(service.build.unset_args):
                     raise ValueError(f"has no value for {', '.join(sorted(unset))}")
             case "healthcheck":
                 service.healthcheck = self.read_healthcheck(value, service.healthcheck)
@@ -217,12 +325,14 @@ class _Parser:
                     service.depends_on[name] = self.read_fields(entry or {})("condition")
             case "depends_on":
                 service.depends_on.update(dict.fromkeys(self.read_words(value), "service_started"))
-            case "privileged":
-                service.privileged = _is_true(self.expand(value))
+            case "privileged" | "init":
+                setattr(service, key, _is_true(self.expand(value)))
             case "scale":
                 service.replicas = _parse_count(self.expand(value))
             case "deploy":
                 policy = self.read_fields(_expect(value, dict).get("restart_policy") or {})
+                limits = _expect(value.get("resources") or {}, dict).get("limits") or {}
+                service.limits |= self.read_variables(limits, set())
                 if policy("condition") == "none":
                     service.restart = "no"
                 if replicas := self.read_fields(value)("replicas"):
@@ -231,7 +341,7 @@ class _Parser:
                 raise ValueError("is not supported")
 
     def expand(self, value: object) -> str:
-        return interpolate(_expect(value, str), {})
+        return interpolate(_expect(value, str), self.variables)
 
     def locate(self, compose_path: str, path: str) -> str:
         return posixpath.normpath(posixpath.join(posixpath.dirname(compose_path), path))
@@ -252,10 +362,12 @@ class _Parser:
             value = {name: text if has_value else None for name, has_value, text in entries}
         variables = {}
         for name, text in _expect(value, dict).items():
-            missing = {name} if text is None else set()
-            variables[str(name)] = (
-                "" if text is None else interpolate(_expect(text, str), {}, missing)
-            )
+            missing: set[str] = set()
+            template = f"${{{name}}}" if text is None else _expect(text, str)
+            expanded = interpolate(template, self.variables, missing)
+            if not expanded and "$" in template and self.samples.get(name):
+                missing.add(name)
+            variables[str(name)] = "" if missing and text is None else expanded
             unset.discard(name)
             if missing:
                 unset.add(str(name))
@@ -275,11 +387,18 @@ class _Parser:
             raise ValueError("dockerfile_inline is not supported")
         base = base or Build(self.locate(path, "."))
         args = self.read_variables((isinstance(value, dict) and value.get("args")) or {}, unset)
+        entries = _expect((isinstance(value, dict) and value.get("secrets")) or [], list)
+        secrets = dict(base.secrets)
+        for secret in (self.read_fields(entry, "source") for entry in entries):
+            name = secret("source")
+            secrets[secret("target") or name] = self.secret_sources.get(name) or to_variable(name)
         return Build(
             self.locate(path, get("context")) if get("context") else base.context,
             posixpath.normpath(get("dockerfile") or base.dockerfile),
             get("target") or base.target,
             {**base.args, **{name: text for name, text in args.items() if name not in unset}},
+            (*base.unset_args, *(name for name in args if name in unset)),
+            secrets,
         )
 
     def read_port(self, value: object) -> PublishedPort:
@@ -318,6 +437,10 @@ class _Parser:
             return base
         kind, *words = self.read_words(["CMD-SHELL", test] if isinstance(test, str) else test)
         return ("/bin/sh", "-c", " ".join(words)) if kind == "CMD-SHELL" else tuple(words)
+
+
+def to_variable(name: str) -> str:
+    return re.sub(r"\W|^(?=\d)", "_", name, flags=re.ASCII).upper()
 
 
 def _is_true(text: str) -> bool:

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import re
-from contextlib import suppress
 from functools import lru_cache
 from typing import Final
 
@@ -11,11 +10,9 @@ from builder.detect.application import Application, Finding
 from builder.detect.docker_and_procfile.compose_file import (
     COMPOSE_FILES,
     ComposeFile,
-    Service,
     parse_compose,
 )
 from builder.detect.docker_and_procfile.dockerfile import Dockerfile, parse_dockerfile
-from builder.detect.docker_and_procfile.interpolation import interpolate
 from builder.detect.docker_and_procfile.procfile import parse_procfile
 from builder.plan.private_names import is_example
 from hart.config import dotenv
@@ -61,21 +58,6 @@ def find_compose_file(application: Application) -> str:
 
 def read_compose(application: Application, path: str = "") -> ComposeFile:
     return parse_compose(path or find_compose_file(application), application.texts)
-
-
-def sample_environment(application: Application, service: Service) -> dict[str, str]:
-    """Return a service's variables, with samples for those that Compose leaves to the user.
-
-    A sample shows what a variable is for, such as a password or the URL of a database.
-    """
-    samples = read_env_example(application)[1].values
-    values = dict(samples) if ".env" in service.env_files else {}
-    for name, value in service.environment.items():
-        values[name] = value or samples.get(name, "")
-        if value and name in service.unset:
-            with suppress(ValueError):
-                values[name] = interpolate(value, samples)
-    return values
 
 
 def list_unread(application: Application) -> list[Finding]:

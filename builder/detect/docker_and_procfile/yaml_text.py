@@ -8,6 +8,10 @@ from typing import Any
 import yaml
 
 
+class Override(list[Any]):
+    """A list that replaces the one in an earlier file, instead of extending it."""
+
+
 class _Loader(yaml.SafeLoader):
     """A loader that supports merge keys, null and Compose's tags. Other scalars are strings."""
 
@@ -19,10 +23,16 @@ class _Loader(yaml.SafeLoader):
     def construct_untagged(self, node: Any) -> Any:
         if isinstance(node, yaml.MappingNode):
             return self.construct_mapping(node)
-        return self.construct_sequence(node) if isinstance(node, yaml.SequenceNode) else node.value
+        return (
+            Override(self.construct_sequence(node))
+            if isinstance(node, yaml.SequenceNode)
+            else node.value
+        )
 
 
-_Loader.add_constructor("!reset", lambda _loader, _node: None)
+_Loader.add_constructor(
+    "!reset", lambda _, node: Override() if isinstance(node, yaml.SequenceNode) else None
+)
 for _tag in ("!override", *(f"tag:yaml.org,2002:{name}" for name in ("bool", "int", "timestamp"))):
     _Loader.add_constructor(_tag, _Loader.construct_untagged)
 

@@ -1,51 +1,150 @@
-"""Point out Compose settings that behave differently in a plan."""
+"""List what an image's plan omits: as a question if behavior changes, and otherwise as a note."""
 
 from __future__ import annotations
 
-import posixpath
 import re
+import shlex
 from collections.abc import Iterator
+from typing import Final
 
 from builder.detect.application import Application
-from builder.detect.docker_and_procfile.dockerfile import Stage, split_instructions
-from builder.detect.image.composition import Composition
+from builder.detect.docker_and_procfile.dockerfile import Stage
+from builder.detect.image.composition import FILE_NAME, Composition, classify_mount
+from builder.detect.image.environment import Environment
+from builder.detect.image.servers import has_password
+from builder.detect.omissions import ask_about_file, ask_about_service, format_set_command
 from builder.plan.model import Image
-from hart.image.settings import is_within
+from builder.plan.questions import Question
+
+DEVELOPMENT_COMMAND: Final = re.compile(
+    r"\b(?:runserver\w*|nodemon|ts-node-dev|start:dev|(?:run|yarn|pnpm|next|fastapi) dev)\b"
+    r"|--(?:debug|watch|inspect)\b"
+)
+# Maps a framework's file to a pattern for the commands that migrate, and to the usual one.
+MIGRATIONS: Final = {
+    "manage.py": ("migrate", "python manage.py migrate"),
+    "artisan": ("migrate|AUTORUN", "php artisan migrate --force"),
+    "db/schema.rb": ("db:", "bin/rails db:prepare"),
+    "alembic.ini": ("upgrade|migrat|prestart", "alembic upgrade head"),
+    "prisma/schema.prisma": ("migrat|db push", "npx prisma migrate deploy"),
+}
+RUN_ADVICE: Final = 'set this under [service] in habitat/plan.toml:\nrun = "exec run-image {}"'
 
 
-def list_copy_targets(dockerfile: str, stage: Stage) -> list[str]:
-    return [
-        posixpath.normpath(posixpath.join(stage.workdir, rest.split()[-1].strip('"]')))
-        for _, keyword, rest in split_instructions(dockerfile)
-        if keyword in ("COPY", "ADD") and rest
-    ]
+def ask_about_services(
+    application: Application, composition: Composition, stage: Stage, proxy_text: str
+) -> Iterator[tuple[str, Question]]:
+    main = composition.main
+    for service in composition.select("other"):
+        yield ask_about_service(service, main)
+    for service in composition.own:
+        for part in service.unread:
+            advice = "correct or remove it, delete habitat/, and deploy again"
+            yield part.place.removeprefix("services."), Question(str(part), advice)
+    for mount in main.volumes:
+        is_file = FILE_NAME.fullmatch(mount.target) and not composition.is_development
+        if is_file and not classify_mount(application, composition, mount):
+            name = mount.target.rpartition("/")[2]
+            advice = (
+                f"copy {mount.source} to habitat/config/{name}, and add this under [image] in "
+                f'habitat/plan.toml:\nconfig_files."{name}" = "{mount.target}"'
+            )
+            needs = [f"image.config_files.{name}"]
+            yield f"mount.{name}", Question(f"{mount.target} is not mounted", advice, needs)
+    needs = [] if main.words else ["service.run"]
+    if match := DEVELOPMENT_COMMAND.search(" ".join(main.words or stage.command)):
+        problem = f"the start command is meant for development ({match[0]})"
+        advice = RUN_ADVICE.format("COMMAND") + ("" if needs else "\nthen accept")
+        yield "development", Question(problem, advice, needs)
+    if "fastcgi" in proxy_text:
+        problem = "the image serves FastCGI, but Stead's reverse proxy requires HTTP"
+        root = " -t public" if "/public" in proxy_text else ""
+        advice = "add a web server to the image; or, for PHP's built-in one, " + RUN_ADVICE
+        yield (
+            "fastcgi",
+            Question(problem, advice.format(f"php -S 0.0.0.0:9000{root}"), ["service.run.-S"]),
+        )
+    if re.search(r"\b(?:auth_basic|auth_request|basic_?auth|allow \d+)\b", proxy_text):
+        problem = "the access rules of the proxy container do not apply"
+        yield "access", Question(problem, "set password or allow-from in stead.toml, and accept")
 
 
-def list_caveats(
-    application: Application, image: Image, stage: Stage, composition: Composition
+def ask_about_manual_steps(
+    application: Application, composition: Composition, image: Image, stage: Stage
+) -> Iterator[tuple[str, Question]]:
+    """Ask about the steps that the users of this Compose file must run by hand."""
+    text = " ".join(word for service in composition.own for word in service.words)
+    text += " " + application.texts.get(image.dockerfile, "")
+    for _ in range(2):  # A script may call another one.
+        names = set(re.findall(r"[\w.-]+", re.sub(r"(?m)^\s*#.*", "", text)))
+        text += "\n".join(
+            code for path, code in application.texts.items() if path.rpartition("/")[2] in names
+        )
+    text = re.sub(r"(?m)^\s*#.*", "", text)
+    files = {path.removeprefix(f"{image.context}/") for path in application.files}
+    for file in sorted(files & MIGRATIONS.keys()):
+        pattern, command = MIGRATIONS[file]
+        if composition.select("postgresql", "mariadb") and not re.search(pattern, text):
+            advice = "mkdir -p habitat/hooks && "
+            advice += f"printf '#!/bin/sh\\nexec run-image {command}\\n' > habitat/hooks/release"
+            if not composition.awaited:
+                problem = "no command seems to create the database's tables"
+                yield "migrations", Question(problem, advice, ["hooks/release"])
+    is_collected = set(image.static.values()).intersection(image.disposable)
+    if is_collected and "manage.py" in files and "collectstatic" not in text:
+        command = shlex.join(composition.main.command or stage.command)
+        script = shlex.quote(f"python manage.py collectstatic --noinput && exec {command}")
+        advice = "make this the command of [service] run in habitat/plan.toml:\n"
+        advice += f"exec run-image sh -c {script}"
+        yield (
+            "static",
+            Question("no command collects the static files", advice, ["service.run.collectstatic"]),
+        )
+
+
+def ask_about_environment(
+    composition: Composition, environment: Environment
+) -> Iterator[tuple[str, Question]]:
+    for server, requirement in zip(environment.servers, environment.requirements, strict=False):
+        name, kind = server.service.name, server.kind
+        has_login = has_password(requirement.variables) or "literal_password" in server.settings
+        if requirement.service.password_key and not has_login:
+            advice = (
+                "add the variable that the application reads under [connections] in "
+                f'habitat/plan.toml, such as one of:\nDATABASE_URL = "{kind}.url"\n'
+                f'DB_PASSWORD = "{kind}.password"'
+            )
+            problem = f"no process receives the password of {name}"
+            yield f"database.{name}", Question(problem, advice, [f"{kind}.password"])
+        for mount in server.service.volumes:
+            if "initdb" in mount.target:
+                advice = "accept this, and then run its SQL with: stead database shell < FILE"
+                yield f"initdb.{name}", Question(f"{mount.source} is not run", advice)
+    for file, names in composition.main.absent_files.items():
+        missing = [name for name in names if environment.lacks(name)]
+        if missing or not names:
+            yield ask_about_file(file, missing)
+    if names := environment.list_needed():
+        problem = f"no production value is declared for {', '.join(names)}"
+        yield "variables", Question(problem, format_set_command(names), names)
+
+
+def list_harmless(
+    application: Application, image: Image, composition: Composition
 ) -> Iterator[str]:
     main = composition.main
-    if image.include:
-        yield f"[image] include passes {', '.join(image.include)} to the build"
-    destinations = list_copy_targets(application.texts.get(image.dockerfile, ""), stage)
-    shared = {mount.source for service in composition.foreign for mount in service.volumes} - {""}
-    destinations += [mount.target for mount in main.volumes if mount.source in shared]
-    for volume in image.volumes:
-        if any(is_within(path, volume) for path in destinations):
-            yield (
-                f"updates do not replace the files in {volume}; if they are code or assets, "
-                "remove it from [image] volumes"
-            )
-    if any(port.is_loopback for port in main.ports):
-        yield 'Compose publishes only on loopback; likewise, set host = "127.0.0.1" in default.toml'
-    for service in (main, *composition.siblings):
-        command = " ".join([*(service.entrypoint or ()), *(service.command or ())])
-        if names := sorted(
-            set(re.findall(r"\$\{?([A-Za-z_]\w*)", command)) - set(service.environment)
-        ):
-            yield f"the command of {service.name} takes {', '.join(names)} from [env]"
-        for other in composition.foreign:
-            if other.name in command.split():
-                yield f"if {service.name} uses {other.name} as a host name, change its command"
-        if service.working_dir not in ("", image.directory or stage.workdir):
-            yield f"{service.name} does not run in its working_dir, {service.working_dir}"
+    if composition.is_development:
+        yield f"the development settings of {main.name}"
+    yield from (
+        f"{proxy.name} (Stead's proxy replaces it)" for proxy in composition.select("proxy")
+    )
+    yield from (f"the service {service.name}" for service in composition.select("tool"))
+    for mount in main.volumes:
+        if not classify_mount(application, composition, mount):
+            yield f"the mount at {mount.target}"
+    for port in main.ports:
+        if port.protocol != "tcp" or port.target not in (image.ports or {}).values():
+            yield f"port {port.target}/{port.protocol}"
+        elif port.is_loopback:
+            yield 'publishing only on loopback (set host = "127.0.0.1" in default.toml)'
+    yield from dict.fromkeys(key for service in composition.own for key in service.skipped_keys)

@@ -35,6 +35,7 @@ from steadlib.errors import PlanError
 
 COMPOSE_FILE: Final = re.compile(
     r"(?:.*/)?(?:docker-)?compose(?:[._-][\w.-]+)?\.ya?ml(?:\.(?:example|sample|dist))?"
+    r"|production\.ya?ml"
 )
 HOST_PATHS: Final = (
     "/dev", "/etc/localtime", "/etc/ssl", "/etc/timezone", "/proc", "/run", "/sys",
@@ -44,6 +45,14 @@ HOST_PATHS: Final = (
 TLS_WORDS: Final = frozenset({"https", "letsencrypt", "ssl", "tls"})
 BUILD_OUTPUT: Final = TOOL_GENERATED | {".next", ".nuxt", "bundle", "site-packages", "vendor"}
 FILE_NAME: Final = re.compile(r".*\.(?:cfg|conf|crt|env|ini|js|json|key|pem|php|py|toml|xml|ya?ml)")
+# Maps the role of a service to the names of its images. The application works without a tool.
+ROLES: Final = {
+    **{kind: client.images for kind, client in CLIENTS.items()},
+    "proxy": r"nginx.*|traefik|caddy.*|haproxy|openresty|https-portal",
+    "tool": r".*(?:adminer|pgadmin|pgweb|phpmyadmin|redis-?(?:commander|insight)|flower|exporter"
+    r"|mail(?:hog|pit|dev|catcher)|smtp4dev|certbot|companion|watchtower|portainer|dozzle|backup"
+    r"|prometheus|grafana|loki|promtail|cadvisor|autoheal|aws-?cli|playwright|swagger).*",
+}
 
 
 class Composition(Struct, frozen=True, kw_only=True):
@@ -59,9 +68,57 @@ class Composition(Struct, frozen=True, kw_only=True):
     foreign: tuple[Service, ...] = ()
     awaited: Collection[str] = ()  # The services that must finish before another one starts.
     is_development: bool = False
+    roles: Mapping[str, str] = {}  # The role of each foreign service: a key of ROLES, or "other".
+
+    @property
+    def own(self) -> tuple[Service, ...]:
+        return (self.main, *filter(is_started, self.siblings))
+
+    def select(self, *roles: str) -> list[Service]:
+        return [service for service in self.foreign if self.roles[service.name] in roles]
 
 
-def read_compose_files(application: Application) -> dict[str, ComposeFile]:
+def classify_service(service: Service) -> str:
+    name = service.pulled_name or service.name
+    role = next((role for role in ROLES if re.fullmatch(ROLES[role], name)), "other")
+    is_tool = re.fullmatch(ROLES["tool"], service.name) or not is_for_production(service.name)
+    return "tool" if is_tool else role
+
+
+def _assign_roles(
+    application: Application, path: str, main: Service, others: list[Service]
+) -> dict[str, str]:
+    """Classify the services. Stead runs one server of each kind, and prefers the started ones."""
+    roles: dict[str, str] = {}
+    for service in sorted(
+        others, key=lambda one: (not is_started(one), one.name not in main.depends_on)
+    ):
+        role = classify_service(service)
+        is_watcher = get_dockerfile(service) == get_dockerfile(main) and any(
+            _is_source(application, path, mount) for mount in service.volumes
+        )
+        if is_started(service) and not is_watcher:
+            role = "other" if role in CLIENTS and role in roles.values() else role
+        elif role != "proxy":
+            databases = {kind for kind in CLIENTS if CLIENTS[kind].is_sql}
+            role = "other" if role in databases and databases.isdisjoint(roles.values()) else "tool"
+        roles[service.name] = role
+    return roles
+
+
+def _activate_profiles(file: ComposeFile, main: Service) -> None:
+    """Enable the services that the main one shares a profile with, depends on or names."""
+    active = {*main.profiles, *PRODUCTION_WORDS, *(["worker"] if main.profiles else [])}
+    words = re.findall(r"[\w.-]+", " ".join((main.environment | main.samples).values()))
+    for service in file.services.values():
+        is_named = service.name in words and classify_service(service) in CLIENTS
+        if active.intersection(service.profiles) or service.name in main.depends_on or is_named:
+            service.profiles.clear()
+
+
+def read_compose_files(
+    application: Application, private: Mapping[str, str]
+) -> dict[str, ComposeFile]:
     """Parse the Compose files that may describe a deployment, starting with the most likely."""
     usual_words = PACKAGING_WORDS | {"compose", "example", "examples"}
     for dockerfile in list_dockerfiles(application, ()):
@@ -80,7 +137,7 @@ def read_compose_files(application: Application) -> dict[str, ComposeFile]:
             len(path),
         )
     )
-    return {path: parse_compose(path, application.texts) for path in paths}
+    return {path: parse_compose(path, application.texts, private) for path in paths}
 
 
 def get_dockerfile(service: Service) -> str:
@@ -93,11 +150,6 @@ def get_image_name(reference: str) -> str:
     return re.split("[:@]", reference.rpartition("/")[2])[0]
 
 
-def is_backing_service(service: Service) -> bool:
-    patterns = (*(client.images for client in CLIENTS.values()), *UNPACKAGED_SERVICES.values())
-    return any(re.fullmatch(pattern, service.pulled_name) for pattern in patterns)
-
-
 def find_composition(
     application: Application, files: Mapping[str, ComposeFile], image: Image, ports: Collection[int]
 ) -> Composition:
@@ -108,6 +160,7 @@ def find_composition(
         if not own:
             continue
         awaited = find_awaited(filter(is_started, file.services.values()))
+        awaited |= {one.name for one in own if "migrat" in one.name and is_started(one)}
         main = min(
             own,
             key=lambda service: (
@@ -119,16 +172,18 @@ def find_composition(
                 bool(service.command),
             ),
         )
+        _activate_profiles(file, main)
+        awaited |= find_awaited([main])
         siblings = [
             service
             for service in own
             if service is not main
             and (service.command or service.entrypoint)
-            and (not service.build or not main.build or service.build == main.build)
+            and (not service.build or not main.build or service.build.target == main.build.target)
             and service.user == main.user
             and is_for_production(service.name)
         ]
-        others = (service for service in file.services.values() if service not in (main, *siblings))
+        others = [service for service in file.services.values() if service not in (main, *siblings)]
         build_name = f"{main.build.dockerfile} {main.build.target}" if main.build else ""
         mounted_files = (
             mount.target for mount in main.volumes if FILE_NAME.fullmatch(mount.target)
@@ -140,7 +195,8 @@ def find_composition(
                 main=main,
                 awaited=awaited,
                 siblings=tuple(siblings),
-                foreign=tuple(filter(is_started, others)),
+                foreign=tuple(others),
+                roles=_assign_roles(application, path, main, others),
                 is_development=not all(map(is_for_production, (build_name, *mounted_files)))
                 or any(_is_source(application, path, mount) for mount in main.volumes),
             )
@@ -162,7 +218,10 @@ def _list_own_services(
     published = [
         service
         for service in services
-        if "/" in service.image and not service.build and not is_backing_service(service)
+        if "/" in service.image
+        and not service.build
+        and classify_service(service) == "other"
+        and not re.fullmatch("|".join(UNPACKAGED_SERVICES.values()), service.pulled_name)
     ]
     title = simplify(application.texts.get("README.md", "")[:500])
     matches = (
@@ -182,7 +241,7 @@ def _list_own_services(
 
 
 def require_unprivileged(composition: Composition) -> None:
-    for service in (composition.main, *filter(is_started, composition.siblings)):
+    for service in composition.own:
         paths = (path for mount in service.volumes for path in (mount.source, mount.target))
         socket = next((path for path in paths if path.endswith(ENGINE_SOCKETS)), "")
         if service.privileged or socket:

@@ -9,7 +9,7 @@ from typing import Final
 
 from builder.detect.application import Application
 from builder.detect.configuration.backing_services import DEPENDENCY_FILE, SOURCE_SUFFIXES
-from builder.detect.docker_and_procfile.dockerfile import split_instructions
+from builder.detect.docker_and_procfile.dockerfile import Stage, split_instructions
 from steadlib.errors import PlanError
 
 DOCKERFILE: Final = re.compile(
@@ -102,6 +102,14 @@ def list_copied_paths(text: str) -> Iterator[str]:
             for word in words[:-1]:
                 if not word.startswith("--") and not re.search(r"""[$:"'\\]""", word):
                     yield posixpath.normpath(f"/{word.lstrip('/')}")[1:] or "."
+
+
+def list_copy_targets(dockerfile: str, stage: Stage) -> list[str]:
+    return [
+        posixpath.normpath(posixpath.join(stage.workdir, rest.split()[-1].strip('"]')))
+        for _, keyword, rest in split_instructions(dockerfile)
+        if keyword in ("COPY", "ADD") and rest
+    ]
 
 
 def find_missing_paths(text: str, context: str, glob: Callable[[str], list[str]]) -> list[str]:

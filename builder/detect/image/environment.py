@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import json
 import re
 from collections.abc import Iterator, Mapping, Sequence
 from typing import Final
@@ -13,14 +12,19 @@ from builder.detect.application import Application
 from builder.detect.configuration.backing_services import (
     CLIENTS,
     SOURCE_SUFFIXES,
-    ServiceRequirement,
+    collect_connections,
     detect_required_services,
+    format_connection,
 )
 from builder.detect.configuration.variables import Variable, find_variables
 from builder.detect.docker_and_procfile import hints
-from builder.detect.docker_and_procfile.compose_file import COMPOSE_FILES, Service
+from builder.detect.docker_and_procfile.compose_file import Service, to_variable
+from builder.detect.docker_and_procfile.interpolation import REFERENCE
 from builder.detect.image.composition import Composition
-from builder.plan.plan_toml import VARIABLE
+from builder.detect.image.dockerfiles import is_for_production
+from builder.detect.image.servers import Server, is_program_file
+from builder.detect.omissions import ask_about_service
+from builder.plan.connections import VARIABLE
 from hart.config.secret_names import THIRD_PARTY, is_internal_secret
 
 # Unlike `is_secret`, this does not match settings about secrets, such as TOKEN_LIFETIME.
@@ -30,15 +34,14 @@ EXTERNAL_ACCOUNT: Final = re.compile(
 )
 URL_PASSWORD: Final = re.compile(r"://[^/@:]*:[^/@]+@")
 NO_CREDENTIAL: Final = re.compile(r"(?i)true|false|yes|no|on|off|null|[01]|/.*")
-DEVELOPMENT: Final = re.compile(r"(?i)\w*DEBUG=(?:1|true|on|yes)|\w*ENV\w*=(?:dev\w*|local)")
+DEVELOPMENT: Final = re.compile(
+    r"(?i)\w*(?:DEBUG|RELOAD|NO_SSL)=(?:1|true|on|yes)|\w*(?:ENV|ENVIRONMENT)=(?:dev\w*|local)"
+)
+# Stead sets these variables itself, or the application does not need them.
+NEEDLESS: Final = re.compile(r"(?:COMPOSE|DOCKER)_\w+|(?:DJANGO_)?ALLOWED_HOSTS|PYTHON\w+|PORT")
+# Matches a variable in a configuration file, such as those of Spring, Rails and Prisma.
+CONFIGURED: Final = re.compile(r"""(?:\$\{|(?i:env)(?:\.fetch)?[(\[]["'])([A-Z][A-Z0-9_]+)""")
 FILE_DATABASE: Final = re.compile(r"(?i)sqlite|^file:|\.db$")
-# Matches the fields of a connection string such as `Host=db;Username=app`.
-CONNECTION_FIELDS: Final = {
-    "host|server": "{host}",
-    "port": "{port}",
-    "user(?: ?id|name)?|uid|database|dbname": "{account}",
-    "password|pwd": "{password}",
-}
 SPACED_HOST_LIST: Final = re.compile(r"""["'](\w*ALLOWED_HOSTS)["'].*\.split\((?:["'] ["'])?\)""")
 
 
@@ -48,102 +51,116 @@ def render_host_lists(application: Application) -> Iterator[str]:
         yield f'[ -z "${{{name}-}}" ] || {name}=$(echo "${name}" | tr , " ")'
 
 
-def narrow_application(application: Application, composition: Composition) -> Application:
-    """Return the application with a Compose file that has only the services in use."""
-    if not composition.path:
-        return application
-    main = composition.main
-    samples = hints.sample_environment(application, main)
-    values = {name: value.replace("$", "") for name, value in samples.items()}
-    services: dict[str, object] = {
-        entry.name: {"image": entry.image} for entry in composition.foreign
-    }
-    services[main.name] = {"build": ".", "environment": values}
-    return replace(
-        application,
-        files=(COMPOSE_FILES[0], *application.files),
-        texts={**application.texts, COMPOSE_FILES[0]: json.dumps({"services": services})},
-    )
+class Environment:
+    """An image's servers, its [connections], and the `values` and other `variables` of [env]."""
 
-
-def find_requirements(
-    application: Application, composition: Composition, image_values: Mapping[str, str]
-) -> Iterator[ServiceRequirement]:
-    """Yield the backing services. `image_values` holds the Dockerfile's variables."""
-    values = {**image_values, **hints.sample_environment(application, composition.main)}
-    narrowed = narrow_application(application, composition)
-    for requirement in detect_required_services(narrowed, _list_suffixes(application)):
-        images = CLIENTS[requirement.service.name].images
-        servers = [
-            service for service in composition.foreign if re.fullmatch(images, service.pulled_name)
+    def __init__(
+        self,
+        application: Application,
+        composition: Composition,
+        image_values: Mapping[str, str],
+        *,
+        is_update: bool,
+    ) -> None:
+        self.composition, main = composition, composition.main
+        suffixes = [suffix for suffix in SOURCE_SUFFIXES if any(application.iter_sources(suffix))]
+        read = find_variables(application, *suffixes)
+        names = [variable.name for variable in read]
+        for path in filter(is_program_file, application.texts):
+            if path.endswith((".properties", ".yml", ".yaml", ".prisma")):
+                names += CONFIGURED.findall(application.texts[path])
+        self.servers = [
+            Server(composition.roles[service.name], service, keeps_login=is_update)
+            for service in composition.select(*CLIENTS)
         ]
-        if servers:
-            matched = _match_server(
-                values, servers[0], has_account=bool(requirement.service.account)
-            )
-            variables = {**requirement.variables, **dict(matched)}
-            valid = {name: text for name, text in variables.items() if VARIABLE.fullmatch(name)}
-            yield replace(requirement, location=composition.path, variables=valid)
-            continue
-        settings = [values.get(name, "") for name in requirement.variables]
-        if any(map(FILE_DATABASE.search, settings)):
-            continue
-        if not composition.path or any("://" in value for value in settings):
-            yield replace(requirement, location=composition.path or requirement.location)
+        self.requirements = [
+            replace(server.describe(application, main, names), location=composition.path)
+            for server in self.servers
+        ]
+        if not composition.path:
+            self.requirements = [
+                requirement
+                for requirement in detect_required_services(application, suffixes)
+                if not any(
+                    FILE_DATABASE.search(image_values.get(n, "")) for n in requirement.variables
+                )
+            ]
+        self.connections = self.connect(main) | collect_connections(self.requirements)
+        for service in composition.own:
+            for path, name in service.secrets.items():
+                value = self.connect(service).get(path, f"env.{to_variable(name)}")
+                self.connections.setdefault(path, value)
+        self.values = self.select_values(main)
+        self.variables = list_variables(application, composition, read)
+        for name in re.findall(r"(?:^| |\{)env\.(\w+)", " ".join(self.connections.values())):
+            self.variables[name] = Variable(name, composition.path, True, is_internal_secret(name))
+        for name in list(self.variables):
+            if name in self.connections or name.startswith(("COMPOSE_", "DOCKER_")):
+                del self.variables[name]
 
+    def connect(self, service: Service) -> dict[str, str]:
+        """Return the connections of a service, including texts that contain other variables."""
+        connections = {
+            name: text
+            for name, text in service.environment.items()
+            if name in service.unset
+            and REFERENCE.sub("", text)
+            and name not in text
+            and not URL_PASSWORD.search(text)
+            and not NEEDLESS.fullmatch(name)
+        }
+        for server in self.servers:
+            for name, template in server.connect(service):
+                connections[name] = format_connection(server.kind, template)
+        return {
+            name: REFERENCE.sub(r"{env.\g<bare>\g<name>}", text) if name in service.unset else text
+            for name, text in connections.items()
+            if VARIABLE.fullmatch(name) or name in service.secrets
+        }
 
-def _list_suffixes(application: Application) -> list[str]:
-    return [suffix for suffix in SOURCE_SUFFIXES if any(application.iter_sources(suffix))]
+    def select_values(self, service: Service) -> dict[str, str]:
+        """Return the declared values, without credentials, development modes and dead addresses."""
+        omitted = {*service.unset, *self.connect(service)}
+        for other in self.composition.select("other"):
+            omitted.update(ask_about_service(other, service)[1].needs)
+        files = [mount.target for mount in service.volumes if not is_for_production(mount.target)]
+        return {
+            name: value
+            for name, value in service.environment.items()
+            if name not in omitted
+            and VARIABLE.fullmatch(name)
+            and value not in files
+            and not is_credential(name, value)
+            and not DEVELOPMENT.fullmatch(f"{name}={value}")
+        }
 
+    def lacks(self, name: str) -> bool:
+        """Return whether a variable stays unset, although it may matter in production."""
+        main = self.composition.main
+        sample = main.samples.get(name) or main.environment.get(name)
+        is_generated = name in self.variables and self.variables[name].failed_trial
+        if name in self.values or name in self.connections or NEEDLESS.fullmatch(name):
+            return False
+        return not (is_generated and is_internal_secret(name)) and not DEVELOPMENT.fullmatch(
+            f"{name}={sample}"
+        )
 
-def _match_server(
-    values: Mapping[str, str], server: Service, *, has_account: bool
-) -> Iterator[tuple[str, str]]:
-    """Yield templates for connection strings, and for the variables beside the server's name."""
-    host = re.escape(server.name)
-    for name, value in values.items():
-        if re.search(rf"(?i)\b(?:host|server)={host}(?:;|$)", value):
-            text = value if "port=" in value.lower() else f"{value.rstrip(';')};port="
-            for keys, template in CONNECTION_FIELDS.items():
-                text = re.sub(rf"(?i)\b({keys})=[^;]*", rf"\1={template}", text)
-            yield name, text
-        elif match := re.fullmatch(rf".*@tcp\({host}(?::\d+)?\)/[^?]*(.*)", value):
-            yield name, "{account}:{password}@tcp({host}:{port})/{account}" + match[1]
-        elif value == server.name and re.search(
-            r"(?i)type|driver|engine|client|dialect|connection$", name
-        ):
-            yield name, value  # A server is often named after its kind, as in DB_TYPE=postgres.
-        elif value.partition(":")[0] == server.name and name.upper().endswith("HOST"):
-            yield from _match_group(values, name, has_account=has_account)
-
-
-def _match_group(
-    values: Mapping[str, str], host_variable: str, *, has_account: bool
-) -> Iterator[tuple[str, str]]:
-    prefix = host_variable[: -len("HOST")]
-    if not prefix:
-        return
-    if ":" not in values[host_variable]:  # The server may not get its usual port.
-        yield prefix + ("PORT" if host_variable.endswith("HOST") else "port"), "{port}"
-    for name in values:
-        field = name.removeprefix(prefix).lower() if name.startswith(prefix) else ""
-        if has_account and field in ("user", "username", "name", "database", "db"):
-            yield name, "{account}"
-        elif has_account and field in ("pass", "passwd", "password"):
-            yield name, "{password}"
-
-
-def select_values(service: Service) -> dict[str, str]:
-    """Return a service's variables, without placeholders, credentials and development modes."""
-    return {
-        name: value
-        for name, value in service.environment.items()
-        if value
-        and name not in service.unset
-        and VARIABLE.fullmatch(name)
-        and not is_credential(name, value)
-        and not DEVELOPMENT.fullmatch(f"{name}={value}")
-    }
+    def list_needed(self) -> list[str]:
+        """Return the variables that Compose passes, and that only the user can supply."""
+        main = self.composition.main
+        names = [
+            name
+            for name, variable in self.variables.items()
+            if variable.is_required and variable.location == self.composition.path
+        ]
+        for service in self.composition.own:
+            for name, value in service.environment.items():
+                has_sample = service.samples.get(name, value) not in ("", value)
+                is_dropped = name not in service.unset and is_credential(name, value)
+                is_own = service is not main and name in self.connect(service)
+                if value and not is_own and (has_sample or is_dropped or name == "DATABASE_URL"):
+                    names.append(name)
+        return list(filter(self.lacks, dict.fromkeys(names)))
 
 
 def is_credential(name: str, value: str) -> bool:
@@ -152,8 +169,8 @@ def is_credential(name: str, value: str) -> bool:
 
 
 def list_variables(
-    application: Application, composition: Composition, requirements: Sequence[ServiceRequirement]
-) -> list[Variable]:
+    application: Application, composition: Composition, read: Sequence[Variable]
+) -> dict[str, Variable]:
     """Return the variables of [env]. The schema requires those that have `failed_trial`.
 
     A password in a public file is a placeholder. Merely omitting it might disable authentication.
@@ -161,20 +178,21 @@ def list_variables(
     main = composition.main
     variables = {
         variable.name: replace(
-            variable, failed_trial=variable.is_required and is_internal_secret(variable.name)
+            variable,
+            failed_trial=is_internal_secret(variable.name)
+            and (variable.is_required or bool(main.absent_files)),
         )
-        for variable in find_variables(application, *_list_suffixes(application))
+        for variable in read
     }
     example_file, example = hints.read_env_example(application)
     declarations = {name: (example_file, value) for name, value in example.values.items()}
     if application.has("config/application.rb"):
         declarations["SECRET_KEY_BASE"] = ("config/application.rb", "")
     declarations |= {name: (composition.path, value) for name, value in main.environment.items()}
-    samples = hints.sample_environment(application, main)
     for name, (file, value) in declarations.items():
         is_placeholder = file == composition.path and bool(value) and name not in main.unset
         is_placeholder |= name in main.unset and "PASS" in name.upper()
-        if (sample := samples.get(name)) and sample != main.environment.get(name):
+        if (sample := main.samples.get(name)) and sample != main.environment.get(name):
             is_placeholder = is_credential(name, sample)
         is_mandatory = name in main.unset and bool(re.search(r"\$\{\w+:?\?", value))
         is_required = is_mandatory or (
@@ -183,9 +201,4 @@ def list_variables(
             and not (THIRD_PARTY.search(name) or EXTERNAL_ACCOUNT.search(name))
         )
         variables[name] = Variable(name, file, is_required, failed_trial=is_required)
-    bound = {name for requirement in requirements for name in requirement.variables}
-    return [
-        variable
-        for name, variable in variables.items()
-        if name not in bound and VARIABLE.fullmatch(name)
-    ]
+    return {name: variable for name, variable in variables.items() if VARIABLE.fullmatch(name)}

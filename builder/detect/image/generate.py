@@ -18,23 +18,26 @@ from typing import Final
 from msgspec.structs import replace
 
 from builder.detect.application import Application, Finding
+from builder.detect.configuration.backing_services import CLIENTS
 from builder.detect.docker_and_procfile.compose_file import ComposeFile, Mount
 from builder.detect.docker_and_procfile.dockerfile import parse_dockerfile
 from builder.detect.folder_plan import avoid_reserved_name
 from builder.detect.image import dockerfiles
-from builder.detect.image.caveats import list_copy_targets
 from builder.detect.image.composition import (
     COMPOSE_FILE,
     Composition,
     classify_mount,
+    classify_service,
     find_composition,
     get_dockerfile,
     list_mounted_files,
     read_compose_files,
     require_unprivileged,
 )
-from builder.detect.image.environment import is_credential
+from builder.detect.image.dockerfiles import list_copy_targets
+from builder.detect.image.environment import DEVELOPMENT, is_credential
 from builder.detect.image.plan_files import render_image_plan
+from builder.detect.image.proxy import PROXY_FILE
 from builder.detect.monorepo.plan_location import derive_package_name
 from builder.detect.plan_text import GeneratedPlan
 from builder.detect.reader import read_snapshot
@@ -43,6 +46,7 @@ from builder.image.registry import pin_reference
 from builder.plan.image_table import REFERENCE
 from builder.plan.model import Image, Plan
 from builder.plan.private_names import get_exclusion_reason
+from builder.plan.questions import Question
 from builder.plan.source import RELATIVE, FolderSource
 from builder.source.folder import PRIVATE_REASONS, iter_all_files, looks_like_credentials
 from builder.source.scheme import FetchContext
@@ -85,8 +89,7 @@ def generate_image_plan(
 
     Return None if the application should be built natively. `former` is the plan to regenerate.
     """
-    application = _read_application(app_dir, image)
-    files = read_compose_files(application)
+    application, files = _read_application(app_dir, image)
     if image is not None:
         findings = [Finding(what=f"runs the image of {image.source}", key="[image]")]
     elif choice := _find_dockerfile(app_dir, application, files, context):
@@ -101,7 +104,9 @@ def generate_image_plan(
     require_unprivileged(composition)
     if image.dockerfile and former is None:
         image = _add_build_settings(app_dir, application, image, composition)
-    if (build := composition.main.build) and (names := build.args.keys() - image.args.keys()):
+    if (build := composition.main.build) and (
+        names := {*build.args, *build.unset_args, *build.secrets} - {*image.args}
+    ):
         what = f"the build arguments {', '.join(sorted(names))}"
         findings.append(Finding(what=what, file=composition.path, key="[image] args", skipped=True))
     package = {
@@ -118,23 +123,26 @@ def generate_image_plan(
             if is_volume and not has_code and mount.target not in image.volumes:
                 image = dataclasses.replace(image, volumes=(*image.volumes, mount.target))
                 findings.append(Finding(what=f"`docker run` mounts {mount.target}", file=page))
-    plan = render_image_plan(application, image, stage, composition, package)
+    plan = render_image_plan(application, image, stage, composition, package, former)
     findings += plan.findings
-    unread = {image.dockerfile: dockerfile.unread} | {path: files[path].unread for path in files}
-    for path, cause in application.unreadable_hints.items():
-        findings.append(Finding(what=f"{path} {cause}", skipped=True))
-    for path, entries in unread.items():
-        findings += [Finding(what=str(entry), file=path, skipped=True) for entry in entries]
+    for entry in dockerfile.unread:
+        findings.append(Finding(what=str(entry), file=image.dockerfile, skipped=True))
+    problems = {path: str(file.unread[0]) for path, file in files.items() if file.unread}
+    for path, cause in (problems | dict(application.unreadable_hints)).items():
+        if path in files:
+            advice = "correct the file, delete habitat/, and deploy again"
+            plan.questions[path] = Question(f"the file cannot be read: {cause}", advice)
+        else:
+            findings.append(Finding(what=f"{path} {cause}", skipped=True))
     if unused := [path for path in files if path != composition.path]:
-        reason = (
-            "Stead reads only one" if composition.path else "no service seems to run this image"
-        )
-        what = f"the settings of Compose files, because {reason}"
+        what = "other Compose files" if composition.path else "no service seems to run this image"
         findings.append(Finding(what=what, file=", ".join(unused), skipped=True))
     return replace(plan, findings=tuple(findings))
 
 
-def _read_application(app_dir: Path, image: Image | None) -> Application:
+def _read_application(
+    app_dir: Path, image: Image | None
+) -> tuple[Application, dict[str, ComposeFile]]:
     source = FolderSource(path=".", keeps_links=True)
     application = read_snapshot(app_dir, without=[app_dir / "results"], source=source)
     texts = dict(application.texts)
@@ -143,28 +151,42 @@ def _read_application(app_dir: Path, image: Image | None) -> Application:
             name in (".dockerignore", "README.md", image and image.dockerfile)
             or dockerfiles.DOCKERFILE.fullmatch(name)
             or MANUAL_PAGE.fullmatch(name)
+            or PROXY_FILE.fullmatch(name)
+            or name.endswith((".prisma", "/database.yml"))
             or COMPOSE_FILE.fullmatch(name)
         ):
-            with suppress(
-                SteadError
-            ):  # The image builder reports a Dockerfile that it cannot read.
+            with suppress(SteadError):  # The image builder reports an unreadable Dockerfile.
                 texts[name] = read_text(app_dir / name, limit=PLAN_MAX)
-    return replace(application, texts=texts, read_errors={})
+    application = replace(application, texts=texts, read_errors={})
+    private: dict[str, str] = {}
+    for path, file in read_compose_files(application, {}).items():
+        names = {name for service in file.services.values() for name in service.env_files}
+        for name in filter(RELATIVE.fullmatch, {*names, posixpath.normpath(f"{path}/../.env")}):
+            is_public = name in application.files and (app_dir / ".git").exists()
+            with suppress(SteadError):  # A missing file becomes a question.
+                (texts if is_public else private)[name] = read_text(app_dir / name, limit=PLAN_MAX)
+    return application, read_compose_files(application, private)
 
 
 def _find_dockerfile(
     app_dir: Path, application: Application, files: Mapping[str, ComposeFile], context: FetchContext
 ) -> tuple[str, str] | None:
     """Return the Dockerfile and the name of its builder, or report why there is none to use."""
-    builds = {
-        get_dockerfile(service): service.build.context
-        for file in files.values()
-        for service in file.services.values()
-        if service.build
-    }
-    # Other contexts beside the whole directory hold sidecars, such as a proxy.
-    built = [path for path in builds if builds[path] == "."] or list(builds)
+    builds: dict[str, str] = {}
+    sidecars, clients = set(), []
+    for file in files.values():
+        roles = {name: classify_service(service) for name, service in file.services.items()}
+        for name, service in file.services.items():
+            if service.build and roles[name] == "other":
+                builds.setdefault(get_dockerfile(service), service.build.context)
+                if any(roles.get(other) in CLIENTS for other in service.depends_on):
+                    clients.append(get_dockerfile(service))
+            elif service.build:
+                sidecars.add(get_dockerfile(service))
+    # The application is the service that uses a database, or else that builds the whole directory.
+    built = clients or [path for path in builds if builds[path] == "."] or list(builds or sidecars)
     candidates = dockerfiles.list_dockerfiles(application, built)
+    candidates = [path for path in candidates if path not in sidecars - set(builds)] or candidates
     if not candidates:
         for path in filter(dockerfiles.DOCKERFILE.fullmatch, application.files):
             if dockerfiles.is_for_production(path):
@@ -199,7 +221,11 @@ def _add_build_settings(
     )
     build = composition.main.build
     if build and get_dockerfile(composition.main) == image.dockerfile:
-        args = {name: value for name, value in build.args.items() if not is_credential(name, value)}
+        args = {
+            name: value
+            for name, value in build.args.items()
+            if not is_credential(name, value) and not DEVELOPMENT.fullmatch(f"{name}={value}")
+        }
         if composition.is_development:
             args = {name: args[name] for name in args if dockerfiles.is_for_production(args[name])}
         mounts_project = any(
@@ -241,8 +267,8 @@ def _holds_private_file(app_dir: Path, name: str) -> bool:
 
 def find_build_settings(app_dir: Path, image: Image) -> Image:
     """Return a Dockerfile with the context, stage and arguments that a new plan would have."""
-    application = _read_application(app_dir, image)
-    composition = find_composition(application, read_compose_files(application), image, ())
+    application, files = _read_application(app_dir, image)
+    composition = find_composition(application, files, image, ())
     return _add_build_settings(app_dir, application, image, composition)
 
 

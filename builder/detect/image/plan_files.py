@@ -3,9 +3,10 @@
 from __future__ import annotations
 
 import dataclasses
+import math
 import re
 import shlex
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Iterator, Mapping
 from dataclasses import asdict
 from typing import Final
 
@@ -14,9 +15,7 @@ from msgspec.structs import replace
 from builder.detect.application import Application, Finding
 from builder.detect.configuration import postgresql_image
 from builder.detect.configuration.backing_services import (
-    CLIENTS,
-    ServiceRequirement,
-    render_exports,
+    format_connection,
 )
 from builder.detect.configuration.settings import (
     HOST_SETTING,
@@ -29,15 +28,16 @@ from builder.detect.docker_and_procfile import hints
 from builder.detect.docker_and_procfile.compose_file import Service
 from builder.detect.docker_and_procfile.compose_roles import is_started, sort_by_dependencies
 from builder.detect.docker_and_procfile.dockerfile import Stage
-from builder.detect.image import environment
-from builder.detect.image.caveats import list_caveats
-from builder.detect.image.composition import FILE_NAME, Composition, classify_mount
+from builder.detect.image import caveats, proxy
+from builder.detect.image.composition import Composition, classify_mount
+from builder.detect.image.environment import Environment, render_host_lists
+from builder.detect.image.servers import URL
 from builder.detect.plan_text import GeneratedPlan, render_connections, report_required_service
 from builder.image.core.configuration import choose_port, convert_healthcheck, quote_command
 from builder.image.core.documents import Healthcheck
-from builder.plan.hooks import EXPORT_ENV_TABLE
 from builder.plan.image_table import PATH_KEYS
-from builder.plan.model import Image
+from builder.plan.model import Image, Plan
+from hart.image.host_names import HOST_NAME, SELF
 from hart.image.settings import RUN_IMAGE
 
 DEFAULT_PORT: Final = 8080
@@ -46,6 +46,9 @@ SERVER_WORD: Final = re.compile(r"(?i)(?<![a-z])port|listen|serve|http|nginx|apa
 WORKER_WORDS: Final = frozenset(
     {"worker", "workers", "celery", "beat", "sidekiq", "queue", "consumer", "scheduler", "cron"}
 )
+RELOAD_OPTION: Final = re.compile(r"(?:^|[ \0])--reload(?:-[a-z-]+[ =\0][^ \0]+)?(?![\w-])")
+# A volume that only passes these to the proxy would hide the files of later images.
+COLLECTED_FILES: Final = re.compile(r".*/(?:static(?:_?files|_root)?|assets|packs|build|dist)")
 NANOSECONDS: Final = {"h": 3600e9, "m": 60e9, "s": 1e9, "ms": 1e6, "us": 1e3}
 
 
@@ -55,71 +58,76 @@ def render_image_plan(
     stage: Stage,
     composition: Composition,
     package: Mapping[str, str],
+    former: Plan | None,
 ) -> GeneratedPlan:
     """Return the plan. The settings that `image` already has take precedence over Compose's."""
-    main = _select_production_settings(composition, stage)
-    image = _complete_image(application, image, stage, replace(composition, main=main))
-    requirements = list(environment.find_requirements(application, composition, stage.environment))
-    variables = environment.list_variables(application, composition, requirements)
-    names = {variable.name for variable in variables}
-    values = {key: text for key, text in environment.select_values(main).items() if key in names}
-    missing = {mount.target for mount in main.volumes if FILE_NAME.fullmatch(mount.target)} - {
-        *image.data_files
-    }
-    if composition.is_development:
-        values = {name: value for name, value in values.items() if value not in missing}
+    main = _remove_reloading(_select_production_settings(composition, stage), stage)
+    composition = replace(composition, main=main)
+    environment = Environment(application, composition, stage.environment, is_update=bool(former))
+    requirements, values = environment.requirements, environment.values
+    proxy_text = proxy.read_configuration(application, composition)
+    image = _complete_image(application, image, stage, environment, proxy_text)
     has_port = bool(image.ports) or _may_listen(application, stage)
     settings = _list_settings(image, main) if has_port else []
+    if former and former.service:
+        environment.connections |= former.service.connections or {}
 
     lines = ["# By stead plan init", "[package]", *render_entries(package), "", "[image]"]
     defaults = asdict(Image())
-    lines += render_entries(
-        {k: value for k, value in asdict(image).items() if value != defaults[k]}
-    )
-    lines += ["", "[service]"]
+    lines += render_entries({k: v for k, v in asdict(image).items() if v != defaults[k]})
+    lines += ["", "[service]", *_render_process_settings(main)]
     if has_port:
         lines.append("overlap = true  # update without downtime, unless the image stores data")
-    *exports, command = _render_script(main, composition, requirements)
-    exports += environment.render_host_lists(application)
-    lines.append(f"run = {quote_lines([*exports, command])}")
+    script = [*render_host_lists(application), _render_command(main, environment)]
+    if script != [f"exec {RUN_IMAGE}"]:
+        lines.append(f"run = {quote_lines(script)}")
     lines += _render_probes(main, has_port=has_port)
     lines += render_connections(requirements, has_port=has_port)
-    lines += _render_processes(composition, requirements)
+    lines += _render_processes(composition, environment)
+    files = {}
+    if release := _combine_release_services(composition, stage):
+        environment.connections = environment.connect(release) | environment.connections
+        exports = "".join(
+            f"export {name}={quote_command([value])}\n"
+            for name, value in environment.select_values(release).items()
+            if value != main.environment.get(name)
+        )
+        files["hooks/release"] = f"#!/bin/sh\n{exports}{_render_command(release, environment)}\n"
+    lines += ["", "[connections]", *render_entries(environment.connections)]
+    variables = list(environment.variables.values())
     unset = [variable for variable in variables if variable.name not in values]
-    files = {
+    files |= {
         "plan.toml": "\n".join(lines) + "\n",
         "default.toml": render_default_toml(settings, unset, requirements)
         + "".join(f"{line}\n" for line in render_entries(values)),
         "config.schema.json": render_schema(settings, variables, requirements),
     }
-    if release := _combine_release_services(composition, stage):
-        script = _render_script(release, composition, requirements)
-        files["hooks/release"] = "\n".join(["#!/bin/sh", "set -e", *script, ""])
     findings = [*_report_image(image, main, composition.path, has_port=has_port)]
-    for text, listed in (
-        ("sets", list(values)),
-        ("needs secret values for", [entry.name for entry in unset if entry.failed_trial]),
-    ):
-        if listed:
-            findings.append(Finding(what=f"{text} {', '.join(listed)}", key="default.toml: env"))
     if local := [name for name, value in values.items() if "://localhost" in value]:
         text = f"localhost in {', '.join(local)} is only right if visitors never see it"
         findings.append(Finding(what=text, key="stead set NAME=https://DOMAIN"))
-    findings += [
-        Finding(what=text) for text in list_caveats(application, image, stage, composition)
-    ]
-    findings += _report_services(application, composition, requirements)
-    taken = {*values, *(entry.name for entry in unset if entry.failed_trial)}
-    taken.update(*(requirement.variables for requirement in requirements))
-    omitted = [*_list_omissions(application, composition, main, requirements)]
-    if others := [name for name in composition.main.environment if name not in taken]:
-        omitted.append(f"the variables {', '.join(others)}; set those that you need")
-    findings += [Finding(what=text, file=composition.path, skipped=True) for text in omitted]
-    example_file, example = hints.read_env_example(application)
-    if samples := [name for name in example.values if name not in {*taken, *others}]:
-        text = f"the sample values of {', '.join(samples)}; set those that you need"
-        findings.append(Finding(what=text, file=example_file, skipped=True))
-    return GeneratedPlan(files=files, findings=tuple(findings))
+    findings += _report_services(composition, environment)
+    omitted = list(caveats.list_harmless(application, image, composition))
+    taken = {*values, *environment.connections, *(one.name for one in unset if one.failed_trial)}
+    taken.update(*main.absent_files.values())
+    names = main.environment or hints.read_env_example(application)[1].values
+    if others := [name for name in names if name not in taken]:
+        omitted.append(f"the variables {', '.join(others)}")
+    if omitted:
+        findings.append(Finding(what="; ".join(omitted), file=composition.path, skipped=True))
+    questions = dict(caveats.ask_about_environment(composition, environment))
+    questions.update(caveats.ask_about_services(application, composition, stage, proxy_text))
+    questions.update(caveats.ask_about_manual_steps(application, composition, image, stage))
+    return GeneratedPlan(files=files, findings=tuple(findings), questions=questions)
+
+
+def _remove_reloading(main: Service, stage: Stage) -> Service:
+    words = main.command or (() if main.entrypoint else stage.command)
+    text, count = RELOAD_OPTION.subn("", "\0".join(words))
+    if not count:
+        return main
+    skipped = [*main.skipped_keys, "--reload"]
+    return dataclasses.replace(main, command=tuple(text.split("\0")), skipped_keys=skipped)
 
 
 def _select_production_settings(composition: Composition, stage: Stage) -> Service:
@@ -127,7 +135,13 @@ def _select_production_settings(composition: Composition, stage: Stage) -> Servi
     main = composition.main
     if not composition.is_development or not (stage.command or stage.entrypoint or stage.ports):
         return main
-    if stage.command or stage.entrypoint or (main.build and main.build.target):
+    command = " ".join(main.words)
+    if re.search("gunicorn|uvicorn|migrat", command) and not caveats.DEVELOPMENT_COMMAND.search(
+        command
+    ):
+        return main
+    has_default = stage.command or (stage.entrypoint and not stage.entrypoint[-1].endswith(".sh"))
+    if has_default or (main.build and main.build.target):
         main = dataclasses.replace(main, command=None, entrypoint=None, user="", working_dir="")
     if stage.ports and not main.command:
         ports = [port for port in main.ports if port.target in stage.ports]
@@ -139,22 +153,36 @@ def _select_production_settings(composition: Composition, stage: Stage) -> Servi
 
 
 def _complete_image(
-    application: Application, image: Image, stage: Stage, composition: Composition
+    application: Application, image: Image, stage: Stage, environment: Environment, proxy_text: str
 ) -> Image:
+    composition = environment.composition
     main = composition.main
+    static = proxy.find_static(proxy_text, composition)
+    collected = set(filter(COLLECTED_FILES.fullmatch, static.values()))
+    hosts = {host: server.target for server in environment.servers for host in server.hosts}
+    texts = [text for one in composition.own for text in (*one.environment.values(), *one.words)]
+    for name in filter(None, (main.name, *main.aliases)):
+        if re.search(rf"//{re.escape(name)}\b|\b{re.escape(name)}:\d", " ".join(texts)):
+            hosts[name] = SELF
     paths = {key: dict.fromkeys(getattr(image, key)) for key in PATH_KEYS}
-    for service in (main, *filter(is_started, composition.siblings)):
+    for service in composition.own:
         for mount in service.volumes:
             key = classify_mount(application, composition, mount)
+            key = "disposable" if key and mount.target in collected else key
             if key and not any(mount.target in listed for listed in paths.values()):
                 paths[key][mount.target] = None
     declared = [port.target for port in main.ports or main.expose if port.protocol == "tcp"]
-    port = choose_port(declared or stage.ports)
+    upstreams = re.findall(rf"\b{re.escape(main.name)}:(\d+)", proxy_text)
+    bound = re.findall(r"(?:0\.0\.0\.0:|--port[ =])(\d+)", " ".join(main.words))
+    port = choose_port([*map(int, upstreams)] or declared or [*map(int, bound)] or stage.ports)
     return dataclasses.replace(
         image,
         ports=image.ports or ({"port": port} if port else None),
         user=image.user or (main.user if re.fullmatch(r"[\w.-]+(:[\w.-]+)?", main.user) else ""),
         directory=image.directory or main.working_dir,
+        hosts={name: hosts[name] for name in filter(HOST_NAME.fullmatch, hosts)} | image.hosts,
+        static=image.static or static,
+        init=image.init or any(service.init for service in composition.own),
         volumes=tuple(paths["volumes"]),
         data_files=tuple(paths["data_files"]),
         disposable=tuple(paths["disposable"]),
@@ -177,56 +205,62 @@ def _list_settings(image: Image, main: Service) -> list[Setting]:
     return [*settings, HOST_SETTING]
 
 
-def _render_script(
-    service: Service, composition: Composition, requirements: Sequence[ServiceRequirement]
-) -> list[str]:
-    bound = {name for requirement in requirements for name in requirement.variables}
-    own_exports = [
-        f"export {name}={quote_command([value])}"
-        for name, value in environment.select_values(service).items()
-        if name not in bound and value != composition.main.environment.get(name)
-    ]
-    words = [*(service.entrypoint or ()), *(service.command or ())]
-    for name, url in service.environment.items():
-        if name in bound and url and "://" in url:  # The bind's URL also has the password.
-            words = [re.sub(rf"{re.escape(url)}(?!\S)", f"${{{name}}}", word) for word in words]
+def _render_command(service: Service, environment: Environment) -> str:
+    """Return the line that starts a service. A server's URL in it becomes a connection."""
+
+    def replace_url(url: re.Match[str]) -> str:
+        for server in environment.servers:
+            if "{password}" in (template := server.convert_text(url[0])):
+                value, table = format_connection(server.kind, template), environment.connections
+                name = next((key for key in table if table[key] == value), f"URL_{len(table)}")
+                table[name] = value
+                return f"${{{name}}}"
+        return url[0]
+
+    words = [URL.sub(replace_url, word) for word in service.words]
+    if service.working_dir not in ("", environment.composition.main.working_dir):
+        service.skipped_keys.append(f"the working_dir of {service.name}")
     if words and service.entrypoint is not None:
         words.insert(0, "--exec")
-    binds = {
-        server.name: requirement.service.name
-        for requirement in requirements
-        for server in composition.foreign
-        if re.fullmatch(CLIENTS[requirement.service.name].images, server.pulled_name)
-    }
     has_shell = any(re.fullmatch(r"(?:.*/)?(?:ba|a|da)?sh", word) for word in words)
-    arguments = (_render_argument(word, binds, has_shell=has_shell) for word in words)
-    command = " ".join(["exec", RUN_IMAGE, *arguments])
-    return [*render_exports(requirements), EXPORT_ENV_TABLE, *own_exports, command]
+    arguments = [quote_command(words)] if has_shell else map(_render_argument, words)
+    return " ".join(["exec", RUN_IMAGE, *arguments])
 
 
-def _render_argument(word: str, binds: Mapping[str, str], *, has_shell: bool) -> str:
-    """Quote a word, except for bound addresses and for variables that no shell would expand."""
-    rendered, literal = "", ""
-    for part in re.split(r"([\w.-]+:[0-9]+|\$\w+|\$\{\w+\})", word):
-        host, _, port = part.partition(":")
-        if port.isdecimal() and (bind := binds.get(host)):
-            code = (
-                f"{{{{#if bind.{bind}}}}}${bind}:{{{{sh bind.{bind}.first.cfg.port}}}}{{{{/if}}}}"
-            )
-        elif not has_shell and (match := re.fullmatch(r"\$\{?([A-Za-z_]\w*)\}?", part)):
-            code = f"${{{match[1]}}}"
-        else:
-            literal += part
-            continue
-        rendered += (quote_command([literal]) if literal else "") + code
-        literal = ""
-    return rendered + (quote_command([literal]) if literal or not rendered else "")
+def _render_argument(word: str) -> str:
+    """Quote a word, except for its variables."""
+    parts = enumerate(re.split(r"(\$[A-Za-z_]\w*|\$\{\w+\})", word))
+    return (
+        "".join(f'"{part}"' if n % 2 else quote_command([part]) for n, part in parts if part)
+        or "''"
+    )
+
+
+def _parse_duration_ns(text: str) -> int:
+    parts = re.findall(r"([0-9]+(?:\.[0-9]+)?)(ms|us|[hms])", text)
+    return int(sum(float(number) * NANOSECONDS[unit] for number, unit in parts))
+
+
+def _render_process_settings(service: Service) -> list[str]:
+    limits: dict[str, object] = {}
+    for key, text in service.limits.items():
+        match = re.fullmatch(r"(\d*\.?\d+) ?([KMG]?)I?B?", text.upper())
+        if match and (number := float(match[1])):
+            if key == "memory":
+                limits[key] = f"{math.ceil(number * 1024 ** (' KMG'.index(match[2]) - 2))}M"
+            else:
+                limits |= {"cpu": number} if key == "cpus" else {"pids": int(number)}
+    table = {
+        "stop_signal": service.stop_signal.upper().removeprefix("SIG"),
+        "stop_timeout_s": math.ceil(_parse_duration_ns(service.stop_grace_period) / 1e9),
+        "limits": limits,
+    }
+    return render_entries({key: value for key, value in table.items() if value})
 
 
 def _render_probes(main: Service, *, has_port: bool) -> Iterator[str]:
     def read_duration(key: str) -> int:
-        parts = re.findall(r"([0-9]+(?:\.[0-9]+)?)(ms|us|[hms])", main.health_options.get(key, ""))
-        return int(sum(float(number) * NANOSECONDS[unit] for number, unit in parts))
+        return _parse_duration_ns(main.health_options.get(key, ""))
 
     retries = main.health_options.get("retries", "")
     check = Healthcheck(
@@ -246,22 +280,27 @@ def _render_probes(main: Service, *, has_port: bool) -> Iterator[str]:
         yield from ("", "[service.health]", 'tcp = "127.0.0.1:{{cfg.port}}"')
 
 
-def _render_processes(
-    composition: Composition, requirements: Sequence[ServiceRequirement]
-) -> Iterator[str]:
+def _render_processes(composition: Composition, environment: Environment) -> Iterator[str]:
     for service in composition.siblings:
         if service.name in composition.awaited:
             continue
         yield from ("", f"[process.{re.sub('[^A-Za-z0-9_-]', '-', service.name)}]")
         if (instances := _count_instances(service, composition)) != 1:
             yield f"instances = {instances}"
-        yield f"run = {quote_lines(_render_script(service, composition, requirements))}"
+        yield f"run = {quote_lines([_render_command(service, environment)])}"
+        yield from _render_process_settings(service)
+        shared = environment.values | environment.connections
+        own = environment.select_values(service) | environment.connect(service)
+        if own := {name: value for name, value in own.items() if value != shared.get(name)}:
+            yield from render_entries({"connections": own})
 
 
 def _count_instances(service: Service, composition: Composition) -> int:
     is_worker = not service.ports and WORKER_WORDS.intersection(
         (*re.split("[-_]", service.name), *(service.command or ()))
     )
+    if "flower" in " ".join(service.words):
+        return 0  # The port of this dashboard would not be published.
     if composition.is_development and not service.restart and not is_worker:
         return 0  # It may watch files or run the tests.
     return service.replicas if is_started(service) and service.restart != "no" else 0
@@ -280,8 +319,9 @@ def _combine_release_services(composition: Composition, stage: Stage) -> Service
     for service in services:
         entrypoint = stage.entrypoint if service.entrypoint is None else service.entrypoint
         commands.append(shlex.join([*entrypoint, *(service.command or ())]))
-        values.update(environment.select_values(service))
-    return Service(name="", entrypoint=("/bin/sh", "-c", " && ".join(commands)), environment=values)
+        values.update(service.environment)
+    script, unset = " && ".join(commands), {name for one in services for name in one.unset}
+    return Service(name="", entrypoint=("/bin/sh", "-c", script), environment=values, unset=unset)
 
 
 def _report_image(image: Image, main: Service, file: str, *, has_port: bool) -> Iterator[Finding]:
@@ -301,20 +341,20 @@ def _report_image(image: Image, main: Service, file: str, *, has_port: bool) -> 
         yield Finding(what="listens on no port", key="[exports]", guessed=True)
     if paths := (*image.volumes, *image.data_files):
         yield Finding(what=f"keeps data in {', '.join(paths)}", file=file, key="[image] volumes")
-    if words := (*(main.entrypoint or ()), *(main.command or ())):
-        yield Finding(what=f"starts with {shlex.join(words)}", file=file, key="[service] run")
-    if main.healthcheck:
-        yield Finding(what="has a health check", file=file, key="[service.health]")
+    if main.words:
+        yield Finding(what=f"starts with {shlex.join(main.words)}", file=file, key="[service] run")
+    if image.static:
+        yield Finding(what=f"serves {', '.join(image.static)}", file=file, key="[image] static")
+    if image.include:
+        yield Finding(what=f"[image] include passes {', '.join(image.include)} to the build")
 
 
-def _report_services(
-    application: Application, composition: Composition, requirements: Sequence[ServiceRequirement]
-) -> Iterator[Finding]:
-    yield from map(report_required_service, requirements)
-    if any(requirement.variant for requirement in requirements):
-        narrowed = environment.narrow_application(application, composition)
-        for finding in postgresql_image.report_variant(narrowed, is_bound=True):
-            yield dataclasses.replace(finding, file=composition.path or finding.file)
+def _report_services(composition: Composition, environment: Environment) -> Iterator[Finding]:
+    yield from map(report_required_service, environment.requirements)
+    for server in composition.select("postgresql"):
+        yield from postgresql_image.report_variant(
+            server.base_image, composition.path, is_bound=True
+        )
     for service in composition.siblings:
         text, key = f"also runs {service.name}", f"[process.{service.name}]"
         if service.name in composition.awaited:
@@ -323,36 +363,3 @@ def _report_services(
             text = f"does not start {service.name} automatically"
         is_declared = service.restart or service.name in composition.awaited
         yield Finding(what=text, file=composition.path, key=key, guessed=not is_declared)
-
-
-def _list_omissions(
-    application: Application,
-    composition: Composition,
-    main: Service,
-    requirements: Sequence[ServiceRequirement],
-) -> Iterator[str]:
-    """Yield the parts of the Compose file that the plan does not reflect."""
-    if main != composition.main:
-        yield f"the development settings of {main.name}, in favor of the image's own"
-    for service in (main, *composition.siblings):
-        yield from map(str, service.unread)
-        keys = (key for key in ("cap_add", "devices", "network_mode") if getattr(service, key))
-        yield from (f"services.{service.name}.{key}: is not supported" for key in keys)
-    for mount in main.volumes:
-        if classify_mount(application, composition, mount):
-            continue
-        if FILE_NAME.fullmatch(mount.target):
-            yield f"the file at {mount.target}; if the image needs it, see [image] config_files"
-        else:
-            yield f"the mount at {mount.target}; if it holds data, add it to [image] volumes"
-    for file in main.env_files:
-        if file not in application.texts:
-            yield f"{file}, which is private or missing; set its variables with `stead set`"
-    main_port = choose_port(port.target for port in main.ports if port.protocol == "tcp")
-    for port in main.ports:
-        if (port.target, port.protocol) != (main_port, "tcp"):
-            yield f"port {port.target}/{port.protocol}; [image] ports can publish more TCP ports"
-    bound = [CLIENTS[requirement.service.name].images for requirement in requirements]
-    for service in composition.foreign:
-        if not any(re.fullmatch(images, service.pulled_name) for images in bound):
-            yield f"the service {service.name}; if the application needs it, run it separately"

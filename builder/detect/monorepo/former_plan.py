@@ -17,6 +17,7 @@ from msgspec.structs import replace
 
 from builder.detect.writes import DataPath
 from builder.plan.model import Plan
+from hart.runtime.backing_services import BACKING_SERVICES
 from hart.toml import dumps, loads
 
 # Matches the install step with which earlier versions linked a data path, and captures the path.
@@ -102,6 +103,8 @@ def merge_former_values(text: str, former: Mapping[str, object]) -> tuple[str, l
             table = line[1 : line.index("]")]
         key = line.removeprefix("# ").partition(" = ")[0]
         value = remaining.get(table, {}).pop(key, None)
+        if value is None and table in former and key in ("database", "literal_password"):
+            continue  # The existing server keeps its database and its password.
         keep_line = value is None or (new_values[table] if table else new_values).get(key) == value
         lines.append(line if keep_line else dumps({key: value}).rstrip())
     lines += render_extra_variables(remaining, table)
@@ -112,8 +115,8 @@ def merge_former_values(text: str, former: Mapping[str, object]) -> tuple[str, l
 
 
 def render_extra_variables(remaining: Mapping[str, dict[str, object]], table: str) -> list[str]:
-    """Consume and render the remaining entries of [env], which accepts arbitrary keys."""
-    variables = dict(remaining.get(table, {})) if table == "env" else {}
+    """Consume and render the remaining entries of [env] or of a server's table."""
+    variables = dict(remaining.get(table, {})) if table in ("env", *BACKING_SERVICES) else {}
     if variables:
         remaining[table].clear()
     return dumps(variables).splitlines()

@@ -5,6 +5,7 @@ They are stored in the application's configuration. The variable NAME has the ke
 
 from __future__ import annotations
 
+import os
 from collections.abc import Mapping, Sequence
 from getpass import getpass
 from typing import Final
@@ -17,6 +18,7 @@ from stead.project.cli.options import env_option, show_equivalent_command, yes_o
 from stead.project.configuration import project_directory, variables
 from stead.project.configuration.project_file import PROJECT_FILE
 from stead.project.hosts import Host, Hosts, map_concurrently
+from stead.project.plan_questions import record_answers
 from stead.project.ssh_transport.ssh import is_interactive
 from stead.project.steps import application, claims, settings, states
 from stead.project.steps.build import PLAN_PATHS
@@ -119,6 +121,8 @@ def set_values(
             hosts, plain_values, secret_values, [variables.to_config_key(name) for name in unset]
         )
         states.record_state(hosts, "set")
+        files = [os.path.relpath(file, hosts.project_dir)] if file else []
+        record_answers(hosts.project_dir, [*plain_values, *secret_values, *files])
         show_changed_keys(hosts, [*plain_values, *secret_values, *unset], as_json=as_json)
 
 

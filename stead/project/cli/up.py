@@ -63,6 +63,12 @@ from steadlib.errors import UsageError
     help="Deploy this registry reference, Dockerfile or image archive, and save it in the plan.",
 )
 @click.option("--native", is_flag=True, help="Generate a plan that does not use the Dockerfile.")
+@click.option(
+    "--accept",
+    multiple=True,
+    metavar="ID,...|all",
+    help="Deploy although the generated plan has these omissions.",
+)
 @env_option
 @click.option(
     "--refresh",
@@ -86,6 +92,7 @@ def up(
     *,
     image: str,
     native: bool,
+    accept: tuple[str, ...],
     refresh: bool,
     force: bool,
     leave_data: bool,
@@ -119,7 +126,7 @@ def up(
     if image.startswith(("/", "./", "../")):  # The builder works in the project's directory.
         image = f"./{os.path.relpath(image, checkout.path)}"
     request = Request(
-        plan_choice=PlanChoice(image, native),
+        plan_choice=PlanChoice(image, native, tuple(",".join(accept).split(","))),
         should_refresh=refresh,
         assume_yes=yes,
         force=force,

@@ -88,10 +88,22 @@ def start_local_agent(hosts: Hosts) -> Future[Agent] | None:
 
 
 class PlanChoice(NamedTuple):
-    """The options --image and --native."""
+    """The options --image, --native and --accept."""
 
     image: str = ""
     native: bool = False
+    accepted: tuple[str, ...] = ()
+
+    @property
+    def changes_plan(self) -> bool:
+        return bool(self.image or self.native)
+
+
+def check_questions(project: Project, project_dir: Path, choice: PlanChoice) -> None:
+    if (project_dir / "habitat/questions.toml").exists():
+        from stead.project.plan_questions import require_answers  # Few deployments need this.
+
+        require_answers(project, project_dir, choice.accepted)
 
 
 class Builder:
@@ -161,16 +173,10 @@ class Builder:
                 source=stream_archive(self._project_dir, dict.fromkeys(names)),
             )
         try:
-            has_plan = any((self._project_dir / name).exists() for name in PLAN_PATHS)
-            if any(self._choice) or not has_plan:
-                request = InitPlan(self._build_dir, self._source_dir, *self._choice)
-                self.agent.call(request, told=show_indented)
-                self._choice = PlanChoice()  # A tag must not move during one deployment.
-            if not has_plan:
-                say(
-                    "created habitat/, which defines how the application is built and started; "
-                    "commit this directory"
-                )
+            if self.prepare_plan() and self._is_remote:
+                self._fetch_plan(original_files)
+                original_files = read_plan_files(self._project_dir)
+            check_questions(self._project, self._project_dir, self._choice)
             release = self.build_package(".", anew=force)
         finally:
             if self._is_remote:
@@ -180,6 +186,22 @@ class Builder:
             artifacts = self.agent.call(ListArtifacts(ident=release, folder=self.artifacts_dir))
             check_glibc(artifacts, self._glibc_by_host, self._project.format_command("up"))
         return release
+
+    def prepare_plan(self) -> bool:
+        """Generate the plan or change its image, and return whether either was needed."""
+        choice = self._choice
+        has_plan = any((self._project_dir / name).exists() for name in PLAN_PATHS)
+        if has_plan and not choice.changes_plan:
+            return False
+        request = InitPlan(self._build_dir, self._source_dir, choice.image, choice.native)
+        self.agent.call(request, told=show_indented)
+        self._choice = PlanChoice(accepted=choice.accepted)  # A tag must not move from now on.
+        if not has_plan:
+            say(
+                "created habitat/, which defines how the application is built and started; "
+                "commit this directory"
+            )
+        return True
 
     def build_package(self, plan: str, *, anew: bool = False) -> str:
         """Build `plan`, a directory or the name of a bundled plan, and return the release.

@@ -19,6 +19,7 @@ from stead.project.steps import install, removal
 from stead.project.steps.build import (
     Builder,
     PlanChoice,
+    check_questions,
     choose_builder,
     preview_package,
     start_local_agent,
@@ -41,6 +42,7 @@ def connect(
     installed on new ones. It can raise an error to abort the command.
     """
     project = hosts.project
+    plan_choice = plan_choice or PlanChoice()
     local_agent = start_local_agent(hosts) if needs_builder else None
     connections = hosts.log_in(project.hosts)
     require_all_reachable(hosts, checkout, connections)
@@ -53,15 +55,25 @@ def connect(
     reject_mixed_architectures(surveys)
     existing_connections = [ssh for ssh in connections if surveys[ssh].stead_release]
     new_connections = [ssh for ssh in connections if ssh not in existing_connections]
-    if new_connections and needs_builder and not may_skip_build and not any(plan_choice or ()):
+    if new_connections and needs_builder and not may_skip_build and not plan_choice.changes_plan:
         reject_split_data(project, preview_package(hosts.project_dir))
     archives = install.plan_installs(hosts, surveys, connections)
     glibc_by_host = {ssh.login: surveys[ssh].glibc for ssh in connections if surveys[ssh].glibc}
     builder = None
     builds_locally = needs_builder and builder_ssh is None and not may_skip_build
+    if needs_builder and not may_skip_build and not existing_connections:
+        if builds_locally:
+            builder = Builder(hosts, None, glibc_by_host, plan_choice, local_agent)
+            builder.prepare_plan()
+        try:
+            check_questions(project, hosts.project_dir, plan_choice)
+        except ConflictError:
+            if not (checkout.path / PROJECT_FILE).exists():
+                checkout.save()  # The advice includes `stead set`, which needs the hosts.
+            raise
     if builds_locally and archives and has_newer_glibc(glibc_by_host):
         # The hosts may refuse the package, so find that out before anything is installed there.
-        builder = Builder(hosts, None, glibc_by_host, plan_choice, local_agent)
+        builder = builder or Builder(hosts, None, glibc_by_host, plan_choice, local_agent)
         builder.build_application()
     install.install(
         {ssh: archive for ssh, archive in archives.items() if ssh in existing_connections}

@@ -7,6 +7,7 @@ import json
 import subprocess
 import tomllib
 from pathlib import Path
+from unittest.mock import Mock
 
 import pytest
 from click.testing import CliRunner
@@ -17,6 +18,8 @@ from builder.plan.checks import check_plan_directory
 from builder.plan.folder import read_folder
 from builder.plan.model import Plan
 from builder.plan.plan_toml import read_plan
+from builder.plan.questions import read_questions
+from stead.project import plan_questions
 from stead.project.steps.build import list_image_files
 from steadlib.errors import ConflictError, PlanError, UsageError
 
@@ -120,20 +123,19 @@ def test_compose_supplies_the_settings_but_no_placeholder_secret() -> None:
     assert service.health.numbers == {"interval_s": 30, "timeout_s": 93, "failures": 9}
     # `worker` becomes a process, and `migrate` becomes the release hook.
     assert list(service.processes) == ["worker"]
-    assert service.processes["worker"].run.endswith("QUEUE=mail\nexec run-image --exec work\n")
+    assert service.processes["worker"].run == "exec run-image --exec work"
+    assert service.processes["worker"].connections == {"QUEUE": "mail"}
     assert Path("habitat/hooks/release").read_text().endswith("exec run-image migrate\n")
     # The database becomes a bind (a service dependency), which sets the connection variables.
     assert list(plan.binds_optional) == ["postgresql"]
-    for text in (
-        "DB_TYPE=postgres\n",
-        "STORE_HOST=$",
-        "STORE_PORT={{",
-        "STORE_PASS={{",
-        "DATABASE_URL",
-    ):
-        assert f"export {text}" in service.run
+    assert image.hosts == {"postgres": "postgresql"}
+    assert service.connections == {
+        "STORE_PASS": "postgresql.password",
+        "DATABASE_URL": "postgres://{postgresql.user}:{postgresql.password}@postgres/a",
+    }
     defaults = tomllib.loads(Path("habitat/default.toml").read_text())
-    assert (defaults["port"], defaults["env"]) == (9001, {"TITLE": "Shop"})
+    assert (defaults["port"], defaults["postgresql"]["database"]) == (9001, "a")
+    assert defaults["env"] == {"TITLE": "Shop", "DB_TYPE": "postgres", "STORE_HOST": "postgres"}
     assert defaults["postgresql"]["server_version"] == 16
     schema = json.loads(Path("habitat/config.schema.json").read_text())
     # The operator must supply the secrets.
@@ -153,7 +155,7 @@ def test_a_development_setup_does_not_override_the_image() -> None:
     compose = "services: {x: {build: ., command: watch, ports: [5173], volumes: ['.:/a', 'd:/d']}}"
     plan = init({"Dockerfile": DOCKERFILE, "compose.yml": compose})
     assert (plan.image.volumes, plan.image.ports) == (("/d",), {"port": 80})
-    assert "watch" not in plan.service.run
+    assert plan.service.run is None
 
 
 @pytest.mark.parametrize("entry", ["privileged: true", "volumes: ['/run/docker.sock:/s:ro']"])
@@ -196,8 +198,7 @@ def test_compose_commands_are_translated_faithfully() -> None:
     }
     service = init_service(fields, {}, db={"image": "postgres"}).service
     assert "'set -e\nfalse'" in service.health.target
-    assert "wait {{#if bind.postgresql}}$postgresql:" in service.run
-    assert service.run.endswith(" --port=${P}\n")
+    assert service.run == 'exec run-image wait db:5432 --port="${P}"'
 
 
 def test_no_credential_is_copied_or_silently_dropped() -> None:
@@ -244,9 +245,9 @@ def test_example_file_gives_names_but_no_values(options, env_file) -> None:
 )
 def test_example_file_shows_which_names_are_credentials_and_connections(fields) -> None:
     example = "ADMIN_TOKEN=laptop\nSTORE=postgresql+asyncpg://laptop:laptop@db/laptop\n"
-    run = init_service(fields, {".env.example": example}, db={"image": "postgres"}).service.run
-    assert "export STORE=postgresql+asyncpg://" in run
-    assert "laptop" not in run
+    plan = init_service(fields, {".env.example": example}, db={"image": "postgres"})
+    assert plan.service.connections["STORE"].startswith("postgresql+asyncpg://")
+    assert "laptop" not in str(plan)
     schema = json.loads(Path("habitat/config.schema.json").read_text())
     assert schema["properties"]["env"]["required"] == ["ADMIN_TOKEN"]
 
@@ -266,10 +267,8 @@ def test_build_target_is_kept_with_config_mounts_and_reset_for_a_new_image() -> 
 def test_the_variable_of_a_test_database_is_not_bound() -> None:
     """CONTEST merely contains the word TEST, so that variable is still set."""
     source = 'import os\nos.getenv("TESTING_DATABASE_URL"), os.getenv("CONTEST_DATABASE_URL")\n'
-    init({"Dockerfile": DOCKERFILE, "compose.yml": COMPOSE, "config.py": source})
-    text = Path("habitat/plan.toml").read_text()
-    assert "export CONTEST_DATABASE_URL=" in text
-    assert "TESTING_DATABASE_URL" not in text
+    plan = init_service({}, {"config.py": source}, db={"image": "postgres"})
+    assert plan.service.connections == {"CONTEST_DATABASE_URL": "postgresql.url"}
 
 
 def test_volumes_are_read_from_docker_run_examples_in_the_documentation() -> None:
@@ -319,7 +318,7 @@ def test_a_development_setup_starts_its_workers_but_not_its_tools() -> None:
 def test_database_url_in_a_command_is_replaced_by_the_bind_variable() -> None:
     compose = COMPOSE.replace('"{{x}}"', '"--db=postgres://a:changeme@postgres/a"')
     script = init({"Dockerfile": DOCKERFILE, "compose.yml": compose}).service.run
-    assert script.endswith("serve --db=${DATABASE_URL}\n")
+    assert script.endswith('serve --db="${DATABASE_URL}"')
 
 
 @pytest.mark.parametrize("has_own_code", [False, True])
@@ -341,13 +340,95 @@ def test_nested_settings_are_bound_to_the_database() -> None:
         "compose.yml": "services: {db: {image: postgres}}",
         ".env.example": "DATABASE__HOSTNAME=localhost\nDATABASE__PASSWORD=a\n",
     }
-    assert "DATABASE__PASSWORD=" in init({"Dockerfile": DOCKERFILE, **files}).service.run
+    assert "DATABASE__PASSWORD" in init({"Dockerfile": DOCKERFILE, **files}).service.connections
 
 
 @pytest.mark.parametrize("separator", [" ", ","])
 def test_allowed_hosts_get_the_separator_of_the_settings(separator) -> None:
     code = f'hosts = os.environ.get("ALLOWED_HOSTS", "*").split("{separator}")'
-    lines = init({"Dockerfile": DOCKERFILE, "settings.py": code}).service.run.splitlines()
+    lines = init_service({"command": "serve"}, {"settings.py": code}).service.run.splitlines()
     # Run the body of the generated script on a comma-separated value, and print the result.
-    script = "\n".join(["export ALLOWED_HOSTS=a,b", *lines[1:-1], "printenv ALLOWED_HOSTS"])
+    script = "\n".join(["export ALLOWED_HOSTS=a,b", *lines[:-1], "printenv ALLOWED_HOSTS"])
     assert subprocess.getoutput(script).split(separator) == ["a", "b"]
+
+
+def read_defaults() -> dict:
+    return tomllib.loads(Path("habitat/default.toml").read_text())
+
+
+def list_open_questions(*accepted: str) -> list[str]:
+    """Return the omissions for which `stead up` stops."""
+    try:
+        plan_questions.require_answers(Mock(format_command=str), Path(), accepted)
+    except ConflictError as error:
+        return error.data["omissions"]
+    return []
+
+
+@pytest.mark.parametrize(
+    ("server", "fields", "key"),
+    [
+        ("POSTGRES_PASSWORD=hunter2", {"environment": ["DB_PASS=hunter2", "B=app"]}, "DB_PASS"),
+        ("POSTGRES_PASSWORD=${P}", {"environment": ["ANY=${P}"]}, "ANY"),
+        ("POSTGRES_PASSWORD_FILE=/run/secrets/p", {"secrets": ["p"]}, "/run/secrets/p"),
+    ],
+)
+def test_a_generated_password_arrives_where_compose_says(server, fields, key) -> None:
+    values = [server, "POSTGRES_USER=ann"]
+    db = {"build": "db", "profiles": ["a"], "environment": values, "secrets": ["p"]}
+    files = {"db/Dockerfile": "FROM postgres:17"}
+    plan = init_service({"depends_on": ["db"], **fields}, files, db=db)
+    assert plan.service.connections == {key: "postgresql.password"}
+    assert read_defaults()["postgresql"] == {"account": "ann", "password": "", "server_version": 17}
+    assert list_open_questions() == []
+
+
+def test_an_update_keeps_the_login_of_the_existing_server() -> None:
+    db = {"image": "postgres", "environment": ["POSTGRES_DB=shop", "POSTGRES_PASSWORD=a"]}
+    init_service({"environment": ["DB_NAME=shop", "DB_PASS=a"]}, {}, db=db)
+    plan = init({"habitat/default.toml": '[postgresql]\naccount = "app"'}, "--update")
+    assert read_defaults()["postgresql"] == {"account": "app", "password": ""}
+    assert plan.service.connections["DB_NAME"] == "postgresql.database"
+
+
+def test_process_settings_are_carried_over_but_reloading_is_not() -> None:
+    fields = {"init": True, "stop_grace_period": "1m", "stop_signal": "SIGINT", "mem_limit": "1g"}
+    worker = {"build": ".", "command": "work", **fields}
+    plan = init_service(
+        {"command": "serve --reload --reload-dir a -v", **fields}, {}, worker=worker
+    )
+    assert (plan.image.init, plan.service.run) == (True, "exec run-image serve -v")
+    for process in (plan.service, plan.service.processes["worker"]):
+        assert (process.stop_timeout_s, process.stop_signal) == (60, "INT")
+        assert process.limits["memory"]
+
+
+def test_the_proxy_serves_only_the_public_locations_of_nginx() -> None:
+    text = """location /static/ { alias /s/; } location /media/ { root /srv; }
+        location /paid/ { alias /srv/media/paid/; internal; }"""
+    nginx = {"image": "nginx", "volumes": ["s:/s", "m:/srv/media", "./a.conf:/a.conf"]}
+    fields = {"volumes": ["s:/app/static", "m:/app/media"]}
+    image = init_service(fields, {"a.conf": text}, front=nginx, mail={"image": "mailpit"}).image
+    assert image.static == {"/static": "/app/static", "/media": "/app/media"}
+    assert (image.volumes, list_open_questions()) == (("/app/media",), [])
+
+
+def test_omissions_stop_a_deployment_until_each_is_resolved_or_accepted() -> None:
+    fields = {"env_file": ".env.prod", "secrets": ["api_key"]}
+    init_service(fields, {"manage.py": ""}, db={"image": "postgres"}, search={"image": "solr"})
+    expected = ["database.db", "env_file.env.prod", "variables", "service.search", "migrations"]
+    assert list_open_questions() == list_open_questions() == expected
+    questions = read_questions(Path("habitat/questions.toml"))
+    with Path("habitat/plan.toml").open("a") as plan:
+        plan.write(questions["database.db"].advice.splitlines()[-1])
+    subprocess.run(["sh", "-c", questions["migrations"].advice], check=True)
+    plan_questions.record_answers(Path(), [".env.prod", "env.API_KEY"])
+    assert list_open_questions() == ["service.search"]
+    assert list_open_questions("service.search") == list_open_questions() == []
+    assert not Path("habitat/questions.toml").exists()
+
+
+@pytest.mark.parametrize("options", [[]])
+def test_an_unreadable_compose_file_stops_a_deployment(options) -> None:
+    init({"Dockerfile": DOCKERFILE, "compose.yml": "services: ["}, *options)
+    assert list_open_questions() == ["compose.yml"]

@@ -7,6 +7,7 @@ from builder.cli.plan import (
     check_no_plan_exists,
     example_files,
     generate_application_plan,
+    list_new_files,
     show_written,
     write_missing,
 )
@@ -33,7 +34,7 @@ def init_plan(request: InitPlan) -> None:
         plan_dir = Path("habitat")
     check_no_plan_exists(plan_dir)
     files = (
-        detected.files
+        list_new_files(detected)
         if detected
         else example_files(None, plan_dir, None, minimal=False, shell=False)
     )

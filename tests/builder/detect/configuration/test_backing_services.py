@@ -18,7 +18,7 @@ CASES = {
         {"compose.yaml": COMPOSE},
         {
             "postgresql": {
-                "DATABASE_URL": "postgresql+asyncpg://{account}:{password}@{host}:{port}/{account}?ssl=0"
+                "DATABASE_URL": "postgresql+asyncpg://{account}:{password}@{host}:{port}/{database}?ssl=0"
             },
             "redis": {"CACHE": "{host}", "CACHE_ADDR": "{host}:{port}"},
         },
@@ -29,7 +29,7 @@ CASES = {
     ),
     "URL in .env.example": (
         {".env.example": "DB=postgres://localhost/shop\n", "package.json": PACKAGE % "knex"},
-        {"postgresql": {"DB": "postgres://{account}:{password}@{host}:{port}/{account}"}},
+        {"postgresql": {"DB": "postgres://{account}:{password}@{host}:{port}/{database}"}},
     ),
     "client library and a variable in the code": (
         {
@@ -38,7 +38,7 @@ CASES = {
         },
         {
             "postgresql": {
-                "DATABASE_URL": "postgresql://{account}:{password}@{host}:{port}/{account}"
+                "DATABASE_URL": "postgresql://{account}:{password}@{host}:{port}/{database}"
             }
         },
     ),
@@ -52,7 +52,7 @@ CASES = {
         {
             "postgresql": {
                 "DB_DSN": (
-                    "host={host} user={account} password={password} dbname={account} port={port} "
+                    "host={host} user={account} password={password} dbname={database} port={port} "
                     "sslmode=disable"
                 )
             }
@@ -66,7 +66,7 @@ CASES = {
         },
         {
             "mariadb": {
-                "DATABASE_URL": "mysql+asyncpg://{account}:{password}@{host}:{port}/{account}?ssl=0"
+                "DATABASE_URL": "mysql+asyncpg://{account}:{password}@{host}:{port}/{database}?ssl=0"
             }
         },
     ),
@@ -82,7 +82,7 @@ CASES = {
             "mariadb": {
                 "DB_HOST": "{host}",
                 "DB_PORT": "{port}",
-                "DB_DATABASE": "{account}",
+                "DB_DATABASE": "{database}",
                 "DB_USERNAME": "{account}",
                 "DB_PASSWORD": "{password}",
                 "DB_CONNECTION": "mysql",
@@ -96,7 +96,7 @@ CASES = {
         },
         {
             "postgresql": {
-                "DATABASE_URL": "postgresql://{account}:{password}@{host}:{port}/{account}"
+                "DATABASE_URL": "postgresql://{account}:{password}@{host}:{port}/{database}"
             }
         },
     ),

@@ -10,7 +10,7 @@ from builder.detect.configuration.backing_services import (
 )
 from tests.support.builder.sample_applications import make_application
 
-URL = "postgresql://{account}:{password}@{host}:{port}/{account}"
+URL = "postgresql://{account}:{password}@{host}:{port}/{database}"
 EXAMPLE = "DATABASE_URL=postgresql://me:secret@localhost/shop"
 GO = {"go.mod": "module shop\n\nrequire github.com/lib/pq v1.10.9\n"}
 

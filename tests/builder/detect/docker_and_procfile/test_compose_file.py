@@ -3,6 +3,7 @@
 import pytest
 
 from builder.detect.docker_and_procfile.compose_file import (
+    KEYS,
     Build,
     Mount,
     PublishedPort,
@@ -82,5 +83,23 @@ def test_operators_distinguish_empty_from_unset_variables():
 
 def test_build_settings_without_a_value_are_omitted_and_reported():
     service = parse_service("build: {target: $STAGE, args: [A=1, B, C=$C]}")
-    assert service.build == Build(args={"A": "1"})
+    assert service.build == Build(args={"A": "1"}, unset_args=("B", "C"))
     assert [part.place for part in service.unread] == ["services.web.build"]
+
+
+@pytest.mark.parametrize("key", [*KEYS, "unknown"])
+def test_each_key_is_handled_as_the_table_says(key):
+    service = parse_service(f"{key}: a")
+    is_reported = any(part.reason == "is not supported" for part in service.unread)
+    assert is_reported == (KEYS.get(key, "reported") == "reported")
+    assert bool(service.skipped_keys) == (KEYS.get(key) == "noted")
+
+
+def test_an_incomplete_file_is_merged_with_the_default_file_and_its_includes():
+    texts = {
+        "compose.yml": "{include: [db.yml], services: {web: {build: ., ports: [1], user: a}}}",
+        "db.yml": "services: {db: {image: postgres}}",
+        "prod.yml": "services: {web: {ports: !override [2]}}",
+    }
+    database, web = parse_compose("prod.yml", texts).services.values()
+    assert (database.image, web.user, web.ports) == ("postgres", "a", [PublishedPort(2)])
