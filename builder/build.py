@@ -229,7 +229,11 @@ def build_place(place: PlanPlace, options: Options, target: Target, reporter: Re
     plan, folder, text = _load_validated(place, release, options, target, reporter)
     assert plan.origin is not None
     if plan.image is not None:
-        options = _select_stead_format(options)
+        from builder.image import arguments  # Native builds do not need this module.
+
+        values = arguments.find_values(plan.image, place.application, options)
+        arguments.require_values(plan.image, values)
+        options = replace(_select_stead_format(options), image_values=values)
     signing_key = options.keys.latest_secret(plan.origin)
     resolved = resolve_deps(plan, options, target, reporter, place=place)
     inputs = BuildInputs(place, plan, resolved, replace(options, target=target))

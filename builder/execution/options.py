@@ -54,6 +54,8 @@ class Options:
     sandbox: bool = True
     # Variables from `environ` to pass to the steps in addition to those that the plan lists.
     pass_env: tuple[str, ...] = ()
+    # The variables and files that [image] names. If None, they are read on this machine.
+    image_values: Mapping[str, bytes] | None = field(default=None, repr=False)
     compression: int | None = None  # None selects each format's default.
     formats: tuple[PackageFormat, ...] = (PackageFormat.HABITAT, PackageFormat.STEAD)
 

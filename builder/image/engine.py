@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import shutil
-from collections.abc import Mapping
+from collections.abc import Mapping, Sequence
 from pathlib import Path
 from typing import Final
 
@@ -29,7 +29,9 @@ class Engine(Struct, frozen=True):
     program: str
     has_buildx: bool = False
 
-    def compose_build(self, image: Image, src: Path, platform: str, tag: str) -> list[str]:
+    def compose_build(
+        self, image: Image, src: Path, platform: str, tag: str, options: Sequence[str] = ()
+    ) -> list[str]:
         """Return the command that builds an image from the application in `src`."""
         command = [self.program, "build", f"--platform={platform}"]
         if self.name != "docker":
@@ -42,6 +44,7 @@ class Engine(Struct, frozen=True):
             command.append(f"--target={image.target}")
         return [
             *command,
+            *options,
             f"--tag={tag}",
             f"--file={src / image.dockerfile}",
             str(src / image.context),

@@ -27,6 +27,7 @@ from builder.plan.model import BUILDER_FORMAT, Plan
 from builder.plan.private_names import find_exclusion_reason
 from builder.source.cache import sha256_of
 from builder.source.folder import PRIVATE_REASONS, select_files
+from hart.image.build_values import locate_files
 from steadlib.errors import LimitError, NotFoundError, SteadError
 from steadlib.files import translate_os_errors
 from steadlib.version import VERSION
@@ -56,6 +57,8 @@ class BuildInputs:
         self._plan = plan
         self._options = options
         self._without = [resolve(path) for path in without]
+        secrets = plan.image.secrets.values() if plan.image else ()
+        self.secret_files = set(locate_files(secrets, place.application).values())
         self.name = f"{plan.origin}.{plan.name}.{options.target}.{purpose}"
         self.scope = find_scope(place, plan, options.output_dirs)
         self.is_sandboxed = options.sandbox and bool(
@@ -157,6 +160,8 @@ class BuildInputs:
     ) -> Iterator[tuple[str, FileState]]:
         application = resolve(self._place.application)
         for path, by_content in paths.items():
+            if self.secret_files and path.resolve() in self.secret_files:
+                continue
             name = self._name(path, application)
             known = previous.files.get(name)
             with translate_os_errors(path):
@@ -221,4 +226,10 @@ def _read_settings(
     for name, value in select_passed_variables(names, environ).items():
         if name.upper() not in PROXY_VARIABLES:
             settings[f"variable {name}"] = hash_value([name, value], key=secret)
+    if plan.image is not None:  # As in a builder's own cache, secrets are not inputs.
+        from builder.image import arguments  # Native builds do not need this module.
+
+        values = arguments.find_values(plan.image, place.application, options)
+        for name, value in arguments.resolve_arguments(plan.image, values).items():
+            settings[f"build argument {name}"] = hash_value([name, value], key=secret)
     return settings

@@ -7,6 +7,7 @@ from collections.abc import Iterator
 from dataclasses import replace
 from typing import Final
 
+from builder.plan.build_table import VARIABLE
 from builder.plan.conda_dependency import CondaDependency
 from builder.plan.model import Image, Plan, Problem, Service, StepTexts
 from builder.plan.source import RELATIVE, FolderSource
@@ -22,7 +23,8 @@ REFERENCE: Final = re.compile(
 )
 RUNTIME: Final = (CondaDependency("runc", "1.4"), CondaDependency("passt"))
 SOURCE_KEYS: Final = ("dockerfile", "reference", "archive")
-BUILD_KEYS: Final = ("context", "target", "args", "include")
+BUILD_KEYS: Final = ("context", "target", "args", "args_from_env", "secrets", "include")
+BUILD_NAME: Final = re.compile(r"[\w.-]+", re.ASCII)
 PATH_KEYS: Final = ("volumes", "data_files", "disposable")
 INSIDE: Final = "a path inside the application directory"
 
@@ -45,6 +47,8 @@ def read_image(table: TableReader) -> Image:
         context=table.take_text("context", pattern=RELATIVE, what=INSIDE) or ".",
         target=table.take_text("target") or "",
         args=table.take_map("args", TableReader.take_text),
+        args_from_env=_take_sources(table, "args_from_env"),
+        secrets=_take_sources(table, "secrets"),
         include=tuple(path.rstrip("/") for path in include),
         reference=table.take_text("reference", pattern=REFERENCE, what="an image reference") or "",
         archive=table.take_text("archive", pattern=RELATIVE, what=INSIDE) or "",
@@ -61,8 +65,28 @@ def read_image(table: TableReader) -> Image:
     for path in image.config_files.values():
         if not is_storable_path(path):
             table.problem("config_files", f"{brief(path)} in config_files is not an absolute path")
+    for variable in sorted({*image.args_from_env.values()} & {*image.secrets.values()}):
+        table.problem("args_from_env", f"{variable} is a secret, which an argument would expose")
     table.finish()
     return image
+
+
+def _take_sources(table: TableReader, key: str) -> dict[str, str]:
+    """Read a table of names and their sources, or a list of variables that keep their names."""
+    if isinstance(table.left.get(key), list):
+        sources = {name: name for name in table.take_texts(key) or ()}
+    else:
+        sources = table.take_map(key, TableReader.take_text)
+    allows_files = key == "secrets"
+    expected = 'a variable, or a file such as "./token"' if allows_files else "a variable"
+    for name, source in sources.items():
+        if not BUILD_NAME.fullmatch(name):
+            table.problem(key, f"{brief(name)} in {key} is not a valid name")
+        elif not (VARIABLE.fullmatch(source) or (allows_files and "/" in source)):
+            table.problem(key, f"{name} in {key} must name {expected}")
+        elif source in ("STEAD_TOKEN", "HAB_AUTH_TOKEN"):
+            table.problem(key, f"{source} would allow the build to publish packages")
+    return sources
 
 
 def _take_host(table: TableReader, name: str) -> str | None:
@@ -102,7 +126,7 @@ def find_conflicts(plan: Plan) -> Iterator[Problem]:
         ("environment", "push"): (plan.environment_push, "use [environment.set]"),
         ("build", "network"): (plan.build.network is False, "the image builder uses the network"),
         ("build", "cache"): (plan.build.cache, "the image builder has its own cache"),
-        ("build", "pass_env"): (plan.build.pass_env, "use args in [image]"),
+        ("build", "pass_env"): (plan.build.pass_env, "use args_from_env or secrets in [image]"),
         ("service", "user"): (service.user == "root", 'set user = "root" in [image]'),
         ("service", "listen"): (service.listen, "use ports in [image]"),
         ("service", "data"): (service.data, "use volumes or data_files in [image]"),

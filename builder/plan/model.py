@@ -129,6 +129,8 @@ class Image:
     context: str = "."
     target: str = ""
     args: dict[str, str] = field(default_factory=dict)
+    args_from_env: dict[str, str] = field(default_factory=dict)  # Maps arguments to variables.
+    secrets: dict[str, str] = field(default_factory=dict)  # Maps IDs to variables or files.
     include: tuple[str, ...] = ()  # The ignored paths that the build context needs.
     reference: str = ""
     archive: str = ""

@@ -11,8 +11,8 @@ import hashlib
 import os
 import re
 import shutil
-from collections.abc import Iterator
-from contextlib import ExitStack, contextmanager
+from collections.abc import Iterator, Mapping
+from contextlib import ExitStack, closing, contextmanager
 from dataclasses import replace
 from pathlib import Path
 
@@ -20,6 +20,8 @@ from builder.build_state import PackagedImage, Session
 from builder.execution import process
 from builder.execution.reporter import Tee
 from builder.execution.sandbox.isolation import Isolation
+from builder.execution.sandbox.passed_variables import RedactingWriter
+from builder.image import arguments
 from builder.image.core.configuration import add_probes, build_settings, list_tcp_ports
 from builder.image.core.documents import RunConfig, get_platform
 from builder.image.engine import find_engine
@@ -97,31 +99,42 @@ def _build_dockerfile(session: Session, image: Image, tag: str) -> Path:
     work_dir = session.directory.work
     environ = engine.prepare_environment(session.options.environ, work_dir)
     platform = get_platform(session.target)
-    for step, command in (
-        (engine.name, engine.compose_build(image, session.host_paths.src, platform, tag)),
-        ("export", engine.compose_export(tag, "image.tar")),
-    ):
-        with session.step(step) as log:
+    values = session.options.image_values or {}
+    image = replace(image, args=arguments.resolve_arguments(image, values))
+
+    def run_engine(command: list[str], log: Tee, variables: Mapping[str, str]) -> None:
+        with closing(RedactingWriter(log, arguments.list_redactions(image, values))) as output:
             status = process.run(
                 command,
                 cwd=work_dir,
-                environ=environ,
-                log=log,
+                environ={**environ, **variables},
+                log=output,
                 deadline_s=session.plan.build.limits.time_s,
             )
-            if status.code != 0:
-                session.reporter.clear()
-                lines = process.tail(log.log.path)
-                session.reporter.show_failed_log(lines, log.log.path)
-                raise BuildError(
-                    image.dockerfile,
-                    f"{engine.name} {status.description}",
-                    next=f"view the full log: less {log.log.path}; if the build needs a file "
-                    'that Git ignores, or ".git", list it in include = [...] under [image]',
-                    step=step,
-                    exit_code=status.code,
-                    tail=lines,
-                )
+        if status.code != 0:
+            session.reporter.clear()
+            lines = process.tail(log.log.path)
+            session.reporter.show_failed_log(lines, log.log.path)
+            raise BuildError(
+                image.dockerfile,
+                f"{engine.name} {status.description}",
+                next=f"view the full log: less {log.log.path}; if the build needs a file "
+                'that Git ignores, or ".git", list it in include = [...] under [image]',
+                step=session.reporter.step,
+                exit_code=status.code,
+                tail=lines,
+            )
+
+    if values:
+        session.reporter.note(f"passing to {engine.name}: {', '.join(sorted(values))}")
+    with (
+        session.step(engine.name) as log,
+        arguments.provide_secrets(image, values, work_dir) as (options, variables),
+    ):
+        command = engine.compose_build(image, session.host_paths.src, platform, tag, options)
+        run_engine(command, log, variables)
+    with session.step("export") as log:
+        run_engine(engine.compose_export(tag, "image.tar"), log, {})
     return work_dir / "image.tar"
 
 
@@ -137,8 +150,11 @@ def _copy_context(session: Session, image: Image) -> None:
     selection = folder.copy_folder_source(
         source, application, src, without=own_paths, complete=session.options.chosen
     )
-    with translate_os_errors(src):  # COPY preserves the modes of directories.
-        for directory, _, _ in os.walk(src):
+    with translate_os_errors(src):
+        for secret in session.inputs.secret_files:  # Otherwise, `COPY .` would package them.
+            if secret.is_relative_to(application.resolve()):
+                (src / secret.relative_to(application.resolve())).unlink(missing_ok=True)
+        for directory, _, _ in os.walk(src):  # COPY preserves the modes of directories.
             original = application / Path(directory).relative_to(src)
             Path(directory).chmod(original.stat().st_mode & 0o7777 | 0o700)
     note, _ = folder.describe_selection(source, selection, table="[image]")
@@ -160,13 +176,13 @@ def _copy_context(session: Session, image: Image) -> None:
 def _copy_history(session: Session) -> None:
     """Add the commits and tags to the context, without remotes, credentials and stashes."""
     application, src = session.plan_location.application, session.host_paths.src
-    for arguments in (
+    for command in (
         ("clone", "--bare", "--no-local", "--single-branch", str(application), ".git"),
         ("config", "--file=.git/config", "core.bare", "false"),
         ("config", "--file=.git/config", "--remove-section", "remote.origin"),
         ("read-tree", "HEAD"),
     ):
-        if not (result := run_git_command(src, *arguments)).ok:
+        if not (result := run_git_command(src, *command)).ok:
             session.reporter.warning(f"the build context lacks .git: {result.reason}")
             return
 

@@ -215,6 +215,12 @@ class ClusterWorkers:
             location, origin=origin, release=release, target=target, options=options
         )
         plan = replace(original_plan, origin=origin)
+        if plan.image and (plan.image.args_from_env or plan.image.secrets):
+            raise UsageError(
+                str(location.file),
+                "has args_from_env or secrets, which are not sent to a build cluster",
+                next=f"stead pkg build {task.context}",
+            )
         key = options.keys.latest_secret(origin)
         # Included plans and conda-forge packages are built on this host.
         resolved = resolve_deps(plan, options, target, CollectingReporter(output), place=location)

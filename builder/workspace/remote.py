@@ -237,6 +237,7 @@ def create_options(job: Job, cpu_count: int, job_dir: Path) -> Options:
         sandbox=job.sandbox,
         chosen=True,
         pass_env=job.pass_env,
+        image_values={},  # A job must not read the worker's own files.
         built=job.dependencies,
         compression=1,  # Use fast compression because the package is repacked when it is re-signed.
         formats=(PackageFormat.STEAD,),

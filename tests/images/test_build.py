@@ -283,6 +283,72 @@ def test_a_remote_builder_returns_the_pinned_plan(
     assert first != second == deploy("")
 
 
+SECRET_DOCKERFILE = """
+FROM base
+ARG URL
+ARG MODE
+RUN --mount=type=secret,id=token --mount=type=secret,id=login \
+    read a </run/secrets/token; read b </run/secrets/login; \
+    echo $a $b; echo $URL $MODE ${#a} ${#b} >/built
+COPY . /app
+"""
+SECRET_TABLE = """
+dockerfile = "Dockerfile"
+args = { MODE = "default" }
+args_from_env = ["URL", "MODE"]
+secrets = { token = "TOKEN", login = "./login" }
+"""
+
+
+@pytest.mark.usefixtures("base")
+def test_arguments_reach_the_image_and_secrets_only_its_build(workshop, tools) -> None:
+    application = write_plan(workshop, "secret", SECRET_TABLE, Dockerfile=SECRET_DOCKERFILE)
+    with pytest.raises(UsageError) as raised:
+        build(workshop, application, tools)
+    assert raised.value.data["missing"] == ["./login", "TOKEN", "URL"]
+    (application / "login").write_text("hidden-login\nsecond line\n")
+    environ = tools | {"URL": "staging", "TOKEN": "hidden-1"}
+    result = build(workshop, application, environ)
+    package = workshop.install(result)
+    assert read_files(package)["built"] == b"staging default 8 12\n"
+    logs = b"".join(path.read_bytes() for path in result.logs.iterdir())
+    assert b"[token] [login]" in logs
+    envelopes = map(json.loads, beside(result.path).read_text().splitlines())
+    outputs = [logs, *(base64.b64decode(envelope["payload"]) for envelope in envelopes)]
+    outputs += [path.read_bytes() for path in package.path.rglob("*") if path.is_file()]
+    assert not any(b"hidden-" in output for output in outputs)
+
+    (application / "login").write_text("hidden-other\n")
+    assert build(workshop, application, environ | {"TOKEN": "hidden-2"}).reused
+    changed = build(workshop, application, environ | {"URL": "live", "MODE": "fast"})
+    assert read_files(workshop.install(changed))["built"] == b"live fast 8 12\n"
+
+
+@pytest.mark.usefixtures("base")
+def test_a_remote_builder_gets_the_values_and_keeps_no_secret(workshop, tools, monkeypatch) -> None:
+    state = workshop.base / "state"
+    for name, value in (tools | {"XDG_STATE_HOME": str(state)}).items():
+        monkeypatch.setenv(name, value)
+    monkeypatch.setattr("stead.project.steps.build.Agent", lambda *_, **__: Agent(None))
+    application = write_plan(
+        workshop, "remote", SECRET_TABLE, Dockerfile=SECRET_DOCKERFILE, login="hidden-login"
+    )
+    project = SimpleNamespace(name="acme", service="remote", depot_url="")
+    with ExitStack() as stack:
+        hosts = SimpleNamespace(
+            project=project, project_dir=application, user_name="ann", callback=stack.callback
+        )
+        builder = Builder(hosts, object())  # The agent starts without the variables.
+        monkeypatch.setenv("TOKEN", "hidden-login-token")
+        releases = []
+        for url in ("staging", "", "staging"):
+            monkeypatch.setenv("URL", url)
+            releases.append(builder.build_application())
+    assert releases[0] == releases[2] != releases[1]
+    files = filter(Path.is_file, state.rglob("*"))
+    assert not [path for path in files if b"hidden-login" in path.read_bytes()]
+
+
 def generate_layers(rng: random.Random) -> list[bytes]:
     """Return layers whose members collide often. Each member's parent directory exists."""
     image, layers = FlatImage([]), []

@@ -178,6 +178,7 @@ class BuildPackage(Operation[str], tag="build_package"):
     if_changed: bool
     token: str
     has_depot: bool = False
+    image_values: dict[str, bytes] | None = None  # The variables and files that [image] names.
 
 
 class ListIncludedPackages(Operation[list[IncludedPackage]], tag="included_packages"):

@@ -23,6 +23,7 @@ from msgspec.structs import replace
 from hart.archive.entry_reader import read_tar_stream
 from hart.archive.members import MemberKind
 from hart.archive.tree_writer import move_tree, open_staging_dir, write_entries
+from hart.image.build_values import locate_files, read_values
 from hart.toml import loads
 from stead.project import commit
 from stead.project.agent_protocol.operations import (
@@ -168,6 +169,7 @@ class Builder:
         if self._is_remote:
             names = list_source_files(self._project_dir)
             names += list_image_files(self._project_dir, self._choice.image)
+            names = omit_build_secrets(self._project_dir, names)
             self.agent.call(
                 Unpack(self._source_dir),
                 source=stream_archive(self._project_dir, dict.fromkeys(names)),
@@ -217,6 +219,7 @@ class Builder:
             if_changed=not anew,
             token=self._depot_token,
             has_depot=bool(self._project.depot_url),
+            image_values=read_image_values(self._project_dir) if plan == "." else None,
         )
         return self.agent.call(request, told=show_indented)
 
@@ -304,6 +307,8 @@ def list_source_files(directory: Path) -> list[str]:
 
 class _ImagePaths(msgspec.Struct, frozen=True):
     archive: str = ""
+    args_from_env: list[str] | dict[str, str] = []
+    secrets: list[str] | dict[str, str] = []
     include: tuple[str, ...] = ()
     volumes: tuple[str, ...] = ()
     data_files: tuple[str, ...] = ()
@@ -340,6 +345,28 @@ def preview_package(directory: Path) -> Package:
         data=[*plan.service.data, *plan.image.volumes, *plan.image.data_files],
         data_paths=find_data_paths([plan.service.run]),
     )
+
+
+def _list_value_sources(directory: Path) -> list[str]:
+    image = _read_plan_outline(directory).image
+    return [
+        source
+        for sources in (image.args_from_env, image.secrets)
+        for source in (sources.values() if isinstance(sources, dict) else sources)
+    ]
+
+
+def read_image_values(directory: Path) -> dict[str, bytes] | None:
+    """Return the image's build arguments and secrets, or None if the plan names none."""
+    sources = _list_value_sources(directory)
+    return read_values(sources, directory, os.environ) if sources else None
+
+
+def omit_build_secrets(directory: Path, names: list[str]) -> list[str]:
+    """Keep secret files out of the sources, which stay on a remote builder."""
+    secrets = locate_files(_list_value_sources(directory), directory).values()
+    real_directory = directory.resolve()
+    return [name for name in names if real_directory / name not in secrets]
 
 
 def list_image_files(directory: Path, image_option: str) -> Iterator[str]:
