@@ -16,6 +16,7 @@ import msgspec
 from builder.build_state import Session
 from builder.execution.environment_merge import merge_environments
 from builder.plan.checks import get_dotted_key, is_port
+from builder.plan.connection_script import connect_probes
 from builder.plan.connections import list_all_connections
 from builder.plan.model import COUNTS, Plan, Probe, Process, Service, in_place
 from builder.plan.private_content import without_credentials
@@ -112,7 +113,7 @@ def build_metadata(session: Session, tree: Path) -> Metadata:
         shutdown_timeout_s=shutdown_timeout_s,
         default_config=default_text or "",
         schema=session.plan_files.schema,
-        service=render_service_toml(service, image) if service else None,
+        service=render_service_toml(connect_probes(plan, service), image) if service else None,
         bundle=dumps({"service": plan.bundle}) if plan.bundle else None,
         build_root=None if session.root.path == DEFAULT_ROOT else str(session.root.path),
         strict_templates=not session.plan_location.is_shell,
@@ -244,10 +245,12 @@ def render_service_toml(service: Service, image: ImageSettings | None = None) ->
         )
         if setting
     }
-    if (connections := list_all_connections(service)) or service.connections is not None:
+    connections = list_all_connections(service)
+    if connections or service.connections is not None or (image and image.hosts):
         # `stead set` reads these names. The hooks contain the values.
         shared = service.connections or {}
-        tables["connections"] = {"shared": list(shared), "all": list(dict(connections))}
+        others = sorted(dict(connections).keys() - shared.keys())
+        tables["connections"] = {"shared": list(shared), "processes": others}
     if service.assets:
         tables["assets"] = service.assets
     for key, probe in (("ready", service.ready), ("health", service.health)):

@@ -17,6 +17,7 @@ from typing import Any, Final
 
 from msgspec import Struct
 
+from builder.plan.connections import find_login_problems
 from builder.plan.folder import FOLDERS, Folder
 from builder.plan.model import TEMPLATE, Plan, in_place
 from builder.plan.render import build_example_context
@@ -106,6 +107,7 @@ def check_plan_directory(plan: Plan, plan_files: Folder, *, strict: bool) -> lis
         findings += check_literal_defaults(config)
         findings += check_exports(plan, config)
         findings += check_image_ports(plan, config)
+        findings += [make_error("default.toml", text) for text in find_login_problems(plan, config)]
         findings += check_probed_ports(plan, config, plan_files)
     if strict:
         findings += check_environment(plan)
@@ -584,6 +586,8 @@ def iter_templates(plan: Plan, plan_files: Folder) -> Iterator[tuple[str, bytes 
         for name, data in files.items():
             yield f"{kind}/{name}", data, False
     if plan.service is not None:
+        if plan.service.setup:
+            yield "plan.toml [service] setup", plan.service.setup, True
         if plan.service.run:
             # Don't reword these locations. The template checks use them to decide which rules
             # apply.

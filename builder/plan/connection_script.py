@@ -5,13 +5,16 @@ from __future__ import annotations
 import re
 import shlex
 from collections.abc import Iterator, Mapping
+from dataclasses import replace
 from typing import Final
 
 from builder.plan.connections import ENV, REFERENCE, add_braces, list_references
-from builder.plan.model import Plan, Service
+from builder.plan.model import Plan, Probe, Service
 from hart.image.host_names import render_bind_address, split_target
 from hart.image.launch import FILE_VARIABLE, LAUNCHER_FORMAT_VARIABLE
 from hart.runtime.backing_services import BACKING_SERVICES
+from hart.runtime.probes import ProbeKind
+from hart.runtime.processes import get_hook_name
 
 EXPORT_ENV_TABLE: Final = "{{#each cfg.env}}export {{sh @key}}={{sh this}}; {{/each}}"
 EXPORT_OPTIONAL_ENV_TABLE: Final = '{{#if (lookup cfg "env")}}' + EXPORT_ENV_TABLE + "{{/if}}"
@@ -60,6 +63,50 @@ def render_preamble(plan: Plan, process: str = "") -> str:
     if any("stead_url_encode" in line for line in exports):
         lines.append(ENCODE_FUNCTION)
     return "".join(f"{line}\n" for line in (*lines, *exports))
+
+
+def render_probe_scripts(plan: Plan) -> dict[str, bytes]:
+    """Return the preambles that exec probes read, by hook name.
+
+    A probe's command is visible in the process list, so it must not contain passwords. The probes
+    of an image need no preamble, because they inherit the variables of their instance.
+    """
+    if plan.service is None or plan.image is not None:
+        return {}
+    probes = {name: (p.ready, p.health) for name, p in plan.service.processes.items()}
+    probes[""] = (plan.service.ready, plan.service.health)
+    return {
+        _get_probe_hook(process): f"#!/bin/sh\n{preamble}".encode()
+        for process, pair in probes.items()
+        if any(probe and probe.kind is ProbeKind.EXEC for probe in pair)
+        and (preamble := render_preamble(plan, process))
+    }
+
+
+def _get_probe_hook(process: str) -> str:
+    # Supervisors render every process hook, and no process has a name with a leading underscore.
+    return get_hook_name(f"_probe_{process}")
+
+
+def connect_probes(plan: Plan, service: Service) -> Service:
+    """Return the service with exec probes that read their preambles."""
+    scripts = render_probe_scripts(plan)
+
+    def connect(probe: Probe | None, process: str = "") -> Probe | None:
+        hook = _get_probe_hook(process)
+        if probe is None or probe.kind is not ProbeKind.EXEC or hook not in scripts:
+            return probe
+        return replace(probe, target=f". {{{{sh pkg.svc_path}}}}/hooks/{hook}; {probe.target}")
+
+    processes = {
+        name: replace(
+            process, ready=connect(process.ready, name), health=connect(process.health, name)
+        )
+        for name, process in service.processes.items()
+    }
+    return replace(
+        service, ready=connect(service.ready), health=connect(service.health), processes=processes
+    )
 
 
 def _render_export(variable: str, value: str, hosts: Mapping[str, str]) -> str:

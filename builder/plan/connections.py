@@ -6,6 +6,7 @@ See connection_script.py for the shell code that the table becomes.
 from __future__ import annotations
 
 import re
+from collections.abc import Iterator, Mapping
 from dataclasses import replace
 from typing import Final
 
@@ -13,6 +14,8 @@ from builder.plan.model import Plan, Service
 from builder.plan.table_reader import TableReader, brief
 from hart.image.settings import is_storable_path
 from hart.runtime.backing_services import BACKING_SERVICES
+from hart.runtime.server_login import read_declared_login
+from steadlib.errors import FormatError
 from steadlib.spelling import find_nearest
 
 ENV: Final = "env"
@@ -75,3 +78,16 @@ def list_servers(plan: Plan) -> list[str]:
 def add_implied_binds(plan: Plan) -> Plan:
     implied = {name: ("port",) for name in list_servers(plan) if name not in plan.binds}
     return replace(plan, binds_optional={**implied, **plan.binds_optional})
+
+
+def find_login_problems(plan: Plan, defaults: Mapping[str, object]) -> Iterator[str]:
+    """Yield the reasons why default.toml cannot hold the login for one of the plan's servers."""
+    for kind in list_servers(plan):
+        if not BACKING_SERVICES[kind].password_key:
+            continue
+        if not isinstance(table := defaults.get(kind), Mapping) or "password" not in table:
+            yield f'has no key for the generated password: add password = "" under [{kind}]'
+        try:
+            read_declared_login(kind, defaults)
+        except FormatError as error:
+            yield error.cause

@@ -14,7 +14,6 @@ import re
 from dataclasses import replace
 
 from builder.plan import connection_script
-from builder.plan.connection_script import render_preamble
 from builder.plan.folder import Folder
 from builder.plan.initial_data import SHELL_SHEBANG, prepend_data_setup
 from builder.plan.model import Plan
@@ -46,6 +45,7 @@ def prepare_for_packaging(plan: Plan, plan_files: Folder) -> Folder:
         for name, process in processes.items()
     }
     hooks = {name: _prepend_preamble(plan, name, text) for name, text in hooks.items()}
+    hooks |= connection_script.render_probe_scripts(plan)
     data_paths = plan.service.data if plan.service is not None else ()
     if data_paths and processes:
         # An init hook ensures that the data is seeded before any process starts.
@@ -90,7 +90,7 @@ def prepare_for_packaging(plan: Plan, plan_files: Folder) -> Folder:
 
 def _prepend_preamble(plan: Plan, hook: str, script: bytes) -> bytes:
     process = hook.removeprefix(PROCESS_HOOK_PREFIX) if hook.startswith(PROCESS_HOOK_PREFIX) else ""
-    preamble = render_preamble(plan, process)
+    preamble = connection_script.render_preamble(plan, process)
     if not preamble or hook in ("install", "uninstall"):  # These hooks run without a service.
         return script
     text = script.decode()

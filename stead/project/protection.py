@@ -97,6 +97,19 @@ def prepare_hosts(hosts: Hosts, unprepared: Sequence[Host]) -> None:
     map_concurrently(hosts.configured, prepare)
 
 
+def require_firewall(hosts: Hosts, subject: str) -> None:
+    """Refuse a setting unless each host can keep other programs away from the servers' ports."""
+    errors = map_concurrently(hosts.configured, lambda host: _try_script(host, TEST_SCRIPT))
+    for host, error in zip(hosts.configured, errors, strict=True):
+        if error:
+            raise UnenforceableError(
+                subject,
+                f"needs a firewall, but nftables does not work on {host.label} ({error})",
+                next="install the package nftables on that host; or remove the setting, and pass "
+                "the generated password in [connections]",
+            )
+
+
 def require_loopback(project: Project, config: Mapping[str, object]) -> None:
     """Refuse the restriction of a project without isolation, unless it listens only on loopback."""
     if not is_loopback(str(config.get("host"))):

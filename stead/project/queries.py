@@ -7,7 +7,9 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 
+from hart.runtime.backing_services import BACKING_SERVICES
 from stead.project.agent_protocol import operations
+from stead.project.agent_protocol.database_operations import GetDatabaseUsage
 from stead.project.configuration.project_file import BACKUPS_DISABLED
 from stead.project.hosts import Host, Hosts, Query
 from stead.project.tls_key_rules import list_certificate_names
@@ -25,6 +27,7 @@ from supervisor.model.messages.ring import GetRingStatus, ListMembers
 from supervisor.model.messages.service_status import GetStatus
 from supervisor.model.messages.supervisor import GetSupervisorStatus
 from supervisor.model.private_network import NETWORK_GROUP, NETWORK_SERVICE
+from supervisor.model.verdict import is_serving
 
 PROXY_GROUP = f"{WEB_SERVER}.default"
 
@@ -72,6 +75,17 @@ def iter_after_rollout(hosts: Hosts, host: Host, release: str) -> Iterator[Query
 def iter_final_checks(hosts: Hosts, host: Host, release: str) -> Iterator[Query]:
     yield from iter_after_rollout(hosts, host, release)
     yield CheckProject(service=hosts.project.service)
+    if host is hosts.data_host:
+        yield from list_usage_queries(hosts)
+
+
+def list_usage_queries(hosts: Hosts) -> list[GetDatabaseUsage]:
+    service, rows = hosts.project.service, hosts.data_host.services
+    return [
+        GetDatabaseUsage(service, kind)
+        for kind, server in BACKING_SERVICES.items()
+        if server.password_key and (row := rows.get(f"{service}-{kind}")) and is_serving(row)
+    ]
 
 
 def _iter_common(hosts: Hosts, host: Host) -> Iterator[Query]:
@@ -81,6 +95,8 @@ def _iter_common(hosts: Hosts, host: Host) -> Iterator[Query]:
         database_group = f"{project.service}-postgresql.default"
         groups = (project.group, database_group, PROXY_GROUP, NETWORK_GROUP)
         yield from map(operations.ReadConfig, groups)
+        servers = {f"{project.service}-{kind}" for kind in BACKING_SERVICES} & host.services.keys()
+        yield from (operations.ReadConfig(f"{name}.default") for name in sorted(servers))
         yield from (GetRollout(group=project.group), _list_secrets(project.group))
         yield operations.GetBackupStatus(project.service)
 

@@ -33,6 +33,7 @@ from stead.project.steps import (
     removal,
     restore_settings,
     ring,
+    server_logins,
     states,
     web,
 )
@@ -246,6 +247,7 @@ def prepare_protection(
             error.next += f"; or, to accept that risk for now: {options.retry_command} --force"
             raise
         warn(str(error))
+    server_logins.require_protection(context.hosts, package)
 
 
 def run_cutover(

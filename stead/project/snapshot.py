@@ -11,7 +11,11 @@ from collections.abc import Iterable, Mapping
 from typing import Any, Final
 
 from stead.project.agent_protocol import operations
-from stead.project.agent_protocol.database_operations import DescribePostgresql
+from stead.project.agent_protocol.database_operations import (
+    DescribePostgresql,
+    FindSqliteFile,
+    GetDatabaseUsage,
+)
 from stead.project.agent_protocol.protocol import Operation, Response, pack_frame
 from supervisor.model.messages.service_status import GetStatus
 
@@ -21,6 +25,8 @@ PACKAGE_QUERIES: Final = (operations.GetInventory, operations.DescribePackage, D
 # These operations outdate only the listed kinds of replies, and only those of their own host.
 NARROW_EFFECTS: Final[Mapping[type, tuple[type, ...]]] = {
     **dict.fromkeys(PACKAGE_QUERIES, ()),
+    FindSqliteFile: (),
+    GetDatabaseUsage: (),
     operations.FindUnsavedData: (),
     operations.GetBackupStatus: (),
     operations.GetDatabasePassword: (),

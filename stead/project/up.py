@@ -50,6 +50,7 @@ from stead.project.steps import (
     refresh,
     removal,
     ring,
+    server_logins,
     settings,
     states,
     web,
@@ -194,6 +195,7 @@ def build_and_lock(
         working_tree = commit.describe_working_tree(checkout.path)
         release = ""
         if builder is not None and request.restore_options is None:  # A backup may have it.
+            server_logins.require_isolation(hosts, preview_package(hosts.project_dir))
             release = builder.build_application()
         hosts.install_programs(())  # Waiting for the compiler must not hold the locks.
         lock_hosts(hosts, checkout, request)
@@ -400,6 +402,7 @@ def run_deployment(context: RunContext, deployment: Deployment) -> Deployment:
         package = install_on_hosts(context, deployment.release)
         if request.checks_protection:
             check_listen_address(context, package)
+        server_logins.check(hosts, package)
         data.check_data_split(hosts, package, is_growing=is_growing)
         image_data.prepare_update(hosts, package)
         settings.share_secrets(hosts, project.group)

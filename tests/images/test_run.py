@@ -414,3 +414,30 @@ def test_an_unprivileged_user_gets_port_80_and_a_rendered_file(root, host) -> No
     finally:
         shutil.rmtree(config)
     assert (get(), run_in_container(root, "id -u")) == ("port 8080", "33")
+
+
+CONNECTED_PLAN = """
+init = true
+hosts = { web = "self" }
+volumes = ["/data"]
+[connections]
+"/run/secrets/token" = "it's {a}"
+[process.worker]
+run = '''exec run-image bash -c 'trap "echo USR1 >/data/signal" USR1
+until exec 3<>/dev/tcp/web/80; echo "GET / " >&3; grep OK <&3 >/data/page; do sleep 0.1; done
+while :; do sleep 0.1; done' '''
+stop_signal = "USR1"
+stop_timeout_s = 1
+"""
+
+
+def test_image_gets_its_own_name_secret_files_an_init_and_stop_signals(root, host) -> None:
+    host.load(build(root, 1, CONNECTED_PLAN, Env=["SETUP=(sleep 0.5 &)"]))
+    data = root.service(SHOP) / "data/data"
+    until("the worker calls web", lambda: (data / "page").exists() and (data / "page").read_text())
+    assert run_in_container(root, "setpriv --reuid=33 cat /run/secrets/token") == "it's {a}"
+    run_in_container(root, ": </dev/tcp/web/80; ! printenv | grep SECRET")
+    run_in_container(root, "! ls /proc/1/root/ && ! cat /proc/1/environ")
+    assert run_in_container(root, "sleep 1; cat /proc/*/status | grep -c zombie || :") == "0"
+    stead(root, "svc", "stop", SHOP)
+    until("the worker gets its signal", (data / "signal").exists)

@@ -9,7 +9,9 @@ SELECT pg_advisory_lock(1); -- the post-run and reconfigure hooks may run concur
 {{#if cfg.superuser_password}}
 ALTER ROLE postgres PASSWORD '{{strReplace cfg.superuser_password "'" "''"}}';
 {{else}}
+{{#if (ne cfg.application.user "postgres")}}
 ALTER ROLE postgres PASSWORD NULL;
+{{/if}}
 {{/if}}
 {{#if cfg.replication_password}}
 SELECT 'CREATE ROLE replication' WHERE NOT EXISTS (SELECT FROM pg_roles WHERE rolname = 'replication') \gexec
@@ -29,6 +31,12 @@ ALTER ROLE "{{@key}}" NOLOGIN PASSWORD NULL;
 SELECT 'CREATE DATABASE "{{@key}}" OWNER "{{@key}}"' WHERE NOT EXISTS (SELECT FROM pg_database WHERE datname = '{{@key}}') \gexec
 {{/unless}}
 {{/each}}
+{{#if (and cfg.application.user (lookup (lookup cfg.accounts "app") "password"))}}
+SELECT 'CREATE ROLE "{{cfg.application.user}}"' WHERE NOT EXISTS (SELECT FROM pg_roles WHERE rolname = '{{cfg.application.user}}') \gexec
+ALTER ROLE "{{cfg.application.user}}" LOGIN CREATEDB PASSWORD '{{#if (eq cfg.application.login "literal")}}{{strReplace cfg.application.literal "'" "''"}}{{else}}{{strReplace cfg.accounts.app.password "'" "''"}}{{/if}}';
+SELECT 'CREATE DATABASE "{{cfg.application.database}}"' WHERE NOT EXISTS (SELECT FROM pg_database WHERE datname = '{{cfg.application.database}}') \gexec
+ALTER DATABASE "{{cfg.application.database}}" OWNER TO "{{cfg.application.user}}";
+{{/if}}
 -- stead.role records the membership that this file has granted, so that it revokes no other one.
 BEGIN;
 {{#each cfg.accounts}}

@@ -34,7 +34,8 @@ MODULES: Final = (
     *("control", "projects", "system", "claims", "data_directory", "probes"),
     *("backup_and_restore.backups", "archiver.survey"),
     *("images", "keys", "secret_store", "services", "addresses", "group_state", "cleanup"),
-    *("database_access.servers", "database_access.importing", "included_packages"),
+    *("database_access.servers", "database_access.importing", "database_access.usage"),
+    "included_packages",
     *("backup_and_restore.sources", "backup_and_restore.staging", "backup_and_restore.cutover"),
     *("stead.compat.legacy_clients", "stead.fleet.ssh.depot_agent"),
 )

@@ -137,6 +137,8 @@ def describe_package(request: operations.DescribePackage) -> Package:
             json.dumps(loads(metadata.default_config, thing=request.ident), default=str)
         ),
         variables=list(schema.subtable("env").subtable("properties").table),
+        connections=service.subtable("connections").texts("shared", None),
+        process_connections=service.subtable("connections").texts("processes", []),
         accepts_any_variable=schema.subtable("env").table.get("additionalProperties") is not False,
     )
 

@@ -37,6 +37,24 @@ class CheckDumpable(Operation[None], tag="check_dumpable"):
 class DatabaseLogin(Struct, frozen=True):
     port: int
     password: str
+    user: str = ""  # Older hosts omit the user and the database.
+    database: str = ""
+
+
+class DatabaseUsage(Struct, frozen=True):
+    has_data: bool
+    has_clients: bool
+
+
+class GetDatabaseUsage(Operation[DatabaseUsage], tag="database_usage"):
+    service: str
+    kind: str
+
+
+class FindSqliteFile(Operation[str], tag="find_sqlite_file"):
+    """Return the path of a SQLite database that the application has written, or ""."""
+
+    service: str
 
 
 class GetDatabaseLogin(Operation[DatabaseLogin], tag="database_login"):

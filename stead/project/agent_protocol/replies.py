@@ -40,6 +40,8 @@ class Package(Struct, kw_only=True):
     defaults: dict[str, object] = {}  # The default configuration.
     variables: list[str] = []  # The environment variables that its schema declares.
     accepts_any_variable: bool = False
+    connections: list[str] | None = None  # The keys of [connections], if the plan has that table.
+    process_connections: list[str] = []  # The keys that only some processes have.
 
 
 class IncludedPackage(Struct, kw_only=True, omit_defaults=True):

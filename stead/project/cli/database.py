@@ -214,9 +214,10 @@ def tunnel(port: int | None, server: str | None, environment: str, *, as_json: b
         ):
             if port not in (None, local_port):
                 raise ConflictError(f"port {port}", "is not available", next="omit --port")
-            account = BACKING_SERVICES[kind].account
+            account = login.user or BACKING_SERVICES[kind].account
+            database = login.database or account
             credentials = f"{account or 'default'}:{quote(login.password, safe='')}"
-            url = f"{URL_SCHEMES[kind]}://{credentials}@{LOOPBACK}:{local_port}/{account}"
+            url = f"{URL_SCHEMES[kind]}://{credentials}@{LOOPBACK}:{local_port}/{database}"
             show_outcome({"url": url, "port": local_port}, url, as_json=as_json)
             say(f"forwarding to {service}-{kind} on {host.label}; press Ctrl-C to stop")
             while True:

@@ -21,7 +21,8 @@ from stead.project.hosts import Host, Hosts, map_concurrently
 from stead.project.plan_questions import record_answers
 from stead.project.ssh_transport.ssh import is_interactive
 from stead.project.steps import application, claims, settings, states
-from stead.project.steps.build import PLAN_PATHS
+from stead.project.steps.build import PLAN_PATHS, preview_package
+from stead.project.steps.data import read_running_package
 from stead.project.steps.rollout_progress import follow_rollout
 from steadlib.cli import declare
 from steadlib.cli.console import show_outcome, show_rows, warn
@@ -102,12 +103,19 @@ def set_values(
     )
     has_values = bool(plain_values or secret_values)
     with connect_or_set_up(environment, has_values=has_values, yes=yes) as hosts:
+        if has_values or imported:
+            for key in find_bound_keys(hosts, {*plain_values, *secret_values}, imported):
+                for values in (plain_values, secret_values, imported):
+                    values.pop(key, None)
         empty_imported_keys = [
             key for key in imported if key not in plain_values and key not in secret_values
         ]
         plain_values |= choose_empty_values(hosts, plain_values, empty_imported_keys)
         if not (plain_values or secret_values or unset or imported):
-            show_variables(hosts, as_json=as_json)
+            if file is None:
+                show_variables(hosts, as_json=as_json)
+            else:
+                show_outcome({"changed": []}, "no variables were changed", as_json=as_json)
             return
         hosts.lock("set")
         map_concurrently(hosts.configured, Host.refresh_ring_status)
@@ -124,6 +132,27 @@ def set_values(
         files = [os.path.relpath(file, hosts.project_dir)] if file else []
         record_answers(hosts.project_dir, [*plain_values, *secret_values, *files])
         show_changed_keys(hosts, [*plain_values, *secret_values, *unset], as_json=as_json)
+
+
+def find_bound_keys(hosts: Hosts, keys: set[str], imported: Mapping[str, str]) -> list[str]:
+    """Return the imported keys that the plan supplies, and refuse such keys as arguments."""
+    running, planned = read_running_package(hosts), preview_package(hosts.project_dir)
+    # The user may be preparing a release that no longer supplies a variable.
+    names = running.connections if planned.connections is None else planned.connections
+    given = {key.removeprefix("env.") for key in (*keys, *imported) if key.startswith("env.")}
+    bound = sorted(given.intersection(names or ()))
+    if refused := [name for name in bound if f"env.{name}" not in imported]:
+        raise ConfigError(
+            ", ".join(refused),
+            "cannot be set, because [connections] in the plan supplies the value",
+            next="change that line and deploy; or remove it, and run this command again",
+        )
+    if bound:
+        warn(f"skipped {', '.join(bound)}, which [connections] in the plan supplies")
+    overridden = {*(running.connections or ()), *running.process_connections}
+    if ignored := sorted(given.intersection(overridden).difference(bound)):
+        warn(f"connections of the deployed plan take precedence over {', '.join(ignored)}")
+    return [f"env.{name}" for name in bound]
 
 
 def connect_or_set_up(environment: str, *, has_values: bool, yes: bool) -> Hosts:

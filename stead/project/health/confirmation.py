@@ -8,6 +8,7 @@ from functools import partial
 from typing import Final
 
 from stead.project import queries
+from stead.project.health import database_usage
 from stead.project.health.examination import check_services, examine
 from stead.project.hosts import Host, Hosts, map_concurrently
 from stead.project.steps import application, web
@@ -37,11 +38,14 @@ def confirm_deployment(hosts: Hosts, release: str) -> list[str]:
     secured = project.domains if project.certificate_authority != "none" else ()
     endpoints = web.list_endpoints(hosts, secured)
     visits = [] if outages else web.visit_site(hosts, endpoints, web.PROBE_TIMEOUT_S)
-    failure = next((check for check in (*outages, *visits) if check.result is Level.FAILED), None)
-    for check in examine(hosts, hosts.choose_running_host(), visits).checks:
-        is_doubtful_visit = check in visits and check.result is not Level.PASSED
+    checks = examine(hosts, hosts.choose_running_host(), visits).checks
+    usage = [check for check in checks if check.subject == database_usage.SUBJECT]
+    decisive = (*outages, *visits, *usage)
+    failure = next((check for check in decisive if check.result is Level.FAILED), None)
+    for check in checks:
+        is_doubtful = check in decisive and check.result is not Level.PASSED
         is_raised = failure is not None and check.saw == failure.saw
-        if (check.result is Level.FAILED or is_doubtful_visit) and not is_raised:
+        if (check.result is Level.FAILED or is_doubtful) and not is_raised:
             warn(f"{check.result}: {check.summary}")
     if failure is not None:
         raise ServiceError(project.service, f"is deployed, but {failure.saw}", next=failure.remedy)

@@ -9,7 +9,7 @@ from msgspec import Struct
 from stead.project import site_rules
 from stead.project.configuration.project_file import BACKUPS_DISABLED, PROJECT_FILE, Login
 from stead.project.endpoints import Endpoint
-from stead.project.health import inside
+from stead.project.health import database_usage, inside
 from stead.project.hosts import Host, Hosts
 from stead.project.restoring import reverted_hosts
 from stead.project.steps import (
@@ -70,7 +70,7 @@ def examine(hosts: Hosts, host: Host, visits: Sequence[Check] | None = None) -> 
     report = inside.read_reports(hosts)
     checks = inside.check_unreachable_hosts(hosts, report.backup, report.losses)
     checks += filter(None, [reverted_hosts.check_data_host(hosts)])
-    checks += check_database_url(hosts, host)
+    checks += check_database_url(hosts, host) or database_usage.check_usage(hosts)
     checks += [
         check
         for check in report.checks

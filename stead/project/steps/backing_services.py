@@ -16,7 +16,7 @@ from stead.project import desired_state
 from stead.project.agent_protocol.operations import GetDatabasePassword, LoadNeeds
 from stead.project.agent_protocol.replies import Package
 from stead.project.hosts import Host, Hosts
-from stead.project.steps import packages, postgresql_releases, settings
+from stead.project.steps import packages, postgresql_releases, server_logins, settings
 from stead.project.steps.build import Builder
 from steadlib.cli.console import warn
 from steadlib.errors import ErrorCode, ServiceError, SteadError
@@ -135,6 +135,7 @@ def start_backing_services(
     """
     project, host = hosts.project, hosts.data_host
     kinds = desired_state.list_needed_services(project, package)
+    server_logins.apply(hosts, package)
     if not hosts.running:
         sync_passwords(hosts, package)
     if desired_state.needs_database_url(project, package):

@@ -24,6 +24,7 @@ from hart.archive.entry_reader import read_tar_stream
 from hart.archive.members import MemberKind
 from hart.archive.tree_writer import move_tree, open_staging_dir, write_entries
 from hart.image.build_values import locate_files, read_values
+from hart.runtime.backing_services import BACKING_SERVICES
 from hart.toml import loads
 from stead.project import commit
 from stead.project.agent_protocol.operations import (
@@ -49,7 +50,7 @@ from steadlib.cli.console import say
 from steadlib.errors import FormatError
 from steadlib.files import read_text, walk, write_atomic
 from steadlib.git import require_complete_checkout
-from steadlib.limits import LOCK_FILE_MAX, PLAN_MAX
+from steadlib.limits import LOCK_FILE_MAX, PLAN_MAX, TOML_MAX
 
 PLAN_PATHS: Final = ("habitat/plan.toml", "habitat/plan.sh", "plan.toml", "plan.sh")
 # The paths that `plan init` and the first build create.
@@ -312,10 +313,12 @@ class _ImagePaths(msgspec.Struct, frozen=True):
     include: tuple[str, ...] = ()
     volumes: tuple[str, ...] = ()
     data_files: tuple[str, ...] = ()
+    hosts: dict[str, str] = {}
 
 
 class _ServicePaths(msgspec.Struct, frozen=True):
     run: str = ""
+    setup: str = ""
     data: tuple[str, ...] = ()
 
 
@@ -326,6 +329,7 @@ class _PlanOutline(msgspec.Struct):
     service: _ServicePaths = _ServicePaths()
     binds: dict[str, object] = {}
     binds_optional: dict[str, object] = {}
+    connections: dict[str, str] | None = None
 
 
 def _read_plan_outline(directory: Path) -> _PlanOutline:
@@ -337,13 +341,27 @@ def _read_plan_outline(directory: Path) -> _PlanOutline:
     return _PlanOutline()
 
 
+def _read_defaults(directory: Path) -> dict[str, object]:
+    plan = next(filter(Path.exists, (directory / name for name in PLAN_PATHS)), None)
+    if plan and (path := plan.with_name("default.toml")).exists():
+        with suppress(FormatError):  # The build reports an invalid file.
+            return loads(read_text(path, limit=TOML_MAX), thing=str(path))
+    return {}
+
+
 def preview_package(directory: Path) -> Package:
     """Return the binds and the data that plan.toml declares. The package may have more data."""
     plan = _read_plan_outline(directory)
+    values = "\n".join((plan.connections or {}).values())
+    sources = {target.partition(":")[0] for target in plan.image.hosts.values()}
+    sources.update(re.findall(r"(?m)(?:^|\{)(\w+)\.\w+(?:\}|$)", values))
+    implied = sorted(sources & BACKING_SERVICES.keys())
     return Package(
-        binds=[*plan.binds, *plan.binds_optional],
+        binds=list(dict.fromkeys([*plan.binds, *plan.binds_optional, *implied])),
+        connections=None if plan.connections is None else list(plan.connections),
+        defaults=_read_defaults(directory),
         data=[*plan.service.data, *plan.image.volumes, *plan.image.data_files],
-        data_paths=find_data_paths([plan.service.run]),
+        data_paths=find_data_paths([plan.service.setup, plan.service.run]),
     )
 
 

@@ -29,6 +29,7 @@ from hart.installed.tree import InstalledPackage
 from hart.runtime.backing_services import BACKING_SERVICES, BackingService
 from hart.runtime.database_data import read_release_variant
 from hart.runtime.postgresql_variant import POSTGRESQL, Variant, read_declared_variant
+from hart.runtime.server_login import render_declared_names
 from hart.toml import loads
 from steadlib.fields import Fields
 from supervisor.api.backing_services.sharing import (
@@ -132,6 +133,7 @@ async def find_needs(host: Host, request: FindNeeds, say: ProgressCallback) -> N
         if needed.name not in explicit_binds
     ]
     rows = _describe_needs(host, group, ident, missing, password_binds)
+    rows = [structs.replace(row, login=render_declared_names(row.bind, package)) for row in rows]
     if any(row.bind == POSTGRESQL and not row.exists for row in rows):
         _warn_about_variant(host, package, say)
     binds = [str(bind) for bind in existing_spec.binds] if existing_spec is not None else []

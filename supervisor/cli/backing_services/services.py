@@ -79,7 +79,9 @@ def _set_up_need(root: str | None, need: Need, needs: Needs) -> None:
     if not need.exists:
         send(
             root,
-            ApplyConfig(group=need.group, body=f"port = {need.port}\n".encode(), wait_s=0),
+            ApplyConfig(
+                group=need.group, body=f"port = {need.port}\n{need.login}".encode(), wait_s=0
+            ),
             shown=False,
         )
         say(f"{need.title} for {needs.service}: {need.service}, on port {need.port}")

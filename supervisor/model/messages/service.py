@@ -234,6 +234,7 @@ class Need(Struct, kw_only=True):
     exists: bool  # Whether the service already exists.
     port: int
     passwords: list[tuple[str, str]]  # The groups and keys that need the same new password.
+    login: str = ""  # The configuration for the user and database that the application declares.
 
 
 class SharedNeed(Struct, kw_only=True):

@@ -61,7 +61,7 @@ class Pebble:
             return response.read().decode()
 
     def point(self, name: str, *addresses: str) -> None:
-        """Set the A records of `name`; all other names resolve to 127.0.0.1."""
+        """Set the A records of `name`. Without `at`, all other names resolve to 127.0.0.1."""
         self._configure_dns("clear-a", {"host": name})
         self._configure_dns("add-a", {"host": name, "addresses": list(addresses)})
 
@@ -127,6 +127,8 @@ def pebble(
     disabled_features = [
         f"-{feature}=" for feature in ("http01", "https01", "tlsalpn01", "doh", "defaultIPv6")
     ]
+    if at:  # A default address would hide an application's use of an unknown host name.
+        disabled_features.append("-defaultIPv4=")
     with ExitStack() as stack:
         log = stack.enter_context((folder / "log").open("w"))
         for argv in (

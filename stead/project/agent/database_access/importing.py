@@ -14,12 +14,15 @@ from functools import partial
 from pathlib import Path
 from typing import Final
 
-from hart.runtime.backing_services import BACKING_SERVICES
 from hart.runtime.database_data import read_extensions
 from hart.runtime.postgresql_variant import POSTGRESQL
 from stead.project.agent.backup_and_restore.backups import lock_backups
 from stead.project.agent.channel import Channel
-from stead.project.agent.database_access.servers import create_runner, log_in_as_application
+from stead.project.agent.database_access.servers import (
+    create_runner,
+    log_in_as_application,
+    read_login,
+)
 from stead.project.agent.database_backups import postgresql
 from stead.project.agent.programs import DiskGuard, ProgramRunner
 from stead.project.agent.projects import ensure_project_dir
@@ -28,7 +31,6 @@ from stead.project.database import sql_script
 from steadlib.errors import FormatError, ServiceError, SteadError
 from steadlib.limits import MIB
 
-ACCOUNT: Final = BACKING_SERVICES[POSTGRESQL].account
 LOADED: Final = "stead_import"
 DROP_LOADED: Final = f"DROP DATABASE IF EXISTS {LOADED} WITH (FORCE)"
 HELD_LOCKS: Final = ExitStack()  # These are released when the agent exits.
@@ -77,13 +79,14 @@ def load(server: ProgramRunner, dump: Path, scratch: Path) -> list[str]:
     omitted: set[str] = set()
     extensions = dict.fromkeys(sorted(read_extensions(server.directory)), "public")
     statements = sql_script.adapt(read_sql(server, dump, scratch), extensions, omitted)
+    owner = read_login(server).user
     client = log_in_as_application(server, LOADED)
     options = "-c statement_timeout=0 -c client_min_messages=error"
     client = client.with_directory(client.directory, PGOPTIONS=options)
     with spool(statements, scratch, server.guard) as script:
-        execute(server, DROP_LOADED, f"CREATE DATABASE {LOADED} OWNER {ACCOUNT} TEMPLATE template0")
+        execute(server, DROP_LOADED, f'CREATE DATABASE {LOADED} OWNER "{owner}" TEMPLATE template0')
         try:
-            create_extensions(server, extensions)
+            create_extensions(server, extensions, owner)
             arguments = ["--output=/dev/null", "--file=-", f"--command={FINISH}"]
             # This disables psql's own commands, except in old minor versions, which lack it.
             restrict = f"--command=\\restrict {secrets.token_hex()}"
@@ -140,12 +143,12 @@ def decompress(path: Path) -> Iterator[bytes]:
         raise sql_script.build_error(f"cannot be decompressed: {error}") from error
 
 
-def create_extensions(server: ProgramRunner, schemas: Mapping[str, str]) -> None:
+def create_extensions(server: ProgramRunner, schemas: Mapping[str, str], owner: str) -> None:
     """Create the extensions as the superuser, before any of the dump's code exists."""
     admin = server.with_directory(server.directory, PGDATABASE=LOADED)
     for name, schema in schemas.items():
         if schema != "pg_catalog":
-            execute(admin, f'CREATE SCHEMA IF NOT EXISTS "{schema}" AUTHORIZATION {ACCOUNT}')
+            execute(admin, f'CREATE SCHEMA IF NOT EXISTS "{schema}" AUTHORIZATION "{owner}"')
         execute(admin, f'CREATE EXTENSION IF NOT EXISTS "{name}" SCHEMA "{schema}" CASCADE')
     for statement in execute(admin, LIST_EXTENSION_GRANTS).splitlines():
         execute(admin, statement)
@@ -169,12 +172,15 @@ def swap_database(request: SwapDatabase) -> None:
 
 def swap(server: ProgramRunner, *, incoming: str, outgoing: str) -> None:
     """Rename both databases in one transaction."""
+    database = read_login(server).database
+    if database == "postgres":  # A session cannot rename its own database.
+        server = server.with_directory(server.directory, PGDATABASE="template1")
     execute(
         server,
         "SELECT pg_terminate_backend(pid) FROM pg_stat_activity "  # noqa: S608
-        f"WHERE datname IN ('{ACCOUNT}', '{incoming}');"
-        f"ALTER DATABASE {ACCOUNT} RENAME TO {outgoing};"
-        f"ALTER DATABASE {incoming} RENAME TO {ACCOUNT}",
+        f"WHERE datname IN ('{database}', '{incoming}');"
+        f'ALTER DATABASE "{database}" RENAME TO {outgoing};'
+        f'ALTER DATABASE {incoming} RENAME TO "{database}"',
     )
 
 

@@ -6,6 +6,7 @@ from hart.ident import Ident
 from hart.installed.tree import InstalledTree
 from hart.runtime.backing_services import BACKING_SERVICES
 from hart.runtime.database_data import opens_data, read_collation, read_release_variant
+from hart.runtime.server_login import read_server_login
 from stead.project.agent import databases, group_state
 from stead.project.agent.channel import Channel
 from stead.project.agent.data_directory import DataDirectory
@@ -57,9 +58,17 @@ def check_dumpable(request: CheckDumpable) -> None:
 def get_login(request: GetDatabaseLogin) -> DatabaseLogin:
     server = BACKING_SERVICES[request.kind]
     group = group_state.export_group(f"{request.service}-{request.kind}.default")
+    login = read_server_login(request.kind, group.config)
+    generated = group.secrets.get(server.password_key, "")
+    password = generated if login.literal is None else login.literal
     return DatabaseLogin(
-        group.config.get("port", server.port), group.secrets.get(server.password_key, "")
+        group.config.get("port", server.port), password, login.user, login.database
     )
+
+
+def read_login(server: ProgramRunner) -> DatabaseLogin:
+    service, _, kind = server.service.rpartition("-")
+    return get_login(GetDatabaseLogin(service, kind))
 
 
 def create_runner(service: str, kind: str) -> ProgramRunner:
@@ -71,12 +80,12 @@ def create_runner(service: str, kind: str) -> ProgramRunner:
 
 
 def log_in_as_application(server: ProgramRunner, database: str) -> ProgramRunner:
-    """Return a runner for PostgreSQL sessions in which no code can become the superuser."""
-    login = get_login(GetDatabaseLogin(server.service.removesuffix("-postgresql"), "postgresql"))
+    """Return a runner for PostgreSQL sessions that have only the application's privileges."""
+    login = read_login(server)
     return server.with_directory(
         server.directory,
         PGHOST="127.0.0.1",
-        PGUSER=BACKING_SERVICES["postgresql"].account,
+        PGUSER=login.user,
         PGPASSWORD=login.password,
         PGDATABASE=database,
         PGOPTIONS="",
@@ -87,34 +96,34 @@ def prepare_shell(
     runner: ProgramRunner, kind: str, *, is_admin: bool
 ) -> tuple[ProgramRunner, list[str]]:
     """Return the runner and the command of a server's interactive client."""
-    account = BACKING_SERVICES[kind].account
+    database = read_login(runner).database
     if kind == "redis":
         client, address = redis.connect(runner)
         return client, ["redis-cli", *address]
     if kind == "mariadb":
         client = runner.with_directory(runner.directory / mariadb.DATA_SUBDIRECTORY)
-        return client, [*mariadb.build_client_command(client, "mariadb"), f"--database={account}"]
+        return client, [*mariadb.build_client_command(client, "mariadb"), f"--database={database}"]
     server = postgresql.connect(runner)
     if not is_admin:
-        server = log_in_as_application(server, account)
-    env = {"PGDATABASE": account, "PGOPTIONS": "", "PGCLIENTENCODING": "UTF8"}
+        server = log_in_as_application(server, database)
+    env = {"PGDATABASE": database, "PGOPTIONS": "", "PGCLIENTENCODING": "UTF8"}
     return server.with_directory(server.directory, **env), ["psql", "--set=ON_ERROR_STOP=1"]
 
 
 def dump_database(request: DumpDatabase, channel: Channel) -> None:
     runner = create_runner(request.service, request.kind)
-    account = BACKING_SERVICES[request.kind].account
+    database = read_login(runner).database
     if request.kind == "redis":
         client, address = redis.connect(runner)
         command = ["redis-cli", *address, "--rdb", "-"]
     elif request.kind == "mariadb":
         client = runner.with_directory(runner.directory / mariadb.DATA_SUBDIRECTORY)
         program = mariadb.build_client_command(client, "mariadb-dump")
-        command = [*program, *mariadb.DUMP_DATABASES_OPTIONS, account]
+        command = [*program, *mariadb.DUMP_DATABASES_OPTIONS, database]
     else:
         client = postgresql.connect(runner)
         options = ["--no-owner", "--no-privileges"] if request.is_plain else ["--format=custom"]
-        command = ["pg_dump", *options, account]
+        command = ["pg_dump", *options, database]
     with client.open_output(*command) as output:
         while chunk := output.read(CHUNK_SIZE):
             channel.write(chunk)

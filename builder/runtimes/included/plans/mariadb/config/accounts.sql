@@ -13,3 +13,9 @@ CREATE DATABASE IF NOT EXISTS `{{@key}}`;
 GRANT ALL PRIVILEGES ON `{{strReplace @key "_" "\\_"}}`.* TO '{{@key}}'@'%';
 {{/if}}
 {{/each}}
+{{#if (and cfg.application.user (lookup (lookup cfg.accounts "app") "password"))}}
+CREATE USER IF NOT EXISTS '{{cfg.application.user}}'@'%' IDENTIFIED BY '{{#if (eq cfg.application.login "generated")}}{{strReplace cfg.accounts.app.password "'" "''"}}{{else}}{{strReplace cfg.application.literal "'" "''"}}{{/if}}';
+ALTER USER '{{cfg.application.user}}'@'%' IDENTIFIED BY '{{#if (eq cfg.application.login "generated")}}{{strReplace cfg.accounts.app.password "'" "''"}}{{else}}{{strReplace cfg.application.literal "'" "''"}}{{/if}}';
+CREATE DATABASE IF NOT EXISTS `{{cfg.application.database}}`;
+GRANT ALL PRIVILEGES ON {{#if (eq cfg.application.user "root")}}*{{else}}`{{strReplace cfg.application.database "_" "\\_"}}`{{/if}}.* TO '{{cfg.application.user}}'@'%';
+{{/if}}

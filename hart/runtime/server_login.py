@@ -1,0 +1,70 @@
+"""Translate the login that an application declares into its server's [application] table.
+
+The generated password keeps its usual key, so it is shared, backed up and replaced as always.
+"""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Mapping
+from typing import TYPE_CHECKING, Final
+
+from msgspec import Struct
+
+from hart.runtime.backing_services import BACKING_SERVICES
+from hart.toml import dumps, loads
+from steadlib.errors import FormatError
+from steadlib.fields import Fields
+
+if TYPE_CHECKING:
+    from hart.installed.tree import InstalledPackage
+
+TABLE: Final = "application"
+NAME: Final = re.compile(r"[A-Za-z0-9_][A-Za-z0-9_.-]{0,62}")
+
+
+class ServerLogin(Struct, frozen=True, kw_only=True):
+    """An application's user and database. `literal` is None if the password is generated."""
+
+    user: str
+    database: str
+    literal: str | None = None
+
+    def to_table(self) -> dict[str, str]:
+        names = {"user": self.user, "database": self.database} if self.user else {}
+        login = {None: "generated", "": "open"}.get(self.literal, "literal")
+        return {**names, "login": login, "literal": self.literal or ""}
+
+
+def read_declared_login(kind: str, defaults: Mapping[str, object]) -> ServerLogin:
+    """Return the login in an application's default.toml, or raise FormatError."""
+    table = Fields(defaults, "default.toml").subtable(kind)
+    user = database = BACKING_SERVICES[kind].account
+    if user:
+        user = table.text("account", user)
+        database = table.text("database", user)
+        if not (NAME.fullmatch(user) and NAME.fullmatch(database)):
+            cause = f"account and database in [{kind}] may contain only letters, digits and _ . -"
+            raise FormatError("default.toml", cause)
+    return ServerLogin(user=user, database=database, literal=table.text("literal_password", None))
+
+
+def read_server_login(kind: str, config: Mapping[str, object]) -> ServerLogin:
+    """Return the login that a server's configuration provides."""
+    table, account = Fields(config, kind).subtable(TABLE), BACKING_SERVICES[kind].account
+    is_generated = table.text("login", "generated") == "generated"
+    return ServerLogin(
+        user=table.text("user", "") or account,
+        database=table.text("database", "") or account,
+        literal=None if is_generated else table.text("literal", ""),
+    )
+
+
+def render_declared_names(kind: str, package: InstalledPackage) -> str:
+    """Return a new server's configuration for the declared names, or "" for the usual ones."""
+    if "connections" not in loads(package.metadata.service or "", thing="service.toml"):
+        return ""
+    login = read_declared_login(kind, loads(package.metadata.default_config, thing="default.toml"))
+    if login.user == login.database == BACKING_SERVICES[kind].account:
+        return ""
+    return dumps({TABLE: {"user": login.user, "database": login.database}})
