@@ -114,6 +114,7 @@ nav:
       - Projects:
           - reference/projects.md
           - reference/databases.md
+          - reference/connections.md
           - reference/backups.md
           - reference/log-archive.md
           - reference/reverse-proxy.md

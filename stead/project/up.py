@@ -403,6 +403,7 @@ def run_deployment(context: RunContext, deployment: Deployment) -> Deployment:
         if request.checks_protection:
             check_listen_address(context, package)
         server_logins.check(hosts, package)
+        server_logins.warn_about_ignored_variables(hosts, package)
         data.check_data_split(hosts, package, is_growing=is_growing)
         image_data.prepare_update(hosts, package)
         settings.share_secrets(hosts, project.group)

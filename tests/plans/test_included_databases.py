@@ -6,6 +6,7 @@ rotations of MariaDB and Redis are tested here too.
 
 import os
 import shutil
+from functools import partial
 
 import pytest
 
@@ -15,9 +16,14 @@ from builder.runtimes.included import provide
 from builder.runtimes.included.versions import choose_program_version
 from hart.ident import Ident
 from hart.installed.tree import InstalledTree
+from hart.runtime.backing_services import BACKING_SERVICES
+from hart.runtime.server_login import TABLE, ServerLogin
+from hart.toml import dumps
 from stead.project.agent import databases
+from stead.project.agent.database_access import usage
 from stead.project.agent.database_backups import postgresql, redis, versions
 from stead.project.agent.programs import DiskGuard, ProgramRunner
+from stead.project.agent_protocol.database_operations import DatabaseUsage, GetDatabaseUsage
 from tests.support.builder.workshop import Workshop
 from tests.support.fleet.demo_stages import stead
 from tests.support.paths import PROJECT
@@ -213,6 +219,57 @@ def test_both_passwords_work_during_a_rotation(tmp_path, monkeypatch, kind):
                 interval_s=0.5,
             )
         assert (host.service_status(kind)["pid"] == pid) == (kind == "mariadb")
+
+
+LOGIN_COMMANDS = {
+    "postgresql": "PGPASSWORD={password} psql -w -h127.0.0.1 -U{user} -d{database} "
+    "-c 'DROP TABLE IF EXISTS t; CREATE TABLE t ()'",
+    "mariadb": "MYSQL_PWD={password} mariadb --no-defaults -h127.0.0.1 -P$PGPORT -u{user} "
+    "{database} -e 'CREATE OR REPLACE TABLE t (id INT)'",
+    "redis": "redis-cli -p $PGPORT -a '{password}' SET t 1 | grep -x OK",
+}
+
+
+@pytest.mark.parametrize("kind", LOGIN_COMMANDS)
+def test_server_accepts_the_declared_login_and_reports_its_use(tmp_path, monkeypatch, kind):
+    workshop = Workshop(tmp_path)
+    root = workshop.root
+    for module in (databases, redis):
+        monkeypatch.setattr(module, "ROOT", root)
+    monkeypatch.setattr(databases, "can_switch_user", lambda: False)
+    archives = build_server(kind, "debian" if kind == "mariadb" else "conda")
+    package = install_archives(archives, root, workshop.keys)
+    runner = create_runner(root, kind, package)
+    monkeypatch.setattr(usage, "create_runner", lambda *_: runner)
+    administrator = "root" if kind == "mariadb" else "postgres"
+    logins = [("a", "b", ""), ("My-shop", "shop_prod", "own"), (administrator, "postgres", None)]
+
+    def can_write(login, password):
+        names = {"user": login.user, "database": login.database, "password": password}
+        return runner.try_run("sh", "-c", LOGIN_COMMANDS[kind].format(**names)).ok
+
+    with run_supervisor(root, "--http-disable", within=get_unprivileged_prefix()) as host:
+        run_svc(root, "load", str(package.ident), "--wait=120")
+        assert usage.read_usage(GetDatabaseUsage("", kind)) == DatabaseUsage(
+            has_data=False, has_clients=False
+        )
+        for version, (user, database, literal) in enumerate(logins, 1):
+            login = ServerLogin(
+                user="" if kind == "redis" else user, database=database, literal=literal
+            )
+            config = f'{BACKING_SERVICES[kind].password_key} = "generated"\n'
+            host.apply(f"{kind}.default", version, config + dumps({TABLE: login.to_table()}))
+            password = "generated" if literal is None else literal
+            until(
+                f"{login} works",
+                lambda login=login, password=password: (
+                    can_write(login, password) and not (password and can_write(login, "wrong"))
+                ),
+                interval_s=0.5,
+            )
+            if version == 2:
+                until("the server has a password", partial(can_write, login, password))
+                assert usage.read_usage(GetDatabaseUsage("", kind)).has_data
 
 
 def read_data(root, name):

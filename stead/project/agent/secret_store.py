@@ -61,7 +61,8 @@ def redact_secrets(request: HideSecrets) -> list[str]:
     This includes the secrets of a configuration that was rolled back.
     """
     stored, _unreadable = read_group_secrets(request.group)
-    return [variables.redact(text, stored.values()) for text in request.texts]
+    values = variables.list_sensitive_values(stored)
+    return [variables.redact(text, values) for text in request.texts]
 
 
 def read_group_secrets(group: str) -> tuple[dict[str, str], list[str]]:

@@ -47,6 +47,11 @@ REMEDIES: Final = {
 VERSIONED_NAME: Final = re.compile(r"(?P<key>.+)\.v(?P<version>\d+)")
 # Values with fewer characters are not redacted, because they could occur in any text.
 REDACT_MIN_LENGTH: Final = 4
+# Imported files make secrets of these values too, which are common words in logs.
+TRIVIAL_VALUE: Final = re.compile(
+    r"(?i)true|false|none|null|production|staging|debug|info|warning|error|localhost|https?"
+    r"|postgres(?:ql)?|mysql|mariadb|redis|5432|3306|6379|127\.0\.0\.1|0\.0\.0\.0"
+)
 KEPT_VALUES: Final = 3  # The number of previous values to keep for each secret.
 
 
@@ -160,6 +165,15 @@ def list_for_display(table: Mapping[str, object]) -> list[tuple[str, Any]]:
         is_masked = isinstance(value, Mapping) or is_secret(key)  # A mapping refers to a secret.
         rows.append((key.removeprefix("env."), "***" if is_masked else redact_url_passwords(value)))
     return rows
+
+
+def list_sensitive_values(secrets: Mapping[str, str]) -> list[str]:
+    """Return the values of stored secrets, except trivial ones with harmless names."""
+    return [
+        value
+        for name, value in secrets.items()
+        if is_secret(VERSIONED_NAME.sub(r"\g<key>", name)) or not TRIVIAL_VALUE.fullmatch(value)
+    ]
 
 
 def redact(text: str, secrets: Collection[str]) -> str:

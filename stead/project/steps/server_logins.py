@@ -11,6 +11,7 @@ from stead.project.agent_protocol.database_operations import GetDatabaseUsage
 from stead.project.agent_protocol.replies import Package
 from stead.project.hosts import Hosts
 from stead.project.steps import settings
+from steadlib.cli.console import warn
 from steadlib.errors import ConflictError
 
 
@@ -86,3 +87,14 @@ def apply(hosts: Hosts, package: Package) -> None:
     for kind, _, wanted in _iter_changes(hosts, package):
         name, table = f"{hosts.project.service}-{kind}", {TABLE: wanted.to_table()}
         settings.apply_config(hosts, host, f"{name}.default", table, wait=name in host.services)
+
+
+def warn_about_ignored_variables(hosts: Hosts, package: Package) -> None:
+    """Name the variables that were set before the plan began to supply them."""
+    variables = settings.read_applied_config(hosts.data_host, hosts.project.group).get("env", {})
+    if names := sorted(variables.keys() & set(package.connections or ())):
+        options = " ".join(f"--unset {name}" for name in names)
+        warn(
+            f"[connections] in the plan overrides the values that were set for {', '.join(names)}; "
+            f"next: remove those lines, or run {hosts.project.format_command('set')} {options}"
+        )

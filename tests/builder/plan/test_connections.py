@@ -5,7 +5,7 @@ from urllib.parse import quote
 
 import pytest
 
-from builder.plan.connection_script import render_preamble
+from builder.plan.connection_script import connect_probes, render_preamble, render_probe_scripts
 from builder.plan.plan_toml import read_plan
 from builder.plan.render import build_example_context
 from hart.template.absent_bind import AbsentBind
@@ -77,3 +77,19 @@ def test_process_has_its_own_connections() -> None:
 def test_invalid_entry_is_rejected(line: str) -> None:
     with pytest.raises(PlanError):
         read_plan(f"{HEAD}[connections]\n{line}\n", thing="plan.toml")
+
+
+def test_probe_gets_the_password_from_a_file_and_not_its_command_line(tmp_path) -> None:
+    plan = read_plan(HEAD + PLAN + '[service.health]\nexec = "printenv PASSWORD"', thing="plan")
+    context = build_example_context(plan) | {"cfg": {"postgresql": {"password": "hidden"}}}
+    context["pkg"] = {"svc_path": str(tmp_path)}
+
+    def render(text: str) -> str:
+        return compile_template(text, name="probe", strict=True, hook=True).render(context)
+
+    (tmp_path / "hooks").mkdir()
+    for name, script in render_probe_scripts(plan).items():
+        (tmp_path / "hooks" / name).write_text(render(script.decode()))
+    command = render(connect_probes(plan, plan.service).health.target)
+    assert "hidden" not in command
+    assert subprocess.check_output(["sh", "-c", command]) == b"hidden\n"
