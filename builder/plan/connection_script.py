@@ -8,7 +8,7 @@ from collections.abc import Iterator, Mapping
 from dataclasses import replace
 from typing import Final
 
-from builder.plan.connections import ENV, REFERENCE, add_braces, list_references
+from builder.plan.connections import ENV, REFERENCE, add_braces, add_default_port, list_references
 from builder.plan.model import Plan, Probe, Service
 from hart.image.host_names import render_bind_address, split_target
 from hart.image.launch import FILE_VARIABLE, LAUNCHER_FORMAT_VARIABLE
@@ -162,7 +162,7 @@ def _render_field(source: str, field: str, hosts: Mapping[str, str]) -> str:
         user = render_setting("account", BACKING_SERVICES[source].account)
         return user if field == "user" else render_setting("database", user)
     for name, target in hosts.items():
-        bind, image_port = split_target(target)
+        bind, image_port = split_target(add_default_port(target))
         if bind == source:
             return name if field == "host" else str(image_port)
     host, port = render_bind_address(source)

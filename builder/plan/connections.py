@@ -19,6 +19,7 @@ from steadlib.errors import FormatError
 from steadlib.spelling import find_nearest
 
 ENV: Final = "env"
+VARIABLE: Final = re.compile(r"[A-Za-z_][A-Za-z0-9_]*")
 REFERENCE: Final = re.compile(rf"\{{({'|'.join([ENV, *BACKING_SERVICES])})\.(\w+)\}}", re.ASCII)
 FIELDS: Final = ("host", "port", "url", "password", "user", "database")
 ANY_REFERENCE: Final = re.compile(rf"(?:^|\{{)(\w+)\.(?:{'|'.join(FIELDS)})(?:\}}|$)")
@@ -47,7 +48,7 @@ def read_connections(parent: TableReader, *, allows_files: bool) -> dict[str, st
     for key, value in connections.items():
         if key.startswith("/") and not allows_files:
             table.problem(key, f"{key} is a file, which only [connections] of an image can have")
-        elif not ((key.isascii() and key.isidentifier()) or is_storable_path(key)):
+        elif not (VARIABLE.fullmatch(key) or is_storable_path(key)):
             table.problem(key, f"{brief(key)} is neither a variable name nor an absolute path")
         for source, field in list_references(value):
             if source != ENV and field not in list_fields(source):
@@ -57,6 +58,11 @@ def read_connections(parent: TableReader, *, allows_files: bool) -> dict[str, st
             servers = find_nearest(source, BACKING_SERVICES) or ", ".join(BACKING_SERVICES)
             table.problem(key, f"{source!r} is not a server that Stead manages; use {servers}")
     return connections
+
+
+def add_default_port(target: str) -> str:
+    """Complete an entry of [image] hosts, such as `redis`, with its server's usual port."""
+    return f"{target}:{BACKING_SERVICES[target].port}" if target in BACKING_SERVICES else target
 
 
 def list_all_connections(service: Service) -> list[tuple[str, str]]:

@@ -9,12 +9,14 @@ from typing import Final
 
 from builder.plan.build_table import VARIABLE
 from builder.plan.conda_dependency import CondaDependency
+from builder.plan.connections import add_default_port
 from builder.plan.model import Image, Plan, Problem, Service, StepTexts
 from builder.plan.source import RELATIVE, FolderSource
 from builder.plan.table_reader import TableReader, brief
-from hart.image.host_names import is_valid_host
+from hart.image.host_names import SELF, is_valid_host
 from hart.image.settings import is_storable_path
 from hart.runtime.assets import URL_PATH_PATTERN
+from hart.runtime.backing_services import BACKING_SERVICES
 
 REFERENCE: Final = re.compile(
     r"(?P<name>(?:[a-zA-Z0-9][a-zA-Z0-9.-]*(?::[0-9]+)?/)?[a-z0-9][a-z0-9._/-]*)"
@@ -91,7 +93,10 @@ def _take_sources(table: TableReader, key: str) -> dict[str, str]:
 
 def _take_host(table: TableReader, name: str) -> str | None:
     target = table.take_text(name)
-    if target is None or is_valid_host(name, target):
+    if target is None:
+        return None
+    is_known = target == SELF or target.partition(":")[0] in BACKING_SERVICES
+    if is_known and is_valid_host(name, add_default_port(target)):
         return target
     examples = 'db = "postgresql", cache = "redis:6380" or web = "self"'
     table.problem(name, f"{name} = {brief(target)} is not an entry of hosts, such as {examples}")

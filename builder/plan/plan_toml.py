@@ -18,7 +18,7 @@ from typing import Any, TypeVar
 
 from builder.plan.build_settings import BuildSettings
 from builder.plan.build_table import read_build
-from builder.plan.connections import add_implied_binds, read_connections
+from builder.plan.connections import VARIABLE, add_implied_binds, read_connections
 from builder.plan.image_table import PATH_KEYS, add_image, find_conflicts, read_image
 from builder.plan.model import TEMPLATE, Plan, Problem, Process, Service, StepTexts, cross_check
 from builder.plan.processes import read_processes
@@ -42,7 +42,6 @@ T = TypeVar("T")
 # flags and in colon-separated lists.
 DIRECTORY = re.compile(r"""(?!/)(?!(?:.*/)?\.\.(?:/|\Z))[^\s\x00-\x1f\x7f:;"'$`\\]{1,255}""")
 KEY = re.compile(r"[A-Za-z0-9_-]+(\.[A-Za-z0-9_-]+)*")
-VARIABLE = re.compile(r"[A-Za-z_][A-Za-z0-9_]*")
 FORBIDDEN_VARIABLES = (
     "PATH",
     "LD_RUN_PATH",

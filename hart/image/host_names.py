@@ -5,11 +5,9 @@ from __future__ import annotations
 import re
 from typing import Final
 
-from hart.runtime.backing_services import BACKING_SERVICES
-
 SELF: Final = "self"
 HOST_NAME: Final = re.compile(r"(?!localhost\Z)[A-Za-z0-9_][A-Za-z0-9_.-]{0,252}")
-TARGET: Final = re.compile(rf"{SELF}|(?:{'|'.join(BACKING_SERVICES)})(?::[1-9][0-9]{{0,4}})?")
+TARGET: Final = re.compile(rf"{SELF}|[a-z]+:[1-9][0-9]{{0,4}}")
 
 
 def is_valid_host(name: str, target: str) -> bool:
@@ -22,7 +20,7 @@ def split_target(target: str) -> tuple[str, int]:
     if target == SELF:
         return SELF, 0
     bind, _, port = target.partition(":")
-    return bind, int(port or BACKING_SERVICES[bind].port)
+    return bind, int(port)
 
 
 def render_bind_address(bind: str) -> tuple[str, str]:

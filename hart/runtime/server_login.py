@@ -17,7 +17,7 @@ from steadlib.errors import FormatError
 from steadlib.fields import Fields
 
 if TYPE_CHECKING:
-    from hart.installed.tree import InstalledPackage
+    from hart.metafiles import Metadata
 
 TABLE: Final = "application"
 NAME: Final = re.compile(r"[A-Za-z0-9_][A-Za-z0-9_.-]{0,62}")
@@ -60,11 +60,11 @@ def read_server_login(kind: str, config: Mapping[str, object]) -> ServerLogin:
     )
 
 
-def render_declared_names(kind: str, package: InstalledPackage) -> str:
+def render_declared_names(kind: str, metadata: Metadata) -> str:
     """Return a new server's configuration for the declared names, or "" for the usual ones."""
-    if "connections" not in loads(package.metadata.service or "", thing="service.toml"):
+    if "connections" not in loads(metadata.service or "", thing="service.toml"):
         return ""
-    login = read_declared_login(kind, loads(package.metadata.default_config, thing="default.toml"))
+    login = read_declared_login(kind, loads(metadata.default_config, thing="default.toml"))
     if login.user == login.database == BACKING_SERVICES[kind].account:
         return ""
     return dumps({TABLE: {"user": login.user, "database": login.database}})

@@ -6,6 +6,7 @@ rotations of MariaDB and Redis are tested here too.
 
 import os
 import shutil
+from dataclasses import replace
 from functools import partial
 
 import pytest
@@ -240,6 +241,8 @@ def test_server_accepts_the_declared_login_and_reports_its_use(tmp_path, monkeyp
     archives = build_server(kind, "debian" if kind == "mariadb" else "conda")
     package = install_archives(archives, root, workshop.keys)
     runner = create_runner(root, kind, package)
+    if get_unprivileged_prefix():  # MariaDB compares the user with the owner of the client.
+        runner = replace(runner, account=replace(runner.account, user="nobody"))
     monkeypatch.setattr(usage, "create_runner", lambda *_: runner)
     administrator = "root" if kind == "mariadb" else "postgres"
     logins = [("a", "b", ""), ("My-shop", "shop_prod", "own"), (administrator, "postgres", None)]

@@ -11,6 +11,7 @@ from typing import Final
 from builder.image.core.documents import Healthcheck, RunConfig
 from builder.image.core.tree import Tree
 from builder.plan.connection_script import list_secret_files
+from builder.plan.connections import add_default_port
 from builder.plan.model import Image, Plan, Probe, Service
 from hart.image.settings import ID_COUNT, RUN_IMAGE, ImageSettings, is_storable_path, is_within
 from hart.runtime.probes import ProbeKind
@@ -64,7 +65,7 @@ def build_settings(
         disposable=disposable,
         config_files=image.config_files,
         static={path: tree.resolve(directory) for path, directory in image.static.items()},
-        hosts=image.hosts,
+        hosts={name: add_default_port(target) for name, target in image.hosts.items()},
         secret_files=list_secret_files(plan),
         init=image.init,
         share_volumes=image.share_volumes,

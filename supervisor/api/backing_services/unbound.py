@@ -133,7 +133,10 @@ async def find_needs(host: Host, request: FindNeeds, say: ProgressCallback) -> N
         if needed.name not in explicit_binds
     ]
     rows = _describe_needs(host, group, ident, missing, password_binds)
-    rows = [structs.replace(row, login=render_declared_names(row.bind, package)) for row in rows]
+    rows = [
+        structs.replace(row, login=render_declared_names(row.bind, package.metadata))
+        for row in rows
+    ]
     if any(row.bind == POSTGRESQL and not row.exists for row in rows):
         _warn_about_variant(host, package, say)
     binds = [str(bind) for bind in existing_spec.binds] if existing_spec is not None else []
