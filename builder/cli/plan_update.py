@@ -7,7 +7,11 @@ from collections.abc import Callable, Iterator
 from dataclasses import asdict
 from pathlib import Path
 
-from builder.detect.monorepo.former_plan import GENERATED_HOOK_HEADER, merge_former_values
+from builder.detect.monorepo.former_plan import (
+    GENERATED_HOOK_HEADER,
+    LEGACY_HOOK_HEADER,
+    merge_former_values,
+)
 from builder.detect.monorepo.plan_location import find_plan, get_plan_directory
 from builder.detect.plan_text import GeneratedPlan
 from builder.plan.folder import read_text
@@ -146,4 +150,5 @@ def back_up_plan_files(
 
 
 def is_generated_hook(hook: Path) -> bool:
-    return hook.is_file() and hook.read_text("utf-8", "replace").startswith(GENERATED_HOOK_HEADER)
+    headers = (GENERATED_HOOK_HEADER, LEGACY_HOOK_HEADER)
+    return hook.is_file() and hook.read_text("utf-8", "replace").startswith(headers)

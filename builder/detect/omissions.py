@@ -8,6 +8,11 @@ import shlex
 from collections.abc import Collection, Iterator
 
 from builder.detect.application import Application, Finding
+from builder.detect.configuration.backing_services import (
+    CLIENTS,
+    UNPACKAGED_SERVICES,
+    ServiceRequirement,
+)
 from builder.detect.configuration.start_script import DATA_DIR
 from builder.detect.configuration.variables import SYSTEM_VARIABLE
 from builder.detect.docker_and_procfile import compose_roles, declared, hints
@@ -124,3 +129,30 @@ def ask_about_service(service: Service, main: Service) -> tuple[str, Question]:
     advice += f", and set its address:\n{format_set_command(names)}" if names else "; then accept"
     problem = f"{service.name} has another image or user, and is not deployed"
     return f"service.{service.name}", Question(problem, advice, names)
+
+
+def ask_about_unreadable(file: str, cause: object) -> tuple[str, Question]:
+    advice = "correct the file, delete habitat/, and deploy again"
+    return file, Question(f"the file cannot be read: {cause}", advice)
+
+
+def ask_about_compose(
+    application: Application, requirements: Collection[ServiceRequirement]
+) -> Iterator[tuple[str, Question]]:
+    """Yield the questions of a native plan."""
+    file, compose = hints.find_compose_file(application), hints.read_compose(application)
+    if cause := application.unreadable_hints.get(file) or next(iter(compose.unread), None):
+        yield ask_about_unreadable(file, cause)
+    main = compose_roles.assign_roles(application).main or Service(name="")
+    bound = {requirement.service.name for requirement in requirements}
+    images = [
+        *UNPACKAGED_SERVICES.values(),
+        *(CLIENTS[kind].images for kind in CLIENTS.keys() - bound),
+    ]
+    for service in filter(compose_roles.is_started, compose.services.values()):
+        if re.fullmatch("|".join(images), service.pulled_name):
+            yield ask_about_service(service, main)
+    yield from (ask_about_file(path, ()) for path in main.absent_files)
+    for path, name in main.secrets.items():
+        advice = "make the application read a variable, store it with `stead set`, and accept"
+        yield f"secret.{name}", Question(f"a native package has no {path}", advice)

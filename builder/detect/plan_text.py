@@ -28,6 +28,7 @@ from builder.detect.application import (
 from builder.detect.configuration import postgresql_image
 from builder.detect.configuration.backing_services import (
     ServiceRequirement,
+    collect_connections,
     detect_required_services,
     render_backup_comment,
     report_unpackaged_services,
@@ -46,12 +47,13 @@ from builder.detect.configuration.settings import (
     render_default_toml,
     render_schema,
 )
-from builder.detect.configuration.start_script import format_command, render_script
+from builder.detect.configuration.start_script import format_command, render_script, render_setup
 from builder.detect.configuration.toml_text import quote_lines, quote_string, render_entries
 from builder.detect.configuration.variables import Variable
 from builder.detect.docker_and_procfile import declared, hints
-from builder.detect.monorepo.former_plan import FormerPlan
+from builder.detect.monorepo.former_plan import GENERATED_HOOK_HEADER, FormerPlan
 from builder.detect.omissions import (
+    ask_about_compose,
     report_container_settings,
     report_omitted_processes,
     report_skipped_files,
@@ -191,30 +193,26 @@ def render_plan(
         )
     }
 
-    def render_command(command: StartCommand, exported_settings: list[Setting]) -> str:
-        return render_script(
-            command, exported_settings, data_path_entries, name, linked_paths, requirements
-        )
-
-    # The other processes must not listen on the main process's port.
-    settings_without_port = [setting for setting in settings if setting.key != "port"]
+    connections = collect_connections(requirements) | dict(former.connections if former else {})
     for process in other_processes:
-        table = process.render_table(render_command(process.start, settings_without_port))
+        table = process.render_table(render_script(process.start, [], name), connections)
         files["plan.toml"] += "".join(f"{line}\n" for line in table)
     files |= detected.files
     if start is not None:
+        files["plan.toml"] += "\n".join(["", "[connections]", *render_entries(connections), ""])
         findings += report_container_settings(application, files["plan.toml"])
         files["default.toml"] = render_default_toml(settings, variables, requirements)
         files["config.schema.json"] = render_schema(settings, variables, requirements)
         if detected.pre_start_command is not None:
             hook = choose_release_hook(detected.pre_start_command, data_path_entries)
             advice = render_backup_comment(requirements) if hook == "hooks/release" else ""
-            script = render_command(detected.pre_start_command, settings)
-            files[hook] = f"#!/bin/sh\nset -e\n{advice}{script}\n"
+            script = render_script(detected.pre_start_command, settings, name)
+            files[hook] = f"{GENERATED_HOOK_HEADER}{advice}{script}\n"
     relative_root = detected.workspace.path_to_root if detected.workspace else ""
     return GeneratedPlan(
         files=files,
         findings=tuple(findings),
+        questions=dict(ask_about_compose(application, requirements)),
         lacks_lock_file=bool(detected.lock_command),
         relative_root=relative_root,
         start_source=start.note.partition(":")[0] if start else "",
@@ -668,7 +666,9 @@ def render_plan_toml(
             lines += render_listen(settings)
         if overlap and check is not None:
             lines.append("overlap = true  # start the new instance before stopping the old one")
-        script = render_script(start, settings, data_path_entries, name, linked_paths, requirements)
+        setup = render_setup(settings, data_path_entries, linked_paths)
+        lines.append(f"setup = {quote_lines(setup)}")
+        script = render_script(start, settings, name)
         lines.append(f"run = {quote_lines(script.splitlines())}")
     if check is not None:
         lines += render_check_tables(check, deadline_s)

@@ -14,7 +14,6 @@ hard-coded can't be bound.
 from __future__ import annotations
 
 import re
-import shlex
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from typing import Final
 
@@ -432,45 +431,6 @@ def collect_connections(requirements: Iterable[ServiceRequirement]) -> dict[str,
         for requirement in requirements
         for name, template in requirement.variables.items()
     }
-
-
-def render_exports(requirements: Sequence[ServiceRequirement]) -> Iterator[str]:
-    """Yield the run script lines that export the connection variables of bound services.
-
-    The script is a Handlebars template. For each service, it sets a shell variable with the
-    service's name to the address of its first instance, and then uses that variable as the host.
-    """
-    for requirement in requirements:
-        name = requirement.service.name
-        first_member = f"bind.{name}.first"
-        values = {
-            "host": f"${name}",
-            "port": f"{{{{sh {first_member}.cfg.port}}}}",
-            "account": f"{{{{sh cfg.{name}.account}}}}",
-            "database": f"{{{{sh cfg.{name}.account}}}}",
-            "password": f"{{{{sh cfg.{name}.password}}}}",
-        }
-        yield f"{{{{#if bind.{name}}}}}"
-        # Use the loopback address if the backing service runs on the same host.
-        yield (
-            f"{name}={{{{#if (eq {first_member}.sys.ip sys.ip)}}}}127.0.0.1{{{{else}}}}{{{{sh "
-            f"{first_member}.sys.ip}}}}{{{{/if}}}}"
-        )
-        for variable, text in requirement.variables.items():
-            yield f"export {variable}={render_shell_value(text, values)}"
-        yield "{{/if}}"
-
-
-def render_shell_value(template: str, values: Mapping[str, str]) -> str:
-    """Replace a template's placeholders with `values`, and quote the other text for the shell."""
-    pieces: list[str] = []
-    # Splitting produces literal text at even indexes and placeholder names at odd indexes.
-    for index, part in enumerate(PLACEHOLDER.split(template)):
-        if index % 2:
-            pieces.append(values[part])
-        elif part:
-            pieces.append(shlex.quote(part))
-    return "".join(pieces)
 
 
 def render_backup_comment(requirements: Sequence[ServiceRequirement]) -> str:

@@ -9,7 +9,7 @@ from __future__ import annotations
 
 import json
 import re
-from collections.abc import Callable, Iterable, Iterator, Mapping
+from collections.abc import Callable, Container, Iterable, Iterator, Mapping
 from pathlib import PurePosixPath
 from typing import Any, Final
 
@@ -17,7 +17,7 @@ from msgspec import Struct
 from msgspec.structs import replace
 
 from builder.detect.application import Application, Detected, Finding, StartCommand
-from builder.detect.configuration.toml_text import quote_lines, quote_string
+from builder.detect.configuration.toml_text import quote_lines, quote_string, render_entries
 from builder.detect.docker_and_procfile import compose_roles, declared, hints
 from hart.runtime.processes import PROCESS_NAME
 from steadlib.errors import SteadError
@@ -68,7 +68,7 @@ class OtherProcess(Struct, frozen=True, kw_only=True):
             message = f"also runs {self.name} with {command}"
         return Finding(what=message, file=self.start.file, key=key, guessed=self.guessed)
 
-    def render_table(self, script: str) -> list[str]:
+    def render_table(self, script: str, bound: Container[str]) -> list[str]:
         """Return the lines of the [process.NAME] table in the plan."""
         lines = ["", f"[process.{self.name}]"]
         if self.cron:
@@ -76,7 +76,8 @@ class OtherProcess(Struct, frozen=True, kw_only=True):
         elif self.is_manual:
             lines.append("instances = 0")
         lines.append(f"run = {quote_lines(script.splitlines())}")
-        return lines
+        own = {name: text for name, text in self.start.variables.items() if name not in bound}
+        return lines + render_entries({"connections": own} if own else {})
 
 
 def find_other_processes(

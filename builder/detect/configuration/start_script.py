@@ -11,11 +11,9 @@ import shlex
 from collections.abc import Iterable, Sequence
 
 from builder.detect.application import PLACEHOLDER, StartCommand
-from builder.detect.configuration.backing_services import ServiceRequirement, render_exports
 from builder.detect.configuration.settings import Setting
 from builder.detect.servers import split_last_command
 from builder.detect.writes import DataPath
-from builder.plan.hooks import EXPORT_ENV_TABLE
 
 # Matches a path in the data directory, such as {data}/app.db, and captures "app.db".
 DATA_PATH = re.compile(r"\{data\}/([\w./-]+)")
@@ -39,15 +37,10 @@ def render_mkdir(directories: Iterable[str]) -> str:
     return f"mkdir -p {paths}"
 
 
-def render_script(
-    start: StartCommand,
-    settings: list[Setting],
-    data_entries: Sequence[DataPath],
-    name: str,
-    linked_files: tuple[str, ...] | None,
-    requirements: Sequence[ServiceRequirement],
-) -> str:
-    """Return a shell script that exports the settings and runs the start command.
+def render_setup(
+    settings: list[Setting], data_entries: Sequence[DataPath], linked_files: tuple[str, ...] | None
+) -> list[str]:
+    """Return the lines with which all of a plan's scripts begin.
 
     If `linked_files` is None, the command runs in the code directory. Otherwise, it runs in the
     data directory, with a symlink to each application file in `linked_files`.
@@ -63,14 +56,20 @@ def render_script(
         ]
     lines += [f"export HOME={DATA_DIR}", *render_data_exports(data_entries)]
     for setting in settings:
-        if setting.variable and setting.key == "port":
-            lines.append(
-                f"export {setting.variable}={fill_placeholders(setting.value_template, name)}"
-            )
-        elif setting.variable:
+        if setting.variable and setting.key != "port":
             # Leave the variable unset until the user configures a value.
             line = f"export {setting.variable}={{{{sh cfg.{setting.key}}}}}"
             lines.append(f"{{{{#if cfg.{setting.key}}}}}{line}{{{{/if}}}}")
+    return lines
+
+
+def render_script(start: StartCommand, settings: list[Setting], name: str) -> str:
+    """Return a script that runs a command, with the port if `settings` have one."""
+    lines = [
+        f"export {setting.variable}={fill_placeholders(setting.value_template, name)}"
+        for setting in settings
+        if setting.variable and setting.key == "port"
+    ]
     if data_paths := DATA_PATH.findall(start.command):
         # A path with an extension is assumed to be a file.
         directories = dict.fromkeys(
@@ -78,8 +77,6 @@ def render_script(
             for data_path in data_paths
         )
         lines.append(render_mkdir(directories))
-    lines += [f"export {key}={shlex.quote(value)}" for key, value in start.variables.items()]
-    lines += [*render_exports(requirements), EXPORT_ENV_TABLE]
     return "\n".join([*lines, insert_exec(fill_placeholders(start.command, name))])
 
 

@@ -205,7 +205,9 @@ class _Parser:
         for name in service.unset:
             with suppress(ValueError):
                 text = service.environment[name] or f"${{{name}:-}}"
-                service.samples[name] = interpolate(text, self.samples)
+                service.samples[name] = re.sub(
+                    r":?\?[^{}]*(?=\})", "", interpolate(text, self.samples)
+                )
         for file in reversed(service.env_files):
             values = self.read_samples(file)
             new = {name: text for name, text in values.items() if name not in service.environment}

@@ -25,8 +25,8 @@ MIGRATIONS: Final = {
     "manage.py": ("migrate", "python manage.py migrate"),
     "artisan": ("migrate|AUTORUN", "php artisan migrate --force"),
     "db/schema.rb": ("db:", "bin/rails db:prepare"),
-    "alembic.ini": ("upgrade|migrat|prestart", "alembic upgrade head"),
-    "prisma/schema.prisma": ("migrat|db push", "npx prisma migrate deploy"),
+    "alembic.ini": ("alembic.* upgrade|migrate", "alembic upgrade head"),
+    "prisma/schema.prisma": ("migrate|db push", "npx prisma migrate deploy"),
 }
 RUN_ADVICE: Final = 'set this under [service] in habitat/plan.toml:\nrun = "exec run-image {}"'
 
@@ -54,11 +54,13 @@ def ask_about_services(
     needs = [] if main.words else ["service.run"]
     if match := DEVELOPMENT_COMMAND.search(" ".join(main.words or stage.command)):
         problem = f"the start command is meant for development ({match[0]})"
-        advice = RUN_ADVICE.format("COMMAND") + ("" if needs else "\nthen accept")
+        advice = RUN_ADVICE.format("--exec COMMAND") + ("" if needs else "\nthen accept")
         yield "development", Question(problem, advice, needs)
-    if "fastcgi" in proxy_text:
+    if "fastcgi" in proxy_text or (main.words or stage.command)[:1] == ("php-fpm",):
         problem = "the image serves FastCGI, but Stead's reverse proxy requires HTTP"
-        root = " -t public" if "/public" in proxy_text else ""
+        root = (
+            " -t public" if "/public" in proxy_text or application.has("public/index.php") else ""
+        )
         advice = "add a web server to the image; or, for PHP's built-in one, " + RUN_ADVICE
         yield (
             "fastcgi",
@@ -77,11 +79,12 @@ def ask_about_manual_steps(
     text += " " + application.texts.get(image.dockerfile, "")
     for _ in range(2):  # A script may call another one.
         names = set(re.findall(r"[\w.-]+", re.sub(r"(?m)^\s*#.*", "", text)))
-        text += "\n".join(
-            code for path, code in application.texts.items() if path.rpartition("/")[2] in names
-        )
+        for path, code in application.texts.items():
+            if path.rpartition("/")[2] in names and not re.search(r"\b(?:local|dev)/|\.toml", path):
+                text += f"\n{code}"
     text = re.sub(r"(?m)^\s*#.*", "", text)
-    files = {path.removeprefix(f"{image.context}/") for path in application.files}
+    tops = (image.context, image.dockerfile.rpartition("/")[0])
+    files = {path.removeprefix(f"{top}/") for path in application.files for top in tops}
     for file in sorted(files & MIGRATIONS.keys()):
         pattern, command = MIGRATIONS[file]
         if composition.select("postgresql", "mariadb") and not re.search(pattern, text):
@@ -120,7 +123,7 @@ def ask_about_environment(
             if "initdb" in mount.target:
                 advice = "accept this, and then run its SQL with: stead database shell < FILE"
                 yield f"initdb.{name}", Question(f"{mount.source} is not run", advice)
-    for file, names in composition.main.absent_files.items():
+    for file, names in (item for one in composition.own for item in one.absent_files.items()):
         missing = [name for name in names if environment.lacks(name)]
         if missing or not names:
             yield ask_about_file(file, missing)
@@ -148,3 +151,6 @@ def list_harmless(
         elif port.is_loopback:
             yield 'publishing only on loopback (set host = "127.0.0.1" in default.toml)'
     yield from dict.fromkeys(key for service in composition.own for key in service.skipped_keys)
+    for service in composition.own[1:]:
+        if service.ports or service.healthcheck:
+            yield f"the {'ports' if service.ports else 'health check'} of {service.name}"

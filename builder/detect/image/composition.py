@@ -97,7 +97,12 @@ def _assign_roles(
         is_watcher = get_dockerfile(service) == get_dockerfile(main) and any(
             _is_source(application, path, mount) for mount in service.volumes
         )
-        if is_started(service) and not is_watcher:
+        is_replica = service.build and (service.build, service.words, service.environment) == (
+            main.build,
+            main.words,
+            main.environment,
+        )
+        if is_started(service) and not is_watcher and not is_replica:
             role = "other" if role in CLIENTS and role in roles.values() else role
         elif role != "proxy":
             databases = {kind for kind in CLIENTS if CLIENTS[kind].is_sql}
@@ -132,7 +137,7 @@ def read_compose_files(
         key=lambda path: (
             path.count("/"),
             not TLS_WORDS.isdisjoint(split_words(path)),
-            PRODUCTION_WORDS.isdisjoint(split_words(path)),
+            PRODUCTION_WORDS.isdisjoint(split_words(path)) and ".deploy." not in path,
             posixpath.basename(path) not in COMPOSE_FILES,
             len(path),
         )

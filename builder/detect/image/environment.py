@@ -155,7 +155,7 @@ class Environment:
         ]
         for service in self.composition.own:
             for name, value in service.environment.items():
-                has_sample = service.samples.get(name, value) not in ("", value)
+                has_sample = (service.samples.get(name) or "$")[0] != "$"
                 is_dropped = name not in service.unset and is_credential(name, value)
                 is_own = service is not main and name in self.connect(service)
                 if value and not is_own and (has_sample or is_dropped or name == "DATABASE_URL"):

@@ -39,6 +39,7 @@ from builder.detect.image.environment import DEVELOPMENT, is_credential
 from builder.detect.image.plan_files import render_image_plan
 from builder.detect.image.proxy import PROXY_FILE
 from builder.detect.monorepo.plan_location import derive_package_name
+from builder.detect.omissions import ask_about_unreadable
 from builder.detect.plan_text import GeneratedPlan
 from builder.detect.reader import read_snapshot
 from builder.image.engine import find_engine
@@ -46,7 +47,6 @@ from builder.image.registry import pin_reference
 from builder.plan.image_table import REFERENCE
 from builder.plan.model import Image, Plan
 from builder.plan.private_names import get_exclusion_reason
-from builder.plan.questions import Question
 from builder.plan.source import RELATIVE, FolderSource
 from builder.source.folder import PRIVATE_REASONS, iter_all_files, looks_like_credentials
 from builder.source.scheme import FetchContext
@@ -130,8 +130,7 @@ def generate_image_plan(
     problems = {path: str(file.unread[0]) for path, file in files.items() if file.unread}
     for path, cause in (problems | dict(application.unreadable_hints)).items():
         if path in files:
-            advice = "correct the file, delete habitat/, and deploy again"
-            plan.questions[path] = Question(f"the file cannot be read: {cause}", advice)
+            plan.questions.update([ask_about_unreadable(path, cause)])
         else:
             findings.append(Finding(what=f"{path} {cause}", skipped=True))
     if unused := [path for path in files if path != composition.path]:

@@ -18,9 +18,9 @@ from hart.runtime.backing_services import BACKING_SERVICES
 
 # The variables of the servers' images, in order of precedence.
 LOGIN_VARIABLES: Final = {
-    "account": (r"[A-Z]+_USER(?:NAME)?",),
-    "database": (r"[A-Z]+_(?:DB|DATABASE)",),
-    "password": (r"[A-Z]+_PASSWORD", r"[A-Z]+_ROOT_PASSWORD"),
+    "account": (r"USER(?:NAME)?",),
+    "database": (r"(?:DB|DATABASE)",),
+    "password": (r"PASSWORD", r"ROOT_PASSWORD"),
 }
 ADMINISTRATORS: Final = {"postgresql": "postgres", "mariadb": "root"}
 URL: Final = re.compile(
@@ -41,10 +41,11 @@ class Server:
         self.settings = {"account": ADMINISTRATORS[kind]} if self.client.is_sql else {}
         self.references: dict[str, str] = {}  # Maps `${VARIABLE}` to a placeholder.
         self.secrets: dict[str, str] = {}  # Maps the name of a Compose secret to a placeholder.
-        prefixes = f"{self.client.prefixes}|MYSQL_"
-        names = [name for name in service.environment if re.match(prefixes, name)]
+        prefix, names = f"(?:{self.client.prefixes})", service.environment
         for field, patterns in LOGIN_VARIABLES.items():
-            matches = (n for p in patterns for n in names if re.fullmatch(f"{p}(?:_FILE)?", n))
+            matches = (
+                n for p in patterns for n in names if re.fullmatch(f"{prefix}{p}(?:_FILE)?", n)
+            )
             if name := next(matches, ""):
                 self._read_login(field, name)
         command = " ".join(service.words)
@@ -103,10 +104,10 @@ class Server:
         for name, value in values.items():
             is_declared = name not in client.unset
             template = self._find_template(name, groups)
-            if clients.is_for_tests(name):
+            if clients.is_for_tests(name) or value in client.secrets:
                 continue
             if (converted := self.convert_text(value, is_declared=is_declared)) != value:
-                yield name, converted
+                yield name, converted.replace("sslmode=require", "sslmode=disable")
             elif is_declared:
                 if self._is_replaced(template.strip("{}"), value):
                     yield name, template

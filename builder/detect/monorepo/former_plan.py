@@ -16,7 +16,7 @@ from msgspec import Struct, field
 from msgspec.structs import replace
 
 from builder.detect.writes import DataPath
-from builder.plan.model import Plan
+from builder.plan.model import Plan, Service
 from hart.runtime.backing_services import BACKING_SERVICES
 from hart.toml import dumps, loads
 
@@ -24,7 +24,8 @@ from hart.toml import dumps, loads
 LEGACY_DATA_LINK: Final = re.compile(r'ln -s "\$pkg_svc_data_path/([\w./@+-]+)" "\$out/app/\1"')
 DATA_EXPORT: Final = re.compile(r"export (\w+)=\{\{sh pkg\.svc_data_path\}\}/(\S+)")
 # The beginning of a generated hook that runs a release command.
-GENERATED_HOOK_HEADER: Final = "#!/bin/sh\nset -e\ncd {{sh pkg.path}}/app\n"
+GENERATED_HOOK_HEADER: Final = "#!/bin/sh\n# By stead plan init\nset -e\n"
+LEGACY_HOOK_HEADER: Final = "#!/bin/sh\nset -e\ncd {{sh pkg.path}}/app\n"
 
 
 class FormerPlan(Struct, frozen=True, kw_only=True):
@@ -37,24 +38,26 @@ class FormerPlan(Struct, frozen=True, kw_only=True):
     version: str
     data: tuple[str, ...] = ()
     paths_by_variable: Mapping[str, str] = field(default_factory=dict)
+    connections: Mapping[str, str] = field(default_factory=dict)
 
     @classmethod
     def from_plan(cls, plan: Plan) -> FormerPlan:
-        declared_paths = plan.service.data if plan.service is not None else ()
+        service = plan.service or Service()
         data = [
             posixpath.relpath(path, "app") + ("/" if path.endswith("/") else "")
-            for path in declared_paths
+            for path in service.data
         ]
         linked = [
             path + ("/" if not PurePosixPath(path).suffix else "")
             for path in LEGACY_DATA_LINK.findall(plan.steps.install or "")
         ]
-        exports = DATA_EXPORT.findall(plan.service.run or "") if plan.service else []
+        exports = DATA_EXPORT.findall(f"{service.setup}\n{service.run}")
         return cls(
             name=plan.name,
             version=plan.version,
             data=(*data, *linked),
             paths_by_variable=dict(exports),
+            connections=service.connections or {},
         )
 
     def merge_data_paths(self, written: Sequence[DataPath]) -> tuple[DataPath, ...]:

@@ -428,7 +428,7 @@ def test_omissions_stop_a_deployment_until_each_is_resolved_or_accepted() -> Non
     assert not Path("habitat/questions.toml").exists()
 
 
-@pytest.mark.parametrize("options", [[]])
+@pytest.mark.parametrize("options", [[], ["--native"]])
 def test_an_unreadable_compose_file_stops_a_deployment(options) -> None:
     init({"Dockerfile": DOCKERFILE, "compose.yml": "services: ["}, *options)
     assert list_open_questions() == ["compose.yml"]
