@@ -19,7 +19,7 @@ import yaml
 from msgspec import Struct, field
 
 from builder.detect.docker_and_procfile.dockerfile import parse_dockerfile, parse_port
-from builder.detect.docker_and_procfile.interpolation import interpolate
+from builder.detect.docker_and_procfile.interpolation import REFERENCE, interpolate
 from builder.detect.docker_and_procfile.unread import Unread
 from builder.detect.docker_and_procfile.yaml_text import Override, load_documents
 from builder.plan.private_names import EXAMPLE_WORD, is_example
@@ -57,7 +57,7 @@ class Build(Struct, frozen=True):
     dockerfile: str = "Dockerfile"
     target: str = ""
     args: Mapping[str, str] = field(default_factory=dict)
-    unset_args: tuple[str, ...] = ()
+    unset_args: Mapping[str, str] = field(default_factory=dict)  # Maps arguments to variables.
     secrets: Mapping[str, str] = field(default_factory=dict)  # Maps IDs to variables or files.
 
 
@@ -399,7 +399,10 @@ class _Parser:
             posixpath.normpath(get("dockerfile") or base.dockerfile),
             get("target") or base.target,
             {**base.args, **{name: text for name, text in args.items() if name not in unset}},
-            (*base.unset_args, *(name for name in args if name in unset)),
+            {
+                **base.unset_args,
+                **{name: _find_variable(args[name]) or name for name in args if name in unset},
+            },
             secrets,
         )
 
@@ -439,6 +442,10 @@ class _Parser:
             return base
         kind, *words = self.read_words(["CMD-SHELL", test] if isinstance(test, str) else test)
         return ("/bin/sh", "-c", " ".join(words)) if kind == "CMD-SHELL" else tuple(words)
+
+
+def _find_variable(text: str) -> str:
+    return (match["bare"] or match["name"]) if (match := REFERENCE.fullmatch(text)) else ""
 
 
 def to_variable(name: str) -> str:

@@ -21,6 +21,7 @@ from builder.detect.application import Application, Finding
 from builder.detect.configuration.backing_services import CLIENTS
 from builder.detect.docker_and_procfile.compose_file import ComposeFile, Mount
 from builder.detect.docker_and_procfile.dockerfile import parse_dockerfile
+from builder.detect.docker_and_procfile.hints import read_env_example
 from builder.detect.folder_plan import avoid_reserved_name
 from builder.detect.image import dockerfiles
 from builder.detect.image.composition import (
@@ -104,9 +105,7 @@ def generate_image_plan(
     require_unprivileged(composition)
     if image.dockerfile and former is None:
         image = _add_build_settings(app_dir, application, image, composition)
-    if (build := composition.main.build) and (
-        names := {*build.args, *build.unset_args, *build.secrets} - {*image.args}
-    ):
+    if (build := composition.main.build) and (names := build.args.keys() - image.args.keys()):
         what = f"the build arguments {', '.join(sorted(names))}"
         findings.append(Finding(what=what, file=composition.path, key="[image] args", skipped=True))
     package = {
@@ -233,7 +232,21 @@ def _add_build_settings(
         )
         is_usable = dockerfiles.is_for_production(build.target) and not mounts_project
         target = build.target if is_usable else ""
-        image = dataclasses.replace(image, context=build.context, target=target, args=args)
+        # An argument is optional unless the example file has a value for it.
+        samples = read_env_example(application)[1].values
+        defaults = {k: v for stage in parse_dockerfile(text).stages for k, v in stage.args.items()}
+        defaults = dict(re.findall(r"(?m)^ARG (\w+)=\"?([^\s\"]*)", text)) | defaults
+        for name, variable in build.unset_args.items():
+            if name in defaults or not samples.get(variable):
+                args[name] = defaults.get(name, "")
+        image = dataclasses.replace(
+            image,
+            context=build.context,
+            target=target,
+            args=args,
+            args_from_env=dict(build.unset_args),
+            secrets=dict(build.secrets),
+        )
     stages = [stage.name for stage in parse_dockerfile(text).stages]
     if stages and not image.target and not dockerfiles.is_for_production(stages[-1]):
         production = (name for name in stages if name in dockerfiles.PRODUCTION_WORDS)

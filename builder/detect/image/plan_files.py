@@ -345,6 +345,8 @@ def _report_image(image: Image, main: Service, file: str, *, has_port: bool) -> 
         yield Finding(what=f"starts with {shlex.join(main.words)}", file=file, key="[service] run")
     if image.static:
         yield Finding(what=f"serves {', '.join(image.static)}", file=file, key="[image] static")
+    if inputs := ", ".join([*image.args_from_env.values(), *image.secrets.values()]):
+        yield Finding(what=f"each build reads {inputs} on this machine", key="[image]")
     if image.include:
         yield Finding(what=f"[image] include passes {', '.join(image.include)} to the build")
 

@@ -432,3 +432,14 @@ def test_omissions_stop_a_deployment_until_each_is_resolved_or_accepted() -> Non
 def test_an_unreadable_compose_file_stops_a_deployment(options) -> None:
     init({"Dockerfile": DOCKERFILE, "compose.yml": "services: ["}, *options)
     assert list_open_questions() == ["compose.yml"]
+
+
+def test_build_arguments_and_secrets_come_from_the_environment() -> None:
+    image = init_service({"build": {"args": ["API=${URL}"], "secrets": ["npm"]}}, {}).image
+    assert (image.args_from_env, image.secrets) == ({"API": "URL"}, {"npm": "NPM"})
+
+
+def test_a_password_variable_that_names_a_secret_file_is_kept() -> None:
+    db = {"image": "mysql", "secrets": ["p"], "environment": ["MYSQL_PASSWORD_FILE=/run/secrets/p"]}
+    init_service({"secrets": ["p"], "environment": ["DB_PASSWORD=/run/secrets/p"]}, {}, db=db)
+    assert read_defaults()["env"] == {"DB_PASSWORD": "/run/secrets/p"}

@@ -55,7 +55,7 @@ def list_skipped(plan):
         ("compose.yml", WEB + "  a: {image: shop, command: node job.js $$N}", 'job.js "$N"'),
         ("compose.yml", WEB + "  a: {extends: web, entrypoint: node job.js}", "[process.a]"),
         ("compose.yml", WEB + '  a: {build: ., command: [sh, -c, "a\\nb"]}', "exec sh -c 'a\nb'"),
-        ("compose.yml", WEB + "  a: {build: ., command: a, environment: [Q=1]}", "export Q=1"),
+        ("compose.yml", WEB + "  a: {build: ., command: a, environment: [Q=1]}", '{ Q = "1" }'),
         (
             "compose.yml",
             "services: {a: {build: ., environment: [DB_FILE=/v/a.db], volumes: ['s:/v']}}",
@@ -64,7 +64,7 @@ def list_skipped(plan):
         (
             "compose.yml",
             "services: {db: {image: postgres}, a: {environment: [DB_HOST=db, A_DB_TYPE=postgres]}}",
-            "export A_DB_TYPE=postgres",
+            'A_DB_TYPE = "postgres"',
         ),
     ],
 )

@@ -59,7 +59,7 @@ def test_embedded_files_are_not_packaged_separately(
 ) -> None:
     """A program that serves its working directory then serves the service's data directory."""
     plan = loads(generate_plan_for(files).files["plan.toml"], thing="")
-    assert plan["service"]["run"].startswith("cd {{sh pkg.svc_data_path}}\nexport ")
+    assert plan["service"]["setup"].startswith("cd {{sh pkg.svc_data_path}}\nexport ")
     assert "cp -R" not in plan["steps"]["install"]
 
 

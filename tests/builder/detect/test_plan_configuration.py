@@ -73,7 +73,7 @@ def test_variables_that_the_code_reads_can_be_set() -> None:
     assert '# TITLE = ""  # app.py:5' in generated.files["default.toml"]
     assert "SELF_MADE" not in generated.files["default.toml"]
     assert "requires API_KEY (not set)" in str(generated.findings)
-    assert "{{#each cfg.env}}export {{sh @key}}={{sh this}}" in generated.files["plan.toml"]
+    assert "[connections]" in generated.files["plan.toml"]
 
 
 def test_variables_that_clap_reads_are_listed() -> None:

@@ -150,8 +150,8 @@ def test_a_compiled_program_starts_in_its_data_directory_with_links_to_its_files
     plan = loads(generated.files["plan.toml"], thing="")
     assert "pkg_svc_data_path" not in plan["steps"]["install"]
     start = "cd {{sh pkg.svc_data_path}}\nln -sfn {{sh pkg.path}}/app/templates templates\n"
-    assert plan["service"]["run"].startswith(start)
-    assert f"set -e\n{start}" in generated.files["hooks/init"]
+    assert plan["service"]["setup"].startswith(start)
+    assert "set -e\n" in generated.files["hooks/init"]
     findings = "\n".join(map(str, generated.findings))
     assert "runs in the service's data directory" in findings
     assert "runs PACKAGE/bin/shop migrate before each start (Procfile" in findings

@@ -647,7 +647,7 @@ def test_selected_worker_process_gets_no_readiness_check() -> None:
     detection = detect(worker)
     assert detection is not None
     text = render_plan(worker, detection, name="shop-worker", origin=None).files["plan.toml"]
-    assert "exec python3 jobs.py\n" in text
+    assert 'run = "exec python3 jobs.py"' in text
     assert "[service.ready]" not in text
     with pytest.raises(PlanError, match="has no process 'clock'"):
         detect(replace(worker, process="clock"))

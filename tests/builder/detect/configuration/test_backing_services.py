@@ -164,7 +164,7 @@ def test_pydantic_settings_fields_are_detected_as_variables() -> None:
         '# DATABASE_URL = ""  # main.py:6\n# SECRET_KEY = ""  # required by main.py:5\n'
         in generated.files["default.toml"]
     )
-    assert "export DATABASE_URL=postgresql://" in generated.files["plan.toml"]
+    assert 'DATABASE_URL = "postgresql.url"' in generated.files["plan.toml"]
 
 
 def test_variables_read_through_custom_helpers_are_detected() -> None:
@@ -184,13 +184,8 @@ def test_plan_declares_optional_binds_for_required_services() -> None:
     generated = generate_plan_for(FILES | {"compose.yaml": COMPOSE})
     plan = read_plan(generated.files["plan.toml"], thing="plan.toml")
     assert dict(plan.binds_optional) == {"postgresql": ("port",), "redis": ("port",)}
-    run = loads(generated.files["plan.toml"], thing="plan.toml")["service"]["run"]
-    # In the run script's template, `{{sh VALUE}}` inserts a shell-quoted value.
-    login = "{{sh cfg.postgresql.account}}:{{sh cfg.postgresql.password}}"
-    url = f"postgresql+asyncpg://{login}@$postgresql:{{{{sh bind.postgresql.first.cfg.port}}}}"
-    assert f"export DATABASE_URL={url}/{{{{sh cfg.postgresql.account}}}}'?ssl=0'\n" in run
-    # The operator's variables (`cfg.env`) are exported last, so they take precedence.
-    assert run.index("{{#if bind.redis}}") < run.index("{{#each cfg.env}}")
+    url = "postgresql+asyncpg://{user}:{password}@{host}:{port}/{database}?ssl=0"
+    assert plan.service.connections["DATABASE_URL"] == url.replace("{", "{postgresql.")
     default = loads(generated.files["default.toml"], thing="default.toml")
     assert (default["postgresql"], default["redis"]) == (
         {"account": "app", "password": "", "server_version": 16},

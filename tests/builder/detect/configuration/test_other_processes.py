@@ -49,8 +49,8 @@ def test_a_procfile_becomes_one_plan(tmp_path: Path) -> None:
     processes = plan["process"]
     assert list(processes) == ["worker", "nightly", "console"]
     assert processes["worker"]["run"].strip().endswith("exec python3 jobs.py --queue mail")
-    assert "export QUEUE=" in processes["worker"]["run"]
-    assert "PORT" not in processes["worker"]["run"]
+    assert "export QUEUE=" in plan["service"]["setup"]
+    assert "PORT" not in plan["service"]["setup"] + processes["worker"]["run"]
     assert processes["nightly"]["cron"] == "0 3 * * *"
     # A process with zero instances is not started automatically.
     assert processes["console"]["instances"] == 0

@@ -83,7 +83,7 @@ def test_operators_distinguish_empty_from_unset_variables():
 
 def test_build_settings_without_a_value_are_omitted_and_reported():
     service = parse_service("build: {target: $STAGE, args: [A=1, B, C=$C]}")
-    assert service.build == Build(args={"A": "1"}, unset_args=("B", "C"))
+    assert service.build == Build(args={"A": "1"}, unset_args={"B": "B", "C": "C"})
     assert [part.place for part in service.unread] == ["services.web.build"]
 
 
