@@ -68,7 +68,7 @@ def connect(
         try:
             check_questions(project, hosts.project_dir, plan_choice)
         except ConflictError:
-            if not (checkout.path / PROJECT_FILE).exists():
+            if not checkout.previous_hosts:
                 checkout.save()  # The advice includes `stead set`, which needs the hosts.
             raise
     if builds_locally and archives and has_newer_glibc(glibc_by_host):

@@ -8,7 +8,7 @@ from contextlib import closing
 
 import pytest
 
-from steadlib.errors import ServiceError
+from steadlib.errors import ConflictError, ServiceError
 from tests.support.lab.deployments import DOMAIN, fetch_pages
 from tests.support.lab.image_project import create_project
 from tests.support.lab.isolation import (
@@ -125,3 +125,21 @@ def test_container_can_access_only_its_own_database_and_secrets(ann: Laptop, lab
         ann.stead("rollback")
     assert set(responses) == {"one", "two"}
     assert fetch_pages(lab, hosts) == {"one"}
+
+
+def test_an_omission_stops_the_first_deployment_until_the_advice_is_followed(
+    ann: Laptop, lab: Lab
+) -> None:
+    (host,) = lab.boot(1)
+    create_project(ann, "")
+    web = f"web: {{image: {ann.folder.name}, env_file: .env.prod}}"
+    (ann.folder / "compose.yml").write_text(f"services: {{{web}, search: {{image: solr}}}}")
+    lab.point_dns(DOMAIN, host)
+    options = (f"--host={host}", f"--domain={DOMAIN}")
+    ann.stead("up", "--image=image.tar", *options, code=ConflictError.exit_code)
+    ann.stead("up", "--yes", code=ConflictError.exit_code)
+    assert lab.run(host, "test -e /hab").returncode != 0
+    (ann.folder / ".env.prod").write_text("TITLE=Shop\n")
+    ann.stead("set", "--from", ".env.prod")
+    ann.stead("up", "--accept", "service.search")
+    assert ann.run("run", "sh", "-c", '[ "$TITLE" = Shop ] && echo set').stdout.strip() == "set"
