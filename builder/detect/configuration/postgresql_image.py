@@ -50,7 +50,7 @@ def report_variant(reference: str, file: str, *, is_bound: bool) -> Iterator[Fin
     if (variant := parse_variant(reference)) == Variant():
         return
     message = f"uses {variant}"
-    if is_raised := (declared := parse_variant(reference, 0)) != variant:
+    if is_raised := (declared := parse_variant(reference, oldest=0)) != variant:
         message += f", because Stead does not support version {declared.version}"
     if not is_bound:
         message += ": set database, postgresql-version and postgresql-extensions in stead.toml"

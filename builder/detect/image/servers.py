@@ -10,7 +10,7 @@ from collections.abc import Collection, Iterator, Mapping
 from typing import Final
 
 from builder.detect.application import Application
-from builder.detect.configuration import backing_services as clients
+from builder.detect.configuration import backing_services
 from builder.detect.configuration.backing_services import CLIENTS, ServiceRequirement
 from builder.detect.configuration.postgresql_image import parse_variant
 from builder.detect.docker_and_procfile.compose_file import Service
@@ -104,14 +104,14 @@ class Server:
         for name, value in values.items():
             is_declared = name not in client.unset
             template = self._find_template(name, groups)
-            if clients.is_for_tests(name) or value in client.secrets:
+            if backing_services.is_for_tests(name) or value in client.secrets:
                 continue
             if (converted := self.convert_text(value, is_declared=is_declared)) != value:
                 yield name, converted.replace("sslmode=require", "sslmode=disable")
             elif is_declared:
                 if self._is_replaced(template.strip("{}"), value):
                     yield name, template
-            elif clients.DRIVER_VARIABLE.search(name):
+            elif backing_services.DRIVER_VARIABLE.search(name):
                 if re.fullmatch(self.client.schemes, value.rpartition(".")[2]):
                     yield name, value
             elif reference := self.references.get(client.environment[name] or f"${{{name}}}"):
@@ -131,9 +131,9 @@ class Server:
         return value in (self.login[field], *self.service.environment.values())
 
     def _find_template(self, name: str, groups: Collection[str] = ()) -> str:
-        generic = [clients.GENERIC_DATABASE_PREFIXES] if self.client.is_sql else []
+        generic = [backing_services.GENERIC_DATABASE_PREFIXES] if self.client.is_sql else []
         prefixes = "|".join([self.client.prefixes, *generic, *map(re.escape, groups)])
-        return clients.build_value_template(name.upper(), "", self.kind, prefixes, ())
+        return backing_services.build_value_template(name.upper(), "", self.kind, prefixes, ())
 
     def describe(
         self, application: Application, client: Service, read_names: Collection[str]
@@ -157,7 +157,7 @@ class Server:
             else:
                 names = (name for name in read_names if name not in client.environment)
                 templates = {
-                    n: self._find_template(n) for n in names if not clients.is_for_tests(n)
+                    n: self._find_template(n) for n in names if not backing_services.is_for_tests(n)
                 }
                 parts = {name: text for name, text in templates.items() if text.startswith("{")}
                 variables |= parts if has_password(parts) else templates
