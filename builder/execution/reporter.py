@@ -1,8 +1,7 @@
 """Report the progress of a build on stderr.
 
 The report lists each step with its duration and shows the end of a failed step's log. With -v, it
-includes the full output of every step. The live timer for a running step appears only on a
-terminal.
+includes the full output of every step. A running step shows its time and the last line of its log.
 """
 
 from __future__ import annotations
@@ -15,11 +14,11 @@ from pathlib import Path
 
 from msgspec import Struct
 
-from builder.execution.process import TAIL_LINE_LENGTH_MAX, Log
+from builder.execution.process import TAIL_LINE_LENGTH_MAX, Log, tail
 from builder.plan.private_content import without_credentials
 from steadlib.cli.console import DIM, GREEN, RED, colorize, supports_color, warn, write_stderr_line
 from steadlib.cli.duration import describe_duration
-from steadlib.cli.live_line import LiveLine
+from steadlib.cli.live_line import LiveLine, LoggedLine
 from steadlib.files import translate_os_errors
 
 # This prefix is a log format: a line that starts with it is also reported as a warning.
@@ -27,6 +26,7 @@ from steadlib.files import translate_os_errors
 WARNING_PREFIX = "warning: "
 # Shell steps need their own prefix, because compilers print many irrelevant warnings.
 STEP_WARNING_PREFIX = "stead: warning: "
+ACTIVITY_LENGTH_MAX = 100  # This is enough to recognize a line of output.
 EXCERPT_LINES = 6  # The number of lines that are shown from each end of a program's output.
 
 
@@ -41,7 +41,8 @@ class Reporter:
     ) -> None:
         self.verbose = verbose
         self.on_step_start = on_step_start
-        self.live_line: LiveLine | None = None
+        self.live_line: LiveLine | LoggedLine | None = None
+        self._log: Log | None = None
         self.step = ""
         self.started_s = 0.0
         self._noted: set[str] = set()
@@ -72,11 +73,19 @@ class Reporter:
         self.clear()
 
     def resume(self) -> None:
-        """Show a live timer for the current step if stderr is a terminal."""
-        if not self.verbose and supports_color(sys.stderr):
-            step = self.step
-            self.live_line = LiveLine(lambda elapsed_s: f"  {step:<10} {elapsed_s:>5} s")
-            self.live_line.start()
+        """Show the progress of the current step."""
+        self.clear()
+        is_live = not self.verbose and supports_color(sys.stderr)
+        self.live_line = (LiveLine if is_live else LoggedLine)(self._describe_progress)
+        self.live_line.start()
+
+    def _describe_progress(self, _since_resumed_s: int) -> str:
+        log = self._log
+        lines = tail(log.path) if log and not log.output.file.closed else []
+        # `tail` has replaced the escape character of each color.
+        last_line = re.sub(r"�\[[\d;?]*[A-Za-z]", "", lines[-1]) if lines else "running"
+        activity = _clean_line(without_credentials(last_line)).strip()[:ACTIVITY_LENGTH_MAX]
+        return f"  {self.step:<10} {int(time.monotonic() - self.started_s):>6} s  … {activity}"
 
     def end(self, *, ok: bool) -> None:
         self.clear()
@@ -114,6 +123,7 @@ class Reporter:
                     self.warning(f"{text}; for the cause, see {path}")
 
     def tee(self, log: Log) -> Tee:
+        self._log = log
         # With -v, warnings are already echoed as part of the output.
         return Tee(log, echo=self.verbose, warning=None if self.verbose else self.warning)
 

@@ -4,7 +4,7 @@ On a terminal, a thread redraws the line every second, so that it updates even w
 waits for another program. `console.write_stderr_line` erases the line before it prints a message.
 Only one status line exists at a time, so nested operations are not shown.
 
-A log file or a pipe receives the line once, without the time.
+A log file or a pipe receives an ordinary line whenever the command has been silent for a while.
 """
 
 from __future__ import annotations
@@ -20,6 +20,7 @@ from steadlib.cli import console
 
 ERASE: Final = "\r\x1b[K"
 QUIET_PERIOD_S: Final = 10  # After this many seconds without output, users start to suspect a hang.
+REPEAT_PERIOD_S: Final = 20  # A step of ten minutes then adds 30 lines to a log.
 
 
 class LiveLine:
@@ -55,6 +56,32 @@ class LiveLine:
             self._stopped.wait(1 - elapsed_s % 1)  # Wake up at the next whole second.
 
 
+class LoggedLine:
+    """The counterpart of LiveLine for a log, which prints the status during long silences."""
+
+    def __init__(self, text: Callable[[int], str]) -> None:
+        self._text = text
+        self._started_s = time.monotonic()
+        self._stopped = threading.Event()
+        self._thread = threading.Thread(target=self._run, name="logged line", daemon=True)
+
+    def start(self) -> None:
+        self._thread.start()
+
+    def stop(self) -> None:
+        self._stopped.set()
+        self._thread.join()
+
+    def _run(self) -> None:
+        period_s: float = QUIET_PERIOD_S
+        delay_s = min(period_s, 1)  # A brief operation is not worth a line, even after a silence.
+        while not self._stopped.wait(delay_s):
+            if time.monotonic() - console.last_message_s >= period_s:
+                console.write_stderr_line(self._text(int(time.monotonic() - self._started_s)))
+                period_s = REPEAT_PERIOD_S
+            delay_s = console.last_message_s + period_s - time.monotonic()
+
+
 def write(text: str) -> None:
     # The terminal may be gone, or standard error may be closed.
     with suppress(OSError, ValueError, AttributeError):
@@ -70,18 +97,14 @@ def show_still_running(label: str) -> Iterator[None]:
         return
     # Count from the last message, because several short programs can add up to a long silence.
     after_s = max(0.0, QUIET_PERIOD_S - (time.monotonic() - console.last_message_s))
-    if console.supports_color(sys.stderr):
-        line = LiveLine(
-            lambda elapsed_s: f"  {label} is still running ({elapsed_s} s)", after_s=after_s
-        )
-        line.start()
-        stop = line.stop
-    else:
-        timer = threading.Timer(after_s, console.write_stderr_line, [f"  {label} is still running"])
-        timer.daemon = True
-        timer.start()
-        stop = timer.cancel
+
+    def describe(elapsed_s: int) -> str:
+        return f"  {label} is still running ({elapsed_s} s)"
+
+    is_terminal = console.supports_color(sys.stderr)
+    line = LiveLine(describe, after_s=after_s) if is_terminal else LoggedLine(describe)
+    line.start()
     try:
         yield
     finally:
-        stop()
+        line.stop()

@@ -27,6 +27,7 @@ from stead.project.local_state import Archive
 from stead.project.ssh_transport.ssh import Ssh
 from steadlib import about
 from steadlib.cli.console import say
+from steadlib.cli.live_line import show_still_running
 from steadlib.errors import BuildError, SteadError
 from steadlib.files import open_atomic, translate_os_errors
 
@@ -92,7 +93,8 @@ class Builds:
         if future := self._futures.get(part):
             if not future.done():
                 say(f"waiting for {TITLES[part]}; its first compilation can take a few minutes")
-            path, sha256 = future.result()
+            with show_still_running("the compiler"):
+                path, sha256 = future.result()
         else:
             path, sha256 = self._find_cached(part) or self._build(part)
         return Archive(path=path, release=self._release, sha256=sha256)

@@ -47,6 +47,7 @@ from stead.project.preflight import check_glibc
 from stead.project.ssh_transport.connection import Agent
 from stead.project.ssh_transport.ssh import Ssh
 from steadlib.cli.console import say
+from steadlib.cli.live_line import show_still_running
 from steadlib.errors import FormatError
 from steadlib.files import read_text, walk, write_atomic
 from steadlib.git import require_complete_checkout
@@ -145,6 +146,7 @@ class Builder:
         )
         self._depot_token = os.environ.get("STEAD_TOKEN", "")
 
+    @show_still_running("the upload to the depot")
     def upload(self, paths: list[str]) -> None:
         self.agent.call(
             UploadPackages(self._build_dir, paths, self._project.depot_url, self._depot_token)

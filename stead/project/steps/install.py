@@ -16,6 +16,7 @@ from stead.project.local_state import Archive, build_no_archive_error
 from stead.project.preflight import Survey
 from stead.project.ssh_transport.ssh import Ssh
 from steadlib.cli.console import warn
+from steadlib.cli.live_line import show_still_running
 from steadlib.version import VERSION
 
 
@@ -106,4 +107,5 @@ def choose_archives(
 def install(archives: Mapping[Ssh, Archive]) -> None:
     for archive in set(archives.values()):
         archive.verify()
-    map_concurrently(archives, lambda ssh: upload.send(ssh, archives[ssh]))
+    with show_still_running("the installation of Stead"):
+        map_concurrently(archives, lambda ssh: upload.send(ssh, archives[ssh]))

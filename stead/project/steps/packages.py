@@ -24,6 +24,7 @@ from stead.project.hosts import Host, Hosts, map_concurrently
 from stead.project.ssh_transport.connection import Agent
 from stead.project.steps.build import Builder
 from steadlib.cli.console import warn
+from steadlib.cli.live_line import show_still_running
 from steadlib.errors import FormatError, NotFoundError, TrustError, UsageError
 from steadlib.limits import MIB
 
@@ -131,6 +132,7 @@ def copy_signing_key(source: Agent, keys_dir: str, key: str, targets: Sequence[H
         map_concurrently(targets, lambda host: host.call(operations.ImportKey(b"".join(chunks))))
 
 
+@show_still_running("the transfer of the packages")
 def copy_artifacts(
     hosts: Hosts,
     source: Agent,

@@ -70,11 +70,14 @@ def test_quiet_period_is_measured_from_the_last_message(monkeypatch: pytest.Monk
         until_shown(terminal, "apt-get is still running (0 s)")
 
 
-def test_status_line_is_printed_only_once_without_a_terminal(
+def test_status_line_is_repeated_at_intervals_without_a_terminal(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
     monkeypatch.setattr(sys, "stderr", stream := io.StringIO())
     monkeypatch.setattr(live_line, "QUIET_PERIOD_S", 0)
     with show_still_running("mvn"):
-        until_shown(stream, "mvn is still running\n")
-    assert stream.getvalue() == "  mvn is still running\n"
+        until_shown(stream, "mvn is still running (0 s)\n")
+    assert stream.getvalue() == "  mvn is still running (0 s)\n"
+    monkeypatch.setattr(live_line, "REPEAT_PERIOD_S", 0.01)
+    with show_still_running("npm"):
+        until("the line is repeated", lambda: stream.getvalue().count("npm") > 1)
