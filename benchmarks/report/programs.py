@@ -36,6 +36,9 @@ PROGRAMS: Final = {
     ),
     "updates": Program("Download size of updates", "benchmarks/updates.py"),
     "image-update": Program("Update of a 300 MB image", "benchmarks/large/image_update.py"),
+    "image-conversion": Program(
+        "One changed file in a 300 MB image", "benchmarks/large/image_conversion.py"
+    ),
     "change": Program("Time from a code change to the new response", "benchmarks/change.py"),
     "workspace": Program("Parallel workspace builds", "benchmarks/workspace.py --plans 40"),
     "start-up": Program("Start-up", "benchmarks/start_up.py --instructions", long=True),

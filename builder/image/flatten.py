@@ -7,6 +7,8 @@ import tarfile
 from collections.abc import Iterable, Iterator
 from typing import IO, Final
 
+from msgspec.structs import replace
+
 from builder.image.core.tree import Inode, Tree
 from hart.image.settings import ID_COUNT
 from steadlib.errors import FormatError
@@ -23,10 +25,14 @@ class FlatImage:
     def __init__(self, layers: Iterable[IO[bytes]]) -> None:
         self.tree = Tree()
         self.reowned_count = 0  # The number of written members whose owner became NOBODY.
-        self._layers = list(layers)
-        for number, layer in enumerate(self._layers):
-            for member in _read_members(layer):
-                self.tree.apply(member, number)
+        self._layers: list[IO[bytes]] = []
+        for layer in layers:
+            self.add_layer(layer, read_members(layer))
+
+    def add_layer(self, layer: IO[bytes], members: Iterable[tarfile.TarInfo]) -> None:
+        for member in members:
+            self.tree.apply(member, len(self._layers))
+        self._layers.append(layer)
 
     def read(self, inode: Inode) -> Iterator[bytes]:
         layer = self._layers[inode.layer]
@@ -45,22 +51,24 @@ class FlatImage:
         sink.writelines(self._encode())
 
     def _list_members(self) -> Iterator[tuple[str, Inode]]:
-        """Yield the members by layer, so that a changed layer does not move those below it."""
+        """Yield the members by layer, so that a changed layer alters nothing before it.
+
+        If a higher layer touches a directory, a second entry in that layer sets its time.
+        """
         members = [entry for entry in self.tree.walk() if entry[1].type not in DEVICES]
         unwritten = {path: inode for path, inode in members if inode.type == tarfile.DIRTYPE}
 
-        def list_directories(path: str) -> Iterator[tuple[str, Inode]]:
-            if inode := unwritten.pop(path, None):
-                yield from list_directories(path.rpartition("/")[0])
-                yield path, inode
+        def list_parents(path: str) -> Iterator[tuple[str, Inode]]:
+            parent = path.rpartition("/")[0]
+            if inode := unwritten.pop(parent, None):
+                yield from list_parents(parent)
+                yield parent, replace(inode, mtime=0)
 
         members.sort(key=lambda entry: entry[1].layer)
         for path, inode in members:
-            if inode.type == tarfile.DIRTYPE:
-                yield from list_directories(path)
-            else:
-                yield from list_directories(path.rpartition("/")[0])
-                yield path, inode
+            yield from list_parents(path)
+            unwritten.pop(path, None)
+            yield path, inode
 
     def _encode(self) -> Iterator[bytes]:
         first_names: dict[Inode, str] = {}
@@ -75,14 +83,26 @@ class FlatImage:
                 header.type, header.linkname = tarfile.LNKTYPE, first_names[inode]
             else:
                 header.type, header.linkname, header.size = inode.type, inode.link, inode.size
-            yield header.tobuf(tarfile.GNU_FORMAT, "utf-8")
+            yield encode_header(header)
             if header.size:
                 yield from self.read(inode)
                 yield bytes(-header.size % tarfile.BLOCKSIZE)
         yield bytes(2 * tarfile.BLOCKSIZE)
 
 
-def _read_members(layer: IO[bytes]) -> Iterator[tarfile.TarInfo]:
+def encode_header(member: tarfile.TarInfo) -> bytes:
+    """Return a GNU tar header without owner names, several times faster than tarfile does."""
+    name = member.name.encode(errors="surrogateescape") + (b"/" if member.isdir() else b"")
+    if len(name) > 100 or member.linkname or max(member.size, member.mtime) >= 8**11:
+        return member.tobuf(tarfile.GNU_FORMAT, "utf-8")
+    numbers = (member.mode, member.uid, member.gid, member.size, int(member.mtime))
+    start = name.ljust(100, b"\0") + b"%07o\0%07o\0%07o\0%011o\0%011o\0" % numbers
+    end = member.type + bytes(100) + tarfile.GNU_MAGIC
+    checksum = sum(start + b" " * 8 + end)
+    return (start + b"%06o\0 " % checksum + end).ljust(tarfile.BLOCKSIZE, b"\0")
+
+
+def read_members(layer: IO[bytes]) -> Iterator[tarfile.TarInfo]:
     """Yield the members of a layer. Like Go's reader, accept one without its final padding."""
     size = layer.seek(0, os.SEEK_END)
     layer.seek(0)

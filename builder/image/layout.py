@@ -12,10 +12,13 @@ import tempfile
 import zlib
 from collections.abc import Callable, Iterator
 from contextlib import ExitStack, contextmanager
+from functools import partial
 from pathlib import Path
 from typing import IO, Final, cast
 
 from builder.image.core.documents import Descriptor, ImageConfig, Manifest, SavedImage, decode
+from builder.image.flatten import FlatImage
+from builder.image.layer_cache import LayerCache
 from hart.archive.members import DEFAULT as INSTALL_LIMITS
 from hart.archive.zstd import ZstdError, ZstdFile
 from steadlib.errors import FormatError, LimitError, NotFoundError, TrustError
@@ -97,18 +100,26 @@ class StoredImage:
         if len(self._layers) > LAYERS_MAX:
             raise LimitError(subject, f"has more than {LAYERS_MAX} layers")
 
-    def open_layers(self, work_dir: Path, stack: ExitStack) -> Iterator[IO[bytes]]:
-        """Yield each layer as a verified, uncompressed tar file that `stack` closes."""
-        for layer, diff_id in zip(self._layers, self.config.rootfs.diff_ids or (), strict=True):
-            file = stack.enter_context(self._open(layer))
-            if (content := _decompress(file)) is not file:
-                file = stack.enter_context(tempfile.TemporaryFile(dir=work_dir))  # noqa: SIM115
-                with content:
-                    self._compare(diff_id, _copy(content, file, diff_id))
-            elif isinstance(layer, str) or layer.digest != diff_id:
-                self._compare(diff_id, _copy(file, None, diff_id))
-            file.seek(0)
-            yield file
+    def merge_layers(self, cache: LayerCache, stack: ExitStack) -> FlatImage:
+        """Add the new layers to the cache, and merge all. `stack` closes their files."""
+        diff_ids = self.config.rootfs.diff_ids or ()
+        cache.keep_only(diff_ids)
+        flat = FlatImage([])
+        for layer, diff_id in zip(self._layers, diff_ids, strict=True):
+            if not cache.has(diff_id):
+                cache.add(diff_id, partial(self._copy_layer, layer, diff_id))
+            file = stack.enter_context(cache.get_path(diff_id).open("rb"))
+            flat.add_layer(file, cache.list_members(diff_id))
+        return flat
+
+    def _copy_layer(self, layer: Descriptor | str, diff_id: str, sink: IO[bytes]) -> None:
+        if isinstance(layer, Descriptor) and layer.digest == diff_id:
+            with self._open(layer.path) as file:  # One pass verifies both digests.
+                self._compare(diff_id, _copy(file, sink, diff_id))
+                self._compare(f"{layer.size} bytes", f"{file.tell()} bytes")
+            return
+        with self._open(layer) as file, _decompress(file) as content:
+            self._compare(diff_id, _copy(content, sink, diff_id))
 
     def _choose_manifest(self, platform: str) -> tuple[str, Manifest]:
         pending = list(decode(self._read("index.json"), Manifest, self._subject).manifests or ())

@@ -9,12 +9,15 @@ from typing import Any
 
 from builder.execution.options import COMPRESSION
 from builder.outputs.bytecode import find_timestamped_bytecode
+from hart.archive.archive_index import decode
+from hart.archive.block_reader import stored_index
 from hart.archive.block_writer import Examine, ExaminePart
 from hart.archive.compressed_parts import CompressedParts
 from hart.archive.extract import read_metafiles
+from hart.archive.members import DEFAULT
 from hart.archive.pack import pack, pack_blocks
 from hart.archive.package_format import PackageFormat
-from hart.artifact import BLOCK_FORMAT, authorise_key, sign_in_place, verify
+from hart.artifact import BLOCK_FORMAT, authorise_key, read_header, sign_in_place, verify
 from hart.ident import Ident
 from hart.installed.payload import unpack
 from hart.keys.cache import KeyCache, SecretSigningKey
@@ -51,8 +54,7 @@ def write_package(
     - `packed` signals that the tree is no longer being read.
     - `on_chunk` receives the entire package file in chunks.
 
-    For the Habitat format, `previous_parts` supplies data that was already compressed for the
-    previous release.
+    `previous_parts` supplies data that was already compressed for the previous release.
     """
     pack_options: dict[str, Any] = {
         "mtime": mtime,
@@ -68,6 +70,7 @@ def write_package(
                 examine=examine,
                 examine_part=examine_part,
                 complete=write_metafiles,
+                parts=previous_parts,
                 **pack_options,
             )
         else:
@@ -79,6 +82,17 @@ def write_package(
         # they are prepended together with the signature.
         sign_in_place(sink, key, beginning=payload_start, thing=str(out), written=on_chunk)
     return mode_message
+
+
+def find_parts_offset(artifact: Path) -> int:
+    """Return the size of what `write_package` has put before the compressed parts."""
+    with open_regular(artifact) as stream:
+        header = read_header(stream)
+        if header.format != BLOCK_FORMAT:
+            return header.payload_offset
+        stored = stored_index(stream, thing=str(artifact))
+        assert stored is not None
+        return stream.tell() + decode(stored, DEFAULT, thing=str(artifact)).blocks[0].length
 
 
 def convert(

@@ -97,12 +97,14 @@ class FileScanner:
             if block.startswith(ELF64_PREFIX, start, end):
                 self._libc_versions[name] = read_symbol_versions(content[start:end], self._machine)
 
-    def examine_part(self, block: bytearray, part: FileInBlock, is_last: bool) -> None:
-        """Examine the next part of a file that spans several blocks."""
+    def examine_part(self, block: bytearray, part: FileInBlock, is_last: bool) -> bytes:
+        """Examine the next part of a file that spans blocks, and return its digest so far."""
         self._partial_file.add(block, part.start, part.end)
+        digest = self._partial_file.digest.digest()
         if is_last:
             self._record_file(part.name[self._prefix_length :], self._partial_file)
             self._partial_file = ChunkedFile(self._build_paths)
+        return digest
 
     def finish(self, *, skip: Collection[str], service: str) -> Findings:
         """Examine the remaining files and the symlinks, and return the findings.

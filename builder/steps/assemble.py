@@ -29,7 +29,7 @@ from builder.execution.cross_compilation.binaries import describe_foreign_binari
 from builder.execution.environment import release_to_epoch
 from builder.execution.options import Options
 from builder.execution.reporter import WARNING_PREFIX
-from builder.outputs.archive import write_package
+from builder.outputs.archive import find_parts_offset, write_package
 from builder.outputs.attestations import record
 from builder.outputs.attestations.checksums import Checksums, compute_checksums
 from builder.outputs.attestations.core.component import Component
@@ -57,7 +57,7 @@ from hart.archive.members import DEFAULT as INSTALL_LIMITS
 from hart.archive.members import service_of
 from hart.archive.package_format import PackageFormat, format_of, other_format
 from hart.archive.workers import pool
-from hart.artifact import checksum, read_header, sign_bytes
+from hart.artifact import checksum, sign_bytes
 from hart.evidence.bundle import BLAKE2B
 from hart.evidence.bundle import beside as get_attestations_path
 from hart.evidence.envelope import Subject
@@ -70,7 +70,6 @@ from steadlib.files import (
     choose_temporary_path,
     fsync_dir,
     make_dirs,
-    open_regular,
     translate_os_errors,
     walk,
     write_atomic,
@@ -276,7 +275,8 @@ def write_artifacts(
     signed_paths = {
         format_: session.directory.path / f"{format_}-{path.name}" for format_ in formats
     }
-    # Habitat's format reuses data that was already compressed for the previous release.
+    # Images and Habitat's format reuse data that was already compressed for the previous release.
+    cached_format = PackageFormat.STEAD if session.image else PackageFormat.HABITAT
     compression_cache = CompressedParts(
         session.root.path / "cache" / "builds" / f"{ident.origin}-{ident.name}-{target}.parts"
     )
@@ -301,7 +301,7 @@ def write_artifacts(
                     examine=scanner.examine,
                     examine_part=scanner.examine_part,
                     write_metafiles=finalize_metadata if is_first else lambda: None,
-                    previous_parts=compression_cache,
+                    previous_parts=compression_cache if format_ is cached_format else None,
                     packed=on_tree_read if is_last_read else lambda: None,
                     on_chunk=sums.add,
                 )
@@ -316,9 +316,8 @@ def write_artifacts(
         for file in signed_paths.values():
             file.unlink(missing_ok=True)
     # Record this release's compressed data for the next build.
-    if (artifact := cache_paths.get(PackageFormat.HABITAT)) is not None:
-        with open_regular(artifact) as stream:
-            compression_cache.keep(artifact, read_header(stream).payload_offset)
+    if (artifact := cache_paths.get(cached_format)) is not None:
+        compression_cache.keep(artifact, find_parts_offset(artifact))
     return path, checksums
 
 

@@ -6,18 +6,18 @@ of the files that a native build would get, so files that Git ignores cannot rea
 
 from __future__ import annotations
 
-import fcntl
 import hashlib
 import os
 import re
 import shutil
-from collections.abc import Iterator, Mapping
-from contextlib import ExitStack, closing, contextmanager
+from collections.abc import Mapping
+from contextlib import ExitStack, closing
 from dataclasses import replace
 from pathlib import Path
 
 from builder.build_state import PackagedImage, Session
 from builder.execution import process
+from builder.execution.builddir import remove
 from builder.execution.reporter import Tee
 from builder.execution.sandbox.isolation import Isolation
 from builder.execution.sandbox.passed_variables import RedactingWriter
@@ -25,8 +25,10 @@ from builder.image import arguments
 from builder.image.core.configuration import add_probes, build_settings, list_tcp_ports
 from builder.image.core.documents import RunConfig, get_platform
 from builder.image.engine import find_engine
-from builder.image.flatten import NOBODY, FlatImage
+from builder.image.flatten import NOBODY
+from builder.image.layer_cache import LayerCache, lock_layer_cache
 from builder.image.layout import open_image
+from builder.image.partial_export import export_new_layers
 from builder.image.registry import pull_image
 from builder.outputs.attestations.core.component import Component
 from builder.outputs.attestations.image_contents import list_components
@@ -51,17 +53,19 @@ def run(session: Session, image: Image) -> BuiltArtifact:
     isolation = Isolation(sandbox="", network=True, reason="the package holds an image")
     session = replace(session, isolation=isolation)
     session.report_start()
-    path = _obtain(session, image)
-    try:
-        with session.step("flatten") as log:
-            session, components = _flatten(session, image, path, log)
-    except (TrustError, FormatError):
-        if image.reference:  # The next build must not find a damaged download.
-            shutil.rmtree(path, ignore_errors=True)
-        raise
-    finally:
-        if image.dockerfile:
-            path.unlink(missing_ok=True)
+    caches = session.root.path / "cache" / "image-layers"
+    with lock_layer_cache(caches, _name_owner(session), session.options.now_s) as cache:
+        path = _obtain(session, image, cache)
+        try:
+            with session.step("flatten") as log:
+                session, components = _flatten(session, image, path, cache, log)
+        except (TrustError, FormatError):
+            if image.reference:  # The next build must not find a damaged download.
+                shutil.rmtree(path, ignore_errors=True)
+            raise
+        finally:
+            if image.dockerfile:
+                remove(path)
     with session.step("package") as log:
         tree = session.host_paths.out
         check_size_limits(tree, make_accessible(tree), f"package {session.ident}")
@@ -69,31 +73,34 @@ def run(session: Session, image: Image) -> BuiltArtifact:
         return pack_tree(session, tree, log.line, components=components)
 
 
-def _obtain(session: Session, image: Image) -> Path:
+def _name_owner(session: Session) -> str:
+    return f"{session.ident.origin}.{session.ident.name}.{session.target}"
+
+
+def _obtain(session: Session, image: Image, cache: LayerCache) -> Path:
     """Return the path of the image's archive or layout."""
     if image.dockerfile:
-        with _claim_tag(session) as tag:
-            return _build_dockerfile(session, image, tag)
+        return _build_dockerfile(session, image, cache)
     if image.archive:
         return session.plan_location.application / image.archive
     with session.step("fetch") as log:
         context = replace(session.fetch_context, report=log.line)
-        owner = f"{session.ident.origin}.{session.ident.name}.{session.target}"
+        owner = _name_owner(session)
         return pull_image(image.reference, get_platform(session.target), owner, context)
 
 
-@contextmanager
-def _claim_tag(session: Session) -> Iterator[str]:
-    """Yield the package's tag in the builder's store. Reusing it lets users prune older images."""
-    ident = session.ident
-    path = session.directory.path.with_name(f".{ident.origin}.{ident.name}.{session.target}.tag")
-    name = "-".join(re.findall("[a-z0-9]+", ident.name.lower())) or "image"
-    with translate_os_errors(path), path.open("w") as lock:
-        fcntl.flock(lock, fcntl.LOCK_EX)
-        yield f"localhost/stead/{name}:{hashlib.sha256(os.fsencode(path)).hexdigest()[:12]}"
+def _choose_tag(session: Session) -> str:
+    """Return the package's tag in the builder's store, which the lock of its layer cache protects.
+
+    Reusing the tag lets users prune older images.
+    """
+    path = session.directory.path.with_name(f".{_name_owner(session)}.tag")
+    name = "-".join(re.findall("[a-z0-9]+", session.ident.name.lower())) or "image"
+    return f"localhost/stead/{name}:{hashlib.sha256(os.fsencode(path)).hexdigest()[:12]}"
 
 
-def _build_dockerfile(session: Session, image: Image, tag: str) -> Path:
+def _build_dockerfile(session: Session, image: Image, cache: LayerCache) -> Path:
+    tag = _choose_tag(session)
     engine = find_engine(session.options.environ)
     _copy_context(session, image)
     work_dir = session.directory.work
@@ -134,6 +141,9 @@ def _build_dockerfile(session: Session, image: Image, tag: str) -> Path:
         command = engine.compose_build(image, session.host_paths.src, platform, tag, options)
         run_engine(command, log, variables)
     with session.step("export") as log:
+        if export_new_layers(engine, tag, work_dir / "image", cache, environ):
+            log.line("exported only the new layers")
+            return work_dir / "image"
         run_engine(engine.compose_export(tag, "image.tar"), log, {})
     return work_dir / "image.tar"
 
@@ -188,7 +198,7 @@ def _copy_history(session: Session) -> None:
 
 
 def _flatten(
-    session: Session, image: Image, path: Path, log: Tee
+    session: Session, image: Image, path: Path, cache: LayerCache, log: Tee
 ) -> tuple[Session, list[Component]]:
     """Write the root archive. Return the session with the image's settings, and its software."""
     plan, work_dir = session.plan, session.directory.work
@@ -200,7 +210,7 @@ def _flatten(
         ExitStack() as stack,
     ):
         config = stored.config.config or RunConfig()
-        flat = FlatImage(stored.open_layers(work_dir, stack))
+        flat = stored.merge_layers(cache, stack)
         with translate_os_errors(archive), archive.open("wb", buffering=MIB) as sink:
             flat.write(sink)
         # The verified layers determine the archive, which saves hashing it once more.

@@ -16,9 +16,10 @@ from threading import Event
 from typing import BinaryIO, Final, NamedTuple, Self, TypeAlias
 
 from hart.archive.archive_index import BLOCK, DIGEST, ArchiveIndex, PackedBlock, encode
+from hart.archive.compressed_parts import CompressedParts
 from hart.archive.members import MemberKind, TarMember
 from hart.archive.workers import pool, workers
-from hart.archive.zstd import Compressor, compress
+from hart.archive.zstd import LIBRARY_VERSION, TABLES, Compressor, compress
 
 # The zstd levels for the --compression values 0 to 9.
 LEVELS: Final = (1, 1, 2, 2, 3, 3, 3, 9, 12, 19)
@@ -33,8 +34,8 @@ class FileInBlock(NamedTuple):
 
 
 Examine: TypeAlias = Callable[[bytearray, Sequence[FileInBlock]], None]
-# The boolean is true for the last part of a file.
-ExaminePart: TypeAlias = Callable[[bytearray, FileInBlock, bool], None]
+# The boolean is true for the last part of a file. The result is a digest of the file so far.
+ExaminePart: TypeAlias = Callable[[bytearray, FileInBlock, bool], bytes | None]
 
 
 class BlockWriter:
@@ -42,7 +43,8 @@ class BlockWriter:
 
     Use it as a context manager, which stops the worker threads on exit. The workers call `examine`
     with each block and the files that lie entirely within it. Files that span blocks are passed to
-    `examine_part`, part by part and in order, in the caller's thread.
+    `examine_part`, part by part and in order, in the caller's thread. A block within such a file
+    is taken from `parts` if the file is unchanged up to the end of that block.
     """
 
     def __init__(
@@ -53,6 +55,7 @@ class BlockWriter:
         mtime: int,
         examine: Examine | None = None,
         examine_part: ExaminePart | None = None,
+        parts: CompressedParts | None = None,
     ) -> None:
         self.out = out
         self.given = 0  # The number of uncompressed bytes received.
@@ -77,6 +80,11 @@ class BlockWriter:
         self._pending_blocks: deque[tuple[Future[tuple[bytes, PackedBlock]], Event]] = deque()
         self._free_buffers: list[bytearray] = []  # Buffers available for reuse.
         self._compressors: list[Compressor] = []
+        self._parts = parts
+        self._part_keys: deque[bytes] = deque()  # One for each unwritten block. It may be empty.
+        self._written = 0
+        if parts is not None:
+            parts.begin(f"zstd {LIBRARY_VERSION} {self._level} {TABLES} {BLOCK}")
 
     def __enter__(self) -> Self:
         return self
@@ -158,17 +166,22 @@ class BlockWriter:
         count = os.readv(
             fd, [memoryview(self._buffer)[self._buffer_used : self._buffer_used + max_bytes]]
         )
+        key = b""
         if count and not fits_in_block and self._examine_part is not None:
             part = FileInBlock(self._members[-1].name, self._buffer_used, self._buffer_used + count)
             is_last_part = count == max_bytes
-            self._examine_part(self._buffer, part, is_last_part)
+            digest = self._examine_part(self._buffer, part, is_last_part)
+            if digest and count == BLOCK:
+                key = digest
         self._buffer_used += count
         if self._buffer_used == BLOCK:
-            self._submit_block()
+            self._submit_block(key)
         return count
 
-    def _submit_block(self) -> None:
+    def _submit_block(self, key: bytes = b"") -> None:
         """Compress the current block, or queue it for a worker, and start a new block."""
+        if self._buffer_used:
+            self._part_keys.append(key)
         # A package with a single block needs no threads.
         if self._buffer_used < BLOCK and self._pool is None:
             if self._buffer_used:
@@ -181,7 +194,12 @@ class BlockWriter:
                 self._pool = pool(self._threads)
             examined = Event()
             future = self._pool.submit(
-                self._compress_block, self._buffer, self._buffer_used, self._whole_files, examined
+                self._compress_block,
+                self._buffer,
+                self._buffer_used,
+                self._whole_files,
+                examined,
+                key,
             )
             self._pending_blocks.append((future, examined))
         self._buffer = bytearray()
@@ -191,13 +209,21 @@ class BlockWriter:
             self._write_oldest_block()
 
     def _compress_block(
-        self, buffer: bytearray, size: int, files: Sequence[FileInBlock], examined: Event
+        self,
+        buffer: bytearray,
+        size: int,
+        files: Sequence[FileInBlock],
+        examined: Event,
+        key: bytes = b"",
     ) -> tuple[bytes, PackedBlock]:
         try:
             if files and self._examine is not None:
                 self._examine(buffer, files)
         finally:
             examined.set()
+        if key and self._parts is not None and (reused := self._parts.find(key)):
+            self._free_buffers.append(buffer)
+            return reused, PackedBlock(len(reused), self._parts.get_digest(key))
         try:  # Another thread could take the last compressor between a check and the pop.
             compressor = self._compressors.pop()
         except IndexError:
@@ -214,6 +240,9 @@ class BlockWriter:
     def _write(self, packed: bytes, block: PackedBlock) -> None:
         self._blocks.append(block)
         self.out.write(packed)
+        if (key := self._part_keys.popleft()) and self._parts is not None:
+            self._parts.add(key, self._written, packed, block.digest)
+        self._written += len(packed)
 
 
 def _describe_block(packed: bytes) -> PackedBlock:

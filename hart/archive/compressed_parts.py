@@ -18,7 +18,7 @@ import msgpack
 
 from steadlib.files import make_dirs, write_atomic
 
-DIGEST_SIZE: Final = 16  # In bytes.
+DIGEST_SIZE: Final = 32  # In bytes, as in the index of Stead's format.
 LIBRARY: Final = "liblzma"
 
 
@@ -65,19 +65,23 @@ class CompressedParts:
             return None
         try:
             archive = os.open(self._archive, os.O_RDONLY | os.O_CLOEXEC)
-        except OSError:
+        except (OSError, ValueError):
             return None
         try:
             packed = os.pread(archive, location.length, location.start)
-        except OSError:
+        except (OSError, TypeError, OverflowError, MemoryError):  # The index may be damaged.
             return None
         finally:
             os.close(archive)
         return packed if compute_digest(packed) == location.digest else None
 
-    def add(self, key: bytes, start: int, packed: bytes) -> None:
+    def get_digest(self, key: bytes) -> bytes:
+        """Return the checksum of a part that `find` has returned."""
+        return self._previous_parts[key].digest
+
+    def add(self, key: bytes, start: int, packed: bytes, digest: bytes = b"") -> None:
         """Record a part that was written `start` bytes after the archive's header."""
-        self._new_parts[key] = PartLocation(start, len(packed), compute_digest(packed))
+        self._new_parts[key] = PartLocation(start, len(packed), digest or compute_digest(packed))
 
     def keep(self, archive: Path, header_size: int) -> None:
         """Save the index of a finished archive whose header is `header_size` bytes long."""

@@ -112,6 +112,7 @@ def pack_blocks(
     examine: Examine | None = None,
     examine_part: ExaminePart | None = None,
     complete: Callable[[], None] = lambda: None,
+    parts: CompressedParts | None = None,
 ) -> tuple[bytes, str]:
     """Pack `tree` like `pack`, but in Stead's format.
 
@@ -124,7 +125,7 @@ def pack_blocks(
     _check_options(mtime, level)
     with (
         translate_os_errors(tree),
-        BlockWriter(out, str(ident), level, mtime, examine, examine_part) as sink,
+        BlockWriter(out, str(ident), level, mtime, examine, examine_part, parts) as sink,
     ):
         packing = Packing(tree, ident, sink, root)
         # Pack the metafiles last, because they contain the checksums of the other files. The

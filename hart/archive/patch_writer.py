@@ -8,11 +8,11 @@ from functools import lru_cache, partial
 from itertools import accumulate
 from typing import BinaryIO, Final
 
-from hart.archive.archive_index import ArchiveIndex
+from hart.archive.archive_index import BLOCK, ArchiveIndex, PackedBlock
 from hart.archive.block_reader import unpack_block
 from hart.archive.patch import PATCH_HEAD, Part, encode, files, similar
 from hart.archive.workers import in_order
-from hart.archive.zstd import compress_patch
+from hart.archive.zstd import compress_patch, encode_copy
 
 LEVEL: Final = 3
 KEPT: Final = 2  # Number of decompressed blocks cached per package.
@@ -60,13 +60,19 @@ def patches(old: UnpackedContent, new: UnpackedContent) -> Iterator[bytes]:
     """Return an iterator over the patch blocks that follow the new release's metafiles."""
     paths, sizes = zip(*files(old.index), strict=True)
     old_file_offsets = dict(zip(paths, accumulate(sizes, initial=0), strict=False))
+    old_blocks = _locate_blocks(old.index)
+    new_blocks = new.index.blocks[1 if new.index.first else 0 :]
 
     def jobs() -> Iterator[partial[bytes]]:
         block_size, total_size = new.index.size, new.index.content
         offset = new.index.first  # Skip the metafile block.
         # For each new block, `parts` lists the ranges of old files that probably resemble it.
-        for parts in similar(new.index, old.index):
+        for block, parts in zip(new_blocks, similar(new.index, old.index), strict=True):
             size = min(block_size, total_size - offset)
+            if unchanged := old_blocks.get(block):
+                yield partial(_encode_block, [unchanged], encode_copy(BLOCK))
+                offset += size
+                continue
             old_content = b"".join(
                 piece
                 for part in parts
@@ -78,7 +84,24 @@ def patches(old: UnpackedContent, new: UnpackedContent) -> Iterator[bytes]:
     return in_order(jobs(), THREADS)
 
 
+def _locate_blocks(index: ArchiveIndex) -> dict[PackedBlock, Part]:
+    """Return the range of each full block that lies within one file."""
+    paths, sizes = zip(*files(index), strict=True)
+    file_starts = list(accumulate(sizes, initial=0))
+    located = {}
+    start = 0
+    for block, size in zip(index.blocks, index.sizes(), strict=True):
+        number = bisect_right(file_starts, start) - 1
+        if size == BLOCK and start + size <= file_starts[number + 1]:
+            located[block] = Part(paths[number], start - file_starts[number], size)
+        start += size
+    return located
+
+
 def _compress(parts: list[Part], old: bytes, data: bytes) -> bytes:
+    return _encode_block(parts, compress_patch(data, old, LEVEL))
+
+
+def _encode_block(parts: list[Part], frame: bytes) -> bytes:
     encoded_parts = encode(parts)
-    frame = compress_patch(data, old, LEVEL)
     return PATCH_HEAD.pack(len(encoded_parts), len(frame)) + encoded_parts + frame

@@ -20,6 +20,7 @@ else:
 
 ZstdError = zstd.ZstdError
 ZstdFile = zstd.ZstdFile
+LIBRARY_VERSION: Final = zstd.zstd_version
 
 WINDOW: Final = 24  # Base-2 logarithm of the maximum window size, which is larger than any block.
 # Output chunk size, equal to the decompressor's first two buffers. Larger chunks need new pages
@@ -27,6 +28,7 @@ WINDOW: Final = 24  # Base-2 logarithm of the maximum window size, which is larg
 PIECE: Final = 96 * KIB
 # Input chunk size. It is limited because the decompressor copies unconsumed input.
 FEED: Final = 256 * KIB
+FRAME_BLOCK: Final = 128 * KIB  # The most content that one block of a frame can hold.
 PREFIX_MIN: Final = 8  # The shortest prefix that the library accepts, in bytes.
 # Table sizes by compression level. These smaller tables fit in the CPU cache, which saves 15% of
 # the time and increases the output by 0.7% to 2.4%.
@@ -66,6 +68,24 @@ def compress_patch(data: bytes, old: bytes, level: int) -> bytes:
     }
     packed: bytes = zstd.compress(data, options=options, zstd_dict=_build_prefix(old))
     return packed
+
+
+def encode_copy(size: int) -> bytes:
+    """Return a patch frame that repeats any `size` old bytes, a multiple of FRAME_BLOCK.
+
+    Each block of the frame has no literals and one match at the distance `size`.
+    """
+    offset = size + 3  # Lower values refer to earlier offsets.
+    length_code, length_base, length_bits = 52, 65539, 16
+    # The offset's leading bit, which its code implies, doubles as the bit stream's end marker.
+    bits = offset << length_bits | FRAME_BLOCK - length_base
+    # No literals, one sequence, and a single code each for literal length, offset and match length.
+    body = bytes([0, 1, 0b01010100, 0, offset.bit_length() - 1, length_code])
+    body += bits.to_bytes((bits.bit_length() + 7) // 8, "little")
+    header = len(body) << 3 | 0b100  # A compressed block. The lowest bit marks the last one.
+    block, last_block = (value.to_bytes(3, "little") + body for value in (header, header | 1))
+    frame_header = b"\x28\xb5\x2f\xfd\xa0" + size.to_bytes(4, "little")
+    return frame_header + block * (size // FRAME_BLOCK - 1) + last_block
 
 
 def _build_prefix(old: bytes) -> Any:

@@ -209,6 +209,15 @@ def test_a_dockerfile_is_rebuilt_only_when_its_sources_change(workshop, tools) -
     third = workshop.install(build(workshop, application, tools))
     assert read_image_settings(third.metadata) != read_image_settings(first.metadata)
     assert read_files(third) == files | {"app/code": b"2"}
+    # Exporting only the new layers keeps the health check and the image's digest.
+    outputs = []
+    for is_cached in (True, False):
+        result = workshop.build(application, environ=tools, release="20260101000000")
+        (export_log,) = result.logs.glob("*-export.log")
+        assert ("new layers" in export_log.read_text()) == is_cached
+        outputs.append((result.path.read_bytes(), beside(result.path).read_bytes()))
+        shutil.rmtree(workshop.root.path / "cache/image-layers")
+    assert outputs[0] == outputs[1]
 
     tags = subprocess.check_output(
         ["buildah", "images", "--format={{.Name}}"], env=tools, text=True

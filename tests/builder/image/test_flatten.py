@@ -7,10 +7,13 @@ import sqlite3
 import struct
 import tarfile
 from contextlib import ExitStack, closing
+from pathlib import Path
+from tempfile import TemporaryDirectory
 
 import pytest
 
 from builder.image.flatten import FlatImage
+from builder.image.layer_cache import LayerCache
 from builder.image.layout import open_image
 from builder.outputs.attestations.image_contents import list_components
 from hart.archive.zstd import compress
@@ -39,7 +42,8 @@ def list_members(image: FlatImage) -> dict[str, tarfile.TarInfo]:
 def read(path, platform=PLATFORM) -> str:
     """Return the content of /a in the image archive at `path`."""
     with open_image(path, platform, path.parent, "image") as stored, ExitStack() as stack:
-        return FlatImage(stored.open_layers(path.parent, stack)).read_text("/a")
+        cache = LayerCache(Path(stack.enter_context(TemporaryDirectory(dir=path.parent))))
+        return stored.merge_layers(cache, stack).read_text("/a")
 
 
 @pytest.mark.parametrize("whiteout", ["d/.wh..wh..opq", ".wh.d"])
