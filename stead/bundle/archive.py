@@ -40,6 +40,7 @@ from stead.bundle.release_number import SOURCE_DIR
 from steadlib.about import PACKAGE_DIRS
 from steadlib.cli.console import say
 from steadlib.cli.duration import describe_duration
+from steadlib.cli.live_line import show_still_running
 from steadlib.errors import BuildError, NotFoundError, StorageError, UsageError
 from steadlib.files import make_dirs, open_atomic
 from steadlib.limits import GIB, MIB
@@ -241,7 +242,8 @@ def provide_build_tools(request: BundleRequest, cache_dir: Path) -> dict[str, st
 def report_step(number: int, count: int, description: str) -> Iterator[None]:
     say(f"  [{number}/{count}] {description}")
     start_s = time.monotonic()
-    yield
+    with show_still_running(f"step {number}"):
+        yield
     say(f"        done in {describe_duration(time.monotonic() - start_s)}")
 
 
