@@ -57,6 +57,7 @@ from supervisor.gossip.keys.identity import MemberKey
 from supervisor.gossip.keys.keyring import NONCE, read_key_id
 from supervisor.gossip.records.records import NO_REVISION
 from supervisor.model.groups.census import ServiceFailure
+from supervisor.model.lock.scopes import FLEET_KEY
 from supervisor.ring.keyfiles import read_key_document
 
 if TYPE_CHECKING:
@@ -220,7 +221,7 @@ class SnapshotKeeper(SymptomSource):
         # Documents of a former Habitat supervisor are imported before the initial sync is complete.
         if (
             self._may_be_outdated
-            and key.startswith("group/")
+            and (key.startswith("group/") or key == FLEET_KEY)
             and self._host.sync.is_initial_sync_complete
         ):
             raise UnavailableError(

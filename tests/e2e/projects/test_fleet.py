@@ -115,8 +115,11 @@ def test_four_empty_hosts_serve_three_tiers_and_survive_changes_of_hosts(lab, an
     addresses = lab.run(first, "cat /hab/svc/api/config/orders.json").stdout
     assert lab.address(replacement) in addresses
     assert lost_address not in addresses
-    with lab.complete_reboots():
-        bob.run("host", "reboot", first, second, "--yes")
+    with bob.start("host", "reboot", first, second, "--yes") as command:
+        for _ in range(2):
+            until("a host reboots", lambda: lab.complete_reboots() or command.poll(), within_s=300)
+        output = command.communicate()[0]
+    assert command.returncode == 0, output
     bob.run("fleet", "status", "--check")
     bob.run("--on", depot, "ring", "depart", "web4")
 

@@ -210,6 +210,7 @@ def test_a_lost_host_leaves_its_groups_with_its_line(fleet):
     assert len(first.internals.census.members("db.default")) == 2
     apply(fleet, text, "--yes")
     assert len(first.internals.census.members("db.default")) == 1
+    assert first.stead("fleet", "status", "--check").returncode == 0
     lost.power_on()
     fleet.wait(60)
     assert not lost.internals.services

@@ -38,7 +38,7 @@ def build_group_status(
     involved = [
         replace(host, services={name: host.services[name]} if name in host.services else {})
         for host in hosts
-        if host.member_id in declared or name in host.services
+        if host.member_id in declared or (name in host.services and host.is_reachable)
     ]
     findings = list_findings(replace(declaration, services={name: service}, hosts=listed), involved)
     drift = describe(findings)

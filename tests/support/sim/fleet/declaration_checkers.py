@@ -3,10 +3,13 @@
 from __future__ import annotations
 
 from collections.abc import Iterator
+from contextlib import AbstractContextManager
 from dataclasses import dataclass
+from unittest.mock import patch
 
 from supervisor.features.fleet.core.declaration import Declaration
 from supervisor.features.fleet.core.document import read_document
+from supervisor.model.storage.spec_store import SpecDir
 from tests.support.sim.fleet.checkers import CONVERGENCE_POLL_S, CONVERGENCE_S, Rule, ViolationError
 from tests.support.sim.fleet.declarations import FATAL_INTERVAL_S, read_interval, read_state
 from tests.support.sim.fleet.fleet import Fleet
@@ -41,7 +44,18 @@ class DeclarationChecker:
         # The revision that each host had when it first started each of its services.
         self._loaded_in: dict[tuple[str, str], Apply] = {}
         fleet.on_start.append(self._observe_start)
-        fleet.on_stop.append(self._check_stop)
+
+    def watch_unloads(self) -> AbstractContextManager[object]:
+        """Check each unload when it is decided, because a conflict may end during the drain."""
+        remove = SpecDir.remove
+
+        def check_and_remove(specs: SpecDir, name: str) -> object:
+            for host in self._fleet.hosts:
+                if host.is_up and host.internals.specs is specs:
+                    self._check_unload(host, name)
+            return remove(specs, name)
+
+        return patch.object(SpecDir, "remove", check_and_remove)
 
     def get_current(self, host: FleetHost) -> Apply:
         content = read_document(host.internals.records).content
@@ -60,11 +74,8 @@ class DeclarationChecker:
             assigning = (item for item in ancestry if process.service in item.list_services(host))
             self._loaded_in[key] = next(assigning, self._applies[b""])
 
-    def _check_stop(self, process: Process) -> None:
-        host, name = self._find_host(process), process.service
-        if not host.is_up or (host.settings.specs_dir / f"{name}.spec").exists():
-            return
-        earlier = set(self._loaded_in.pop((host.name, name)).iter_ancestry())
+    def _check_unload(self, host: FleetHost, name: str) -> None:
+        earlier = set(self._loaded_in.pop((host.name, name), self._applies[b""]).iter_ancestry())
         for item in set(self.get_current(host).iter_ancestry()) - earlier:
             if item.parent and name in item.parent.list_services(host) - item.list_services(host):
                 return

@@ -50,10 +50,11 @@ class DeclarationScenario(Scenario):
 
     def run(self) -> None:
         self.fleet.note("scenario", str(self.setup))
-        self._create_fleet()
-        self._run_episodes()
-        self._begin(self._apply_without_fault)
-        check_rest(self.fleet, self.operator.latest)
+        with self.checker.watch_unloads():
+            self._create_fleet()
+            self._run_episodes()
+            self._begin(self._apply_without_fault)
+            check_rest(self.fleet, self.operator.latest)
 
     def _create_fleet(self) -> None:
         fleet = self.fleet
