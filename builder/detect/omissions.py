@@ -118,7 +118,9 @@ def ask_about_file(file: str, names: Collection[str]) -> tuple[str, Question]:
         f", so these are unset: {', '.join(names)}" if names else ""
     )
     advice = f"put the production values that you need into it, and run:\nstead set --from {file}"
-    return f"env_file.{posixpath.basename(file).lstrip('.')}", Question(problem, advice, [file])
+    return f"env_file.{posixpath.basename(file).lstrip('.')}", Question(
+        problem, advice, [file], per_environment=True
+    )
 
 
 def ask_about_service(service: Service, main: Service) -> tuple[str, Question]:
@@ -128,7 +130,7 @@ def ask_about_service(service: Service, main: Service) -> tuple[str, Question]:
     advice = "if the application needs it, run it as a separate project or elsewhere"
     advice += f", and set its address:\n{format_set_command(names)}" if names else "; then accept"
     problem = f"{service.name} has another image or user, and is not deployed"
-    return f"service.{service.name}", Question(problem, advice, names)
+    return f"service.{service.name}", Question(problem, advice, names, per_environment=bool(names))
 
 
 def ask_about_unreadable(file: str, cause: object) -> tuple[str, Question]:

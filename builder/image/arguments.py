@@ -24,8 +24,7 @@ def find_values(image: Image, application: Path, options: Options) -> Mapping[st
 
 def require_values(image: Image, values: Mapping[str, bytes]) -> None:
     """Raise UsageError with all the variables and files that are missing."""
-    required = [source for name, source in image.args_from_env.items() if name not in image.args]
-    if missing := sorted({*required, *image.secrets.values()} - values.keys()):
+    if missing := sorted(set(image.required_inputs) - values.keys()):
         steps = (
             f"create {name}" if is_file_source(name) else f"export {name}=..." for name in missing
         )

@@ -55,8 +55,10 @@ def read_connections(parent: TableReader, *, allows_files: bool) -> dict[str, st
                 fields = ", ".join(list_fields(source))
                 table.problem(key, f"{source} has no field {field!r}; valid fields: {fields}")
         for source in sorted(set(ANY_REFERENCE.findall(value)) - {ENV, *BACKING_SERVICES}):
-            servers = find_nearest(source, BACKING_SERVICES) or ", ".join(BACKING_SERVICES)
-            table.problem(key, f"{source!r} is not a server that Stead manages; use {servers}")
+            nearest = find_nearest(source, BACKING_SERVICES)
+            if nearest or "{" in value:  # Otherwise, it is plain text, such as `auth.user`.
+                servers = nearest or ", ".join(BACKING_SERVICES)
+                table.problem(key, f"{source!r} is not a server that Stead manages; use {servers}")
     return connections
 
 

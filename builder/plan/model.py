@@ -147,6 +147,12 @@ class Image:
     directory: str = ""
 
     @property
+    def required_inputs(self) -> list[str]:
+        """The variables and files on the user's machine without which the build cannot start."""
+        variables = (source for name, source in self.args_from_env.items() if name not in self.args)
+        return [*variables, *self.secrets.values()]
+
+    @property
     def source(self) -> str:
         return self.dockerfile or self.reference or self.archive
 

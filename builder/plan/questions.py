@@ -14,6 +14,7 @@ from steadlib.files import read_text
 from steadlib.limits import PLAN_MAX
 
 QUESTIONS_FILE: Final = "questions.toml"
+BUILD_INPUTS: Final = "build inputs"  # A need that is met if no argument or secret is missing.
 HEADER: Final = "# `stead up` stops until each entry is resolved, accepted or deleted.\n\n"
 
 
@@ -23,11 +24,15 @@ class Question(msgspec.Struct, frozen=True, omit_defaults=True):
     It is resolved once all of `needs` exist. Each is the name of a variable or a connection, a
     reference such as `redis.password`, a plan key such as `service.run`, a word in it such as
     `service.run.migrate`, a hook or an imported file. Without `needs`, it can only be accepted.
+    Only `stead set` meets the need `env.NAME`. `remaining` holds the unmet needs of each
+    environment that has answered a question with `per_environment`.
     """
 
     problem: str
     advice: str
     needs: list[str] = []
+    per_environment: bool = False
+    remaining: dict[str, list[str]] = {}
 
 
 def render_questions(questions: Mapping[str, Question]) -> str:

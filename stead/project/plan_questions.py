@@ -2,13 +2,22 @@
 
 from __future__ import annotations
 
+import os
 import re
 from collections.abc import Collection, Mapping
 from pathlib import Path
 
 from msgspec.structs import replace
 
-from builder.plan.questions import QUESTIONS_FILE, Question, read_questions, render_questions
+from builder.plan.plan_toml import read_plan
+from builder.plan.questions import (
+    BUILD_INPUTS,
+    QUESTIONS_FILE,
+    Question,
+    read_questions,
+    render_questions,
+)
+from hart.image.build_values import read_values
 from hart.toml import loads
 from stead.project.configuration.project_file import Project
 from stead.project.configuration.variables import flatten
@@ -23,11 +32,17 @@ from steadlib.limits import PLAN_MAX
 def require_answers(project: Project, project_dir: Path, accepted: Collection[str]) -> None:
     """Raise ConflictError if an omission remains. `accepted` holds IDs, or "all"."""
     path = project_dir / "habitat" / QUESTIONS_FILE
-    questions = _drop_resolved(read_questions(path), _list_plan_names(path.parent))
+    environment = project.environment
+    stored, names = read_questions(path), _list_plan_names(path.parent)
+    needs_inputs = any(BUILD_INPUTS in question.needs for question in stored.values())
+    if needs_inputs and _has_build_inputs(path.parent):
+        names.add(BUILD_INPUTS)
+    stored = _drop_resolved(stored, names)
+    stored = _accept(stored, stored if "all" in accepted else accepted, environment)
+    _save(path, stored)
     questions = {
-        name: question for name, question in questions.items() if not {name, "all"} & {*accepted}
+        name: stored[name] for name in stored if stored[name].remaining.get(environment) != []
     }
-    _save(path, questions)
     if not questions:
         return
     say("the plan omits parts of the application:")
@@ -36,7 +51,7 @@ def require_answers(project: Project, project_dir: Path, accepted: Collection[st
         for line in question.advice.replace("stead set", project.format_command("set")).split("\n"):
             say(f"      {line}")
     if is_interactive() and confirm("deploy without them?"):
-        _save(path, {})
+        _save(path, _accept(stored, questions, environment))
         return
     command = project.format_command("up")
     raise ConflictError(
@@ -48,19 +63,48 @@ def require_answers(project: Project, project_dir: Path, accepted: Collection[st
     )
 
 
-def record_answers(project_dir: Path, names: Collection[str]) -> None:
-    """Resolve the questions about the variables and the file that `stead set` has stored."""
+def record_answers(project_dir: Path, environment: str, keys: Collection[str]) -> None:
+    """Resolve an environment's questions about the variables and the file of a `stead set`."""
     path = project_dir / "habitat" / QUESTIONS_FILE
-    if questions := read_questions(path):
-        _save(path, _drop_resolved(questions, {name.removeprefix("env.") for name in names}))
+    names = {*keys, *(key.removeprefix("env.") for key in keys)}
+    questions = read_questions(path)
+    for question in questions.values():
+        needs = question.remaining.get(environment, question.needs)
+        if names.intersection(needs):
+            question.remaining[environment] = [need for need in needs if need not in names]
+    _save(path, questions)
+
+
+def _accept(
+    questions: Mapping[str, Question], accepted: Collection[str], environment: str
+) -> dict[str, Question]:
+    kept = {}
+    for name, question in questions.items():
+        if name not in accepted:
+            kept[name] = question
+        elif question.per_environment:
+            kept[name] = replace(question, remaining=question.remaining | {environment: []})
+    return kept
 
 
 def _drop_resolved(questions: Mapping[str, Question], names: set[str]) -> dict[str, Question]:
-    return {
-        name: replace(question, needs=[need for need in question.needs if need not in names])
-        for name, question in questions.items()
-        if not (question.needs and names.issuperset(question.needs))
-    }
+    """Apply the answers in the plan, which hold for all environments."""
+    kept = {}
+    for name, question in questions.items():
+        if not (question.needs and names.issuperset(question.needs)):
+            remaining = {
+                environment: [need for need in needs if need not in names]
+                for environment, needs in question.remaining.items()
+            }
+            kept[name] = replace(question, remaining=remaining)
+    return kept
+
+
+def _has_build_inputs(plan_dir: Path) -> bool:
+    path = plan_dir / "plan.toml"
+    image = read_plan(read_text(path, limit=PLAN_MAX), thing=str(path)).image
+    sources = image.required_inputs if image else []
+    return read_values(sources, plan_dir.parent, os.environ).keys() == set(sources)
 
 
 def _list_plan_names(plan_dir: Path) -> set[str]:
@@ -69,6 +113,8 @@ def _list_plan_names(plan_dir: Path) -> set[str]:
         for key, value in flatten(loads(read_text(path, limit=PLAN_MAX), thing=str(path))):
             if key == "service.run":
                 names.update(f"{key}.{word}" for word in str(value).split())
+            if key == "image.disposable" and isinstance(value, list):
+                names.update(f"{key}.{entry}" for entry in value)
             if key.startswith("connections."):
                 binds = re.findall(r"(\w+)\.(?:password|url)\b", str(value))
                 names.update(f"{bind}.password" for bind in binds)
@@ -78,6 +124,8 @@ def _list_plan_names(plan_dir: Path) -> set[str]:
 
 
 def _save(path: Path, questions: Mapping[str, Question]) -> None:
+    if questions == read_questions(path):
+        return
     if questions:
         write_atomic(path, render_questions(questions).encode(), mode=0o644)
     else:

@@ -21,15 +21,11 @@ from msgspec import Struct
 
 from builder.detect.application import Application, Finding
 from builder.detect.configuration import postgresql_image
+from builder.detect.configuration.connection_strings import parse_connection_string
 from builder.detect.configuration.variables import OPTIONAL_PATTERNS, find_variables
 from builder.detect.docker_and_procfile import hints
 from hart.runtime.backing_services import BACKING_SERVICES, BackingService
 from hart.runtime.postgresql_variant import POSTGRESQL, Variant
-
-SSLMODE_DISABLE: Final = "sslmode=disable"
-# Matches a connection parameter that concerns TLS, such as `sslmode=require`.
-TLS_PARAMETER: Final = re.compile(r"(?i)(?:ssl\w*|channel_?binding)=.*")
-TLS_IS_OFF: Final = re.compile(r"(?i)ssl(?:mode)?=(?:disable|false|0)")
 
 
 class Client(Struct, frozen=True, kw_only=True):
@@ -108,20 +104,6 @@ FALSE_VALUE: Final = re.compile(r"(?i)false|0|no|off|disabled")
 FEATURE_FLAG: Final = re.compile(
     r"(?P<before>.+?)_(?:ENABLED?|ACTIVE)|(?:ENABLE|USE|WITH)_(?P<after>.+)"
 )
-# Matches a URL such as `postgres://user:password@db:5432/app?sslmode=require`.
-SERVICE_URL: Final = re.compile(
-    r"(?P<scheme>(?:jdbc:)?[a-z][a-z0-9+]*)://(?:[^@/?#]*@)?(?P<host>[^:/?#,]*)(?::\d+)?(?P<path>/[^?#]*)?(?P<query>\?.*)?",
-    re.DOTALL,
-)
-# The keywords of a libpq connection string.
-LIBPQ_KEYWORDS: Final = {
-    "host": "{host}",
-    "port": "{port}",
-    "user": "{account}",
-    "password": "{password}",
-    "dbname": "{database}",
-}
-LIBPQ_PARAMETER: Final = re.compile(rf"\b({'|'.join(LIBPQ_KEYWORDS)})=\S*")
 # Matches a variable that selects the database engine, such as DB_CONNECTION.
 DRIVER_VARIABLE: Final = re.compile(
     r"(?:DB|DATABASE|SQL)_(?:CONNECTION|DRIVER|TYPE|ENGINE|CLIENT|DIALECT|ADAPTER)"
@@ -202,8 +184,7 @@ def detect_required_services(
             variables |= {  # Without a variable such as APP_DB_TYPE, SQLite may still be selected.
                 variable: value
                 for variable, value in values.items()
-                if DRIVER_VARIABLE.search(variable)
-                and re.fullmatch(CLIENTS[name].schemes, value.rpartition(".")[2])
+                if selects_driver(variable, value, CLIENTS[name])
             }
             first_variable = next(iter(variables))
             requirements.append(
@@ -230,24 +211,48 @@ def build_connection_variables(
     `values` maps all of the application's variables to their example values. `hosts` contains the
     hostnames that these examples use for the service.
     """
-    prefixes = CLIENTS[service_name].prefixes
+    client = CLIENTS[service_name]
+    prefixes = client.prefixes
     if is_only_database:
         # Generic names such as DB_HOST are unambiguous if there is only one database.
         prefixes = f"{prefixes}|{GENERIC_DATABASE_PREFIXES}"
+    # The managed PostgreSQL has TLS off. Go's drivers require it by default, whereas some other
+    # drivers reject the option `sslmode`.
+    disables_tls = is_go and service_name == POSTGRESQL
     variables: dict[str, str] = {}
     for variable, value in values.items():
-        if is_for_tests(variable):
+        template = get_template_for_variable(variable, service_name, prefixes)
+        host, _, port = value.partition(":")
+        sample = parse_connection_string(
+            value, BACKING_SERVICES[service_name], disables_tls=disables_tls
+        )
+        if sample:
+            is_related = has_scheme(value, client.schemes) if sample.scheme else template
+            template = sample.template if is_related else ""
+        elif host in hosts and (not port or port.isdecimal()):
+            template = "{host}:{port}" if port else "{host}"
+        elif template == client.url and "://" in value and not has_scheme(value, client.schemes):
             continue
-        if template := build_value_template(variable, value, service_name, prefixes, hosts):
+        elif template == client.url and disables_tls:
+            template += "?sslmode=disable"
+        if template and not is_for_tests(variable):
             variables[variable] = template
-    if not variables or service_name != "postgresql":
+    if not variables or service_name != POSTGRESQL:
         return variables
-    mode_variables = [
-        variable
-        for variable in values
-        if re.fullmatch(rf"(?:\w+_)?(?:{prefixes})SSL_?MODE", variable)
-    ]
-    return disable_tls(variables, mode_variables, is_go=is_go)
+    modes = [name for name in values if re.fullmatch(rf"(?:\w+_)?(?:{prefixes})SSL_?MODE", name)]
+    if is_go and not modes and not any("sslmode" in text for text in variables.values()):
+        modes = ["PGSSLMODE"]  # This is a last resort, because it also affects other servers.
+    return variables | dict.fromkeys(modes, "disable")
+
+
+def has_scheme(value: str, schemes: str) -> bool:
+    return bool(re.match(rf"(?:jdbc:)?(?:{schemes})://", value))
+
+
+def selects_driver(variable: str, value: str, client: Client) -> bool:
+    """Return whether a setting is like DB_ENGINE=django.db.backends.postgresql."""
+    driver = value.rpartition(".")[2]
+    return bool(DRIVER_VARIABLE.search(variable) and re.fullmatch(client.schemes, driver))
 
 
 def is_for_tests(variable: str) -> bool:
@@ -265,28 +270,22 @@ def find_service_reference(
     location where it appears.
     """
     client = CLIENTS[name]
-    # An explicit choice of driver, such as DB_ENGINE=django.db.backends.postgresql, is decisive.
     for variable, value in example.items():
-        if (
-            client.is_sql
-            and DRIVER_VARIABLE.fullmatch(variable)
-            and re.fullmatch(client.schemes, value.rpartition(".")[2])
-        ):
+        if client.is_sql and selects_driver(variable, value, client):
             return locations[variable]
     if client.is_sql and can_use_sqlite(application, example):
         return ""
     if is_disabled_by_flag(client, example):
         return ""
     for variable, value in example.items():
-        address = SERVICE_URL.fullmatch(value)
-        if address and re.fullmatch(client.schemes, address["scheme"].removeprefix("jdbc:")):
+        if has_scheme(value, client.schemes):
             return locations[variable]
     # A variable's name is weaker evidence, so it counts only together with a client library.
     prefixes = (
         f"{client.prefixes}|{GENERIC_DATABASE_PREFIXES}" if client.is_sql else client.prefixes
     )
     for variable, location in locations.items():
-        if get_template_for_variable(variable, prefixes) is not None:
+        if get_template_for_variable(variable, name, prefixes):
             return location if location and has_client_library(application, client) else ""
     return ""
 
@@ -316,69 +315,14 @@ def has_client_library(application: Application, client: Client) -> bool:
     return any(map(library.search, manifests))
 
 
-def get_template_for_variable(variable: str, prefixes: str) -> str | None:
-    """Return the value template that a variable's name implies.
-
-    Return an empty string if the variable holds the connection URL, or None if it is unrelated to
-    the service.
-    """
+def get_template_for_variable(variable: str, kind: str, prefixes: str) -> str:
+    """Return the value template that a variable's name implies, or "" if it is unrelated."""
+    url = CLIENTS[kind].url  # It has every placeholder that the service supports.
     for suffix, template in TEMPLATES_BY_SUFFIX.items():
-        if re.fullmatch(rf"(?:\w+_)?(?:{prefixes}){suffix}", variable.replace("__", "_")):
-            return template
-    return None
-
-
-def build_value_template(
-    variable: str, value: str, name: str, prefixes: str, hosts: Sequence[str]
-) -> str:
-    """Return the template for a variable's value, or "" if it is unrelated to the service.
-
-    `hosts` contains the hostnames that the example configuration uses for the service.
-    """
-    client = CLIENTS[name]
-    service = BACKING_SERVICES[name]
-    address = SERVICE_URL.fullmatch(value)
-    if address and re.fullmatch(client.schemes, address["scheme"].removeprefix("jdbc:")):
-        return build_url_template(address, service)
-    if value in hosts:
-        return "{host}"
-    host, _, port = value.partition(":")
-    if host in hosts and port.isdecimal():
-        return "{host}:{port}"
-    template = get_template_for_variable(variable, prefixes)
-    if template is None:
-        return ""
-    if template in ("{account}", "{database}") and not service.account:
-        return ""
-    if template == "{password}" and not service.password_key:
-        return ""
-    if template:
-        return template
-    # The name suggests a connection URL, but the variable may hold the URL of another service or
-    # the name of a database engine.
-    if address or DRIVER_VARIABLE.fullmatch(variable):
-        return ""
-    if LIBPQ_PARAMETER.search(value):
-        return LIBPQ_PARAMETER.sub(lambda match: f"{match[1]}={LIBPQ_KEYWORDS[match[1]]}", value)
-    return client.url
-
-
-def build_url_template(address: re.Match[str], service: BackingService) -> str:
-    """Replace the host, credentials and database in a URL with the service's placeholders."""
-    scheme = address["scheme"].replace("rediss", "redis")
-    path = address["path"] or ""
-    query = address["query"] or ""
-    if service.account:
-        path = "/{database}"
-    if scheme.startswith("jdbc:"):
-        login = ""
-    elif service.account:
-        login = "{account}:{password}@"
-    elif service.password_key:
-        login = ":{password}@"
-    else:
-        login = ""
-    return f"{scheme}://{login}{{host}}:{{port}}{path}{query}"
+        is_match = re.fullmatch(rf"(?:\w+_)?(?:{prefixes}){suffix}", variable.replace("__", "_"))
+        if is_match and template in url and not DRIVER_VARIABLE.fullmatch(variable):
+            return template or url
+    return ""
 
 
 def report_unpackaged_services(application: Application) -> Iterator[Finding]:
@@ -402,9 +346,7 @@ def report_unpackaged_services(application: Application) -> Iterator[Finding]:
         ]
         variables: list[str] = []
         for name, (value, _) in definitions.items():
-            address = SERVICE_URL.fullmatch(value)
-            has_service_scheme = address and re.fullmatch(pattern, address["scheme"])
-            if has_service_scheme or value.partition(":")[0] in hosts:
+            if has_scheme(value, pattern) or value.partition(":")[0] in hosts:
                 variables.append(name)
         if variables or hosts:
             if variables:
@@ -452,52 +394,4 @@ def render_backup_comment(requirements: Sequence[ServiceRequirement]) -> str:
         '"conda:postgresql/MAJOR_VERSION" to deps and run this before the last line:\n'
         "# pg_dump --format=custom --file={{sh pkg.svc_data_path}}/before-{{pkg.release}}.dump "
         f'"postgresql://${{{variable}#*://}}"\n'
-    )
-
-
-# The functions below adapt connection settings to the included PostgreSQL, which has TLS off.
-# Go's drivers (lib/pq, Bun) require TLS by default, so they get `sslmode=disable`. Other drivers
-# connect without TLS by default, and some of them reject that parameter (SQLAlchemy with asyncpg or
-# pg8000). For those drivers, the settings that demand TLS are removed and nothing is added.
-# PGSSLMODE is set only if a Go program has no connection string and no variable for `sslmode`,
-# because it also applies to the application's connections to other servers.
-
-
-def disable_tls(
-    variables: Mapping[str, str], mode_variables: Iterable[str], *, is_go: bool
-) -> dict[str, str]:
-    """Return the variables of a PostgreSQL bind, changed so that the driver connects without TLS.
-
-    `mode_variables` are the variables from which the application reads its `sslmode`.
-    """
-    connections = {
-        name: rewrite_connection(value, is_go=is_go)
-        for name, value in variables.items()
-        if "://" in value or "=" in value
-    }
-    modes = dict.fromkeys(mode_variables, "disable")
-    if is_go and not connections and not modes:
-        modes = {"PGSSLMODE": "disable"}
-    return {**variables, **connections, **modes}
-
-
-def rewrite_connection(connection: str, *, is_go: bool) -> str:
-    """Rewrite the parameters of a URL, or of a libpq string such as `host=db sslmode=require`."""
-    if "://" not in connection:
-        return " ".join(rewrite_parameters(connection.split(" "), is_go=is_go))
-    address, _, query = connection.partition("?")
-    query = "&".join(rewrite_parameters(query.split("&"), is_go=is_go))
-    return f"{address}?{query}" if query else address
-
-
-def rewrite_parameters(parameters: Iterable[str], *, is_go: bool) -> list[str]:
-    kept = [parameter for parameter in parameters if parameter and not demands_tls(parameter)]
-    if is_go and SSLMODE_DISABLE not in kept:
-        kept.append(SSLMODE_DISABLE)
-    return kept
-
-
-def demands_tls(parameter: str) -> bool:
-    return (
-        TLS_PARAMETER.fullmatch(parameter) is not None and TLS_IS_OFF.fullmatch(parameter) is None
     )

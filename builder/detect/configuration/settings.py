@@ -180,7 +180,7 @@ def render_variable(variable: Variable) -> str:
     if variable.is_required:
         reason = f"required by {variable.location}"
     elif variable.failed_trial:
-        reason = "the program exits if this is unset"
+        reason = "Stead requires a value"
         if variable.location:
             reason += f": {variable.location}"
     else:

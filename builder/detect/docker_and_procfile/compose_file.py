@@ -87,6 +87,7 @@ class Service:
     `entrypoint`, `command` and `healthcheck` are None if the image's setting applies, and empty if
     it is disabled. `depends_on` maps services to conditions. `samples` holds example or private
     values of unset variables, and `absent_files` the names in each private or missing `env_file`.
+    `overrides` holds the values that the private .env file puts in place of declared defaults.
     """
 
     name: str
@@ -117,6 +118,7 @@ class Service:
     limits: dict[str, str] = dataclasses.field(default_factory=dict)
     secrets: dict[str, str] = dataclasses.field(default_factory=dict)  # Maps paths to names.
     samples: dict[str, str] = dataclasses.field(default_factory=dict)
+    overrides: dict[str, str] = dataclasses.field(default_factory=dict)
     absent_files: dict[str, list[str]] = dataclasses.field(default_factory=dict)
     skipped_keys: list[str] = dataclasses.field(default_factory=list)
     unread: list[Unread] = dataclasses.field(default_factory=list)
@@ -158,11 +160,15 @@ def parse_compose(
         for name in parser.load(file):
             parser.apply_definition(services.setdefault(name, Service(name=name)), file, name)
     for service in services.values():
+        for mount in service.volumes:  # The application reads a mounted .env file itself.
+            if mount.kind == "bind" and mount.target.endswith("/.env"):
+                service.env_files.insert(0, parser.locate(path, mount.source))
         parser.read_env_files(service)
         service.aliases += [
             alias for name, _, alias in parser.links if alias and name == service.name
         ]
-        service.volumes = list({mount.target: mount for mount in service.volumes}.values())
+        mounts = {mount.target: mount for mount in service.volumes}
+        service.volumes = [mounts[target] for target in mounts if not target.endswith("/.env")]
         service.base_image = service.image
         if build := service.build:
             text = texts.get(posixpath.normpath(f"{build.context}/{build.dockerfile}"), "")
@@ -183,6 +189,7 @@ class _Parser:
         self.texts, self.private = texts, private
         self.variables = dotenv.read(texts.get(self.locate(path, ".env"), "")).values
         self.samples = self.read_samples(self.locate(path, ".env"))
+        self.private_variables = dotenv.read(private.get(self.locate(path, ".env"), "")).values
         self.included: list[str] = []
         self.optional_files: set[str] = set()
         self.links: list[tuple[str, str, str]] = []
@@ -211,7 +218,7 @@ class _Parser:
         for file in reversed(service.env_files):
             values = self.read_samples(file)
             new = {name: text for name, text in values.items() if name not in service.environment}
-            if file not in self.texts or is_example(posixpath.basename(file)):
+            if file not in self.texts or EXAMPLE_WORD.search(posixpath.basename(file)):
                 if file in self.private or file not in self.optional_files:
                     service.absent_files[file] = [name for name in values if values[name]]
                 service.samples |= new
@@ -309,7 +316,9 @@ class _Parser:
                 if self.read_fields(value)("required") == "false":
                     self.optional_files.add(service.env_files[-1])
             case "environment":
-                service.environment.update(self.read_variables(value, service.unset))
+                service.environment.update(
+                    self.read_variables(value, service.unset, service.overrides)
+                )
             case "build":
                 unset: set[str] = set()
                 service.build = self.read_build(value, path, service.build, unset)
@@ -358,7 +367,9 @@ class _Parser:
             return tuple(map(self.expand, value))
         return tuple(shlex.split(self.expand(value).replace("\\\n", " ")))
 
-    def read_variables(self, value: object, unset: set[str]) -> dict[str, str]:
+    def read_variables(
+        self, value: object, unset: set[str], overrides: dict[str, str] | None = None
+    ) -> dict[str, str]:
         if isinstance(value, list):
             entries = (_expect(entry, str).partition("=") for entry in value)
             value = {name: text if has_value else None for name, has_value, text in entries}
@@ -369,6 +380,9 @@ class _Parser:
             expanded = interpolate(template, self.variables, missing)
             if not expanded and "$" in template and self.samples.get(name):
                 missing.add(name)
+            actual = interpolate(template, {**self.variables, **self.private_variables})
+            if overrides is not None and not missing and actual != expanded:
+                overrides[str(name)] = actual
             variables[str(name)] = "" if missing and text is None else expanded
             unset.discard(name)
             if missing:

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import posixpath
 import re
 import shlex
 from collections.abc import Iterator
@@ -9,12 +10,15 @@ from typing import Final
 
 from builder.detect.application import Application
 from builder.detect.docker_and_procfile.dockerfile import Stage
-from builder.detect.image.composition import FILE_NAME, Composition, classify_mount
+from builder.detect.image import proxy
+from builder.detect.image.composition import FILE_NAME, Composition, classify_mount, is_source
+from builder.detect.image.dockerfiles import list_copy_targets
 from builder.detect.image.environment import Environment
 from builder.detect.image.servers import has_password
 from builder.detect.omissions import ask_about_file, ask_about_service, format_set_command
 from builder.plan.model import Image
-from builder.plan.questions import Question
+from builder.plan.questions import BUILD_INPUTS, Question
+from hart.image.settings import is_within
 
 DEVELOPMENT_COMMAND: Final = re.compile(
     r"\b(?:runserver\w*|nodemon|ts-node-dev|start:dev|(?:run|yarn|pnpm|next|fastapi) dev)\b"
@@ -28,7 +32,9 @@ MIGRATIONS: Final = {
     "alembic.ini": ("alembic.* upgrade|migrate", "alembic upgrade head"),
     "prisma/schema.prisma": ("migrate|db push", "npx prisma migrate deploy"),
 }
-RUN_ADVICE: Final = 'set this under [service] in habitat/plan.toml:\nrun = "exec run-image {}"'
+# A volume that only passes these to the proxy would hide the files of later images.
+COLLECTED_FILES: Final = re.compile(r".*/(?:static(?:_?files|_root)?|assets|packs|build|dist)")
+RUN_ADVICE: Final = "make this the last line of [service] run in habitat/plan.toml:\n"
 
 
 def ask_about_services(
@@ -51,24 +57,61 @@ def ask_about_services(
             )
             needs = [f"image.config_files.{name}"]
             yield f"mount.{name}", Question(f"{mount.target} is not mounted", advice, needs)
-    needs = [] if main.words else ["service.run"]
-    if match := DEVELOPMENT_COMMAND.search(" ".join(main.words or stage.command)):
-        problem = f"the start command is meant for development ({match[0]})"
-        advice = RUN_ADVICE.format("--exec COMMAND") + ("" if needs else "\nthen accept")
-        yield "development", Question(problem, advice, needs)
     if "fastcgi" in proxy_text or (main.words or stage.command)[:1] == ("php-fpm",):
         problem = "the image serves FastCGI, but Stead's reverse proxy requires HTTP"
         root = (
             " -t public" if "/public" in proxy_text or application.has("public/index.php") else ""
         )
         advice = "add a web server to the image; or, for PHP's built-in one, " + RUN_ADVICE
+        advice += f"exec run-image php -S 0.0.0.0:9000{root}"
         yield (
             "fastcgi",
-            Question(problem, advice.format(f"php -S 0.0.0.0:9000{root}"), ["service.run.-S"]),
+            Question(problem, advice, ["service.run.-S"]),
         )
-    if re.search(r"\b(?:auth_basic|auth_request|basic_?auth|allow \d+)\b", proxy_text):
+    _, protected = proxy.find_static(proxy_text, composition)
+    if protected or proxy.ACCESS_RULE.search(proxy_text):
         problem = "the access rules of the proxy container do not apply"
-        yield "access", Question(problem, "set password or allow-from in stead.toml, and accept")
+        advice = "set password or allow-from in stead.toml if you need them, and accept"
+        for url, path in protected.items():
+            advice += f"\n{url} is not served; if all of its files are public, add under [image]:"
+            advice += f'\nstatic."{url}" = "{path}"'
+        yield "access", Question(problem, advice)
+
+
+def ask_about_image(
+    application: Application, composition: Composition, image: Image, stage: Stage
+) -> Iterator[tuple[str, Question]]:
+    words = composition.main.words
+    if match := DEVELOPMENT_COMMAND.search(" ".join(words or stage.command)):
+        problem = f"the start command is meant for development ({match[0]})"
+        advice, needs = f"{RUN_ADVICE}exec run-image COMMAND", [] if words else ["service.run"]
+        modules = [path.split("/")[-2] for path in application.files if path.endswith("/wsgi.py")]
+        if modules and "runserver" in match[0]:
+            address = f"0.0.0.0:{(image.ports or {}).get('port', 8000)}"
+            advice = f"install gunicorn in the image, and {RUN_ADVICE}"
+            advice += f"exec run-image gunicorn {modules[0]}.wsgi --bind {address}"
+            needs = ["service.run.gunicorn"]
+        yield "development", Question(problem, advice if needs else f"{advice}\nthen accept", needs)
+    for path in filter(COLLECTED_FILES.fullmatch, image.static.values()):
+        if path in image.volumes:
+            problem = f"{path} is kept as a volume, which hides the files of later images"
+            advice = "if it has no uploads, move it from volumes to disposable under [image]"
+            question = Question(problem, advice, [f"image.disposable.{path}"])
+            yield f"volume.{path.rpartition('/')[2]}", question
+    copies = list_copy_targets(application.texts.get(image.dockerfile, ""), stage)
+    for mount in composition.main.volumes:
+        is_copied = any(
+            is_within(mount.target, path) or is_within(path, mount.target) for path in copies
+        )
+        if image.dockerfile and is_source(application, composition.path, mount) and not is_copied:
+            problem = f"Compose mounts code at {mount.target}, but the image has none there"
+            advice = f"if the application needs it, add this to {image.dockerfile}, and accept:\n"
+            source = posixpath.join(posixpath.dirname(composition.path), mount.source)
+            advice += f"COPY {posixpath.relpath(source, image.context)} {mount.target}"
+            yield f"mount.{mount.target.rpartition('/')[2]}", Question(problem, advice)
+    if inputs := ", ".join(image.required_inputs):
+        advice = "export each variable and create each file, or remove it under [image]"
+        yield "build", Question(f"the build needs {inputs} on this machine", advice, [BUILD_INPUTS])
 
 
 def ask_about_manual_steps(
@@ -85,20 +128,23 @@ def ask_about_manual_steps(
     text = re.sub(r"(?m)^\s*#.*", "", text)
     tops = (image.context, image.dockerfile.rpartition("/")[0])
     files = {path.removeprefix(f"{top}/") for path in application.files for top in tops}
+    scripts = (code for path, code in application.texts.items() if path.endswith("manage.py"))
+    is_django = any("django" in code for code in scripts)
     for file in sorted(files & MIGRATIONS.keys()):
         pattern, command = MIGRATIONS[file]
+        if file == "manage.py" and not is_django:
+            pattern, command = "migrate|db upgrade", "python manage.py COMMAND"
         if composition.select("postgresql", "mariadb") and not re.search(pattern, text):
             advice = "mkdir -p habitat/hooks && "
             advice += f"printf '#!/bin/sh\\nexec run-image {command}\\n' > habitat/hooks/release"
             if not composition.awaited:
                 problem = "no command seems to create the database's tables"
                 yield "migrations", Question(problem, advice, ["hooks/release"])
-    is_collected = set(image.static.values()).intersection(image.disposable)
-    if is_collected and "manage.py" in files and "collectstatic" not in text:
+    is_collected = any(map(COLLECTED_FILES.fullmatch, image.static.values()))
+    if is_collected and is_django and "collectstatic" not in text:
         command = shlex.join(composition.main.command or stage.command)
         script = shlex.quote(f"python manage.py collectstatic --noinput && exec {command}")
-        advice = "make this the command of [service] run in habitat/plan.toml:\n"
-        advice += f"exec run-image sh -c {script}"
+        advice = f"{RUN_ADVICE}exec run-image sh -c {script}"
         yield (
             "static",
             Question("no command collects the static files", advice, ["service.run.collectstatic"]),
@@ -119,6 +165,17 @@ def ask_about_environment(
             )
             problem = f"no process receives the password of {name}"
             yield f"database.{name}", Question(problem, advice, [f"{kind}.password"])
+        if server.client.is_sql and "literal_password" in server.settings:
+            problem = (
+                f"{name} gets Compose's public or empty password, so only isolation protects it"
+            )
+            advice = (
+                "to use a generated one, remove literal_password from habitat/default.toml, "
+                "add the application's variable under [connections], and accept:\n"
+                f'DB_PASSWORD = "{kind}.password"'
+            )
+            yield f"password.{name}", Question(problem, advice)
+        yield from ((f"connection.{key}", question) for key, question in server.questions.items())
         for mount in server.service.volumes:
             if "initdb" in mount.target:
                 advice = "accept this, and then run its SQL with: stead database shell < FILE"
@@ -129,7 +186,20 @@ def ask_about_environment(
             yield ask_about_file(file, missing)
     if names := environment.list_needed():
         problem = f"no production value is declared for {', '.join(names)}"
-        yield "variables", Question(problem, format_set_command(names), names)
+        yield "variables", Question(problem, format_set_command(names), names, per_environment=True)
+    shared = environment.list_overridden(composition.main)
+    for service in composition.own:
+        names, advice = shared, format_set_command(shared)
+        if service is not composition.main:
+            names = [name for name in environment.list_overridden(service) if name not in shared]
+            advice = f"check the values of {service.name} in habitat/, and accept"
+        if names:
+            problem = f"Compose's defaults apply to {', '.join(names)}, not the values in .env"
+            needs = [f"env.{name}" for name in names if name in shared]
+            yield (
+                f"defaults.{service.name}",
+                Question(problem, advice, needs, per_environment=bool(needs)),
+            )
 
 
 def list_harmless(

@@ -43,7 +43,15 @@ HOST_PATHS: Final = (
 )  # fmt: skip
 # The reverse proxy provides TLS, so a Compose file without it fits better.
 TLS_WORDS: Final = frozenset({"https", "letsencrypt", "ssl", "tls"})
-BUILD_OUTPUT: Final = TOOL_GENERATED | {".next", ".nuxt", "bundle", "site-packages", "vendor"}
+BUILD_OUTPUT: Final = TOOL_GENERATED | {
+    ".gradle",
+    ".m2",
+    ".next",
+    ".nuxt",
+    "bundle",
+    "site-packages",
+    "vendor",
+}
 FILE_NAME: Final = re.compile(r".*\.(?:cfg|conf|crt|env|ini|js|json|key|pem|php|py|toml|xml|ya?ml)")
 # Maps the role of a service to the names of its images. The application works without a tool.
 ROLES: Final = {
@@ -95,7 +103,7 @@ def _assign_roles(
     ):
         role = classify_service(service)
         is_watcher = get_dockerfile(service) == get_dockerfile(main) and any(
-            _is_source(application, path, mount) for mount in service.volumes
+            is_source(application, path, mount) for mount in service.volumes
         )
         is_replica = service.build and (service.build, service.words, service.environment) == (
             main.build,
@@ -203,7 +211,7 @@ def find_composition(
                 foreign=tuple(others),
                 roles=_assign_roles(application, path, main, others),
                 is_development=not all(map(is_for_production, (build_name, *mounted_files)))
-                or any(_is_source(application, path, mount) for mount in main.volumes),
+                or any(is_source(application, path, mount) for mount in main.volumes),
             )
         )
     return min(compositions, key=lambda entry: entry.is_development, default=Composition())
@@ -272,7 +280,7 @@ def list_mounted_files(application: Application, compose_path: str, mount: Mount
     ]
 
 
-def _is_source(application: Application, compose_path: str, mount: Mount) -> bool:
+def is_source(application: Application, compose_path: str, mount: Mount) -> bool:
     files = list_mounted_files(application, compose_path, mount)
     has_code = any(posixpath.splitext(path)[1] in SOURCE_SUFFIXES for path in files)
     return compose_path in files or (
@@ -299,6 +307,6 @@ def classify_mount(application: Application, composition: Composition, mount: Mo
         return "data_files"
     # A volume would hide the later versions of the repository's files.
     has_files = list_mounted_files(application, composition.path, mount)
-    if has_files and (_is_source(application, composition.path, mount) or "data" not in name):
+    if has_files and (is_source(application, composition.path, mount) or "data" not in name):
         return ""
     return "data_files" if FILE_NAME.fullmatch(name) else "volumes"

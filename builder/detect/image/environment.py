@@ -41,6 +41,10 @@ DEVELOPMENT: Final = re.compile(
 NEEDLESS: Final = re.compile(r"(?:COMPOSE|DOCKER)_\w+|(?:DJANGO_)?ALLOWED_HOSTS|PYTHON\w+|PORT")
 # Matches a variable in a configuration file, such as those of Spring, Rails and Prisma.
 CONFIGURED: Final = re.compile(r"""(?:\$\{|(?i:env)(?:\.fetch)?[(\[]["'])([A-Z][A-Z0-9_]+)""")
+# Matches a read of the site's public address that falls back to localhost.
+LOCAL_ADDRESS: Final = re.compile(
+    r"""\b(SERVER_NAME|URL_HOST|(?:SITE|PUBLIC)_URL)\b[\s"',|?){]+f?["'](?:http://)?localhost"""
+)
 FILE_DATABASE: Final = re.compile(r"(?i)sqlite|^file:|\.db$")
 SPACED_HOST_LIST: Final = re.compile(r"""["'](\w*ALLOWED_HOSTS)["'].*\.split\((?:["'] ["'])?\)""")
 
@@ -92,8 +96,15 @@ class Environment:
                 self.connections.setdefault(path, value)
         self.values = self.select_values(main)
         self.variables = list_variables(application, composition, read)
-        for name in re.findall(r"(?:^| |\{)env\.(\w+)", " ".join(self.connections.values())):
+        tables = (self.connections, *map(self.connect, composition.own))
+        texts = (text for table in tables for text in table.values())
+        for name in re.findall(r"(?:^| |\{)env\.(\w+)", " ".join(texts)):
             self.variables[name] = Variable(name, composition.path, True, is_internal_secret(name))
+        for use in application.search_all(LOCAL_ADDRESS, *suffixes):
+            if (name := use.match[1]) not in image_values:
+                self.variables[name] = Variable(name, composition.path, is_required=True)
+        ports = (port.published for one in composition.file.services.values() for port in one.ports)
+        self.port_variables = set(re.findall(r"\w+", " ".join(ports))).difference(names)
         for name in list(self.variables):
             if name in self.connections or name.startswith(("COMPOSE_", "DOCKER_")):
                 del self.variables[name]
@@ -139,11 +150,23 @@ class Environment:
         main = self.composition.main
         sample = main.samples.get(name) or main.environment.get(name)
         is_generated = name in self.variables and self.variables[name].failed_trial
-        if name in self.values or name in self.connections or NEEDLESS.fullmatch(name):
+        if name in (*self.values, *self.connections, *self.port_variables) or NEEDLESS.fullmatch(
+            name
+        ):
             return False
         return not (is_generated and is_internal_secret(name)) and not DEVELOPMENT.fullmatch(
             f"{name}={sample}"
         )
+
+    def list_overridden(self, service: Service) -> list[str]:
+        """Return the settings that get Compose's default, although .env has another value."""
+        return [
+            name
+            for name, value in service.overrides.items()
+            if name in self.select_values(service)
+            and not (NEEDLESS.fullmatch(name) or DEVELOPMENT.fullmatch(f"{name}={value}"))
+            and not any(server.find_template(name) for server in self.servers)
+        ]
 
     def list_needed(self) -> list[str]:
         """Return the variables that Compose passes, and that only the user can supply."""

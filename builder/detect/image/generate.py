@@ -132,7 +132,10 @@ def generate_image_plan(
             plan.questions.update([ask_about_unreadable(path, cause)])
         else:
             findings.append(Finding(what=f"{path} {cause}", skipped=True))
-    if unused := [path for path in files if path != composition.path]:
+    overrides = [
+        path for path in filter(COMPOSE_FILE.fullmatch, application.files) if ".override." in path
+    ]
+    if unused := [path for path in (*files, *overrides) if path != composition.path]:
         what = "other Compose files" if composition.path else "no service seems to run this image"
         findings.append(Finding(what=what, file=", ".join(unused), skipped=True))
     return replace(plan, findings=tuple(findings))

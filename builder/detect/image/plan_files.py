@@ -30,7 +30,7 @@ from builder.detect.docker_and_procfile.compose_roles import is_started, sort_by
 from builder.detect.docker_and_procfile.dockerfile import Stage
 from builder.detect.image import caveats, proxy
 from builder.detect.image.composition import Composition, classify_mount
-from builder.detect.image.environment import Environment, render_host_lists
+from builder.detect.image.environment import NEEDLESS, Environment, render_host_lists
 from builder.detect.image.servers import URL
 from builder.detect.plan_text import GeneratedPlan, render_connections, report_required_service
 from builder.image.core.configuration import choose_port, convert_healthcheck, quote_command
@@ -47,8 +47,6 @@ WORKER_WORDS: Final = frozenset(
     {"worker", "workers", "celery", "beat", "sidekiq", "queue", "consumer", "scheduler", "cron"}
 )
 RELOAD_OPTION: Final = re.compile(r"(?:^|[ \0])--reload(?:-[a-z-]+[ =\0][^ \0]+)?(?![\w-])")
-# A volume that only passes these to the proxy would hide the files of later images.
-COLLECTED_FILES: Final = re.compile(r".*/(?:static(?:_?files|_root)?|assets|packs|build|dist)")
 NANOSECONDS: Final = {"h": 3600e9, "m": 60e9, "s": 1e9, "ms": 1e6, "us": 1e3}
 
 
@@ -74,7 +72,9 @@ def render_image_plan(
 
     lines = ["# By stead plan init", "[package]", *render_entries(package), "", "[image]"]
     defaults = asdict(Image())
-    lines += render_entries({k: v for k, v in asdict(image).items() if v != defaults[k]})
+    table = {key: value for key, value in asdict(image).items() if value != defaults[key]}
+    static = render_entries(table.pop("static", {}))  # Dotted keys let the user add entries.
+    lines += [*render_entries(table), *(f"static.{entry}" for entry in static)]
     lines += ["", "[service]", *_render_process_settings(main)]
     if has_port:
         lines.append("overlap = true  # update without downtime, unless the image stores data")
@@ -109,14 +109,15 @@ def render_image_plan(
     findings += _report_services(composition, environment)
     omitted = list(caveats.list_harmless(application, image, composition))
     taken = {*values, *environment.connections, *(one.name for one in unset if one.failed_trial)}
-    taken.update(*main.absent_files.values())
+    taken.update(filter(environment.lacks, set().union(*main.absent_files.values())))
     names = main.environment or hints.read_env_example(application)[1].values
-    if others := [name for name in names if name not in taken]:
+    if others := [name for name in names if name not in taken and not NEEDLESS.fullmatch(name)]:
         omitted.append(f"the variables {', '.join(others)}")
     if omitted:
         findings.append(Finding(what="; ".join(omitted), file=composition.path, skipped=True))
     questions = dict(caveats.ask_about_environment(composition, environment))
     questions.update(caveats.ask_about_services(application, composition, stage, proxy_text))
+    questions.update(caveats.ask_about_image(application, composition, image, stage))
     questions.update(caveats.ask_about_manual_steps(application, composition, image, stage))
     return GeneratedPlan(files=files, findings=tuple(findings), questions=questions)
 
@@ -157,8 +158,10 @@ def _complete_image(
 ) -> Image:
     composition = environment.composition
     main = composition.main
-    static = proxy.find_static(proxy_text, composition)
-    collected = set(filter(COLLECTED_FILES.fullmatch, static.values()))
+    static, _ = proxy.find_static(proxy_text, composition)
+    collected = [
+        path for path in static.values() if proxy.holds_only_assets(application, composition, path)
+    ]
     hosts = {host: server.target for server in environment.servers for host in server.hosts}
     texts = [text for one in composition.own for text in (*one.environment.values(), *one.words)]
     for name in filter(None, (main.name, *main.aliases)):

@@ -12,10 +12,16 @@ from builder.detect.image.dockerfiles import list_copied_paths
 from hart.image.settings import is_storable_path, is_within
 
 PROXY_FILE: Final = re.compile(r".*(?:\.conf(?:\.\w+)?|\.template|Caddyfile[^/]*)")
-# Matches a directory in a block of nginx or Caddy, or outside such a block.
-DIRECTORY: Final = re.compile(
-    r"(?:(?P<block>location|handle_path|handle)\s+(?:\^~\s*)?(?P<url>/[\w./-]*)\*?\s*\{[^{}]*?)?"
-    r"\b(?P<kind>alias|root)\s+(?:\*\s+)?(?P<path>/[\w./-]+)"
+LOCATIONS: Final = ("location", "handle", "handle_path", "route")
+# Matches the directives of nginx and Caddy that do not decide who gets a file.
+HARMLESS: Final = re.compile(
+    r"(?:alias|root|expires|(?:add_)?header|\w+_log|log_\w+|(?:auto)?index|gzip\w*|brotli\w*|etag"
+    r"|try_files|sendfile\w*|tcp_\w+|charset|client_\w+|open_file_\w+|default_type|file_server"
+    r"|encode|break|allow all|include \S*mime\.types)(?: .*)?"
+)
+ACCESS_RULE: Final = re.compile(
+    r"(?:^|[;{}\n])\s*(?:auth_\w+|(?:basic|forward)_?auth|deny|internal|secure_link\w*"
+    r"|ssl_verify_client|valid_referers|(?:return|respond .*) 40[13])\b"
 )
 
 
@@ -31,19 +37,56 @@ def read_configuration(application: Application, composition: Composition) -> st
     return re.sub(r"#.*", "", "\n".join(texts))
 
 
-def find_static(text: str, composition: Composition) -> dict[str, str]:
-    """Map the public URL paths to the directories that the proxy shares with the application."""
+def _parse_locations(text: str) -> dict[tuple[str, ...], list[str]]:
+    """Map the words that open each location to its directives. The key () has all the others."""
+    locations: dict[tuple[str, ...], list[str]] = {(): []}
+    stack: list[tuple[str, ...]] = [()]
+    text = re.sub(r"""\$\{\w+\}|\{[\w$.,]+\}|["']""", "", text)
+    for statement, end in re.findall(r"([^;{}\n]*)(\s*\{|[;}\n]|$)", text):
+        words = tuple(statement.split())
+        is_location = end.endswith("{") and len(words) > 1 and words[0] in LOCATIONS
+        if words and not is_location:
+            locations.setdefault(stack[-1], []).append(" ".join(words))
+        if end.endswith("{"):
+            stack.append(words if is_location else stack[-1])
+        elif end == "}" and len(stack) > 1:
+            stack.pop()
+    return locations
+
+
+def find_static(text: str, composition: Composition) -> tuple[dict[str, str], dict[str, str]]:
+    """Map URL paths to the shared directories: those that are public, and those with rules."""
     targets = {mount.source: mount.target for mount in composition.main.volumes if mount.source}
     mounts = [mount for proxy in composition.select("proxy") for mount in proxy.volumes]
-    static = {}
-    for match in DIRECTORY.finditer(text):
-        url, path = (match["url"] or "").rstrip("/"), match["path"].rstrip("/")
-        if match["kind"] == "root" and match["block"] != "handle_path":
-            path += url
-        block = match[0] + text[match.end() :].partition("}")[0]
-        is_public = bool(url) or (match["kind"] == "root" and path.endswith("/public"))
-        if is_public and not re.search(r"\b(?:internal|deny|auth_\w+|basic_?auth)\b", block):
-            for mount in mounts:
-                if mount.source in targets and is_within(path, mount.target):
-                    static[url or "/"] = targets[mount.source] + path.removeprefix(mount.target)
-    return {url: path for url, path in static.items() if is_storable_path(path)}
+    locations = _parse_locations(text)
+    ruled = [key for key in locations if key and not all(map(HARMLESS.fullmatch, locations[key]))]
+    public: dict[str, str] = {}
+    protected: dict[str, str] = {}
+    for key, directives in locations.items():
+        match = re.search(r"(?m)^(alias|root) (?:\* )?(/[\w./-]+)$", "\n".join(directives))
+        url = key[-1].rstrip("/*") if key else ""
+        if not match or not re.fullmatch(r"(?:/[\w.-]+)*", url) or {"~", "~*", "="} & {*key}:
+            continue
+        path = match[2].rstrip("/") + (
+            url if match[1] == "root" and "handle_path" not in key else ""
+        )
+        has_rules = key in ruled or any(map(ACCESS_RULE.match, locations[()]))
+        for other in ruled:  # A regular expression takes precedence over a plain prefix.
+            is_below = other[-1] != "/" and f"{other[-1].rstrip('*')}/".startswith(f"{url}/")
+            has_rules = has_rules or is_below or other[1].startswith("~")
+        for mount in mounts:
+            if mount.source in targets and is_within(path, mount.target):
+                directory = targets[mount.source] + path.removeprefix(mount.target)
+                if is_storable_path(directory) and (url or path.endswith("/public")):
+                    (protected if has_rules else public)[url or "/"] = directory
+    return public, protected
+
+
+def holds_only_assets(application: Application, composition: Composition, path: str) -> bool:
+    """Return whether Django collects its static files in a directory, and keeps uploads outside."""
+    name = re.compile(rf"\b(?:{re.escape(posixpath.basename(path))}|STATIC_ROOT)\b")
+    uses = application.search_all(re.compile(r"\b(STATIC|MEDIA)_ROOT *=((?:.*[(,]\n)*.*)"), ".py")
+    values = (composition.main.environment | composition.main.samples).values()
+    has_subdirectory = any(value.rstrip("/").startswith(f"{path}/") for value in values)
+    settings = {use.match[1] for use in uses if name.search(use.match[2])}
+    return settings == {"STATIC"} and not has_subdirectory

@@ -111,10 +111,12 @@ def set_values(
             key for key in imported if key not in plain_values and key not in secret_values
         ]
         plain_values |= choose_empty_values(hosts, plain_values, empty_imported_keys)
+        files = [os.path.relpath(file, hosts.project_dir)] if file else []
         if not (plain_values or secret_values or unset or imported):
             if file is None:
                 show_variables(hosts, as_json=as_json)
             else:
+                record_answers(hosts.project_dir, hosts.project.environment, files)
                 show_outcome({"changed": []}, "no variables were changed", as_json=as_json)
             return
         hosts.lock("set")
@@ -129,8 +131,9 @@ def set_values(
             hosts, plain_values, secret_values, [variables.to_config_key(name) for name in unset]
         )
         states.record_state(hosts, "set")
-        files = [os.path.relpath(file, hosts.project_dir)] if file else []
-        record_answers(hosts.project_dir, [*plain_values, *secret_values, *files])
+        record_answers(
+            hosts.project_dir, hosts.project.environment, [*plain_values, *secret_values, *files]
+        )
         show_changed_keys(hosts, [*plain_values, *secret_values, *unset], as_json=as_json)
 
 

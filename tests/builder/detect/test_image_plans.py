@@ -356,10 +356,12 @@ def read_defaults() -> dict:
     return tomllib.loads(Path("habitat/default.toml").read_text())
 
 
-def list_open_questions(*accepted: str) -> list[str]:
+def list_open_questions(*accepted: str, environment: str = "production") -> list[str]:
     """Return the omissions for which `stead up` stops."""
     try:
-        plan_questions.require_answers(Mock(format_command=str), Path(), accepted)
+        plan_questions.require_answers(
+            Mock(format_command=str, environment=environment), Path(), accepted
+        )
     except ConflictError as error:
         return error.data["omissions"]
     return []
@@ -408,9 +410,10 @@ def test_the_proxy_serves_only_the_public_locations_of_nginx() -> None:
         location /paid/ { alias /srv/media/paid/; internal; }"""
     nginx = {"image": "nginx", "volumes": ["s:/s", "m:/srv/media", "./a.conf:/a.conf"]}
     fields = {"volumes": ["s:/app/static", "m:/app/media"]}
-    image = init_service(fields, {"a.conf": text}, front=nginx, mail={"image": "mailpit"}).image
+    files = {"a.conf": text, "settings.py": 'STATIC_ROOT = BASE_DIR / "static"'}
+    image = init_service(fields, files, front=nginx, mail={"image": "mailpit"}).image
     assert image.static == {"/static": "/app/static", "/media": "/app/media"}
-    assert (image.volumes, list_open_questions()) == (("/app/media",), [])
+    assert (image.volumes, list_open_questions()) == (("/app/media",), ["access"])
 
 
 def test_omissions_stop_a_deployment_until_each_is_resolved_or_accepted() -> None:
@@ -422,10 +425,13 @@ def test_omissions_stop_a_deployment_until_each_is_resolved_or_accepted() -> Non
     with Path("habitat/plan.toml").open("a") as plan:
         plan.write(questions["database.db"].advice.splitlines()[-1])
     subprocess.run(["sh", "-c", questions["migrations"].advice], check=True)
-    plan_questions.record_answers(Path(), [".env.prod", "env.API_KEY"])
+    plan_questions.record_answers(Path(), "production", [".env.prod", "env.API_KEY"])
     assert list_open_questions() == ["service.search"]
     assert list_open_questions("service.search") == list_open_questions() == []
-    assert not Path("habitat/questions.toml").exists()
+    # Each environment has its own variables.
+    assert list_open_questions("variables", environment="staging") == ["env_file.env.prod"]
+    assert list_open_questions(environment="staging") == ["env_file.env.prod"]
+    assert list_open_questions(environment="demo") == ["env_file.env.prod", "variables"]
 
 
 @pytest.mark.parametrize("options", [[], ["--native"]])
@@ -434,12 +440,189 @@ def test_an_unreadable_compose_file_stops_a_deployment(options) -> None:
     assert list_open_questions() == ["compose.yml"]
 
 
-def test_build_arguments_and_secrets_come_from_the_environment() -> None:
+def test_build_arguments_and_secrets_come_from_the_environment(monkeypatch) -> None:
     image = init_service({"build": {"args": ["API=${URL}"], "secrets": ["npm"]}}, {}).image
     assert (image.args_from_env, image.secrets) == ({"API": "URL"}, {"npm": "NPM"})
+    monkeypatch.delenv("NPM", raising=False)
+    assert list_open_questions() == ["build"]
+    monkeypatch.setenv("NPM", "a")
+    assert list_open_questions() == []
 
 
 def test_a_password_variable_that_names_a_secret_file_is_kept() -> None:
     db = {"image": "mysql", "secrets": ["p"], "environment": ["MYSQL_PASSWORD_FILE=/run/secrets/p"]}
     init_service({"secrets": ["p"], "environment": ["DB_PASSWORD=/run/secrets/p"]}, {}, db=db)
     assert read_defaults()["env"] == {"DB_PASSWORD": "/run/secrets/p"}
+
+
+POSTGRES = {"image": "postgres"}
+
+
+def read_plan_files() -> str:
+    return "".join(path.read_text() for path in Path("habitat").glob("*.*"))
+
+
+@pytest.mark.parametrize(
+    "line",
+    [
+        "B=postgres://u:p@db/x?sslpassword=hunter2",
+        """B='{"db":"postgres://u:p@db/x","key":"hunter2"}'""",
+        "B='host=db password=p sslpassword=hunter2'",
+        "B=postgres://u:p@db/hunter2",
+        "B_DATABASE_URL=postgres://u:p@hunter2.example.com/x",
+        "B_DB_HOST=hunter2.example.com\nB_DB_PASSWORD=p",
+    ],
+)
+def test_a_sample_that_is_more_than_the_main_database_is_asked_for(line) -> None:
+    files = {".env": f"A=postgres://u:p@localhost/x?schema=public\n{line}"}
+    plan = init_service({"env_file": ".env"}, files, db=POSTGRES)
+    assert list(plan.service.connections) == ["A"]
+    assert "hunter2" not in read_plan_files()
+    assert f"connection.{line.partition('=')[0]}" in list_open_questions()
+
+
+@pytest.mark.parametrize(
+    "form",
+    [
+        "{user}:{password}@tcp({host}:{port})/{database}?parseTime=true",
+        "Server={host};Database={database};User Id={user};Password={password}",
+        "jdbc:mysql://{host}:{port}/{database}?user={user}&password={password}",
+    ],
+)
+def test_a_sample_connection_string_keeps_its_form(form) -> None:
+    sample = form.format(user="u", password="p", host="db", port=1, database="x")
+    plan = init_service({"env_file": ".env"}, {".env": f"A='{sample}'"}, db={"image": "mysql"})
+    assert plan.service.connections == {"A": form.replace("{", "{mariadb.")}
+
+
+def test_a_native_plan_copies_no_unknown_option_of_an_example() -> None:
+    files = {"Procfile": "web: ./a", ".env.example": "A=postgres://db/x?token=hunter2"}
+    assert "A" in init(files).service.connections
+    assert "hunter2" not in read_plan_files()
+
+
+def test_a_second_declared_database_is_a_question() -> None:
+    values = ["A=postgres://u:p@db/one", "B=postgres://u:p@db/two"]
+    init_service({"environment": values}, {}, db=POSTGRES)
+    assert list_open_questions() == ["connection.B"]
+
+
+@pytest.mark.parametrize("password", ["hunter2", "${P}"])
+def test_a_password_inside_json_is_generated(password) -> None:
+    text = '{"url": "jdbc:postgresql://db/a", "a.password" : "%s"}'
+    values = {"A": text % password, "POSTGRESDB_ROOT_PASSWORD": password}
+    db = POSTGRES | {"environment": {"POSTGRES_PASSWORD": password}}
+    plan = init_service({"environment": values}, {".env": "P=hunter2"}, db=db)
+    assert plan.service.connections["A"] == text % "{postgresql.password}"
+    assert "hunter2" not in read_plan_files()
+    assert list_open_questions() == []
+
+
+@pytest.mark.parametrize(
+    ("setting", "code", "literal", "questions"),
+    [
+        ("MYSQL_RANDOM_ROOT_PASSWORD=1", "", None, ["database.db"]),
+        ("MYSQL_ALLOW_EMPTY_PASSWORD=1", "", "", ["password.db"]),
+        ("MYSQL_ROOT_PASSWORD=${P:-a}", "", "a", ["password.db"]),
+        ("MYSQL_ROOT_PASSWORD=a", "process.env.DB_PASSWORD", None, []),
+    ],
+)
+def test_a_literal_password_is_a_last_resort(setting, code, literal, questions) -> None:
+    db = {"image": "mysql", "environment": [setting]}
+    init_service({"environment": ["DB_HOST=db"]}, {"a.js": code}, db=db)
+    assert read_defaults()["mariadb"].get("literal_password") == literal
+    assert list_open_questions() == questions
+
+
+@pytest.mark.parametrize(
+    "text",
+    [
+        "location /m/ { alias /m/; } location /m/private/ { internal; alias /m/private/; }",
+        "location /m/ { alias /m/; secure_link $arg_a; }",
+        "location /m/ { alias /m/; location /m/a/ { proxy_pass http://web; } }",
+        "location /m/ { alias /m/; if ($a) { return 403; } }",
+        "location /m/ { alias /m/; } location ~ [.]pdf$ { proxy_pass http://web; }",
+        "location /m/ { alias /m/; } location = /m/a { return 404; }",
+        "server { deny all; location /m/ { alias /m/; } }",
+        "handle_path /m/* {\nroot * /m\nforward_auth web\nfile_server\n}",
+    ],
+)
+def test_a_protected_directory_is_not_served(text) -> None:
+    nginx = {"image": "nginx", "volumes": ["m:/m", "./a.conf:/a.conf"]}
+    image = init_service({"volumes": ["m:/media"]}, {"a.conf": text}, front=nginx).image
+    assert (image.static, list_open_questions()) == ({}, ["access"])
+
+
+@pytest.mark.parametrize("code", ["", 'STATIC_ROOT = "/static"\nMEDIA_ROOT = "/static/media"'])
+def test_a_static_volume_that_may_hold_uploads_is_kept(code) -> None:
+    nginx = {"image": "nginx", "volumes": ["s:/s", "./a.conf:/a.conf"]}
+    files = {"a.conf": "location /s/ { alias /s/; }", "settings.py": code}
+    image = init_service({"volumes": ["s:/static"]}, files, front=nginx).image
+    assert (image.volumes, list_open_questions()) == (("/static",), ["volume.static"])
+    plan = Path("habitat/plan.toml")
+    plan.write_text(plan.read_text().replace("volumes =", "disposable ="))
+    assert list_open_questions() == []
+
+
+@pytest.mark.parametrize("value", ["${B:-open}", "${B:-}", "a-${B-b}"])
+def test_a_default_that_the_private_file_overrides_is_a_question(value) -> None:
+    values = {"A": value, "DEBUG": "${DEBUG:-0}", "C": "${C:-same}"}
+    init_service({"environment": values}, {".env": "B=hunter2\nDEBUG=1\nC=same"})
+    assert list_open_questions()
+    assert "hunter2" not in read_plan_files()
+    plan_questions.record_answers(Path(), "production", ["env.A"])
+    assert (list_open_questions(), read_defaults()["env"]["DEBUG"]) == ([], "0")
+
+
+def test_a_worker_may_have_its_own_secret_and_dotted_values() -> None:
+    values = {"HOOK": "https://x/${TOKEN}", "MODEL": "auth.user"}
+    init_service({}, {}, worker={"build": ".", "command": "work", "environment": values})
+    assert read_questions(Path("habitat/questions.toml"))["variables"].needs == ["TOKEN"]
+
+
+def test_a_public_address_that_defaults_to_localhost_is_asked_for() -> None:
+    init_service({}, {"settings.py": 'os.getenv(\n"SERVER_NAME", "localhost:8000")'})
+    assert read_questions(Path("habitat/questions.toml"))["variables"].needs == ["SERVER_NAME"]
+
+
+def test_an_override_file_is_reported() -> None:
+    init_service({}, {"compose.override.yml": "services: {web: {command: debug}}"})
+    assert "compose.override.yml" in CliRunner().invoke(plan_init, ["--update"]).output
+
+
+def test_mounted_code_settings_and_caches_are_not_data() -> None:
+    fields = {"volumes": ["./src:/code/src", "./.env:/code/.env", ".m2:/root/.m2"]}
+    files = {"Dockerfile": "FROM a\nCOPY index.html /b/", "src/a.py": ""}
+    image = init_service(fields, files).image
+    assert (image.volumes, image.data_files) == ((), ())
+    assert sorted(list_open_questions()) == ["env_file.env", "mount.src"]
+
+
+def test_a_variable_that_only_publishes_a_port_is_not_asked_for() -> None:
+    nginx = {"image": "nginx", "ports": ["${OUTER}:80"]}
+    init_service({"env_file": ".env"}, {".env.example": "OUTER=80"}, front=nginx)
+    assert list_open_questions() == []
+
+
+def test_an_example_in_a_directory_of_env_files_gives_no_values() -> None:
+    subprocess.run(["git", "init", "-q"], check=True)
+    Path("envs").mkdir()
+    Path("envs/prod-sample").write_text("TITLE=laptop")
+    subprocess.run(["git", "add", "envs"], check=True)
+    init_service({"env_file": "envs/prod-sample"}, {})
+    assert "laptop" not in read_plan_files()
+
+
+def test_a_flask_script_gets_no_django_command() -> None:
+    init_service({}, {"manage.py": "from flask.cli import FlaskGroup"}, db=POSTGRES)
+    assert "migrations" in list_open_questions()
+    assert "manage.py migrate" not in read_plan_files()
+
+
+def test_the_advised_server_replaces_a_development_server() -> None:
+    init_service({"command": "manage.py runserver 0.0.0.0:81"}, {"site/wsgi.py": ""})
+    line = read_questions(Path("habitat/questions.toml"))["development"].advice.splitlines()[-1]
+    assert line == "exec run-image gunicorn site.wsgi --bind 0.0.0.0:81"
+    plan = Path("habitat/plan.toml")
+    plan.write_text(plan.read_text().replace("exec run-image manage.py runserver 0.0.0.0:81", line))
+    assert list_open_questions() == []
