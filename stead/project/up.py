@@ -189,6 +189,8 @@ def build_and_lock(
         )
         if not (checkout.path / PROJECT_FILE).exists() and request.restore_options is None:
             create_project_file(hosts, checkout)
+        elif not (checkout.previous_hosts or request.restore_options):
+            checkout.save()  # If the build stops, its advice needs the hosts.
         updates: list[PackageUpdate] = []
         if builder is not None and request.should_refresh:
             updates = refresh.rebuild_outdated(hosts, builder)

@@ -59,6 +59,7 @@ class Build(Struct, frozen=True):
     args: Mapping[str, str] = field(default_factory=dict)
     unset_args: Mapping[str, str] = field(default_factory=dict)  # Maps arguments to variables.
     secrets: Mapping[str, str] = field(default_factory=dict)  # Maps IDs to variables or files.
+    overrides: Mapping[str, str] = field(default_factory=dict)  # As in Service.
 
 
 @dataclass(frozen=True, slots=True)
@@ -343,7 +344,7 @@ class _Parser:
             case "deploy":
                 policy = self.read_fields(_expect(value, dict).get("restart_policy") or {})
                 limits = _expect(value.get("resources") or {}, dict).get("limits") or {}
-                service.limits |= self.read_variables(limits, set())
+                service.limits |= self.read_variables(limits, set(), {})
                 if policy("condition") == "none":
                     service.restart = "no"
                 if replicas := self.read_fields(value)("replicas"):
@@ -368,7 +369,7 @@ class _Parser:
         return tuple(shlex.split(self.expand(value).replace("\\\n", " ")))
 
     def read_variables(
-        self, value: object, unset: set[str], overrides: dict[str, str] | None = None
+        self, value: object, unset: set[str], overrides: dict[str, str]
     ) -> dict[str, str]:
         if isinstance(value, list):
             entries = (_expect(entry, str).partition("=") for entry in value)
@@ -381,7 +382,7 @@ class _Parser:
             if not expanded and "$" in template and self.samples.get(name):
                 missing.add(name)
             actual = interpolate(template, {**self.variables, **self.private_variables})
-            if overrides is not None and not missing and actual != expanded:
+            if not missing and actual != expanded:
                 overrides[str(name)] = actual
             variables[str(name)] = "" if missing and text is None else expanded
             unset.discard(name)
@@ -402,7 +403,10 @@ class _Parser:
         if get_field("dockerfile_inline"):
             raise ValueError("dockerfile_inline is not supported")
         base = base or Build(self.locate(path, "."))
-        args = self.read_variables((isinstance(value, dict) and value.get("args")) or {}, unset)
+        overrides = dict(base.overrides)
+        args = self.read_variables(
+            (isinstance(value, dict) and value.get("args")) or {}, unset, overrides
+        )
         entries = _expect((isinstance(value, dict) and value.get("secrets")) or [], list)
         secrets = dict(base.secrets)
         for secret in (self.read_fields(entry, "source") for entry in entries):
@@ -418,6 +422,7 @@ class _Parser:
                 **{name: _find_variable(args[name]) or name for name in args if name in unset},
             },
             secrets,
+            overrides,
         )
 
     def read_port(self, value: object) -> PublishedPort:

@@ -13,7 +13,7 @@ from builder.detect.docker_and_procfile.dockerfile import Stage
 from builder.detect.image import proxy
 from builder.detect.image.composition import FILE_NAME, Composition, classify_mount, is_source
 from builder.detect.image.dockerfiles import list_copy_targets
-from builder.detect.image.environment import Environment
+from builder.detect.image.environment import DEVELOPMENT, Environment
 from builder.detect.image.servers import has_password
 from builder.detect.omissions import ask_about_file, ask_about_service, format_set_command
 from builder.plan.model import Image
@@ -109,6 +109,12 @@ def ask_about_image(
             source = posixpath.join(posixpath.dirname(composition.path), mount.source)
             advice += f"COPY {posixpath.relpath(source, image.context)} {mount.target}"
             yield f"mount.{mount.target.rpartition('/')[2]}", Question(problem, advice)
+    overrides = composition.main.build.overrides if composition.main.build else {}
+    if names := [key for key in overrides if not DEVELOPMENT.fullmatch(f"{key}={overrides[key]}")]:
+        problem = (
+            f"the build gets Compose's defaults for {', '.join(names)}, not the values in .env"
+        )
+        yield "args", Question(problem, "check args under [image] in habitat/plan.toml, and accept")
     if inputs := ", ".join(image.required_inputs):
         advice = "export each variable and create each file, or remove it under [image]"
         yield "build", Question(f"the build needs {inputs} on this machine", advice, [BUILD_INPUTS])

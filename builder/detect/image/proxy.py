@@ -73,7 +73,9 @@ def find_static(text: str, composition: Composition) -> tuple[dict[str, str], di
         has_rules = key in ruled or any(map(ACCESS_RULE.match, locations[()]))
         for other in ruled:  # A regular expression takes precedence over a plain prefix.
             is_below = other[-1] != "/" and f"{other[-1].rstrip('*')}/".startswith(f"{url}/")
-            has_rules = has_rules or is_below or other[1].startswith("~")
+            has_rules |= is_below or other[1].startswith("~")
+            if url.startswith(other[-1].rstrip("*")):  # A nested location inherits access rules.
+                has_rules |= any(map(ACCESS_RULE.match, locations[other]))
         for mount in mounts:
             if mount.source in targets and is_within(path, mount.target):
                 directory = targets[mount.source] + path.removeprefix(mount.target)

@@ -101,9 +101,9 @@ def set_values(
     plain_values, secret_values, imported = collect_values(
         assignments, file, environment, generate=generate
     )
-    has_values = bool(plain_values or secret_values)
+    has_values = bool(plain_values or secret_values or file)
     with connect_or_set_up(environment, has_values=has_values, yes=yes) as hosts:
-        if has_values or imported:
+        if has_values:
             for key in find_bound_keys(hosts, {*plain_values, *secret_values}, imported):
                 for values in (plain_values, secret_values, imported):
                     values.pop(key, None)

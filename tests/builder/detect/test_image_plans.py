@@ -543,6 +543,7 @@ def test_a_literal_password_is_a_last_resort(setting, code, literal, questions) 
         "location /m/ { alias /m/; if ($a) { return 403; } }",
         "location /m/ { alias /m/; } location ~ [.]pdf$ { proxy_pass http://web; }",
         "location /m/ { alias /m/; } location = /m/a { return 404; }",
+        "location / { auth_request /a; location /m/ { alias /m/; } }",
         "server { deny all; location /m/ { alias /m/; } }",
         "handle_path /m/* {\nroot * /m\nforward_auth web\nfile_server\n}",
     ],
@@ -626,3 +627,9 @@ def test_the_advised_server_replaces_a_development_server() -> None:
     plan = Path("habitat/plan.toml")
     plan.write_text(plan.read_text().replace("exec run-image manage.py runserver 0.0.0.0:81", line))
     assert list_open_questions() == []
+
+
+def test_a_build_argument_that_the_private_file_overrides_is_a_question() -> None:
+    init_service({"build": {"args": ["API=${URL:-local}"]}}, {".env": "URL=hunter2"})
+    assert list_open_questions() == ["args"]
+    assert "hunter2" not in read_plan_files()

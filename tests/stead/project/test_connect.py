@@ -4,7 +4,10 @@ from contextlib import nullcontext
 from unittest.mock import MagicMock
 
 import pytest
+from click.testing import CliRunner
 
+from stead.project import up
+from stead.project.cli import settings
 from stead.project.configuration.project_file import Login, Project
 from stead.project.hosts import Hosts
 from stead.project.preflight import Survey
@@ -50,3 +53,24 @@ def test_an_unreachable_former_host_can_be_forgotten(tmp_path, name, is_former):
         with pytest.raises(UnavailableError) as raised:
             hosts.require_all_connected("every host is needed")
     assert (f"stead host remove --forget {name}" in raised.value.next) == is_former
+
+
+@pytest.mark.parametrize("previous_hosts", [(), PROJECT.hosts])
+def test_the_first_hosts_are_saved_if_the_build_stops(tmp_path, monkeypatch, previous_hosts):
+    """The advice for an omission includes `stead set`, which reads the hosts from stead.toml."""
+    (tmp_path / "stead.toml").touch()
+    checkout = MagicMock(project=PROJECT, path=tmp_path, previous_hosts=previous_hosts)
+    builder = MagicMock()
+    builder.build_application.side_effect = ConflictError("the plan", "has omissions")
+    monkeypatch.setattr(connect, "connect", lambda *_, **__: (builder, set()))
+    with pytest.raises(ConflictError), up.build_and_lock(checkout, up.Request(command_name="up")):
+        pass
+    assert checkout.save.called == (not previous_hosts)
+
+
+def test_importing_only_empty_values_sets_up_a_new_host(tmp_path, monkeypatch):
+    (tmp_path / ".env").write_text("A=\n")
+    set_up = MagicMock(side_effect=UnavailableError("a", "timed out"))
+    monkeypatch.setattr(settings, "connect_or_set_up", set_up)
+    CliRunner().invoke(settings.set_values, ["--from", str(tmp_path / ".env")])
+    assert set_up.call_args.kwargs["has_values"]
