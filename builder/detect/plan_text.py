@@ -85,6 +85,7 @@ SERVICE_KEYS = frozenset(
 TIMEOUT_FACTOR = 5  # The readiness timeout as a multiple of the startup time in the trial run.
 DEFAULT_READY_TIMEOUT_S = 60
 READY_TIMEOUT_MAX_S = 600  # A host that takes longer than this has some other problem.
+EXPORTS = ("", "[exports]", 'port = "port"', 'exposes = ["port"]')
 LOCAL_URL = "http://127.0.0.1:{{cfg.port}}"
 
 
@@ -185,7 +186,6 @@ def render_plan(
             settings=settings,
             data_path_entries=data_path_entries,
             linked_paths=linked_paths,
-            requirements=requirements,
             marker=marker,
             comments=[finding.comment for finding in plan_findings if finding.key in SERVICE_KEYS],
             deadline_s=compute_ready_timeout(trial),
@@ -440,7 +440,7 @@ def report_required_service(requirement: ServiceRequirement) -> Finding:
     return Finding(
         what=message,
         file=requirement.location,
-        key="[binds_optional]",
+        key="[connections]",
         guessed=not requirement.location,
     )
 
@@ -635,7 +635,6 @@ def render_plan_toml(
     settings: list[Setting],
     data_path_entries: Sequence[DataPath],
     linked_paths: tuple[str, ...] | None,
-    requirements: Sequence[ServiceRequirement],
     marker: str,
     comments: Sequence[str],
     deadline_s: int,
@@ -673,18 +672,10 @@ def render_plan_toml(
     if check is not None:
         lines += render_check_tables(check, deadline_s)
     if port is not None and start is not None:
-        lines += render_assets(detected)
-    lines += render_connections(requirements, has_port=bool(port and start))
+        lines += [*render_assets(detected), *EXPORTS]
     if detected.environment:
         lines += ["", "[environment.set]", *render_entries(detected.environment)]
     return "\n".join(lines) + "\n"
-
-
-def render_connections(requirements: Sequence[ServiceRequirement], *, has_port: bool) -> list[str]:
-    """Return the lines of the [exports] and [binds_optional] tables."""
-    lines = ["", "[exports]", 'port = "port"', 'exposes = ["port"]'] if has_port else []
-    binds = [f'{requirement.service.name} = ["port"]' for requirement in requirements]
-    return [*lines, "", "[binds_optional]", *binds] if binds else lines
 
 
 def render_check_tables(check: HealthCheck, deadline_s: int) -> list[str]:

@@ -170,7 +170,7 @@ def detect_required_services(
             required[name] = location
 
     databases = [name for name in required if CLIENTS[name].is_sql]
-    variant = postgresql_image.detect_variant(application)
+    variant = postgresql_image.parse_variant(postgresql_image.find_image(application))
     requirements = []
     for name, location in sorted(required.items()):
         variables = build_connection_variables(
@@ -326,37 +326,13 @@ def get_template_for_variable(variable: str, kind: str, prefixes: str) -> str:
 
 
 def report_unpackaged_services(application: Application) -> Iterator[Finding]:
-    """Yield a finding for each required service that Stead has no plan for.
-
-    The operator has to provide these services and configure their addresses.
-    """
+    """Report the example file's URLs of such services. Those in Compose become questions."""
     file, example = hints.read_env_example(application)
-    compose_services = hints.read_compose(application).services.values()
-    definitions = {
-        name: (value, hints.find_compose_file(application))
-        for service in compose_services
-        for name, value in service.environment.items()
-    }
-    definitions |= {name: (value, file) for name, value in example.values.items()}
     for title, pattern in UNPACKAGED_SERVICES.items():
-        hosts = [
-            service.name
-            for service in compose_services
-            if re.fullmatch(pattern, service.pulled_name)
-        ]
-        variables: list[str] = []
-        for name, (value, _) in definitions.items():
-            if has_scheme(value, pattern) or value.partition(":")[0] in hosts:
-                variables.append(name)
-        if variables or hosts:
-            if variables:
-                _, location = definitions[variables[0]]
-            else:
-                location = hints.find_compose_file(application)
+        if names := [name for name, value in example.values.items() if has_scheme(value, pattern)]:
             message = f"needs {title}, which Stead has no package for: install it separately"
-            if variables:
-                message += f", and set {', '.join(variables)} to its address"
-            yield Finding(what=message, file=location, key="default.toml: env" if variables else "")
+            message += f", and set {', '.join(names)} to its address"
+            yield Finding(what=message, file=file, key="default.toml: env")
 
 
 def format_connection(bind: str, template: str) -> str:

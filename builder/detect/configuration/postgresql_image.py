@@ -42,10 +42,6 @@ def find_image(application: Application) -> str:
     return next((one.base_image for one in services if re.fullmatch(IMAGES, one.pulled_name)), "")
 
 
-def detect_variant(application: Application) -> Variant:
-    return parse_variant(find_image(application))
-
-
 def report_variant(reference: str, file: str, *, is_bound: bool) -> Iterator[Finding]:
     if (variant := parse_variant(reference)) == Variant():
         return

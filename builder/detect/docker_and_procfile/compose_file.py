@@ -126,8 +126,7 @@ class Service:
 
     @property
     def pulled_name(self) -> str:
-        """The base image's name without its registry and tag."""
-        return self.base_image.partition("@")[0].rpartition("/")[2].split(":")[0]
+        return get_image_name(self.base_image)
 
     @property
     def words(self) -> tuple[str, ...]:
@@ -465,6 +464,11 @@ class _Parser:
 
 def _find_variable(text: str) -> str:
     return (match["bare"] or match["name"]) if (match := REFERENCE.fullmatch(text)) else ""
+
+
+def get_image_name(reference: str) -> str:
+    """Return a reference without its registry, namespace, tag and digest."""
+    return re.split("[:@]", reference.rpartition("/")[2])[0]
 
 
 def to_variable(name: str) -> str:

@@ -20,7 +20,7 @@ from builder.detect.docker_and_procfile.interpolation import REFERENCE, interpol
 from builder.detect.docker_and_procfile.unread import Unread
 
 FILE_STEPS: Final = frozenset({"RUN", "COPY", "ADD", "ONBUILD"})
-IGNORED_INSTRUCTIONS: Final = FILE_STEPS | {"LABEL", "MAINTAINER", "SHELL", "STOPSIGNAL"}
+IGNORED_INSTRUCTIONS: Final = FILE_STEPS | {"LABEL", "MAINTAINER", "SHELL", "STOPSIGNAL", "USER"}
 BACKTICK_DIRECTIVE: Final = re.compile(r"(?i)(?:# *\w+ *=.*\n)*?# *escape *= *`")
 HEREDOC: Final = re.compile(r"""'[^']*'|"[^"]*"|(?<!\S)\d*<<-?["']?(?P<end>[\w.-]+)["']?""")
 OPTIONS: Final = re.compile(r"^(?:--\S+\s+)+")
@@ -39,7 +39,6 @@ class Stage(Struct, kw_only=True):
     args: dict[str, str] = field(default_factory=dict)
     environment: dict[str, str] = field(default_factory=dict)
     workdir: str = "/"
-    user: str = ""
     ports: list[int] = field(default_factory=list)
     volumes: list[str] = field(default_factory=list)
     entrypoint: tuple[str, ...] = ()
@@ -122,7 +121,7 @@ def start_stage(rest: str, args: Mapping[str, str], earlier: Mapping[str, Stage]
     return stage
 
 
-def apply_instruction(stage: Stage, keyword: str, rest: str) -> None:  # noqa: C901  one case per instruction
+def apply_instruction(stage: Stage, keyword: str, rest: str) -> None:
     variables = ChainMap(stage.environment, stage.args)
     match keyword:
         case "ENV":
@@ -130,8 +129,6 @@ def apply_instruction(stage: Stage, keyword: str, rest: str) -> None:  # noqa: C
         case "WORKDIR":
             path = posixpath.join(stage.workdir, " ".join(expand_words(rest, variables)))
             stage.workdir = posixpath.normpath(path)
-        case "USER":
-            stage.user = " ".join(expand_words(rest, variables))
         case "EXPOSE":
             for word in " ".join(expand_words(rest, variables)).lower().split():
                 if not word.endswith("/udp"):

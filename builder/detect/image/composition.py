@@ -16,6 +16,7 @@ from builder.detect.docker_and_procfile.compose_file import (
     ComposeFile,
     Mount,
     Service,
+    get_image_name,
     parse_compose,
 )
 from builder.detect.docker_and_procfile.compose_roles import MAIN_NAMES, find_awaited, is_started
@@ -156,11 +157,6 @@ def read_compose_files(
 def get_dockerfile(service: Service) -> str:
     build = service.build
     return posixpath.normpath(posixpath.join(build.context, build.dockerfile)) if build else ""
-
-
-def get_image_name(reference: str) -> str:
-    """Return a reference without its registry, namespace, tag and digest."""
-    return re.split("[:@]", reference.rpartition("/")[2])[0]
 
 
 def find_composition(

@@ -32,7 +32,7 @@ from builder.detect.image import caveats, proxy
 from builder.detect.image.composition import Composition, classify_mount
 from builder.detect.image.environment import NEEDLESS, Environment, render_host_lists
 from builder.detect.image.servers import URL
-from builder.detect.plan_text import GeneratedPlan, render_connections, report_required_service
+from builder.detect.plan_text import EXPORTS, GeneratedPlan, report_required_service
 from builder.image.core.configuration import choose_port, convert_healthcheck, quote_command
 from builder.image.core.documents import Healthcheck
 from builder.plan.image_table import PATH_KEYS
@@ -82,7 +82,7 @@ def render_image_plan(
     if script != [f"exec {RUN_IMAGE}"]:
         lines.append(f"run = {quote_lines(script)}")
     lines += _render_probes(main, has_port=has_port)
-    lines += render_connections(requirements, has_port=has_port)
+    lines += EXPORTS if has_port else ()
     lines += _render_processes(composition, environment)
     files = {}
     if release := _combine_release_services(composition, stage):

@@ -144,11 +144,10 @@ def test_unsupported_service_is_reported_with_its_variables() -> None:
         "services:\n  web:\n    build: .\n    environment:\n      STORE: mongodb://db/shop\n  db:\n"
         "    image: mongo:7\n"
     )
-    findings = "\n".join(map(str, generate_plan_for(FILES | {"compose.yaml": compose}).findings))
-    assert (
-        "needs MongoDB, which Stead has no package for: install it separately, and set STORE to "
-        "its address" in findings
-    )
+    questions = generate_plan_for(FILES | {"compose.yaml": compose}).questions
+    assert questions["service.db"].needs == ["STORE"]
+    findings = generate_plan_for(FILES | {".env.example": "STORE=mongodb://db/shop"}).findings
+    assert any("MongoDB" in finding.what and "STORE" in finding.what for finding in findings)
 
 
 def test_pydantic_settings_fields_are_detected_as_variables() -> None:

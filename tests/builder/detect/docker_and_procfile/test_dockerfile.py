@@ -35,7 +35,7 @@ def test_the_last_stage_inherits_only_from_its_base():
     stage = dockerfile.find_stage()
     assert dockerfile.unread == ()
     # `USER nobody` is inside a here-document, so it sets no user.
-    assert (stage.image, stage.workdir, stage.user) == ("node:18-slim", "/srv/app", "")
+    assert (stage.image, stage.workdir) == ("node:18-slim", "/srv/app")
     assert (stage.ports, stage.volumes) == ([3000], ["/data", "/v18"])
     # As in Docker, ENTRYPOINT resets the inherited CMD.
     assert (stage.entrypoint, stage.command) == (("node", "a.js"), ())
