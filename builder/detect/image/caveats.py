@@ -34,6 +34,8 @@ MIGRATIONS: Final = {
 }
 # A volume that only passes these to the proxy would hide the files of later images.
 COLLECTED_FILES: Final = re.compile(r".*/(?:static(?:_?files|_root)?|assets|packs|build|dist)")
+STATIC_SETTING: Final = re.compile(r"""(?m)^STATIC_(URL|ROOT) *=.*["']([\w./-]+)["']""")
+STATIC_SERVER: Final = re.compile(r"(?i)whitenoise|servestatic|storages\.backends")
 RUN_ADVICE: Final = "make this the last line of [service] run in habitat/plan.toml:\n"
 
 
@@ -147,6 +149,14 @@ def ask_about_manual_steps(
                 problem = "no command seems to create the database's tables"
                 yield "migrations", Question(problem, advice, ["hooks/release"])
     is_collected = any(map(COLLECTED_FILES.fullmatch, image.static.values()))
+    settings = {use.match[1]: use.match[2] for use in application.search_all(STATIC_SETTING, ".py")}
+    is_served = image.static or application.search(STATIC_SERVER, ".py")
+    if is_django and settings.keys() == {"URL", "ROOT"} and not is_served:
+        url, is_collected = f"/{settings['URL'].strip('/')}", True
+        root = posixpath.normpath(posixpath.join(stage.workdir, settings["ROOT"]))
+        advice = f'add the path of STATIC_ROOT under [image], probably:\nstatic."{url}" = "{root}"'
+        problem = f"Django does not serve {url} in production"
+        yield "assets", Question(problem, advice, [f"image.static.{url}"])
     if is_collected and is_django and "collectstatic" not in text:
         command = shlex.join(composition.main.command or stage.command)
         script = shlex.quote(f"python manage.py collectstatic --noinput && exec {command}")

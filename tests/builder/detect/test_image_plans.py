@@ -633,3 +633,17 @@ def test_a_build_argument_that_the_private_file_overrides_is_a_question() -> Non
     init_service({"build": {"args": ["API=${URL:-local}"]}}, {".env": "URL=hunter2"})
     assert list_open_questions() == ["args"]
     assert "hunter2" not in read_plan_files()
+
+
+@pytest.mark.parametrize("middleware", ["", "whitenoise"])
+def test_static_files_that_nothing_serves_are_a_question(middleware) -> None:
+    code = f'STATIC_URL = "s/"\nSTATIC_ROOT = os.path.join(BASE, "files")\nA = "{middleware}"'
+    files = {"Dockerfile": "FROM a\nWORKDIR /app\nRUN collectstatic", "manage.py": "import django"}
+    init_service({}, files | {"settings.py": code})
+    assert list_open_questions() == ([] if middleware else ["assets"])
+    for question in read_questions(Path("habitat/questions.toml")).values():
+        plan = Path("habitat/plan.toml")
+        line = question.advice.splitlines()[-1]
+        plan.write_text(plan.read_text().replace("[image]", f"[image]\n{line}"))
+        assert read_plan(plan.read_text(), thing="").image.static == {"/s": "/app/files"}
+    assert list_open_questions() == []
