@@ -19,6 +19,7 @@ from builder.detect.docker_and_procfile import compose_roles, declared, hints
 from builder.detect.docker_and_procfile.compose_file import Service
 from builder.detect.file_names import find_misnamed_files
 from builder.detect.runtime_version import report_unknown_versions
+from builder.plan.private_names import EXAMPLE_WORD
 from builder.plan.questions import Question
 from hart.config.secret_names import is_secret
 from steadlib.listing import summarize_names
@@ -117,10 +118,12 @@ def ask_about_file(file: str, names: Collection[str]) -> tuple[str, Question]:
     problem = f"{file} is not deployed" + (
         f", so these are unset: {', '.join(names)}" if names else ""
     )
-    advice = f"put the production values that you need into it, and run:\nstead set --from {file}"
-    return f"env_file.{posixpath.basename(file).lstrip('.')}", Question(
-        problem, advice, [file], per_environment=True
-    )
+    name = posixpath.basename(file)
+    if EXAMPLE_WORD.search(name):
+        file = ".env.production"
+    advice = f"put the production values that you need into {file}, keep it out of Git, and run:\n"
+    advice += f"stead set --from {file}"
+    return f"env_file.{name.lstrip('.')}", Question(problem, advice, [file], per_environment=True)
 
 
 def ask_about_service(service: Service, main: Service) -> tuple[str, Question]:

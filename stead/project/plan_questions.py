@@ -22,7 +22,7 @@ from hart.toml import loads
 from stead.project.configuration.project_file import Project
 from stead.project.configuration.variables import flatten
 from stead.project.ssh_transport.ssh import is_interactive
-from steadlib.cli.console import say
+from steadlib.cli.console import say, warn
 from steadlib.cli.questions import confirm
 from steadlib.errors import ConflictError
 from steadlib.files import read_text, translate_os_errors, write_atomic
@@ -84,6 +84,8 @@ def _accept(
             kept[name] = question
         elif question.per_environment:
             kept[name] = replace(question, remaining=question.remaining | {environment: []})
+        elif name.startswith("initdb."):  # This step can only follow the deployment.
+            warn(f"{question.problem}; {question.advice}")
     return kept
 
 

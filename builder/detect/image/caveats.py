@@ -194,7 +194,7 @@ def ask_about_environment(
         yield from ((f"connection.{key}", question) for key, question in server.questions.items())
         for mount in server.service.volumes:
             if "initdb" in mount.target:
-                advice = "accept this, and then run its SQL with: stead database shell < FILE"
+                advice = "once this is accepted and deployed, run: stead database shell < FILE"
                 yield f"initdb.{name}", Question(f"{mount.source} is not run", advice)
     for file, names in (item for one in composition.own for item in one.absent_files.items()):
         missing = [name for name in names if environment.lacks(name)]

@@ -103,6 +103,13 @@ class Environment:
         for use in application.search_all(LOCAL_ADDRESS, *suffixes):
             if (name := use.match[1]) not in image_values:
                 self.variables[name] = Variable(name, composition.path, is_required=True)
+        # Without such a variable, the code probably falls back to its development mode.
+        self.modes = [
+            name
+            for name, value in (main.environment | main.samples).items()
+            if name.endswith(("ENV", "ENVIRONMENT")) and DEVELOPMENT.fullmatch(f"{name}={value}")
+            if name in names and name not in image_values
+        ]
         ports = (port.published for one in composition.file.services.values() for port in one.ports)
         self.port_variables = set(re.findall(r"\w+", " ".join(ports))).difference(names)
         for name in list(self.variables):
@@ -183,7 +190,7 @@ class Environment:
                 is_own = service is not main and name in self.connect(service)
                 if value and not is_own and (has_sample or is_dropped or name == "DATABASE_URL"):
                     names.append(name)
-        return list(filter(self.lacks, dict.fromkeys(names)))
+        return [*filter(self.lacks, dict.fromkeys(names)), *self.modes]
 
 
 def is_credential(name: str, value: str) -> bool:

@@ -647,3 +647,20 @@ def test_static_files_that_nothing_serves_are_a_question(middleware) -> None:
         plan.write_text(plan.read_text().replace("[image]", f"[image]\n{line}"))
         assert read_plan(plan.read_text(), thing="").image.static == {"/s": "/app/files"}
     assert list_open_questions() == []
+
+
+def test_a_dropped_development_environment_is_asked_for() -> None:
+    init_service({"env_file": ".env"}, {".env": "ENVIRONMENT=local", "a.py": 'env("ENVIRONMENT")'})
+    assert read_questions(Path("habitat/questions.toml"))["variables"].needs == ["ENVIRONMENT"]
+
+
+def test_production_values_are_not_requested_in_an_example_file() -> None:
+    init_service({"env_file": ".env.example"}, {".env.example": "A=1"})
+    plan_questions.record_answers(Path(), "production", [".env.production"])
+    assert list_open_questions() == []
+
+
+def test_accepting_an_initial_script_repeats_its_command(capsys) -> None:
+    init_service({}, {}, db=POSTGRES | {"volumes": ["./a.sql:/docker-entrypoint-initdb.d/a.sql"]})
+    assert list_open_questions("all") == []
+    assert "stead database shell" in capsys.readouterr().err
