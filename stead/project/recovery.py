@@ -162,6 +162,7 @@ def run_restore(
         if is_isolation_known := hosts.chosen_isolation is not None:
             prepare_protection(context, package, options)
         backup, staged = stage_intact_backup(hosts, options, search, backup, package)
+        server_logins.check_backup(package, staged)
         if not is_isolation_known:  # The backup has decided it.
             prepare_protection(context, package, options)
         confirm_plan(

@@ -405,7 +405,7 @@ def run_deployment(context: RunContext, deployment: Deployment) -> Deployment:
         if request.checks_protection:
             check_listen_address(context, package)
         server_logins.check(hosts, package)
-        server_logins.warn_about_ignored_variables(hosts, package)
+        server_logins.check_overridden_variables(hosts, package, force=request.force)
         data.check_data_split(hosts, package, is_growing=is_growing)
         image_data.prepare_update(hosts, package)
         settings.share_secrets(hosts, project.group)
@@ -426,6 +426,8 @@ def run_deployment(context: RunContext, deployment: Deployment) -> Deployment:
         if not any(
             host.services[project.service].release == deployment.release for host in hosts.running
         ):
+            if isinstance(error, ServiceError):
+                server_logins.revert(hosts)
             # No host runs this release, so it is not needed for a rollback.
             hosts.update_record(
                 deployments=hosts.project_record.without_release(deployment.release).deployments

@@ -46,6 +46,7 @@ class BundledRelease(Struct, frozen=True, kw_only=True):
     manifest: str
     libraries: Sequence[str]  # The shared libraries that were copied from the build host.
     conda_files: Sequence[str] = ()  # The conda-forge files in its dependencies.
+    has_older_plan: bool = False
 
 
 class Update(Struct, frozen=True, kw_only=True):
@@ -108,6 +109,8 @@ def _compare(release: BundledRelease, program: Program, options: Options) -> Upd
         return None
     if new_version > version:
         return Update(program=program, reason=f"version {program.version} is available")
+    if release.has_older_plan:
+        return Update(program=program, reason="its plan has new settings")
     if program.environment:
         reason = describe_updates(release.conda_files, program.environment)
         if not release.conda_files:

@@ -10,6 +10,7 @@ from hart.ident import Ident
 from hart.installed.tree import InstalledPackage, InstalledTree
 from hart.root import DEFAULT_ROOT, Root
 from hart.runtime.backing_services import BACKING_SERVICES
+from hart.runtime.server_login import TABLE
 from stead.project.agent_protocol.operations import ListIncludedPackages
 from stead.project.agent_protocol.replies import IncludedPackage
 
@@ -70,6 +71,8 @@ def find_included_packages(tree: InstalledTree, releases: list[str]) -> list[Inc
 def describe(
     tree: InstalledTree, package: InstalledPackage, requirement: str | None
 ) -> IncludedPackage:
+    server = BACKING_SERVICES.get(package.ident.name)
+    has_logins = f"[{TABLE}]" in package.metadata.default_config
     return IncludedPackage(
         ident=str(package.ident),
         built_at=parse_release_time(package.ident),
@@ -77,6 +80,7 @@ def describe(
         manifest=package.metadata.manifest,
         libraries=sorted(path.name for path in package.path.glob("host-libraries/*")),
         conda_files=list_conda_files(tree, package),
+        lacks_logins=bool(server and server.password_key) and not has_logins,
     )
 
 

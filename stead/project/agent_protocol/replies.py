@@ -55,6 +55,7 @@ class IncludedPackage(Struct, kw_only=True, omit_defaults=True):
     conda_files: list[str] = []  # The conda-forge files in the package and its dependencies.
     conda_role: str = ""  # "deps" or "build_deps", if the application's conda.lock pins it.
     target: str = ""
+    lacks_logins: bool = False  # Whether it is a server that cannot create a declared login.
 
 
 class PackageUpdate(Struct, kw_only=True):

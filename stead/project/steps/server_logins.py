@@ -4,15 +4,18 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 
+from msgspec.structs import replace
+
 from hart.runtime.backing_services import BACKING_SERVICES
 from hart.runtime.server_login import TABLE, ServerLogin, read_declared_login, read_server_login
 from stead.project import protection
 from stead.project.agent_protocol.database_operations import GetDatabaseUsage
-from stead.project.agent_protocol.replies import Package
+from stead.project.agent_protocol.operations import DescribePackage
+from stead.project.agent_protocol.replies import Package, StagedBackup
 from stead.project.hosts import Hosts
 from stead.project.steps import settings
 from steadlib.cli.console import warn
-from steadlib.errors import ConflictError
+from steadlib.errors import ConflictError, SteadError, with_next
 
 
 def list_declared(package: Package) -> dict[str, ServerLogin]:
@@ -73,28 +76,78 @@ def check(hosts: Hosts, package: Package) -> None:
         if not is_renamed or (row := host.services.get(f"{service}-{kind}")) is None:
             continue
         if not row.ready or host.call(GetDatabaseUsage(service, kind)).has_data:
-            raise ConflictError(
-                row.service,
-                f"keeps its data in the database {current.database} of the user {current.user}, "
-                f"but this release would use {wanted.database} as {wanted.user}",
-                next=f'set account = "{current.user}" and database = "{current.database}" under '
-                f"[{kind}] in default.toml, and use these names in [connections]",
-            )
+            raise _build_rename_error(row.service, kind, current, wanted)
+
+
+def check_backup(package: Package, backup: StagedBackup) -> None:
+    """Refuse to restore tables that the release would not find."""
+    for kind, wanted in list_declared(package).items():
+        if kind in backup.kinds and kind in backup.groups:
+            stored = read_server_login(kind, backup.groups[kind].config)
+            if (stored.user, stored.database) != (wanted.user, wanted.database):
+                raise _build_rename_error("the backup", kind, stored, wanted)
+
+
+def _build_rename_error(
+    subject: str, kind: str, current: ServerLogin, wanted: ServerLogin
+) -> ConflictError:
+    return ConflictError(
+        subject,
+        f"keeps its data in the database {current.database} of the user {current.user}, "
+        f"but this release would use {wanted.database} as {wanted.user}",
+        next=f'set account = "{current.user}" and database = "{current.database}" under '
+        f"[{kind}] in default.toml, and use these names in [connections]",
+    )
 
 
 def apply(hosts: Hosts, package: Package) -> None:
     host = hosts.data_host
-    for kind, _, wanted in _iter_changes(hosts, package):
-        name, table = f"{hosts.project.service}-{kind}", {TABLE: wanted.to_table()}
-        settings.apply_config(hosts, host, f"{name}.default", table, wait=name in host.services)
+    for kind, current, wanted in _iter_changes(hosts, package):
+        name, logins = f"{hosts.project.service}-{kind}", [wanted]
+        row = host.services.get(name)
+        if row and row.release and TABLE not in host.call(DescribePackage(row.release)).defaults:
+            raise ConflictError(
+                name,
+                f"runs a package that is too old for the login under [{kind}] in default.toml",
+                next=f"{hosts.project.format_command('up')} --refresh",
+            )
+        if current.literal is not None and current.user != wanted.user:
+            logins.insert(0, replace(current, literal=None))  # The former user stays on the server.
+        for login in logins:
+            table = {TABLE: login.to_table()}
+            settings.apply_config(hosts, host, f"{name}.default", table, wait=row is not None)
 
 
-def warn_about_ignored_variables(hosts: Hosts, package: Package) -> None:
-    """Name the variables that were set before the plan began to supply them."""
+def revert(hosts: Hosts) -> None:
+    """After a failed rollout, let the release that still runs log in again."""
+    try:
+        if (package := _describe_running(hosts)) is not None:
+            require_protection(hosts, package)
+            apply(hosts, package)
+    except SteadError as error:
+        warn(f"the former database login could not be restored: {error}")
+
+
+def _describe_running(hosts: Hosts) -> Package | None:
+    for host in hosts.running:
+        if release := host.services[hosts.project.service].release:
+            return host.call(DescribePackage(release))
+    return None
+
+
+def check_overridden_variables(hosts: Hosts, package: Package, *, force: bool) -> None:
+    """Refuse to replace a value that is in use, which may be the address of an external server."""
     variables = settings.read_applied_config(hosts.data_host, hosts.project.group).get("env", {})
-    if names := sorted(variables.keys() & set(package.connections or ())):
-        options = " ".join(f"--unset {name}" for name in names)
-        warn(
-            f"[connections] in the plan overrides the values that were set for {', '.join(names)}; "
-            f"next: remove those lines, or run {hosts.project.format_command('set')} {options}"
-        )
+    if not (names := sorted(variables.keys() & set(package.connections or ()))):
+        return
+    options = " ".join(f"--unset {name}" for name in names)
+    error = ConflictError(
+        "[connections] in the plan",
+        f"overrides the values that were set for {', '.join(names)}",
+        next=f"remove those lines, or run {hosts.project.format_command('set')} {options}",
+    )
+    running = _describe_running(hosts)
+    if not force and running is not None and not set(names) <= set(running.connections or ()):
+        error.next += "; to switch with this release instead, add --force"
+        raise error
+    warn(with_next(error))

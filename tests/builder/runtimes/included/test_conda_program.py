@@ -6,6 +6,7 @@ import tomllib
 from pathlib import Path
 
 import pytest
+from msgspec import structs
 
 from builder.runtimes.included import provide
 from builder.runtimes.included.outdated import BundledRelease, find_update
@@ -42,6 +43,7 @@ def test_the_version_is_solved_and_a_newer_library_outdates_it(tmp_path, monkeyp
             conda_files=describe(tree, package, "1").conda_files,
         )
         assert find_update(release, workshop.options) is None
+        assert find_update(structs.replace(release, has_older_plan=True), workshop.options)
         mirror.add("base", "1.10")
         update = find_update(release, workshop.options)
         assert update.program.environment.versions == {"base": "1.10", "tool": "1.0.2"}
