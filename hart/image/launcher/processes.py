@@ -104,7 +104,7 @@ class Processes:
             os.setgid(0)
             os.setuid(0)
             # The image must not reach the host's files or the launcher's memory through /proc/1.
-            call("init", "prctl", PR_SET_DUMPABLE, 0, 0, 0, 0)
+            call("init process", "prctl", PR_SET_DUMPABLE, 0, 0, 0, 0)
             call("PID namespace", "unshare", CLONE_NEWPID)
             signal.signal(signal.SIGCHLD, signal.SIG_IGN)  # The kernel then reaps the children.
             if os.fork():
