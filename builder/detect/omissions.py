@@ -132,7 +132,8 @@ def ask_about_service(service: Service, main: Service) -> tuple[str, Question]:
     names = [name for name, value in values.items() if address.search(value)]
     advice = "if the application needs it, run it as a separate project or elsewhere"
     advice += f", and set its address:\n{format_set_command(names)}" if names else "; then accept"
-    problem = f"{service.name} has another image or user, and is not deployed"
+    problem = f"{service.name} has another image or user, so it is not deployed"
+    problem += ", and scripts cannot reach it by that name"
     return f"service.{service.name}", Question(problem, advice, names, per_environment=bool(names))
 
 

@@ -36,6 +36,9 @@ MIGRATIONS: Final = {
 COLLECTED_FILES: Final = re.compile(r".*/(?:static(?:_?files|_root)?|assets|packs|build|dist)")
 STATIC_SETTING: Final = re.compile(r"""(?m)^STATIC_(URL|ROOT) *=.*["']([\w./-]+)["']""")
 STATIC_SERVER: Final = re.compile(r"(?i)whitenoise|servestatic|storages\.backends")
+DEVELOPMENT_SETTING: Final = re.compile(
+    r"""(?m)^(DEBUG|ALLOWED_HOSTS|SECRET_KEY) *= *(?:True|\[\]|["'].{2,}["'])\s*(?:#|$)"""
+)
 RUN_ADVICE: Final = "make this the last line of [service] run in habitat/plan.toml:\n"
 
 
@@ -93,7 +96,14 @@ def ask_about_image(
             advice = f"install gunicorn in the image, and {RUN_ADVICE}"
             advice += f"exec run-image gunicorn {modules[0]}.wsgi --bind {address}"
             needs = ["service.run.gunicorn"]
+            problem += ", which rejects forms over HTTPS unless CSRF_TRUSTED_ORIGINS is set"
         yield "development", Question(problem, advice if needs else f"{advice}\nthen accept", needs)
+    uses = application.search_all(DEVELOPMENT_SETTING, ".py")
+    if places := [
+        f"{use.match[1]} ({use.location})" for use in uses if use.file.endswith("/settings.py")
+    ]:
+        problem = f"the code has fixed development values for {', '.join(places)}"
+        yield "settings", Question(problem, "read them from variables, set those, and accept")
     for path in filter(COLLECTED_FILES.fullmatch, image.static.values()):
         if path in image.volumes:
             problem = f"{path} is kept as a volume, which hides the files of later images"

@@ -664,3 +664,10 @@ def test_accepting_an_initial_script_repeats_its_command(capsys) -> None:
     init_service({}, {}, db=POSTGRES | {"volumes": ["./a.sql:/docker-entrypoint-initdb.d/a.sql"]})
     assert list_open_questions("all") == []
     assert "stead database shell" in capsys.readouterr().err
+
+
+@pytest.mark.parametrize("line", ["DEBUG = True", "ALLOWED_HOSTS = []", "SECRET_KEY = 'hunter2'"])
+def test_hard_coded_development_settings_are_a_question(line) -> None:
+    init_service({}, {"site/settings.py": line})
+    assert list_open_questions() == ["settings"]
+    assert "hunter2" not in read_plan_files()
