@@ -237,12 +237,30 @@ def build_connection_variables(
             template += "?sslmode=disable"
         if template and not is_for_tests(variable):
             variables[variable] = template
+    for name in list_other_databases({key: values[key] for key in variables}, service_name, hosts):
+        del variables[name]
     if not variables or service_name != POSTGRESQL:
         return variables
     modes = [name for name in values if re.fullmatch(rf"(?:\w+_)?(?:{prefixes})SSL_?MODE", name)]
     if is_go and not modes and not any("sslmode" in text for text in variables.values()):
         modes = ["PGSSLMODE"]  # This is a last resort, because it also affects other servers.
     return variables | dict.fromkeys(modes, "disable")
+
+
+def list_other_databases(values: Mapping[str, str], kind: str, hosts: Sequence[str]) -> list[str]:
+    """Return the variables that name a second SQL database, which the user must set."""
+    samples = {
+        name: sample
+        for name, value in values.items()
+        if (sample := parse_connection_string(value, BACKING_SERVICES[kind])) and sample.database
+    }
+    if not samples or not CLIENTS[kind].is_sql:
+        return []
+    local_hosts = ("localhost", "127.0.0.1", *hosts)
+    main = max(
+        samples, key=lambda name: (name == "DATABASE_URL", samples[name].host in local_hosts)
+    )
+    return [name for name, sample in samples.items() if sample.database != samples[main].database]
 
 
 def has_scheme(value: str, schemes: str) -> bool:

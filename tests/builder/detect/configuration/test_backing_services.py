@@ -27,6 +27,10 @@ CASES = {
         {".env.example": "REDIS_HOST=localhost\nREDIS_PORT=6379\nREDIS_PASSWORD=\nREDIS_DB=0\n"},
         {"redis": {"REDIS_HOST": "{host}", "REDIS_PORT": "{port}", "REDIS_PASSWORD": "{password}"}},
     ),
+    "second database in .env.example": (
+        {".env.example": "WAREHOUSE=postgres://wh.example/w\nDB=postgres://localhost/shop\n"},
+        {"postgresql": {"DB": "postgres://{account}:{password}@{host}:{port}/{database}"}},
+    ),
     "URL in .env.example": (
         {".env.example": "DB=postgres://localhost/shop\n", "package.json": PACKAGE % "knex"},
         {"postgresql": {"DB": "postgres://{account}:{password}@{host}:{port}/{database}"}},
