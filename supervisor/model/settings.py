@@ -336,7 +336,7 @@ class Settings(Struct, frozen=True, kw_only=True):
         defaults = Settings(root=self.root)
         for name, attribute, value_parser in ARGUMENTS:
             value = attrgetter(attribute)(self)
-            if name in NEWER_ARGUMENTS and value == attrgetter(attribute)(defaults):
+            if name not in ORIGINAL_ARGUMENTS and value == attrgetter(attribute)(defaults):
                 continue
             if isinstance(value_parser, bool):
                 if value is value_parser:
@@ -349,15 +349,12 @@ class Settings(Struct, frozen=True, kw_only=True):
 
 
 ValueParser = Callable[[str], Any]
-# Older versions reject these arguments, so each is passed only if it differs from its default.
-NEWER_ARGUMENTS: Final = frozenset(
+# Every version accepts these arguments. Any other is passed only if it differs from its default.
+ORIGINAL_ARGUMENTS: Final = frozenset(
     {
-        "cloudwatch",
-        "hostname",
-        "keep-latest-packages",
-        "reserve-memory",
-        "ring-snapshot",
-        "secret-period",
+        *("backoff-max", "backoff-min", "ca-certs", "certs", "key"),
+        *("listen-gossip", "listen-http", "network", "peer-watch-file", "restart-cooldown"),
+        *("ring", "root", "sys-ip-address", "update-period", "verify-period", "zone"),
     }
 )
 # The arguments of the supervisor process, as (name, setting, parser) tuples. A parser of True or
