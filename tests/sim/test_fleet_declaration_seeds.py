@@ -29,3 +29,10 @@ def test_each_rule_finds_its_planted_bug(rule, seed, monkeypatch) -> None:
     monkeypatch.setattr(*PLANTED_BUGS[rule])
     outcome = run_seed(seed, is_declared=True)
     assert getattr(outcome.error, "rule", None) is rule, outcome.describe()
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("seed", [300, 310])
+def test_a_fault_during_the_change_of_a_secret_breaks_no_rule(seed) -> None:
+    outcome = run_seed(seed, is_declared=True)
+    assert outcome.error is None, outcome.describe()

@@ -29,6 +29,7 @@ from supervisor.features.fleet.memory import MemoryFile
 from supervisor.features.fleet.messages import Convergence, FleetService
 from supervisor.features.fleet.withdrawal import Withdrawal
 from supervisor.features.symptoms.waits import redact_reason
+from supervisor.model.groups.census import UpdateOutcome
 from supervisor.model.groups.change_outcome import ChangeState
 from supervisor.model.groups.turns import RolloutRole
 from supervisor.model.lifecycle.events import ServiceState
@@ -41,6 +42,7 @@ TURN_CAUSE: Final = "the fleet's declaration has changed"
 RETRY_S: Final = 10.0
 LOOKUP_S: Final = 3.0  # A longer attempt has found the package that was missing.
 REASON_MAX: Final = 300  # The reasons of all services share one fact.
+STOPPING_STATES: Final = (ServiceState.DRAINING, ServiceState.STOPPING, ServiceState.FINISHING)
 CONVERGED: Final = FleetService(state=Convergence.CONVERGED)
 
 
@@ -257,8 +259,19 @@ class ServiceDriver:
         managed = self._managed
         is_proven = managed is not None and managed.trial is None and managed.failure is None
         is_restarting = not service.serving and machine.state is not ServiceState.WAITING
-        if is_proven and is_restarting and machine.outage is None and not machine.passed_trial:
+        is_restarting &= not machine.passed_trial or machine.state in STOPPING_STATES
+        if is_proven and is_restarting and machine.outage is None:
             return "waiting for the current start to finish"
+        # A failure of the new spec would otherwise roll the secret back.
+        if (
+            is_proven
+            and service.serving
+            and any(
+                report.outcome is UpdateOutcome.PENDING and report.good_stamp
+                for report in service.secret_trial.reports.values()
+            )
+        ):
+            return "waiting for the trial of a changed secret"
         if service.serving and spec.binding_mode is BindingMode.STRICT:
             for bind in sorted(set(spec.binds) - set(service.spec.binds)):
                 if not host.census.serving_members(bind.group):

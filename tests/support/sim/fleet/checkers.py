@@ -163,6 +163,9 @@ class RegressionChecker:
             numbers = {Kind.FILE: read_file_number(host)}
             if not host.send_command("deploy status", group=GROUP).get("open"):
                 numbers = read_numbers(process) | numbers
+                reports = host.internals.services["web"].secret_trial.reports.values()
+                if any(report.outcome == "pending" for report in reports):
+                    del numbers[Kind.SECRET]  # A crash during its trial rolls a value back.
             acknowledged = self._acknowledged[host.name]
             for kind, number in numbers.items():
                 acknowledged[kind] = max(number, acknowledged.get(kind, 0))
