@@ -1,4 +1,4 @@
-"""Recognize secret variables and keys by name."""
+"""Recognize secrets and development settings by name."""
 
 from __future__ import annotations
 
@@ -19,6 +19,13 @@ INTERNAL_SECRET: Final = re.compile(
 # Names that indicate a credential issued by a third party, such as `STRIPE_SECRET_KEY`.
 THIRD_PARTY: Final = re.compile(
     r"(?i)(?:^|[_.])(?:client|consumer|webhook|oauth\d?|aws|s3|stripe|github|gitlab|google|azure|slack|twilio|captcha|smtp)(?:_|$)"
+)
+# Unlike `is_secret`, this does not match settings about secrets, such as TOKEN_LIFETIME.
+CREDENTIAL: Final = re.compile(r"(?i).*(?:secret|pass(?:word|wd|phrase)?|pwd|token|_key|apikey)")
+URL_PASSWORD: Final = re.compile(r"://[^/@:]*:[^/@]+@")
+NO_CREDENTIAL: Final = re.compile(r"(?i)true|false|yes|no|on|off|null|[01]|/.*")
+DEVELOPMENT: Final = re.compile(
+    r"(?i)\w*(?:DEBUG|RELOAD|NO_SSL)=(?:1|true|on|yes)|\w*(?:ENV|ENVIRONMENT)=(?:dev\w*|local)"
 )
 APP_KEY: Final = re.compile(r"(?i)(?:^|\.)app_key$")  # `APP_KEY` or `env.APP_KEY`.
 SECRET_BYTES: Final = 32
@@ -46,3 +53,8 @@ def generate_secret(key: str = "") -> str:
     if APP_KEY.search(key):
         return f"base64:{b64encode(secrets.token_bytes(SECRET_BYTES)).decode()}"
     return secrets.token_hex(SECRET_BYTES)
+
+
+def is_credential(name: str, value: str) -> bool:
+    is_named = is_internal_secret(name) or CREDENTIAL.fullmatch(name) or URL_PASSWORD.search(value)
+    return bool(is_named) and not NO_CREDENTIAL.fullmatch(value)

@@ -63,6 +63,12 @@ def require_answers(project: Project, project_dir: Path, accepted: Collection[st
     )
 
 
+def asks_for(project_dir: Path, file: str) -> bool:
+    """Return whether the advice for an omission is to import a file."""
+    questions = read_questions(project_dir / "habitat" / QUESTIONS_FILE)
+    return any(file in question.needs for question in questions.values())
+
+
 def record_answers(project_dir: Path, environment: str, keys: Collection[str]) -> None:
     """Resolve an environment's questions about the variables and the file of a `stead set`."""
     path = project_dir / "habitat" / QUESTIONS_FILE

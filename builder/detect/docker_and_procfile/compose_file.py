@@ -275,6 +275,9 @@ class _Parser:
                         self.apply_definition(service, file, base("service"), depth + 1)
                     else:
                         self.apply_key(service, path, key, entry)
+                        if key in ("command", "entrypoint") and self.is_overridden(str(entry)):
+                            problem = "gets Compose's default for a variable, not the value in .env"
+                            service.unread.append(Unread(f"services.{name}.{key}.default", problem))
                 except ValueError as error:
                     service.unread.append(Unread(f"services.{name}.{key}", str(error)))
 
@@ -353,6 +356,14 @@ class _Parser:
 
     def expand(self, value: object) -> str:
         return interpolate(_expect(value, str), self.variables)
+
+    def is_overridden(self, text: str) -> bool:
+        unset: set[str] = set()
+        declared = interpolate(text, self.variables, unset)
+        private = {
+            name: value for name, value in self.private_variables.items() if name not in unset
+        }
+        return declared != interpolate(text, {**self.variables, **private})
 
     def locate(self, compose_path: str, path: str) -> str:
         return posixpath.normpath(posixpath.join(posixpath.dirname(compose_path), path))

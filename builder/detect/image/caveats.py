@@ -13,11 +13,12 @@ from builder.detect.docker_and_procfile.dockerfile import Stage
 from builder.detect.image import proxy
 from builder.detect.image.composition import FILE_NAME, Composition, classify_mount, is_source
 from builder.detect.image.dockerfiles import list_copy_targets
-from builder.detect.image.environment import DEVELOPMENT, Environment
+from builder.detect.image.environment import Environment
 from builder.detect.image.servers import has_password
 from builder.detect.omissions import ask_about_file, ask_about_service, format_set_command
 from builder.plan.model import Image
 from builder.plan.questions import BUILD_INPUTS, Question
+from hart.config.secret_names import DEVELOPMENT
 from hart.image.settings import is_within
 
 DEVELOPMENT_COMMAND: Final = re.compile(

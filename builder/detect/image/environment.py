@@ -25,17 +25,16 @@ from builder.detect.image.dockerfiles import is_for_production
 from builder.detect.image.servers import Server, is_program_file
 from builder.detect.omissions import ask_about_service
 from builder.plan.connections import VARIABLE
-from hart.config.secret_names import THIRD_PARTY, is_internal_secret
+from hart.config.secret_names import (
+    DEVELOPMENT,
+    THIRD_PARTY,
+    URL_PASSWORD,
+    is_credential,
+    is_internal_secret,
+)
 
-# Unlike `is_secret`, this does not match settings about secrets, such as TOKEN_LIFETIME.
-CREDENTIAL: Final = re.compile(r"(?i).*(?:secret|pass(?:word|wd|phrase)?|pwd|token|_key|apikey)")
 EXTERNAL_ACCOUNT: Final = re.compile(
     r"(?i)mail|(?<!admin)_api_?key|oidc|ldap|db_|database|redis|postgres|sql"
-)
-URL_PASSWORD: Final = re.compile(r"://[^/@:]*:[^/@]+@")
-NO_CREDENTIAL: Final = re.compile(r"(?i)true|false|yes|no|on|off|null|[01]|/.*")
-DEVELOPMENT: Final = re.compile(
-    r"(?i)\w*(?:DEBUG|RELOAD|NO_SSL)=(?:1|true|on|yes)|\w*(?:ENV|ENVIRONMENT)=(?:dev\w*|local)"
 )
 # Stead sets these variables itself, or the application does not need them.
 NEEDLESS: Final = re.compile(r"(?:COMPOSE|DOCKER)_\w+|(?:DJANGO_)?ALLOWED_HOSTS|PYTHON\w+|PORT")
@@ -191,11 +190,6 @@ class Environment:
                 if value and not is_own and (has_sample or is_dropped or name == "DATABASE_URL"):
                     names.append(name)
         return [*filter(self.lacks, dict.fromkeys(names)), *self.modes]
-
-
-def is_credential(name: str, value: str) -> bool:
-    is_named = is_internal_secret(name) or CREDENTIAL.fullmatch(name) or URL_PASSWORD.search(value)
-    return bool(is_named) and not NO_CREDENTIAL.fullmatch(value)
 
 
 def list_variables(

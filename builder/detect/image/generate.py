@@ -36,7 +36,6 @@ from builder.detect.image.composition import (
     require_unprivileged,
 )
 from builder.detect.image.dockerfiles import list_copy_targets
-from builder.detect.image.environment import DEVELOPMENT, is_credential
 from builder.detect.image.plan_files import render_image_plan
 from builder.detect.image.proxy import PROXY_FILE
 from builder.detect.monorepo.plan_location import derive_package_name
@@ -51,6 +50,7 @@ from builder.plan.private_names import get_exclusion_reason
 from builder.plan.source import RELATIVE, FolderSource
 from builder.source.folder import PRIVATE_REASONS, iter_all_files, looks_like_credentials
 from builder.source.scheme import FetchContext
+from hart.config.secret_names import DEVELOPMENT, is_credential
 from hart.image.settings import is_within
 from steadlib.errors import NotFoundError, SteadError, UsageError
 from steadlib.files import read_text

@@ -8,6 +8,7 @@ from __future__ import annotations
 import os
 from collections.abc import Mapping, Sequence
 from getpass import getpass
+from pathlib import Path
 from typing import Final
 
 import click
@@ -16,9 +17,10 @@ from hart.config.secret_names import generate_secret
 from stead.project.cli.operate import connect_hosts
 from stead.project.cli.options import env_option, show_equivalent_command, yes_option
 from stead.project.configuration import project_directory, variables
+from stead.project.configuration.development_values import find_unfit
 from stead.project.configuration.project_file import PROJECT_FILE
 from stead.project.hosts import Host, Hosts, map_concurrently
-from stead.project.plan_questions import record_answers
+from stead.project.plan_questions import asks_for, record_answers
 from stead.project.ssh_transport.ssh import is_interactive
 from stead.project.steps import application, claims, settings, states
 from stead.project.steps.build import PLAN_PATHS, preview_package
@@ -104,7 +106,12 @@ def set_values(
     has_values = bool(plain_values or secret_values or file)
     with connect_or_set_up(environment, has_values=has_values, yes=yes) as hosts:
         if has_values:
-            for key in find_bound_keys(hosts, {*plain_values, *secret_values}, imported):
+            skipped = find_bound_keys(hosts, {*plain_values, *secret_values}, imported)
+            if file is not None:
+                given = (variables.to_config_key(text.partition("=")[0]) for text in assignments)
+                others = {key: imported[key] for key in imported.keys() - {*skipped, *given}}
+                skipped += skip_development_values(hosts.project_dir, file, others)
+            for key in skipped:
                 for values in (plain_values, secret_values, imported):
                     values.pop(key, None)
         empty_imported_keys = [
@@ -156,6 +163,20 @@ def find_bound_keys(hosts: Hosts, keys: set[str], imported: Mapping[str, str]) -
     if ignored := sorted(given.intersection(overridden).difference(bound)):
         warn(f"connections of the deployed plan take precedence over {', '.join(ignored)}")
     return [f"env.{name}" for name in bound]
+
+
+def skip_development_values(project_dir: Path, file: str, imported: Mapping[str, str]) -> list[str]:
+    """Warn about unfit values. Return their keys if the file is imported on Stead's advice."""
+    keys = sorted(find_unfit(imported, Path(file).parent))
+    if not keys:
+        return []
+    names = ", ".join(key.removeprefix("env.") for key in keys)
+    problem = f"the file has development or example values for {names}"
+    if asks_for(project_dir, os.path.relpath(file, project_dir)):
+        warn(f"{problem}, so these are skipped; if you need one: stead set NAME")
+        return keys
+    warn(f"{problem}; to remove one: stead set --unset NAME")
+    return []
 
 
 def connect_or_set_up(environment: str, *, has_values: bool, yes: bool) -> Hosts:

@@ -20,6 +20,7 @@ from builder.plan.model import Plan
 from builder.plan.plan_toml import read_plan
 from builder.plan.questions import read_questions
 from stead.project import plan_questions
+from stead.project.cli import settings
 from stead.project.steps.build import list_image_files
 from steadlib.errors import ConflictError, PlanError, UsageError
 
@@ -671,3 +672,20 @@ def test_hard_coded_development_settings_are_a_question(line) -> None:
     init_service({}, {"site/settings.py": line})
     assert list_open_questions() == ["settings"]
     assert "hunter2" not in read_plan_files()
+
+
+@pytest.mark.parametrize(("line", "expected"), [("N=2", ["web.command.default"]), ("N=1", [])])
+def test_a_default_in_a_command_that_the_private_file_overrides_is_a_question(line, expected):
+    init_service({"command": "serve -w ${N:-1}"}, {".env": line})
+    assert list_open_questions() == expected
+
+
+@pytest.mark.parametrize("file", [".env", ".env.staging"])
+def test_the_advised_import_skips_example_credentials_and_development_settings(file, capsys):
+    unfit = "ALLOWED_HOSTS=localhost [::1]\nDEBUG=True\nSECRET_KEY=changeme\n"
+    example, text = (f"{unfit}ALGORITHM=HS256\nAPI_KEY={key}" for key in ("sample", "real"))
+    init_service({"env_file": ".env"}, {".env.example": example, file: text})
+    skipped = settings.skip_development_values(Path(), file, settings.read_env_file(file))
+    expected = ["env.ALLOWED_HOSTS", "env.DEBUG", "env.SECRET_KEY"]
+    assert skipped == (expected if file == ".env" else [])
+    assert "SECRET_KEY" in capsys.readouterr().err
