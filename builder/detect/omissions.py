@@ -129,11 +129,12 @@ def ask_about_file(file: str, names: Collection[str]) -> tuple[str, Question]:
 def ask_about_service(service: Service, main: Service) -> tuple[str, Question]:
     address = re.compile(rf"(?:^|//|@){re.escape(service.name)}(?:[:/]|$)")
     values = main.environment | main.samples
-    names = [name for name, value in values.items() if address.search(value)]
+    names = [
+        name for name, value in values.items() if address.search(value) and "IMAGE" not in name
+    ]
     advice = "if the application needs it, run it as a separate project or elsewhere"
     advice += f", and set its address:\n{format_set_command(names)}" if names else "; then accept"
     problem = f"{service.name} has another image or user, so it is not deployed"
-    problem += ", and scripts cannot reach it by that name"
     return f"service.{service.name}", Question(problem, advice, names, per_environment=bool(names))
 
 

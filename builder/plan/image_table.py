@@ -13,7 +13,7 @@ from builder.plan.connections import add_default_port
 from builder.plan.model import Image, Plan, Problem, Service, StepTexts
 from builder.plan.source import RELATIVE, FolderSource
 from builder.plan.table_reader import TableReader, brief
-from hart.image.host_names import SELF, is_valid_host
+from hart.image.host_names import SELF, is_external, is_valid_host
 from hart.image.settings import is_storable_path
 from hart.runtime.assets import URL_PATH_PATTERN
 from hart.runtime.backing_services import BACKING_SERVICES
@@ -95,10 +95,10 @@ def _take_host(table: TableReader, name: str) -> str | None:
     target = table.take_text(name)
     if target is None:
         return None
-    is_known = target == SELF or target.partition(":")[0] in BACKING_SERVICES
+    is_known = target == SELF or is_external(target) or target.partition(":")[0] in BACKING_SERVICES
     if is_known and is_valid_host(name, add_default_port(target)):
         return target
-    examples = 'db = "postgresql", cache = "redis:6380" or web = "self"'
+    examples = 'db = "postgresql", cache = "redis:6380", mq = "10.0.0.5:5672" or web = "self"'
     table.problem(name, f"{name} = {brief(target)} is not an entry of hosts, such as {examples}")
     return None
 

@@ -7,12 +7,17 @@ from typing import Final
 
 SELF: Final = "self"
 HOST_NAME: Final = re.compile(r"(?!localhost\Z)[A-Za-z0-9_][A-Za-z0-9_.-]{0,252}")
-TARGET: Final = re.compile(rf"{SELF}|[a-z]+:[1-9][0-9]{{0,4}}")
+TARGET: Final = re.compile(rf"{SELF}|[a-z0-9.-]+:[1-9][0-9]{{0,4}}")
 
 
 def is_valid_host(name: str, target: str) -> bool:
     is_well_formed = HOST_NAME.fullmatch(name) and TARGET.fullmatch(target)
     return bool(is_well_formed) and split_target(target)[1] < 65536
+
+
+def is_external(target: str) -> bool:
+    """Return whether a target is an address, such as `mq.example.org:5672`, rather than a bind."""
+    return "." in target
 
 
 def split_target(target: str) -> tuple[str, int]:

@@ -9,7 +9,7 @@ from typing import Final
 
 from msgspec import Struct
 
-from hart.image.host_names import SELF, render_bind_address, split_target
+from hart.image.host_names import SELF, is_external, render_bind_address, split_target
 from hart.image.owners import Owner
 from hart.image.settings import RUN_IMAGE, ImageSettings
 from hart.metafiles import port_number
@@ -71,7 +71,8 @@ class Request(Struct, frozen=True, kw_only=True):
 
 
 def _list_named_binds(image: ImageSettings) -> list[str]:
-    return sorted({split_target(target)[0] for target in image.hosts.values()} - {SELF})
+    targets = (target for target in image.hosts.values() if not is_external(target))
+    return sorted({split_target(target)[0] for target in targets} - {SELF})
 
 
 def build_command_template(image: ImageSettings, binds: Mapping[str, Sequence[str]]) -> str:

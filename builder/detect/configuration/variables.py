@@ -20,6 +20,7 @@ NAME: Final = r"([A-Z][A-Z0-9_]+)"
 REQUIRED_PATTERNS: Final = {
     (".py",): (rf"""(?<!del )\bos\.environ\[["']{NAME}["']\](?!\s*=[^=])""",),
     (".rb", ".ru"): (rf"""\bENV\.fetch\(\s*["']{NAME}["']\s*\)(?!\s*(?:\{{|do\b))""",),
+    (".go",): (rf"""`[^`\n]*\benv:"{NAME},required""",),
     (".rs",): (rf"""\benv::var(?:_os)?\(\s*"{NAME}"\s*\)\s*\.(?:unwrap|expect)\(""",),
 }
 # All other reads, such as `os.getenv("X")`, `process.env.X` or the Go struct tag `env:"X"`.
@@ -51,7 +52,7 @@ SETTINGS_CLASS: Final = re.compile(r"\bBaseSettings\b")
 SYSTEM_VARIABLE: Final = re.compile(
     r"PORT|HOST|HOSTNAME|PATH|HOME|USER|USERNAME|LOGNAME|SHELL|PWD|TERM|TZ|LANG|LC_\w+|TMP|TEMP|TMPDIR|CI|NO_COLOR|COLORTERM|DISPLAY|DEBUG|"
     r"NODE_ENV|RAILS_ENV|RACK_ENV|FLASK_\w+|DJANGO_SETTINGS_MODULE|PYTHON\w+|NODE_\w+|GEM_\w+|BUNDLE_\w+|GITHUB_\w+|(?:XDG|VITEST|JEST|HTTP|"
-    r"REMOTE|REQUEST|QUERY|SCRIPT|SERVER|DOCUMENT|PHP)_\w+"
+    r"REMOTE|REQUEST|QUERY|SCRIPT|DOCUMENT|PHP)_\w+|SERVER_(?:ADDR\w*|HOST|NAME|PORT|PROTOCOL|SOFTWARE)"
 )
 
 

@@ -31,10 +31,10 @@ EXTENDS_MAX: Final = 10  # A longer chain of `extends` is assumed to be circular
 # "noted" ones only tune or restrict a container. An unknown key is reported too.
 KEY_TABLE: Final = {
     "carried": """build command container_name cpus depends_on deploy entrypoint env_file
-        environment expose extends healthcheck hostname image init links mem_limit networks
+        environment expose extends healthcheck hostname image init labels links mem_limit networks
         pids_limit ports privileged profiles restart scale secrets stop_grace_period stop_signal
         tmpfs user volumes working_dir""",
-    "docker": """annotations attach develop label_file labels logging platform pull_policy
+    "docker": """annotations attach develop label_file logging platform pull_policy
         pull_refresh_after stdin_open tty""",
     "noted": """blkio_config cap_drop cgroup cgroup_parent cpu_count cpu_percent cpu_period
         cpu_quota cpu_rt_period cpu_rt_runtime cpu_shares cpuset dns dns_opt dns_search domainname
@@ -47,6 +47,8 @@ KEY_TABLE: Final = {
 KEYS: Final = {key: kind for kind, keys in KEY_TABLE.items() for key in keys.split()}
 LIST_KEYS: Final = ("ports", "expose", "volumes", "env_file", "secrets", "tmpfs", "extra_hosts")
 LIMIT_KEYS: Final = {"mem_limit": "memory", "cpus": "cpus", "pids_limit": "pids"}
+# Matches the labels with which Traefik and Caddy restrict access.
+ACCESS_LABEL: Final = re.compile(r"(?i)(?:basic|digest|forward)?_?auth[.@]|basic_?auth|ip\w+list")
 T = TypeVar("T")
 
 
@@ -112,6 +114,7 @@ class Service:
     replicas: int = 1
     privileged: bool = False
     init: bool = False
+    has_access_labels: bool = False
     stop_signal: str = ""
     stop_grace_period: str = ""
     base_image: str = ""  # The image, or the one that a single-stage Dockerfile extends.
@@ -292,6 +295,8 @@ class _Parser:
             case "networks":
                 for network in filter(None, value.values() if isinstance(value, dict) else ()):
                     service.aliases += self.read_words(_expect(network, dict).get("aliases", []))
+            case "labels":
+                service.has_access_labels |= bool(ACCESS_LABEL.search(str(value)))
             case "links":
                 self.links += [link.partition(":") for link in self.read_words(value)]
             case "mem_limit" | "cpus" | "pids_limit":

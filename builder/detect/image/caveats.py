@@ -8,7 +8,10 @@ import shlex
 from collections.abc import Iterator
 from typing import Final
 
+from msgspec.structs import replace
+
 from builder.detect.application import Application
+from builder.detect.configuration.backing_services import CLIENTS
 from builder.detect.docker_and_procfile.dockerfile import Stage
 from builder.detect.image import proxy
 from builder.detect.image.composition import FILE_NAME, Composition, classify_mount, is_source
@@ -48,7 +51,17 @@ def ask_about_services(
 ) -> Iterator[tuple[str, Question]]:
     main = composition.main
     for service in composition.select("other"):
-        yield ask_about_service(service, main)
+        key, question = ask_about_service(service, main)
+        advice = question.advice
+        if question.needs or service.name in main.depends_on:
+            advice += "\nif the image connects to it by name, add this under [image]:"
+            advice += f'\nhosts."{service.name}" = "ADDRESS:PORT"'
+        if shared := [
+            one.name for one in composition.select(*CLIENTS) if one.name in service.depends_on
+        ]:
+            advice += f"\nanother project cannot use this one's {', '.join(shared)}; to share it, "
+            advice += "put both programs into one image and add a [process.NAME]"
+        yield key, replace(question, advice=advice)
     for service in composition.own:
         for part in service.unread:
             advice = "correct or remove it, delete habitat/, and deploy again"
@@ -101,7 +114,10 @@ def ask_about_image(
         yield "development", Question(problem, advice if needs else f"{advice}\nthen accept", needs)
     uses = application.search_all(DEVELOPMENT_SETTING, ".py")
     if places := [
-        f"{use.match[1]} ({use.location})" for use in uses if use.file.endswith("/settings.py")
+        f"{use.match[1]} ({use.location})"
+        for use in uses
+        if use.file.endswith("/settings.py")
+        if not re.search(rf"{use.match[1]}(?:\.extend|\.append| \+=)", application.texts[use.file])
     ]:
         problem = f"the code has fixed development values for {', '.join(places)}"
         yield "settings", Question(problem, "read them from variables, set those, and accept")
@@ -164,7 +180,8 @@ def ask_about_manual_steps(
     is_served = image.static or application.search(STATIC_SERVER, ".py")
     if is_django and settings.keys() == {"URL", "ROOT"} and not is_served:
         url, is_collected = f"/{settings['URL'].strip('/')}", True
-        root = posixpath.normpath(posixpath.join(stage.workdir, settings["ROOT"]))
+        root = (stage.environment | composition.main.environment).get(settings["ROOT"])
+        root = posixpath.normpath(posixpath.join(stage.workdir, root or settings["ROOT"]))
         advice = f'add the path of STATIC_ROOT under [image], probably:\nstatic."{url}" = "{root}"'
         problem = f"Django does not serve {url} in production"
         yield "assets", Question(problem, advice, [f"image.static.{url}"])
@@ -239,6 +256,7 @@ def list_harmless(
         f"{proxy.name} (Stead's proxy replaces it)" for proxy in composition.select("proxy")
     )
     yield from (f"the service {service.name}" for service in composition.select("tool"))
+    yield from (f"the command of {one.name}" for one in composition.select(*CLIENTS) if one.words)
     for mount in main.volumes:
         if not classify_mount(application, composition, mount):
             yield f"the mount at {mount.target}"

@@ -54,6 +54,8 @@ BUILD_OUTPUT: Final = TOOL_GENERATED | {
     "vendor",
 }
 FILE_NAME: Final = re.compile(r".*\.(?:cfg|conf|crt|env|ini|js|json|key|pem|php|py|toml|xml|ya?ml)")
+# Matches a command that only prepares volumes, which the image's user can write anyway.
+PERMISSIONS: Final = re.compile(r"(?:\S*sh -c )?(?:(?:chown|chmod) [\w:/., +-]+(?:&& |; |$))+")
 # Maps the role of a service to the names of its images. The application works without a tool.
 ROLES: Final = {
     **{kind: client.images for kind, client in CLIENTS.items()},
@@ -91,7 +93,7 @@ def classify_service(service: Service) -> str:
     name = service.pulled_name or service.name
     role = next((role for role in ROLES if re.fullmatch(ROLES[role], name)), "other")
     is_tool = re.fullmatch(ROLES["tool"], service.name) or not is_for_production(service.name)
-    return "tool" if is_tool else role
+    return "tool" if is_tool or PERMISSIONS.fullmatch(" ".join(service.words)) else role
 
 
 def _assign_roles(
@@ -137,11 +139,9 @@ def read_compose_files(
     usual_words = PACKAGING_WORDS | {"compose", "example", "examples"}
     for dockerfile in list_dockerfiles(application, ()):
         usual_words |= split_words(posixpath.dirname(dockerfile))
-    paths = [
-        path
-        for path in filter(COMPOSE_FILE.fullmatch, application.files)
-        if is_for_production(path) and split_words(posixpath.dirname(path)) <= usual_words
-    ]
+    paths = list(filter(is_for_production, filter(COMPOSE_FILE.fullmatch, application.files)))
+    if len({posixpath.dirname(path) for path in paths}) > 1 or any(p.count("/") > 1 for p in paths):
+        paths = [path for path in paths if split_words(posixpath.dirname(path)) <= usual_words]
     paths.sort(
         key=lambda path: (
             path.count("/"),
@@ -244,6 +244,7 @@ def _list_own_services(
             or (len(services) == 1 and any(port.target in ports for port in service.ports))
         ][:1]
         or [service for service in services if not is_for_production(get_dockerfile(service))][:1]
+        or [service for service in services if get_dockerfile(service) == "Dockerfile"]
     )
     images = {service.image for service in matches} - {""}
     return [service for service in services if service in matches or service.image in images]

@@ -44,6 +44,9 @@ CONFIGURED: Final = re.compile(r"""(?:\$\{|(?i:env)(?:\.fetch)?[(\[]["'])([A-Z][
 LOCAL_ADDRESS: Final = re.compile(
     r"""\b(SERVER_NAME|URL_HOST|(?:SITE|PUBLIC)_URL)\b[\s"',|?){]+f?["'](?:http://)?localhost"""
 )
+SIGNING_KEYS: Final = frozenset(
+    {"SECRET_KEY", "DJANGO_SECRET_KEY", "JWT_SECRET_KEY", "SESSION_SECRET"}
+)
 FILE_DATABASE: Final = re.compile(r"(?i)sqlite|^file:|\.db$")
 SPACED_HOST_LIST: Final = re.compile(r"""["'](\w*ALLOWED_HOSTS)["'].*\.split\((?:["'] ["'])?\)""")
 
@@ -95,6 +98,9 @@ class Environment:
                 self.connections.setdefault(path, value)
         self.values = self.select_values(main)
         self.variables = list_variables(application, composition, read)
+        # The code's default for a signing key is public. A new key would end existing sessions.
+        for name in () if is_update else SIGNING_KEYS.intersection(self.variables):
+            self.variables[name] = replace(self.variables[name], failed_trial=True)
         tables = (self.connections, *map(self.connect, composition.own))
         texts = (text for table in tables for text in table.values())
         for name in re.findall(r"(?:^| |\{)env\.(\w+)", " ".join(texts)):
@@ -102,11 +108,13 @@ class Environment:
         for use in application.search_all(LOCAL_ADDRESS, *suffixes):
             if (name := use.match[1]) not in image_values:
                 self.variables[name] = Variable(name, composition.path, is_required=True)
-        # Without such a variable, the code probably falls back to its development mode.
+        # Without such a variable, the code fails or falls back to its development mode.
+        required = {variable.name for variable in read if variable.is_required}
         self.modes = [
             name
             for name, value in (main.environment | main.samples).items()
-            if name.endswith(("ENV", "ENVIRONMENT")) and DEVELOPMENT.fullmatch(f"{name}={value}")
+            if name.endswith(("ENV", "ENVIRONMENT")) or name in required
+            if DEVELOPMENT.fullmatch(f"{name}={value}")
             if name in names and name not in image_values
         ]
         ports = (port.published for one in composition.file.services.values() for port in one.ports)

@@ -24,6 +24,7 @@ from builder.detect.docker_and_procfile.dockerfile import parse_dockerfile
 from builder.detect.docker_and_procfile.hints import read_env_example
 from builder.detect.folder_plan import avoid_reserved_name
 from builder.detect.image import dockerfiles
+from builder.detect.image.caveats import DEVELOPMENT_COMMAND
 from builder.detect.image.composition import (
     COMPOSE_FILE,
     Composition,
@@ -31,6 +32,7 @@ from builder.detect.image.composition import (
     classify_service,
     find_composition,
     get_dockerfile,
+    is_source,
     list_mounted_files,
     read_compose_files,
     require_unprivileged,
@@ -209,7 +211,24 @@ def _find_dockerfile(
         if missing and len(parse_dockerfile(text).stages) == 1:
             context.report(f"not using {path}, because it copies {missing[0]}, which is missing")
             candidates.remove(path)
+    # The settings of a Compose file belong to the image that it builds.
+    deployed = set(_list_deployed_dockerfiles(application, files)).intersection(built)
+    candidates = [path for path in candidates if path in deployed] or candidates
     return (dockerfiles.choose_dockerfile(candidates, built), engine.name) if candidates else None
+
+
+def _list_deployed_dockerfiles(
+    application: Application, files: Mapping[str, ComposeFile]
+) -> Iterator[str]:
+    for path, file in files.items():
+        for service in file.services.values():
+            dockerfile = get_dockerfile(service)
+            text = " ".join([application.texts.get(dockerfile, ""), *service.words])
+            has_source = any(is_source(application, path, mount) for mount in service.volumes)
+            is_server = service.ports and service.restart and not DEVELOPMENT_COMMAND.search(text)
+            words = dockerfiles.split_words(f"{path} {dockerfile}")
+            if (is_server and not has_source) or words & dockerfiles.PRODUCTION_WORDS:
+                yield dockerfile
 
 
 def _add_build_settings(

@@ -64,6 +64,9 @@ def render_image_plan(
     environment = Environment(application, composition, stage.environment, is_update=bool(former))
     requirements, values = environment.requirements, environment.values
     proxy_text = proxy.read_configuration(application, composition)
+    if "uwsgi_pass" in proxy_text:
+        image = dataclasses.replace(image, ports=image.ports or {"port": proxy.UWSGI_HTTP_PORT})
+        values |= proxy.UWSGI_VARIABLES
     image = _complete_image(application, image, stage, environment, proxy_text)
     has_port = bool(image.ports) or _may_listen(application, stage)
     settings = _list_settings(image, main) if has_port else []
@@ -73,8 +76,11 @@ def render_image_plan(
     lines = ["# By stead plan init", "[package]", *render_entries(package), "", "[image]"]
     defaults = asdict(Image())
     table = {key: value for key, value in asdict(image).items() if value != defaults[key]}
-    static = render_entries(table.pop("static", {}))  # Dotted keys let the user add entries.
-    lines += [*render_entries(table), *(f"static.{entry}" for entry in static)]
+    # Dotted keys let the user add entries.
+    dotted = [
+        f"{k}.{line}" for k in ("hosts", "static") for line in render_entries(table.pop(k, {}))
+    ]
+    lines += [*render_entries(table), *dotted]
     lines += ["", "[service]", *_render_process_settings(main)]
     if has_port:
         lines.append("overlap = true  # update without downtime, unless the image stores data")
@@ -159,8 +165,9 @@ def _complete_image(
     composition = environment.composition
     main = composition.main
     static, _ = proxy.find_static(proxy_text, composition)
+    values = stage.environment | main.environment | main.samples
     collected = [
-        path for path in static.values() if proxy.holds_only_assets(application, composition, path)
+        path for path in static.values() if proxy.holds_only_assets(application, values, path)
     ]
     hosts = {host: server.target for server in environment.servers for host in server.hosts}
     texts = [text for one in composition.own for text in (*one.environment.values(), *one.words)]

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import posixpath
 import re
+from collections.abc import Mapping
 from typing import Final
 
 from builder.detect.application import Application
@@ -12,6 +13,13 @@ from builder.detect.image.dockerfiles import list_copied_paths
 from hart.image.settings import is_storable_path, is_within
 
 PROXY_FILE: Final = re.compile(r".*(?:\.conf(?:\.\w+)?|\.template|Caddyfile[^/]*)")
+NGINX_ROOT: Final = "/usr/share/nginx/html"  # The official image serves it without configuration.
+# Stead's proxy speaks only HTTP, so uWSGI opens a second socket, which lacks keep-alive.
+UWSGI_HTTP_PORT: Final = 8079
+UWSGI_VARIABLES: Final = {
+    "UWSGI_HTTP_SOCKET": f":{UWSGI_HTTP_PORT}",
+    "UWSGI_ADD_HEADER": "Connection: close",
+}
 LOCATIONS: Final = ("location", "handle", "handle_path", "route")
 # Matches the directives of nginx and Caddy that do not decide who gets a file.
 HARMLESS: Final = re.compile(
@@ -26,14 +34,22 @@ ACCESS_RULE: Final = re.compile(
 
 
 def read_configuration(application: Application, composition: Composition) -> str:
-    paths = []
+    """Return the proxies' configuration files, and directives for what needs no file."""
+    texts = []
+    if any(one.has_access_labels for one in (composition.main, *composition.select("proxy"))):
+        texts.append("deny all;")
     for proxy in composition.select("proxy"):
+        paths = []
         for mount in proxy.volumes:
             paths += list_mounted_files(application, composition.path, mount)
         for name in list_copied_paths(application.texts.get(get_dockerfile(proxy), "")):
             top = posixpath.normpath(f"{proxy.build.context if proxy.build else ''}/{name}")
             paths += [path for path in application.files if is_within(path, top)]
-    texts = (application.texts.get(path, "") for path in filter(PROXY_FILE.fullmatch, paths))
+        texts += [application.texts.get(path, "") for path in filter(PROXY_FILE.fullmatch, paths)]
+        targets = [mount.target for mount in proxy.volumes]
+        if not proxy.build and all(is_within(target, NGINX_ROOT) for target in targets):
+            urls = (target.removeprefix(NGINX_ROOT) for target in targets)
+            texts += [f"location {url}/ {{ root {NGINX_ROOT}; }}" for url in urls]
     return re.sub(r"#.*", "", "\n".join(texts))
 
 
@@ -84,11 +100,11 @@ def find_static(text: str, composition: Composition) -> tuple[dict[str, str], di
     return public, protected
 
 
-def holds_only_assets(application: Application, composition: Composition, path: str) -> bool:
+def holds_only_assets(application: Application, values: Mapping[str, str], path: str) -> bool:
     """Return whether Django collects its static files in a directory, and keeps uploads outside."""
-    name = re.compile(rf"\b(?:{re.escape(posixpath.basename(path))}|STATIC_ROOT)\b")
+    words = [posixpath.basename(path), *(name for name in values if values[name] == path)]
+    name = re.compile(rf"\b(?:{'|'.join(map(re.escape, words))}|STATIC_ROOT)\b")
     uses = application.search_all(re.compile(r"\b(STATIC|MEDIA)_ROOT *=((?:.*[(,]\n)*.*)"), ".py")
-    values = (composition.main.environment | composition.main.samples).values()
-    has_subdirectory = any(value.rstrip("/").startswith(f"{path}/") for value in values)
+    has_subdirectory = any(value.rstrip("/").startswith(f"{path}/") for value in values.values())
     settings = {use.match[1] for use in uses if name.search(use.match[2])}
     return settings == {"STATIC"} and not has_subdirectory

@@ -19,7 +19,7 @@ from contextlib import suppress
 from ipaddress import IPv4Address
 from typing import Final
 
-from hart.image.host_names import SELF, split_target
+from hart.image.host_names import SELF, is_external, split_target
 from hart.image.launch import Address, Request
 from hart.image.launcher.network import INBOUND_ADDRESS
 from hart.image.owners import Owner
@@ -49,9 +49,9 @@ def plan_routes(
             own_address = _find_own_address(request.listen_address)
             for host_port, image_port in request.inbound_ports:
                 routes[address, image_port or host_port] = (own_address, host_port)
-        elif bind in request.servers:
+        elif bind in request.servers or is_external(target):
             names[name] = address
-            routes[address, port] = request.servers[bind]
+            routes[address, port] = request.servers.get(bind, (bind, port))
     # pasta cannot listen on the same ports, so the relay forwards those to the host as well.
     for port in {port for _, port in routes}.intersection(request.outbound_ports):
         routes[LOOPBACK, port] = (LOOPBACK, port)

@@ -19,6 +19,7 @@ from builder.plan.folder import read_folder
 from builder.plan.model import Plan
 from builder.plan.plan_toml import read_plan
 from builder.plan.questions import read_questions
+from hart.image.launcher.relay import plan_routes
 from stead.project import plan_questions
 from stead.project.cli import settings
 from stead.project.steps.build import list_image_files
@@ -689,3 +690,65 @@ def test_the_advised_import_skips_example_credentials_and_development_settings(f
     expected = ["env.ALLOWED_HOSTS", "env.DEBUG", "env.SECRET_KEY"]
     assert skipped == (expected if file == ".env" else [])
     assert "SECRET_KEY" in capsys.readouterr().err
+
+
+@pytest.mark.parametrize(("rest", "expected"), [("", []), (" && seed", ["service.prepare"])])
+def test_a_service_that_only_changes_owners_is_harmless(rest, expected) -> None:
+    init_service({}, {}, prepare={"image": "alpine", "command": f"sh -c 'chown -R 1:1 /a{rest}'"})
+    assert list_open_questions() == expected
+
+
+@pytest.mark.parametrize("labels", [[], ["traefik.http.middlewares.a.basicauth.users=ann:x"]])
+def test_the_default_site_of_nginx_is_served_unless_labels_restrict_it(labels) -> None:
+    nginx = {"image": "nginx", "volumes": ["s:/usr/share/nginx/html/s"], "labels": labels}
+    fields = {"volumes": ["s:/static"], "environment": ["FILES=/static"]}
+    image = init_service(fields, {"settings.py": 'STATIC_ROOT = env("FILES")'}, front=nginx).image
+    expected = ({}, ["access"]) if labels else ({"/s": "/static"}, [])
+    assert (image.static, list_open_questions()) == expected
+
+
+def test_uwsgi_gets_an_http_socket() -> None:
+    nginx = {"image": "nginx", "volumes": ["./a.conf:/a.conf"]}
+    port = init_service({}, {"a.conf": "uwsgi_pass web:80;"}, front=nginx).image.ports["port"]
+    assert read_defaults()["env"]["UWSGI_HTTP_SOCKET"] == f":{port}" != ":80"
+
+
+def test_a_host_list_that_the_code_extends_is_not_fixed() -> None:
+    init_service({}, {"a/settings.py": "ALLOWED_HOSTS = []\nALLOWED_HOSTS.extend(hosts)"})
+    assert list_open_questions() == []
+
+
+def test_the_only_compose_file_is_found_in_any_directory() -> None:
+    files = {"x/compose.yml": "services: {web: {build: ., init: true}}", "x/index.html": ""}
+    assert init(files | {"x/Dockerfile": DOCKERFILE}).image.init
+
+
+@pytest.mark.parametrize(
+    ("mounts", "expected"), [([], "Dockerfile"), ([".:/a"], "prod.Dockerfile")]
+)
+def test_compose_applies_although_it_does_not_build_the_production_file(mounts, expected) -> None:
+    fields = {"ports": ["80:80"], "restart": "always", "depends_on": ["db"], "volumes": mounts}
+    image = init_service(fields, {"prod.Dockerfile": DOCKERFILE}, db=POSTGRES).image
+    assert (image.dockerfile, image.hosts) == (expected, {"db": "postgresql"})
+
+
+def test_a_development_setting_that_the_code_requires_is_asked_for() -> None:
+    init_service({"environment": ["A_DEBUG=true"]}, {"a.go": 'A bool `env:"A_DEBUG,required"`'})
+    assert read_questions(Path("habitat/questions.toml"))["variables"].needs == ["A_DEBUG"]
+
+
+def test_the_advised_host_name_reaches_an_external_server() -> None:
+    init_service({"depends_on": ["mq"]}, {}, db=POSTGRES, mq={"image": "rabbitmq"})
+    line = read_questions(Path("habitat/questions.toml"))["service.mq"].advice.splitlines()[-1]
+    text = Path("habitat/plan.toml").read_text().replace("[image]", f"[image]\n{line}")
+    plan = read_plan(text.replace("ADDRESS:PORT", "mq.test:5672"), thing="plan")
+    assert list(plan.binds_optional) == ["postgresql"]
+    request = Mock(servers={}, outbound_ports=[])
+    names, routes = plan_routes({"mq": plan.image.hosts["mq"]}, request, is_main=True)
+    assert routes == {(names["mq"], 5672): ("mq.test", 5672)}
+
+
+def test_a_signing_key_with_a_default_in_the_code_is_generated() -> None:
+    init_service({}, {"a.py": 'os.environ.get("SECRET_KEY", "public")'})
+    schema = json.loads(Path("habitat/config.schema.json").read_text())
+    assert (schema["properties"]["env"]["required"], list_open_questions()) == (["SECRET_KEY"], [])
