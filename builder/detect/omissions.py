@@ -130,7 +130,9 @@ def ask_about_service(service: Service, main: Service) -> tuple[str, Question]:
     address = re.compile(rf"(?:^|//|@){re.escape(service.name)}(?:[:/]|$)")
     values = main.environment | main.samples
     names = [
-        name for name, value in values.items() if address.search(value) and "IMAGE" not in name
+        name
+        for name, value in values.items()
+        if address.search(value) and not name.startswith("DOCKER_")
     ]
     advice = "if the application needs it, run it as a separate project or elsewhere"
     advice += f", and set its address:\n{format_set_command(names)}" if names else "; then accept"

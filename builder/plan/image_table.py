@@ -13,7 +13,7 @@ from builder.plan.connections import add_default_port
 from builder.plan.model import Image, Plan, Problem, Service, StepTexts
 from builder.plan.source import RELATIVE, FolderSource
 from builder.plan.table_reader import TableReader, brief
-from hart.image.host_names import SELF, is_external, is_valid_host
+from hart.image.host_names import SELF, is_external, is_valid_host, split_target
 from hart.image.settings import is_storable_path
 from hart.runtime.assets import URL_PATH_PATTERN
 from hart.runtime.backing_services import BACKING_SERVICES
@@ -64,6 +64,11 @@ def read_image(table: TableReader) -> Image:
         user=table.take_text("user") or "",
         **{key: _take_paths(table, key) for key in PATH_KEYS},
     )
+    for name, target in image.hosts.items():
+        if is_external(target) and split_target(target)[1] in (image.ports or {}).values():
+            table.problem(
+                "hosts", f"{name} has the image's own port; pass its address in a variable"
+            )
     for path in image.config_files.values():
         if not is_storable_path(path):
             table.problem("config_files", f"{brief(path)} in config_files is not an absolute path")

@@ -48,7 +48,9 @@ KEYS: Final = {key: kind for kind, keys in KEY_TABLE.items() for key in keys.spl
 LIST_KEYS: Final = ("ports", "expose", "volumes", "env_file", "secrets", "tmpfs", "extra_hosts")
 LIMIT_KEYS: Final = {"mem_limit": "memory", "cpus": "cpus", "pids_limit": "pids"}
 # Matches the labels with which Traefik and Caddy restrict access.
-ACCESS_LABEL: Final = re.compile(r"(?i)(?:basic|digest|forward)?_?auth[.@]|basic_?auth|ip\w+list")
+ACCESS_LABEL: Final = re.compile(
+    r"(?i)(?:basic|forward)_auth|middlewares(?:': ')?[^']*(?:auth|sso|allow|whitelist)"
+)
 T = TypeVar("T")
 
 

@@ -14,8 +14,19 @@ from builder.detect.application import Application
 from builder.detect.configuration.backing_services import CLIENTS
 from builder.detect.docker_and_procfile.dockerfile import Stage
 from builder.detect.image import proxy
-from builder.detect.image.composition import FILE_NAME, Composition, classify_mount, is_source
-from builder.detect.image.dockerfiles import list_copy_targets
+from builder.detect.image.composition import (
+    FILE_NAME,
+    Composition,
+    classify_mount,
+    get_dockerfile,
+    is_source,
+)
+from builder.detect.image.dockerfiles import (
+    PRODUCTION_WORDS,
+    list_copy_targets,
+    list_dockerfiles,
+    split_words,
+)
 from builder.detect.image.environment import Environment
 from builder.detect.image.servers import has_password
 from builder.detect.omissions import ask_about_file, ask_about_service, format_set_command
@@ -54,7 +65,7 @@ def ask_about_services(
         key, question = ask_about_service(service, main)
         advice = question.advice
         if question.needs or service.name in main.depends_on:
-            advice += "\nif the image connects to it by name, add this under [image]:"
+            advice += "\nif the image connects to it by name, also add this under [image]:"
             advice += f'\nhosts."{service.name}" = "ADDRESS:PORT"'
         if shared := [
             one.name for one in composition.select(*CLIENTS) if one.name in service.depends_on
@@ -138,6 +149,18 @@ def ask_about_image(
             source = posixpath.join(posixpath.dirname(composition.path), mount.source)
             advice += f"COPY {posixpath.relpath(source, image.context)} {mount.target}"
             yield f"mount.{mount.target.rpartition('/')[2]}", Question(problem, advice)
+
+
+def ask_about_build(
+    application: Application, composition: Composition, image: Image
+) -> Iterator[tuple[str, Question]]:
+    if get_dockerfile(composition.main) == "Dockerfile":
+        for path in list_dockerfiles(application, ()):
+            if PRODUCTION_WORDS & split_words(path) and "/" not in path:
+                problem = f"the settings in {composition.path} are for Dockerfile, not for {path}"
+                advice = f"check habitat/, which builds {image.dockerfile}, and accept; "
+                advice += "or delete it, and choose with --image"
+                yield "dockerfile", Question(problem, advice)
     overrides = composition.main.build.overrides if composition.main.build else {}
     if names := [key for key in overrides if not DEVELOPMENT.fullmatch(f"{key}={overrides[key]}")]:
         problem = (

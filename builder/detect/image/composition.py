@@ -140,8 +140,10 @@ def read_compose_files(
     for dockerfile in list_dockerfiles(application, ()):
         usual_words |= split_words(posixpath.dirname(dockerfile))
     paths = list(filter(is_for_production, filter(COMPOSE_FILE.fullmatch, application.files)))
-    if len({posixpath.dirname(path) for path in paths}) > 1 or any(p.count("/") > 1 for p in paths):
-        paths = [path for path in paths if split_words(posixpath.dirname(path)) <= usual_words]
+    directory, *others = {posixpath.dirname(path) for path in paths} or {""}
+    if not others and not re.search("/|local|demo|sample|staging", directory):
+        usual_words |= split_words(directory)
+    paths = [path for path in paths if split_words(posixpath.dirname(path)) <= usual_words]
     paths.sort(
         key=lambda path: (
             path.count("/"),

@@ -64,7 +64,8 @@ def render_image_plan(
     environment = Environment(application, composition, stage.environment, is_update=bool(former))
     requirements, values = environment.requirements, environment.values
     proxy_text = proxy.read_configuration(application, composition)
-    if "uwsgi_pass" in proxy_text:
+    upstream = re.escape(main.name) if "proxy_pass" in proxy_text else ""
+    if re.search(rf"uwsgi_pass\s+{upstream}", proxy_text):
         image = dataclasses.replace(image, ports=image.ports or {"port": proxy.UWSGI_HTTP_PORT})
         values |= proxy.UWSGI_VARIABLES
     image = _complete_image(application, image, stage, environment, proxy_text)
@@ -124,6 +125,7 @@ def render_image_plan(
     questions = dict(caveats.ask_about_environment(composition, environment))
     questions.update(caveats.ask_about_services(application, composition, stage, proxy_text))
     questions.update(caveats.ask_about_image(application, composition, image, stage))
+    questions.update(caveats.ask_about_build(application, composition, image))
     questions.update(caveats.ask_about_manual_steps(application, composition, image, stage))
     return GeneratedPlan(files=files, findings=tuple(findings), questions=questions)
 

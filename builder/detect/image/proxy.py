@@ -49,7 +49,15 @@ def read_configuration(application: Application, composition: Composition) -> st
         targets = [mount.target for mount in proxy.volumes]
         if not proxy.build and all(is_within(target, NGINX_ROOT) for target in targets):
             urls = (target.removeprefix(NGINX_ROOT) for target in targets)
-            texts += [f"location {url}/ {{ root {NGINX_ROOT}; }}" for url in urls]
+            is_stock = re.match(r"nginx(?:[:@]|$)", proxy.image) and not (
+                proxy.unread or proxy.words
+            )
+            rule = (
+                ""
+                if is_stock and not any(port.is_loopback for port in proxy.ports)
+                else "deny all;"
+            )
+            texts += [f"location {url}/ {{ root {NGINX_ROOT}; {rule} }}" for url in urls]
     return re.sub(r"#.*", "", "\n".join(texts))
 
 
@@ -102,8 +110,11 @@ def find_static(text: str, composition: Composition) -> tuple[dict[str, str], di
 
 def holds_only_assets(application: Application, values: Mapping[str, str], path: str) -> bool:
     """Return whether Django collects its static files in a directory, and keeps uploads outside."""
-    words = [posixpath.basename(path), *(name for name in values if values[name] == path)]
-    name = re.compile(rf"\b(?:{'|'.join(map(re.escape, words))}|STATIC_ROOT)\b")
+    names = "|".join(re.escape(name) for name in values if values[name] == path)
+    name = re.compile(
+        rf"\b(?:{re.escape(posixpath.basename(path))}|STATIC_ROOT)\b"
+        rf"""|^ *[\w.]+[(\[]["'](?:{names})["'][)\]]\s*$"""  # The whole value is a variable.
+    )
     uses = application.search_all(re.compile(r"\b(STATIC|MEDIA)_ROOT *=((?:.*[(,]\n)*.*)"), ".py")
     has_subdirectory = any(value.rstrip("/").startswith(f"{path}/") for value in values.values())
     settings = {use.match[1] for use in uses if name.search(use.match[2])}

@@ -698,12 +698,22 @@ def test_a_service_that_only_changes_owners_is_harmless(rest, expected) -> None:
     assert list_open_questions() == expected
 
 
-@pytest.mark.parametrize("labels", [[], ["traefik.http.middlewares.a.basicauth.users=ann:x"]])
-def test_the_default_site_of_nginx_is_served_unless_labels_restrict_it(labels) -> None:
-    nginx = {"image": "nginx", "volumes": ["s:/usr/share/nginx/html/s"], "labels": labels}
+@pytest.mark.parametrize(
+    "restriction",
+    [
+        {},
+        {"labels": ["traefik.http.middlewares.a.basicauth.users=ann:x"]},
+        {"labels": {"traefik.http.routers.a.middlewares": "gzip,authelia@docker"}},
+        {"image": "acme/nginx-auth"},
+        {"configs": ["site"]},
+        {"ports": ["127.0.0.1:80:80"]},
+    ],
+)
+def test_the_default_site_of_nginx_is_served_unless_it_may_be_restricted(restriction) -> None:
+    nginx = {"image": "nginx", "volumes": ["s:/usr/share/nginx/html/s"], **restriction}
     fields = {"volumes": ["s:/static"], "environment": ["FILES=/static"]}
     image = init_service(fields, {"settings.py": 'STATIC_ROOT = env("FILES")'}, front=nginx).image
-    expected = ({}, ["access"]) if labels else ({"/s": "/static"}, [])
+    expected = ({}, ["access"]) if restriction else ({"/s": "/static"}, [])
     assert (image.static, list_open_questions()) == expected
 
 
@@ -730,6 +740,7 @@ def test_compose_applies_although_it_does_not_build_the_production_file(mounts, 
     fields = {"ports": ["80:80"], "restart": "always", "depends_on": ["db"], "volumes": mounts}
     image = init_service(fields, {"prod.Dockerfile": DOCKERFILE}, db=POSTGRES).image
     assert (image.dockerfile, image.hosts) == (expected, {"db": "postgresql"})
+    assert "dockerfile" in list_open_questions()
 
 
 def test_a_development_setting_that_the_code_requires_is_asked_for() -> None:
@@ -743,6 +754,8 @@ def test_the_advised_host_name_reaches_an_external_server() -> None:
     text = Path("habitat/plan.toml").read_text().replace("[image]", f"[image]\n{line}")
     plan = read_plan(text.replace("ADDRESS:PORT", "mq.test:5672"), thing="plan")
     assert list(plan.binds_optional) == ["postgresql"]
+    with pytest.raises(PlanError):  # The relay would occupy the application's port.
+        read_plan(text.replace("ADDRESS:PORT", "mq.test:80"), thing="plan")
     request = Mock(servers={}, outbound_ports=[])
     names, routes = plan_routes({"mq": plan.image.hosts["mq"]}, request, is_main=True)
     assert routes == {(names["mq"], 5672): ("mq.test", 5672)}
@@ -752,3 +765,21 @@ def test_a_signing_key_with_a_default_in_the_code_is_generated() -> None:
     init_service({}, {"a.py": 'os.environ.get("SECRET_KEY", "public")'})
     schema = json.loads(Path("habitat/config.schema.json").read_text())
     assert (schema["properties"]["env"]["required"], list_open_questions()) == (["SECRET_KEY"], [])
+
+
+def test_a_volume_above_the_static_root_is_kept() -> None:
+    nginx = {"image": "nginx", "volumes": ["s:/usr/share/nginx/html/s"]}
+    fields = {"volumes": ["s:/data"], "environment": ["TOP=/data"]}
+    files = {"settings.py": 'STATIC_ROOT = join(env("TOP"), "static")'}
+    assert init_service(fields, files, front=nginx).image.volumes == ("/data",)
+
+
+def test_uwsgi_in_another_service_changes_no_port() -> None:
+    nginx = {"image": "nginx", "volumes": ["./a.conf:/a.conf"]}
+    files = {"a.conf": "proxy_pass http://web:80; uwsgi_pass old:81;"}
+    assert init_service({}, files, front=nginx).image.ports == {"port": 80}
+
+
+def test_the_compose_file_of_a_demonstration_is_not_used() -> None:
+    files = {"demo/compose.yml": "services: {web: {build: .., init: true}}"}
+    assert not init(files | {"Dockerfile": DOCKERFILE}).image.init
