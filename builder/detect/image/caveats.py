@@ -70,8 +70,9 @@ def ask_about_services(
         if shared := [
             one.name for one in composition.select(*CLIENTS) if one.name in service.depends_on
         ]:
-            advice += f"\nanother project cannot use this one's {', '.join(shared)}; to share it, "
-            advice += "put both programs into one image and add a [process.NAME]"
+            advice = f"it needs {', '.join(shared)}, which only this image can reach, so "
+            advice += "put its program into this image, add these lines to the plan, and accept:"
+            advice += f'\n[process.{service.name}]\nrun = "exec run-image COMMAND"'
         yield key, replace(question, advice=advice)
     for service in composition.own:
         for part in service.unread:

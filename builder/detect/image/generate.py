@@ -138,7 +138,8 @@ def generate_image_plan(
         path for path in filter(COMPOSE_FILE.fullmatch, application.files) if ".override." in path
     ]
     if unused := [path for path in (*files, *overrides) if path != composition.path]:
-        what = "other Compose files" if composition.path else "no service seems to run this image"
+        what = "other Compose files; to prefer one, put prod in its name"
+        what = what if composition.path else "no service seems to run this image"
         findings.append(Finding(what=what, file=", ".join(unused), skipped=True))
     return replace(plan, findings=tuple(findings))
 

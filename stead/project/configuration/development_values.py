@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import re
-from collections.abc import Mapping
+from collections.abc import Iterator, Mapping
 from contextlib import suppress
 from pathlib import Path
 from typing import Final
@@ -11,25 +11,37 @@ from typing import Final
 from builder.plan.private_names import is_example
 from hart.config import dotenv
 from hart.config.secret_names import DEVELOPMENT, is_credential
+from stead.project.commit import run_git
 from steadlib.errors import SteadError
 from steadlib.files import read_text
 from steadlib.limits import TOML_MAX
 
+PLACEHOLDER: Final = re.compile(r"(?i)(?:change|replace)[-_ ]?(?:me|this)")
 LOCAL_HOSTS: Final = re.compile(
-    r"(?:DJANGO_)?ALLOWED_HOSTS=(?:localhost|127\.0\.0\.1|0\.0\.0\.0|\[?::1\]?|[ ,.])*"
+    r"(?:DJANGO_)?ALLOWED_HOSTS=(?:localhost|example\.com|127\.0\.0\.1|0\.0\.0\.0|\[?::1\]?|[ ,.])*"
 )
+
+
+def _read_examples(directory: Path) -> Iterator[str]:
+    """Yield the texts of the example files, including those that were renamed since the last commit."""
+    for path in directory.glob("*"):
+        if is_example(path.name):
+            with suppress(SteadError):
+                yield read_text(path, limit=TOML_MAX)
+    for name in run_git(directory, "ls-tree", "--name-only", "HEAD").text.splitlines():
+        if is_example(name):
+            yield run_git(directory, "show", f"HEAD:./{name}").text
 
 
 def find_unfit(values: Mapping[str, str], directory: Path) -> list[str]:
     """Return the keys of development settings, and of credentials from a directory's examples."""
-    samples: set[tuple[str, str]] = set()
-    for path in directory.glob("*"):
-        if is_example(path.name):
-            with suppress(SteadError):
-                samples.update(dotenv.read(read_text(path, limit=TOML_MAX)).values.items())
+    samples = {
+        item for text in _read_examples(directory) for item in dotenv.read(text).values.items()
+    }
 
     def is_unfit(name: str, value: str) -> bool:
-        if value and (name, value) in samples and is_credential(name, value):
+        is_sample = (name, value) in samples or PLACEHOLDER.match(value)
+        if value and is_sample and is_credential(name, value):
             return True
         return any(pattern.fullmatch(f"{name}={value}") for pattern in (DEVELOPMENT, LOCAL_HOSTS))
 

@@ -783,3 +783,15 @@ def test_uwsgi_in_another_service_changes_no_port() -> None:
 def test_the_compose_file_of_a_demonstration_is_not_used() -> None:
     files = {"demo/compose.yml": "services: {web: {build: .., init: true}}"}
     assert not init(files | {"Dockerfile": DOCKERFILE}).image.init
+
+
+def test_the_advised_import_recognizes_a_renamed_example_and_placeholders() -> None:
+    init_service({"env_file": ".env"}, {".env.sample": "SECRET_KEY=abc\n"})
+    commit = "git init -q && git add -f . && git -c user.name=a -c user.email=a@b commit -qm a"
+    subprocess.run(["sh", "-c", f"{commit} && mv .env.sample .env"], check=True)
+    values = {
+        "env.ALLOWED_HOSTS": ".example.com",
+        "env.A_TOKEN": "CHANGE_ME",
+        "env.SECRET_KEY": "abc",
+    }
+    assert settings.skip_development_values(Path(), ".env", values) == list(values)
