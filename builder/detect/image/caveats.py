@@ -71,8 +71,9 @@ def ask_about_services(
             one.name for one in composition.select(*CLIENTS) if one.name in service.depends_on
         ]:
             advice = f"it needs {', '.join(shared)}, which only this image can reach, so "
-            advice += "put its program into this image, add these lines to the plan, and accept:"
+            advice += "put its program into this image, and add these lines to the plan:"
             advice += f'\n[process.{service.name}]\nrun = "exec run-image COMMAND"'
+            question = Question(question.problem, advice, [f"process.{service.name}.run"])
         yield key, replace(question, advice=advice)
     for service in composition.own:
         for part in service.unread:

@@ -23,7 +23,7 @@ LOCAL_HOSTS: Final = re.compile(
 
 
 def _read_examples(directory: Path) -> Iterator[str]:
-    """Yield the texts of the example files, including those that were renamed since the last commit."""
+    """Yield the texts of the example files, also of those in the last commit."""
     for path in directory.glob("*"):
         if is_example(path.name):
             with suppress(SteadError):

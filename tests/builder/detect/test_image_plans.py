@@ -786,7 +786,7 @@ def test_the_compose_file_of_a_demonstration_is_not_used() -> None:
 
 
 def test_the_advised_import_recognizes_a_renamed_example_and_placeholders() -> None:
-    init_service({"env_file": ".env"}, {".env.sample": "SECRET_KEY=abc\n"})
+    init_service({"env_file": ".env"}, {".env.sample": "SECRET_KEY=abc\nA=1"})
     commit = "git init -q && git add -f . && git -c user.name=a -c user.email=a@b commit -qm a"
     subprocess.run(["sh", "-c", f"{commit} && mv .env.sample .env"], check=True)
     values = {
@@ -795,3 +795,11 @@ def test_the_advised_import_recognizes_a_renamed_example_and_placeholders() -> N
         "env.SECRET_KEY": "abc",
     }
     assert settings.skip_development_values(Path(), ".env", values) == list(values)
+
+
+def test_the_advised_process_replaces_a_worker_with_its_own_image() -> None:
+    init_service({}, {}, redis={"image": "redis"}, jobs={"image": "jobs", "depends_on": ["redis"]})
+    advice = read_questions(Path("habitat/questions.toml"))["service.jobs"].advice
+    with Path("habitat/plan.toml").open("a") as plan:
+        plan.write(advice.partition("\n")[2])
+    assert list_open_questions() == []
