@@ -350,7 +350,7 @@ def test_a_remote_builder_gets_the_values_and_keeps_no_secret(workshop, tools, m
         builder = Builder(hosts, object())  # The agent starts without the variables.
         monkeypatch.setenv("TOKEN", "hidden-login-token")
         releases = []
-        for url in ("staging", "", "staging"):
+        for url in ("remote", "", "remote"):  # The tests share the cache of layers.
             monkeypatch.setenv("URL", url)
             releases.append(builder.build_application())
     assert releases[0] == releases[2] != releases[1]

@@ -12,6 +12,7 @@ from msgspec.structs import replace
 
 from builder.detect.application import Application
 from builder.detect.configuration.backing_services import CLIENTS
+from builder.detect.docker_and_procfile.compose_file import Service
 from builder.detect.docker_and_procfile.dockerfile import Stage
 from builder.detect.image import proxy
 from builder.detect.image.composition import (
@@ -57,24 +58,33 @@ DEVELOPMENT_SETTING: Final = re.compile(
 RUN_ADVICE: Final = "make this the last line of [service] run in habitat/plan.toml:\n"
 
 
+def _ask_about_other_image(composition: Composition, service: Service) -> tuple[str, Question]:
+    key, question = ask_about_service(service, composition.main)
+    servers = (one.name for one in composition.select(*CLIENTS))
+    if shared := ", ".join(name for name in servers if name in service.depends_on):
+        advice = (
+            f"only this image can reach {shared}, so put the program into it, and add this to the "
+            f'plan:\n[process.{service.name}]\nrun = "exec run-image COMMAND"'
+        )
+        return key, Question(question.problem, advice, [f"process.{service.name}.run"])
+    advice = question.advice
+    if (build := service.build) and build.context != ".":
+        advice += f"\nfor a separate project: cd {build.context} && stead plan init"
+        if names := ", ".join(f'{name} = "VALUE"' for name in (*build.args, *build.unset_args)):
+            advice += f"\nadd this under its [image]: args = {{ {names} }}"
+        advice += "\nstead up --host HOST --domain DOMAIN"
+    if question.needs or service.name in composition.main.depends_on:
+        advice += "\nif the image connects to it by name, also add this under [image]:"
+        advice += f'\nhosts."{service.name}" = "ADDRESS:PORT"'
+    return key, replace(question, advice=advice)
+
+
 def ask_about_services(
     application: Application, composition: Composition, stage: Stage, proxy_text: str
 ) -> Iterator[tuple[str, Question]]:
     main = composition.main
     for service in composition.select("other"):
-        key, question = ask_about_service(service, main)
-        advice = question.advice
-        if question.needs or service.name in main.depends_on:
-            advice += "\nif the image connects to it by name, also add this under [image]:"
-            advice += f'\nhosts."{service.name}" = "ADDRESS:PORT"'
-        if shared := [
-            one.name for one in composition.select(*CLIENTS) if one.name in service.depends_on
-        ]:
-            advice = f"it needs {', '.join(shared)}, which only this image can reach, so "
-            advice += "put its program into this image, and add these lines to the plan:"
-            advice += f'\n[process.{service.name}]\nrun = "exec run-image COMMAND"'
-            question = Question(question.problem, advice, [f"process.{service.name}.run"])
-        yield key, replace(question, advice=advice)
+        yield _ask_about_other_image(composition, service)
     for service in composition.own:
         for part in service.unread:
             advice = "correct or remove it, delete habitat/, and deploy again"
