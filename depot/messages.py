@@ -69,6 +69,30 @@ class UsageList(Struct, kw_only=True):
     releases: list[ReleaseUsage]
 
 
+class ReportedHost(Struct):
+    name: str = ""
+    services: dict[str, str] = {}  # The release of each service group.
+    reachable: bool = True
+
+
+class HostedService(Struct, order=True):
+    ring: str
+    group: str  # Older supervisors leave this empty.
+    host: str
+    package: str
+    reporting: bool  # If false, the release is only the last known one.
+
+
+class Inventory(Struct, kw_only=True):
+    """The services on all hosts, and what their releases contain."""
+
+    origins: list[str]  # The origins that were searched.
+    services: list[HostedService]
+    dependencies: dict[str, list[str]] = {}  # Those of each service's release, at any depth.
+    components: dict[str, list[str]] = {}  # The package URLs in each release and dependency.
+    unchecked: list[str] = []  # The releases and dependencies without a valid SBOM.
+
+
 class UsageReceipt(Struct):
     ignored: list[str] = []  # The origins of which the reporting account is not a member.
 

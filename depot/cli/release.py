@@ -284,20 +284,32 @@ def _format_timestamp(seconds: float) -> str:
 
 @declare.command(
     "pkg where",
-    "Show the hosts that run a release or depend on it",
+    "Show the hosts that run a release or a third-party component",
     synonyms="hosts running runs used-by",
 )
-@click.argument("ident", metavar="IDENT")
+@click.argument("ident", metavar="IDENT|COMPONENT")
 @depot_options
 @json_option
-def where(ident: str, *, as_json: bool, **at: Any) -> None:
+def where(ident: str, *, as_json: bool, **at: Any) -> int:
     """Show the hosts that run IDENT (ORIGIN/NAME[/VERSION[/RELEASE]]).
 
     The list includes hosts that run a release with IDENT as a runtime dependency.
 
+    A COMPONENT is [TYPE:]NAME[RANGE], such as 'openssl<3.5.1' or 'pypi:django>=5,<5.2.2'. It is
+    also found inside images and lock files. The exit code is 12 until none is left.
+
     The data comes from rings whose supervisors were started with --report-releases. You see only
     the hosts that run releases from your own origins.
     """
+    if (
+        "/" not in ident
+        or ident[0] == "@"
+        or ":" in ident.split("/", maxsplit=1)[0]
+        or {*"<=>"} & {*ident}
+    ):
+        from depot.cli.components import search_component  # Other commands need no SBOMs.
+
+        return search_component(create_depot_client(**at), ident, as_json=as_json)
     package = Ident.parse(ident)
     depot = create_depot_client(**at)
     usage = run_with_depot(depot, lambda depot: lifecycle.find_running(depot, package))
@@ -328,6 +340,7 @@ def where(ident: str, *, as_json: bool, **at: Any) -> None:
     show_rows(
         rows, ("host", "ring", "package", "needs", "since"), as_json=as_json, empty_message=empty
     )
+    return 0
 
 
 @declare.command("pkg prune", "Delete the old, unused releases of an origin", affects_others=True)

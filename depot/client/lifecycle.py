@@ -25,6 +25,7 @@ from depot.client.requests import DepotRequest, DepotResponse
 from depot.client.responses import OriginNotices
 from depot.messages import (
     ChannelHistoryEntry,
+    Inventory,
     PendingApproval,
     Pipeline,
     PipelineChannel,
@@ -37,7 +38,7 @@ from depot.messages import (
 from depot.routes import Route
 from hart.ident import Ident
 from steadlib.errors import ConflictError, ErrorCode, FormatError, InputError, NotFoundError
-from steadlib.limits import DEPOT_PAGES_MAX
+from steadlib.limits import DEPOT_PAGES_MAX, MIB
 
 
 class ListedRelease(Struct):
@@ -173,6 +174,24 @@ async def fetch_pipeline(depot: Depot, package: Ident, *, limit: int) -> list[Pi
 def _mark_as_utc(timestamp: str) -> str:
     """Cut an ISO 8601 timestamp off after the seconds, and append "Z"."""
     return timestamp[: len("YYYY-MM-DDTHH:MM:SS")] + "Z"
+
+
+async def fetch_inventory(depot: Depot, component: str) -> Inventory:
+    """Return the reported services, with the selected components or else all of them."""
+    subject, query = "the components of running releases", {"component": component}
+    response = await depot.ask(
+        DepotRequest(
+            routes.INVENTORY,
+            {},
+            subject,
+            max_response_bytes=128 * MIB,
+            query=query,
+            accepted_statuses=(200, 404, 405),
+        )
+    )
+    if response.status != 200:
+        raise FormatError(subject, f"{depot.url} does not list them", next="upgrade the depot")
+    return read_body(response.body, Inventory, subject)
 
 
 async def find_running(depot: Depot, ident: Ident) -> UsageList:

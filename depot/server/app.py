@@ -49,6 +49,7 @@ from depot.server.delivery.patches import PatchCache
 from depot.server.delivery.updates import PATCHES, download_patch
 from depot.server.lifecycle import (
     approval,
+    components,
     deletion,
     dependants,
     events,
@@ -148,6 +149,7 @@ HANDLERS: Final[dict[Route, Handler]] = {
     routes.EVIDENCE_UPLOAD: evidence.upload_attestations,
     routes.PIPELINE: pipeline.show_pipeline,
     routes.RUNNING: running.show_usage,
+    routes.INVENTORY: components.show_inventory,
     routes.RUNNING_REPORT: running.submit_report,
     routes.CHANNEL_LIST: channel_routes.list_channels,
     routes.CHANNEL_CREATE: channel_routes.create_channel,

@@ -415,6 +415,20 @@ CREATE TABLE running_releases (
 CREATE INDEX running_releases_of_origin ON running_releases (origin, ident);
 """)
 
+# The last known services of each host. `services` maps the groups of one origin to their releases.
+REPORTED_HOSTS: Final = _add_type_checks("""
+CREATE TABLE reported_hosts (
+    member TEXT NOT NULL,
+    origin TEXT NOT NULL,
+    ring TEXT NOT NULL,
+    name TEXT NOT NULL,
+    services TEXT NOT NULL,
+    is_reachable INTEGER NOT NULL,
+    reported_us INTEGER NOT NULL,
+    PRIMARY KEY (member, origin)
+);
+""")
+
 # Disabled accounts cannot sign in or use their roles. Their memberships are kept so that they can
 # be enabled again.
 DISABLED_ACCOUNTS: Final = _add_type_checks("""
@@ -470,6 +484,7 @@ ADDED_TABLES: Final = {
     "revoked_keys": REVOKED_KEYS,
     "group_roles": GROUP_ROLES,
     "expected_people": PENDING_OPENID_LINKS,
+    "reported_hosts": REPORTED_HOSTS,
 }
 
 # Tables whose rows are deleted along with an origin, channel or release, so that a new one with the
@@ -495,6 +510,7 @@ ORIGIN_TABLES: Final = (
     "integrations",
     # Packages.
     "package_settings",
+    "reported_hosts",
     "running_releases",
     "words",
 )

@@ -15,18 +15,20 @@ from __future__ import annotations
 import json
 import re
 from collections.abc import Collection, Iterable, Mapping
+from contextlib import suppress
 from functools import partial
 from typing import Any, Final
 
 from aiohttp import web
-from msgspec import Struct
+from msgspec import Struct, ValidationError, convert
 
 from depot import routes
-from depot.messages import ReleaseUsage, UsageList, UsageReceipt
+from depot.messages import ReleaseUsage, ReportedHost, UsageList, UsageReceipt
 from depot.server.access import Scope, Verb
 from depot.server.database.schema import ROLES_SUBQUERY
 from depot.server.database.sqlite_reader import SqliteReader
 from depot.server.database.sqlite_writer import SqliteWriter
+from depot.server.lifecycle.reported_hosts import REPORT_LIFETIME_US, store_hosts
 from depot.server.request import RequestContext
 from depot.server.responses import json_response
 from depot.server.store import now_us
@@ -54,6 +56,7 @@ class RunningReport(Struct, frozen=True, kw_only=True):
     reporter_id: str  # The ID of the supervisor that sent the report.
     replaced_member_ids: tuple[str, ...]
     releases: Mapping[str, Mapping[str, int]]
+    hosts: Mapping[str, ReportedHost] = {}  # By member ID.
 
 
 def parse(member: str, value: Any) -> RunningReport:
@@ -83,8 +86,25 @@ def parse(member: str, value: Any) -> RunningReport:
         ):
             raise UsageError(f"report entry for {text}", "must map host names to timestamps")
     return RunningReport(
-        ring=ring, reporter_id=member, replaced_member_ids=tuple(replaces), releases=releases
+        ring=ring,
+        reporter_id=member,
+        replaced_member_ids=tuple(replaces),
+        releases=releases,
+        hosts=_parse_hosts(value.get("hosts", {})),
     )
+
+
+def _parse_hosts(value: Any) -> dict[str, ReportedHost]:
+    with suppress(ValidationError, InputError):
+        hosts = convert(value, dict[str, ReportedHost])
+        for ident in {ident for host in hosts.values() for ident in host.services.values()}:
+            Ident.parse_full(ident)
+        if len(hosts) <= RUNNING_RELEASES_MAX and all(
+            MEMBER_ID.fullmatch(member) and "".join((host.name, *host.services)).isprintable()
+            for member, host in hosts.items()
+        ):
+            return hosts
+    raise UsageError("this report", "has an invalid `hosts` field")
 
 
 def _matches(pattern: re.Pattern[str], value: Any) -> bool:
@@ -123,6 +143,7 @@ def store_report(writer: SqliteWriter, report: RunningReport, account_id: int) -
             member,
         )
     account_origins = get_account_origins(writer.reader, account_id)
+    store_hosts(writer, report.ring, report.hosts, account_origins)
     ignored_origins: set[str] = set()
     for ident, hosts in report.releases.items():
         origin = ident.partition("/")[0]
@@ -146,9 +167,6 @@ def store_report(writer: SqliteWriter, report: RunningReport, account_id: int) -
             )
             writer.execute("INSERT INTO running_releases VALUES (?, ?, ?, ?, ?, ?, ?)", *row)
     return sorted(ignored_origins)
-
-
-REPORT_LIFETIME_US: Final = int(limits.RUNNING_REPORT_S * 1e6)
 
 
 def get_account_origins(reader: SqliteReader, account_id: int) -> set[str]:

@@ -21,6 +21,7 @@ from depot import routes
 from depot.server.access import Role, Scope, Verb
 from depot.server.database.catalog import Package, PackageQuery
 from depot.server.database.sqlite_reader import SqliteReader
+from depot.server.lifecycle.components import read_components
 from depot.server.lifecycle.dependants import find_dependents
 from depot.server.lifecycle.notices import serialize_notices
 from depot.server.request import RequestContext
@@ -30,6 +31,7 @@ from depot.server.web.account_pages import has_role
 from depot.server.web.descriptions import DESCRIPTIONS, search_descriptions, suggest_name
 from hart.archive.contents import PackagedFile, contents
 from hart.artifact import read_header
+from hart.evidence.components import Purl
 from steadlib import limits
 from steadlib.errors import NotFoundError, SteadError
 from steadlib.web.browser_scheme import get_browser_scheme
@@ -365,9 +367,11 @@ async def show_release(context: RequestContext) -> web.Response:
             reader, package, all_channels, yanked=package.yank_reason is not None
         )
     )
+    (urls,) = await read_components(context, [package])
     return render_page(
         context,
         "release.html",
+        components=sorted(set(map(Purl.parse, urls))),
         package=package,
         about=catalog_pages.parse_manifest(package.artifact.manifest),
         targets=targets,

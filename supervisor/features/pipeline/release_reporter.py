@@ -8,6 +8,7 @@ sender (`SenderReport`) to the ring. That state is not part of the report to the
 from __future__ import annotations
 
 import asyncio
+from collections.abc import Iterable
 from typing import TYPE_CHECKING, Final
 
 from msgspec.structs import replace
@@ -23,7 +24,7 @@ from supervisor.features.notifications.core.event_sender import (
     collect_sender_reports,
 )
 from supervisor.features.pipeline.core import release_report
-from supervisor.features.pipeline.core.release_report import Releases
+from supervisor.features.pipeline.core.release_report import Hosts, Releases
 from supervisor.model.groups.census import Census
 from supervisor.service.error_isolation import LoopErrorBoundary
 
@@ -45,7 +46,7 @@ class ReleaseReporter(HostPart):
         self._sender_state: SenderReport | None = None  # None until monitoring has started.
         self._retry_at = 0.0
         self._last_message = ""
-        self._cache: tuple[Census, Releases, bytes] | None = None
+        self._cache: tuple[Census, Releases, Hosts, bytes] | None = None
         self._error_boundary = LoopErrorBoundary(host, "release reporting")
 
     def facts(self) -> dict[str, bytes]:
@@ -83,11 +84,11 @@ class ReleaseReporter(HostPart):
         all_senders = lost_senders | reachable_senders
         if choose_sender(reachable_senders) != own_id or clock.now() < self._retry_at:
             return
-        releases, digest = self._get_releases()
+        releases, hosts, digest = self._get_releases(reachable_senders)
         if not release_report.is_due(digest, all_senders.values(), now):
             return
         try:
-            body = release_report.build_body(self._host.ring.name, releases, all_senders)
+            body = release_report.build_body(self._host.ring.name, releases, hosts, all_senders)
             ignored_origins = await self._host.depots.report_running(own_id.hex(), body)
         except SteadError as error:
             self._retry_at = clock.now() + RELEASES_RETRY_S
@@ -108,13 +109,15 @@ class ReleaseReporter(HostPart):
             )
         self._host.sync.publish()
 
-    def _get_releases(self) -> tuple[Releases, bytes]:
+    def _get_releases(self, senders: Iterable[bytes]) -> tuple[Releases, Hosts, bytes]:
         """Return the running releases and their digest, cached until the census changes."""
         if self._cache is None or self._cache[0] is not self._host.census:
             releases = release_report.collect_running_releases(self._host.census)
-            self._cache = self._host.census, releases, release_report.hash_releases(releases)
-        _, releases, digest = self._cache
-        return releases, digest
+            # A host becomes a sender after it has published its services, so it is really idle.
+            hosts = release_report.collect_hosts(self._host.census, map(bytes.hex, senders))
+            digest = release_report.hash_releases(releases, hosts)
+            self._cache = self._host.census, releases, hosts, digest
+        return self._cache[1:]
 
     def _log_once(self, message: str, level: Level = "info") -> None:
         if message != self._last_message:

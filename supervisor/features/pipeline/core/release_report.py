@@ -8,7 +8,7 @@ A report is sent after each change and at least once a day. Reports are at least
 REPORT_MIN_INTERVAL_S apart, because a rollout updates hosts one at a time.
 
 Services on unreachable hosts are included, because they are probably still running and will need
-their release when they restart. Stopped services are excluded.
+their release when they restart. Stopped services count only in the list of each host's services.
 """
 
 from __future__ import annotations
@@ -18,8 +18,10 @@ from collections.abc import Iterable, Mapping
 from hashlib import blake2b
 from typing import Final
 
+from msgspec import json, to_builtins
 from msgspec.structs import replace
 
+from depot.messages import ReportedHost
 from steadlib.wire import encode
 from supervisor.features.notifications.core.event_sender import SenderReport
 from supervisor.gossip.messages import MemberHealth
@@ -32,6 +34,8 @@ REPORT_RESEND_S: Final = 72_000.0
 FACT_NAME: Final = "release-report"
 # The Unix start time by release and host name, or 0 if the time is unknown.
 Releases = dict[str, dict[str, int]]
+Hosts = dict[str, ReportedHost]
+SERVICES_MAX: Final = 40_000  # With more, the hosts' entries would exceed the depot's size limit.
 
 
 def collect_running_releases(census: Census) -> Releases:
@@ -45,25 +49,47 @@ def collect_running_releases(census: Census) -> Releases:
         for member in group
         if member.host_health is not MemberHealth.DEPARTED and member.state != "down"
     ]
-    distinct_hosts = {(member.sys.hostname, member.sys.member_id) for member in members}
-    name_counts = Counter(name for name, _ in distinct_hosts)
+    names = _name_hosts(census)
     releases: Releases = {}
     for member in members:
-        host = member.sys.hostname
         hosts = releases.setdefault(str(member.pkg), {})
-        if name_counts[host] != 1:
-            host = f"{host} {member.sys.member_id[:8]}"
-        hosts[host] = member.state_changed_at
+        hosts[names[member.sys.member_id]] = member.state_changed_at
     return releases
 
 
-def hash_releases(releases: Releases) -> bytes:
+def _name_hosts(census: Census) -> dict[str, str]:
+    members = (member for group in census.groups.values() for member in group)
+    names = {one.sys.member_id: one.sys.hostname for one in members if not one.is_removed}
+    counts = Counter(names.values())
+    return {key: name if counts[name] == 1 else f"{name} {key[:8]}" for key, name in names.items()}
+
+
+def collect_hosts(census: Census, live_ids: Iterable[str]) -> Hosts:
+    """Return the loaded services by member ID, including those that would start again.
+
+    The depot keeps a host's services until a report replaces them, so removed and idle hosts
+    have empty entries.
+    """
+    if sum(map(len, census.groups.values())) > SERVICES_MAX:
+        return {}
+    hosts, names = {member_id: ReportedHost() for member_id in live_ids}, _name_hosts(census)
+    for group in census.groups.values():
+        for member in group:
+            host = hosts.setdefault(member.sys.member_id, ReportedHost())
+            if not member.is_removed:
+                host.name, host.reachable = names[member.sys.member_id], member.is_reachable
+                host.services[str(member.group)] = str(member.pkg)
+    return hosts
+
+
+def hash_releases(releases: Releases, hosts: Hosts | None = None) -> bytes:
     """Hash the releases and their hosts.
 
     Start times are excluded so that a crash loop does not trigger new reports.
     """
     return blake2b(
-        encode([[release, sorted(hosts)] for release, hosts in sorted(releases.items())]),
+        encode([[release, sorted(names)] for release, names in sorted(releases.items())])
+        + json.encode(hosts, order="sorted"),
         digest_size=8,
     ).digest()
 
@@ -83,7 +109,7 @@ def mark_reported(sender_state: SenderReport, current_digest: bytes, now: float)
 
 
 def build_body(
-    ring: str, releases: Releases, sender_states: Mapping[bytes, SenderReport]
+    ring: str, releases: Releases, hosts: Hosts, sender_states: Mapping[bytes, SenderReport]
 ) -> dict[str, object]:
     """Build the request body.
 
@@ -93,4 +119,5 @@ def build_body(
         "ring": ring,
         "replaces": sorted(member.hex() for member in sender_states),
         "releases": releases,
+        "hosts": to_builtins(hosts),
     }

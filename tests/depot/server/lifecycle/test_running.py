@@ -50,6 +50,8 @@ def test_ident_matches_a_release_or_its_dependencies() -> None:
         {"releases": {LIB: {"web-1": "now"}}},
         {"releases": {LIB: {"a\nb": 0}}},
         {"releases": {}, "ring": 7},
+        {"releases": {}, "hosts": {"x": {}}},
+        {"releases": {}, "hosts": {MEMBER: {"services": {"web.default": "acme/web"}}}},
         {"releases": {}, "replaces": ["x"]},
         # This report has too many releases.
         {"releases": {f"acme/web/{number}/20260101000000": {} for number in range(10_001)}},
@@ -195,4 +197,11 @@ async def test_only_members_of_an_origin_report_and_see_its_hosts(tmp_path: Path
             await depot.request(routes.ORIGIN_CREATE, token=eve, json={"name": "other"})
         ).status == 201
         assert await find_running(depot, eve, web.ident) == []
+        await send_report(depot, token, web, hosts={OTHER: {"services": {"a.b": str(web.ident)}}})
+        await send_report(depot, eve, hosts={OTHER: {}})
+        for account, count in ((eve, 0), (token, 2)):
+            assert (
+                len((await depot.request(routes.INVENTORY, token=account)).json["services"])
+                == count
+            )
         assert (await depot.request(routes.RUNNING, token=eve, query={"ident": "x"})).status == 400

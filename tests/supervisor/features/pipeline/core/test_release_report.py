@@ -4,10 +4,12 @@ from __future__ import annotations
 
 from dataclasses import replace
 
+from depot.messages import ReportedHost
 from supervisor.features.notifications.core.event_sender import SenderReport
 from supervisor.features.pipeline.core.release_report import (
     REPORT_MIN_INTERVAL_S,
     REPORT_RESEND_S,
+    collect_hosts,
     collect_running_releases,
     hash_releases,
     is_due,
@@ -51,3 +53,13 @@ def test_report_is_due_daily_and_after_a_change_with_a_minimum_interval() -> Non
     assert is_due(before, reports, 100.0 + REPORT_RESEND_S)
     assert not is_due(after, reports, 99.0 + REPORT_MIN_INTERVAL_S)
     assert is_due(after, reports, 100.0 + REPORT_MIN_INTERVAL_S)
+
+
+def test_a_host_that_is_off_keeps_its_services_until_it_is_removed() -> None:
+    off = replace(member(PEER, hostname="b"), host_health=MemberHealth.DEPARTED, state="down")
+    before, after = (
+        collect_hosts(build_census([replace(off, is_removed=value)]), []) for value in (False, True)
+    )
+    assert before == {PEER.id.hex(): ReportedHost("b", {"web.default": WEB}, reachable=False)}
+    assert after == {PEER.id.hex(): ReportedHost()}
+    assert hash_releases({}, before) != hash_releases({}, after)

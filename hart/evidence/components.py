@@ -1,0 +1,124 @@
+"""Read the components of an SBOM, and select them by name and version.
+
+A component is identified by its package URL (purl), such as `pkg:conda/openssl@3.5.0`.
+"""
+
+from __future__ import annotations
+
+import operator
+import re
+from typing import Final, NamedTuple
+from urllib.parse import parse_qsl, unquote
+
+from hart.evidence.bundle import Evidence
+from hart.evidence.envelope import Kind
+from steadlib.errors import UsageError
+
+OPERATORS: Final = {
+    "<": operator.lt,
+    "<=": operator.le,
+    "=": operator.eq,
+    "==": operator.eq,
+    ">=": operator.ge,
+    ">": operator.gt,
+}
+BOUND: Final = re.compile(r"([<>=]=?)(v?\d[\w.:+~-]*)")
+SELECTOR: Final = re.compile(r"(?:(?P<kind>[a-z]+):)?(?P<name>[\w@][\w./+-]*)(?P<bounds>[<>=].*)?")
+DISTRIBUTION_KINDS: Final = ("apk", "deb", "rpm")
+KINDS: Final = (
+    *DISTRIBUTION_KINDS,
+    "cargo",
+    "composer",
+    "conda",
+    "gem",
+    "generic",
+    "golang",
+    "maven",
+    "npm",
+    "pypi",
+)
+VERSION: Final = re.compile(r"(?:\d+:|v|go)?(\d{1,30}(?:\.\d{1,30})*)(.*)")
+PRERELEASE: Final = re.compile(r"(?i)~|[-._]?(?:alpha|beta|canary|dev|pre|rc|snapshot|[abm]\d)")
+
+
+class Purl(NamedTuple):
+    kind: str
+    name: str
+    version: str
+    source: str  # The source package, such as openssl for Debian's libssl3.
+
+    @classmethod
+    def parse(cls, text: str) -> Purl:
+        path, _, query = text.removeprefix("pkg:").partition("#")[0].partition("?")
+        kind, _, rest = path.partition("/")
+        name, separator, version = rest.rpartition("@")
+        if not (separator and name):
+            name, version = rest, ""
+        source = dict(parse_qsl(query)).get("upstream", "")
+        source = re.sub(r"@.*|-[^-]+-[^-]+\.src\.rpm", "", source)
+        return cls(kind, unquote(name), unquote(version), source)
+
+    def __str__(self) -> str:
+        return f"{self.kind}:{self.name} {self.version}"
+
+
+class Selector(NamedTuple):
+    """A search such as `conda:openssl>=3.5,<3.5.1`."""
+
+    kind: str
+    name: str
+    bounds: list[tuple[str, str]]
+
+    @classmethod
+    def parse(cls, text: str) -> Selector:
+        match = SELECTOR.fullmatch(re.sub(r" *([<>=,]+) *", r"\1", text))
+        bounds = match["bounds"].split(",") if match and match["bounds"] else []
+        is_valid = all(map(BOUND.fullmatch, bounds)) and not re.search(r"/[\d.]+$", text)
+        if not (match and is_valid) or match["kind"] not in (None, *KINDS):
+            raise UsageError(
+                text,
+                "is not a component with an optional type and version range",
+                next=f"write it like 'conda:openssl>=3.5,<3.5.1'; types: {', '.join(KINDS)}",
+            )
+        return cls(match["kind"] or "", _normalize(match["name"]), BOUND.findall(",".join(bounds)))
+
+    def matches(self, purl: Purl) -> bool:
+        """Return whether a component is selected. An unreadable version is in every range."""
+        names = map(_normalize, (purl.name, purl.name.rpartition("/")[2], purl.source))
+        if self.kind not in ("", purl.kind) or self.name not in names:
+            return False
+        for symbol, bound in self.bounds:
+            version = purl.version
+            if purl.kind in DISTRIBUTION_KINDS and "-" not in bound:
+                version = re.split("[-+]", version)[0]  # Compare without the revision.
+            key = _get_version_key(version)
+            if key and not OPERATORS[symbol](key, _get_version_key(bound)):
+                return False
+        return True
+
+
+def _normalize(name: str) -> str:
+    return re.sub(r"[-_.]+", "-", name).lower()
+
+
+def _get_version_key(version: str) -> tuple[object, ...]:
+    """Order versions as in 1.1rc1 < 1.1 = 1.1.0 < 1.1w < 1.2, which most ecosystems share."""
+    if not (match := VERSION.fullmatch(version)):
+        return ()
+    numbers = [*map(int, re.sub(r"(?:\.0)+$", "", match[1]).split("."))]
+    suffix = re.sub(r"\d+", lambda digits: digits[0].zfill(20), match[2])
+    return numbers, not PRERELEASE.match(suffix), suffix
+
+
+def read_sbom_purls(attestations: Evidence) -> set[str]:
+    """Return the URLs of a package and of the components that it needs at run time."""
+    entries = []
+    for statement in attestations.of(Kind.SBOM):
+        metadata, components = map(statement.predicate.get, ("metadata", "components"))
+        entries += [metadata.get("component")] if isinstance(metadata, dict) else []
+        entries += components if isinstance(components, list) else []
+    return {
+        str(entry["purl"])
+        for entry in entries
+        if isinstance(entry, dict) and entry.get("purl") and entry.get("scope") != "excluded"
+    }
