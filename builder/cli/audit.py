@@ -8,9 +8,11 @@ from pathlib import Path
 from typing import TYPE_CHECKING
 
 import click
+import msgspec
 
 from builder.cli.attestations import parse_ident, verify_attestations
 from builder.outputs.attestations.advisory_list import AdvisoryList
+from builder.outputs.attestations.conda_contents import list_conda_components
 from builder.outputs.attestations.core.component import package_url
 from builder.outputs.attestations.core.contents import detect_components
 from builder.outputs.attestations.core.summary import get_object, get_objects
@@ -29,9 +31,15 @@ from steadlib.cli.options import cache_options, json_option
 from steadlib.errors import EXIT_DIFFERS, NotFoundError, SteadError, TrustError, UsageError
 
 if TYPE_CHECKING:
-    from builder.outputs.attestations.audit import AuditReport, Vulnerability
+    from builder.outputs.attestations.audit import AuditReport, Gap, Vulnerability
 
 SEVERITIES = ["unknown", "low", "medium", "high", "critical"]
+GAP_REASONS = {
+    "no-database": "the {database} database was not given with --database",
+    "not-covered": "none of the given databases covers them",
+    "no-version": "their version is unknown",
+    "undecided": "the versions in these advisories must be compared manually",
+}
 
 
 @declare.command(
@@ -49,8 +57,8 @@ SEVERITIES = ["unknown", "low", "medium", "high", "critical"]
     envvar="STEAD_OSV",
     metavar="PATH",
     help=(
-        "Vulnerability database in OSV format: a directory, or a per-ecosystem zip file from "
-        "osv.dev. Can be repeated [default: STEAD_OSV]."
+        "Vulnerability database: a zip file from osv.dev, an NVD 2.0 feed, or a directory of "
+        "those. Can be repeated [default: STEAD_OSV]."
     ),
 )
 @click.option(
@@ -86,6 +94,9 @@ def audit(
 
     The audit runs offline and sends no data. Download the vulnerability lists first, for example:
     https://osv-vulnerabilities.storage.googleapis.com/PyPI/all.zip
+
+    Native libraries from conda-forge, such as OpenSSL, need the yearly feeds of NVD. The report
+    lists each component that the given databases do not cover.
     """
     if not databases:
         example = "https://osv-vulnerabilities.storage.googleapis.com/PyPI/all.zip"
@@ -109,7 +120,7 @@ def audit(
     for package, purls in collect_purls(sources, root, key_cache(root, cache_key_path)):
         for purl in purls:
             packages_by_purl.setdefault(purl, set()).add(package)
-    report = compare(packages_by_purl, [AdvisoryList(path) for path in databases])
+    report = compare(packages_by_purl, [AdvisoryList(path) for path in databases], ignore)
     vulnerabilities = [
         vulnerability
         for vulnerability in report.vulnerabilities
@@ -146,10 +157,15 @@ def show_report(
             "components": report.components,
             "advisories": report.advisories,
             "unclear": report.unchecked,
+            "checked": report.checked,
+            "unchecked": msgspec.to_builtins(report.gaps),
         }
         show_json(totals | {"vulnerabilities": rows})
         return
-    summary = f"{report.components} components checked against {report.advisories} advisories"
+    summary = (
+        f"{report.checked} of {report.components} components checked "
+        f"against {report.advisories} advisories"
+    )
     table_rows = [
         row | {"fixed": row["fixed"] or "no fix", "packages": ", ".join(vulnerability.packages)}
         for row, vulnerability in zip(rows, vulnerabilities, strict=True)
@@ -160,13 +176,20 @@ def show_report(
         as_json=False,
         empty_message=f"no known vulnerabilities: {summary}",
     )
-    if report.unchecked:
-        warn(
-            "skipped components whose distribution publishes no advisories or whose version "
-            f"format is not recognized: {', '.join(report.unchecked[:10])}"
-        )
+    warn_about_gaps(report.gaps)
     if rows:
         say(f"{len(rows)} known vulnerabilities: {summary}")
+
+
+def warn_about_gaps(gaps: list[Gap]) -> None:
+    """Name every unchecked component, with one warning for each reason."""
+    names_by_reason: dict[str, list[str]] = {}
+    for gap in gaps:
+        reason = GAP_REASONS[gap.reason].format(database=gap.database)
+        name = f"{gap} ({' '.join(gap.advisories)})" if gap.advisories else str(gap)
+        names_by_reason.setdefault(reason, []).append(name)
+    for reason, names in sorted(names_by_reason.items()):
+        warn(f"{len(names)} not checked, because {reason}: {', '.join(dict.fromkeys(names))}")
 
 
 def collect_purls(
@@ -209,6 +232,7 @@ def scan_installed_package(
     purls = {package_purl} | {
         component.purl for component in detect_components(package.path, regular_files(package.path))
     }
+    purls |= {component.purl for component in list_conda_components(package.path)}
     try:
         located = locate_for_installed(package, tree.root)
         if located is None:

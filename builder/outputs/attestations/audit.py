@@ -1,4 +1,4 @@
-"""Find known vulnerabilities by checking package components against OSV advisories.
+"""Find known vulnerabilities by checking package components against advisories.
 
 A vulnerability that appears in several lists under different IDs is reported once per component.
 The univers library compares versions according to the rules of each ecosystem. Only `stead pkg
@@ -9,9 +9,9 @@ from __future__ import annotations
 
 from collections.abc import Iterable, Mapping
 from functools import lru_cache
-from typing import Any, Final
+from typing import Any, Final, Literal
 
-from msgspec import Struct, field
+from msgspec import Struct
 from msgspec.structs import replace
 from univers import versions
 
@@ -19,10 +19,13 @@ from builder.outputs.attestations.advisory_list import AdvisoryList
 from builder.outputs.attestations.core.advisory import (
     ComponentQuery,
     Match,
+    is_for_release,
     match_advisory,
+    match_ecosystem,
     normalize_name,
     parse_purl,
 )
+from builder.outputs.attestations.core.nvd import NVD, UNCERTAIN, parse_upstream_version
 from builder.outputs.attestations.severity import Severity, rate_severity
 
 VERSION_CLASSES: Final[dict[str, type[versions.Version]]] = {
@@ -51,6 +54,8 @@ def parse_version(ecosystem: str, version: str) -> Any:
 
     Raise ValueError if the version is not valid in that ecosystem.
     """
+    if ecosystem == NVD:
+        return parse_upstream_version(version)
     try:
         return VERSION_CLASSES.get(ecosystem, versions.SemverVersion)(version)
     except (TypeError, AttributeError, IndexError) as error:
@@ -76,25 +81,46 @@ class Vulnerability(Struct, frozen=True, kw_only=True):
     summary: str
 
 
-class AuditReport(Struct, frozen=True, kw_only=True):
-    """The result of an audit.
+class Gap(Struct, frozen=True, kw_only=True):
+    """A component that the audit could not check, or not against every advisory."""
 
-    `unchecked` lists the components that could not be checked, because their version could not be
-    parsed or their distribution publishes no advisories.
-    """
+    component: str
+    version: str
+    reason: Literal["no-database", "not-covered", "no-version", "undecided"]
+    packages: tuple[str, ...]
+    database: str | None = None  # The public database that was not given.
+    advisories: tuple[str, ...] = ()  # The advisories whose versions could not be compared.
+
+    def __str__(self) -> str:
+        return f"{self.component} {self.version}".strip()
+
+
+class AuditReport(Struct, frozen=True, kw_only=True):
+    """The result of an audit. Each component either counts as `checked` or is among the `gaps`."""
 
     vulnerabilities: list[Vulnerability]
-    components: int  # The number of components that were audited.
+    checked: int
+    gaps: list[Gap]
     advisories: int  # The number of advisories that were scanned.
-    unchecked: list[str] = field(default_factory=list)
+
+    @property
+    def components(self) -> int:
+        return self.checked + len(self.gaps)
+
+    @property
+    def unchecked(self) -> list[str]:
+        return sorted(set(map(str, self.gaps)))
 
 
 def audit(
-    components: Mapping[str, Iterable[str]], advisory_lists: Iterable[AdvisoryList]
+    components: Mapping[str, Iterable[str]],
+    advisory_lists: Iterable[AdvisoryList],
+    ignored: Iterable[str] = (),
 ) -> AuditReport:
     """Check components against advisory lists.
 
-    `components` maps each component's package URL to the packages that contain it.
+    `components` maps each component's package URL to the packages that contain it. The
+    advisories in `ignored` leave no component undecided.
     """
     packages_by_component = _group_packages_by_component(components)
     by_name = _index_by_name(packages_by_component)
@@ -104,31 +130,75 @@ def audit(
         for name in (component.purl, component.name, *component.names)
     )
     vulnerabilities: list[Vulnerability] = []
-    unchecked = {
-        f"{component.name} {component.version}"
-        for component in packages_by_component
-        if not component.has_advisories
-    }
+    undecided: dict[ComponentQuery, set[str]] = {}  # Has a key for each component in an advisory.
+    ecosystems: set[str] = set()
     advisory_count = 0
     for advisory_list in advisory_lists:
         for advisory in advisory_list.find_mentioning(names):
             for component in find_candidates(advisory, by_name):
+                undecided.setdefault(component, set())
                 try:
                     result = match_advisory(component, advisory, parse_version)
                 except ValueError:  # The versions cannot be compared.
-                    unchecked.add(f"{component.name} {component.version}")
+                    undecided[component].add(advisory["id"])
                     continue
-                if result is not None:
+                if result is not None and result.affected_entry.get(UNCERTAIN):
+                    undecided[component].add(advisory["id"])
+                elif result is not None:
                     vulnerabilities.append(
                         build_vulnerability(result, component, packages_by_component[component])
                     )
         advisory_count += advisory_list.scanned_count
+        ecosystems |= advisory_list.ecosystems
+    ignored = set(ignored)
+    undecided = {component: ids - ignored for component, ids in undecided.items()}
+    gaps = [
+        gap
+        for component, packages in packages_by_component.items()
+        if (gap := _find_gap(component, packages, undecided.get(component), ecosystems))
+    ]
+    unversioned = [
+        Gap(
+            component=purl.partition("?")[0],
+            version="",
+            reason="no-version",
+            packages=tuple(sorted(packages)),
+        )
+        for purl, packages in components.items()
+        if parse_purl(purl) is None
+    ]
     return AuditReport(
         vulnerabilities=sorted(merge_duplicates(vulnerabilities), key=_most_severe_first),
-        components=len(packages_by_component),
+        checked=len(packages_by_component) - len(gaps),
+        gaps=sorted(gaps + unversioned, key=str),
         advisories=advisory_count,
-        unchecked=sorted(unchecked),
     )
+
+
+def _find_gap(
+    component: ComponentQuery, packages: set[str], undecided: set[str] | None, ecosystems: set[str]
+) -> Gap | None:
+    """Return why a component is unchecked. `undecided` is None if no advisory names it."""
+    gap = Gap(
+        component=component.name,
+        version=component.version,
+        reason="not-covered",
+        packages=tuple(sorted(packages)),
+    )
+    if undecided:
+        return replace(gap, reason="undecided", advisories=tuple(sorted(undecided)))
+    database = component.public_database
+    is_given = any(
+        name == database and is_for_release(component.distribution_release, release)
+        for name, _, release in (label.partition(":") for label in ecosystems)
+    )
+    # A registry's database covers all of its packages. Any other covers only what it names.
+    is_checked = undecided is not None if database in (None, NVD, "Bitnami") else is_given
+    if is_checked:
+        return None
+    if database and not is_given:
+        return replace(gap, reason="no-database", database=database)
+    return gap
 
 
 def _group_packages_by_component(
@@ -172,7 +242,12 @@ def find_candidates(
         normalize_name(str(package.get("ecosystem", "")), str(package.get("name", "")))
         for package in packages
     }
-    return {component for name in names for component in by_name.get(name, ())}
+    return {
+        component
+        for name in names
+        for component in by_name.get(name, ())
+        if any(match_ecosystem(component, package) for package in packages)
+    }
 
 
 def build_vulnerability(

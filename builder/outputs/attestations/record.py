@@ -21,13 +21,12 @@ from msgspec import Struct
 from msgspec.structs import replace
 
 from builder.build_state import Session
-from builder.conda.lock import read_contents
 from builder.execution.host_tools.owners import read_os_release
 from builder.outputs.attestations import host_files, lock_graph
+from builder.outputs.attestations.conda_contents import list_conda_components
 from builder.outputs.attestations.core import lock_files, provenance, sbom, sources
 from builder.outputs.attestations.core.component import (
     Component,
-    make_component,
     merge_components,
     package_url,
 )
@@ -139,21 +138,7 @@ def iter_conda_components(session: Session, tree: Path) -> Iterator[Component]:
     runtime_dirs = [tree, *(package.path for package in session.dependencies.run_closure)]
     build_dirs = [package.path for package in session.dependencies.build_closure]
     for directory in (*runtime_dirs, *build_dirs):
-        for package in read_contents(directory):
-            yield make_component(
-                "conda",
-                package.name,
-                package.version,
-                licenses=[package.license] if package.license else [],
-                hashes={"SHA-256": package.sha256},
-                detected_by="conda.lock",
-                qualifiers={
-                    "build": package.build,
-                    "channel": "conda-forge",
-                    "subdir": package.subdir,
-                },
-                development=directory not in runtime_dirs,
-            )
+        yield from list_conda_components(directory, development=directory not in runtime_dirs)
 
 
 def list_used_pins(session: Session) -> list[tuple[Pin, str | None]]:

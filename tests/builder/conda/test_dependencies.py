@@ -250,7 +250,7 @@ def test_the_password_of_a_mirror_is_not_shown(workshop, plan):
 
 
 def test_the_audit_does_not_count_packages_without_advisories_as_checked():
-    assert not parse_purl("pkg:conda/openssl@3.0.0").has_advisories
+    assert parse_purl("pkg:conda/libev@4.33").public_database is None
     assert parse_purl("pkg:conda/nodejs@22.1.0").ecosystem == "Bitnami"
 
 

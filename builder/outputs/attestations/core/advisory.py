@@ -14,6 +14,12 @@ from urllib.parse import parse_qs, unquote
 
 from msgspec import Struct
 
+from builder.outputs.attestations.core.nvd import NVD
+from builder.outputs.attestations.core.upstream_names import (
+    PROJECT_BY_PRODUCT,
+    identify_conda_package,
+)
+
 # A function that takes an ecosystem and a version, and returns a comparable object.
 VersionParser: TypeAlias = Callable[[str, str], Any]
 ECOSYSTEMS: Final = {
@@ -27,17 +33,6 @@ ECOSYSTEMS: Final = {
     "maven": "Maven",
     "npm": "npm",
     "pypi": "PyPI",
-}
-# conda-forge publishes no advisories. Bitnami's list covers these packages, under these names.
-CONDA_NAMES: Final = {
-    **{
-        name: name
-        for name in ("etcd", "haproxy", "memcached", "nginx", "php", "postgresql", "python", "ruby")
-    },
-    "nodejs": "node",
-    "openjdk": "java",
-    "rabbitmq-server": "rabbitmq",
-    "redis-server": "redis",
 }
 DISTRIBUTIONS: Final = {  # Keyed by the ID field of os-release.
     "almalinux": "AlmaLinux",
@@ -82,12 +77,14 @@ class ComponentQuery(Struct, frozen=True):
         }
 
     @property
-    def has_advisories(self) -> bool:
-        """Whether advisories for the component's distribution are published in the OSV format."""
-        return self.ecosystem != "conda" and (
-            not self.purl.startswith(DISTRIBUTION_PURL_PREFIXES)
-            or self.ecosystem in DISTRIBUTIONS.values()
-        )
+    def public_database(self) -> str | None:
+        """The name of the public database that is known to cover the component, if any."""
+        if self.ecosystem == "Bitnami":
+            if self.name in PROJECT_BY_PRODUCT.values():
+                return NVD
+            return None if self.purl.startswith("pkg:generic/") else "Bitnami"
+        is_public = self.ecosystem in (*ECOSYSTEMS.values(), *DISTRIBUTIONS.values())
+        return self.ecosystem if is_public else None
 
 
 def parse_purl(purl: str) -> ComponentQuery | None:
@@ -106,8 +103,9 @@ def parse_purl(purl: str) -> ComponentQuery | None:
         )
     if kind == "maven":
         name = name.replace("/", ":")
-    elif kind == "conda" and name in CONDA_NAMES:
-        kind, name = "bitnami", CONDA_NAMES[name]
+    elif kind == "conda":
+        kind, name = identify_conda_package(name, qualifiers.get("build", [""])[0])
+        name = normalize_name(ECOSYSTEMS.get(kind, kind), name)
     elif kind == "generic":
         name = name.rpartition("/")[2]
     return ComponentQuery(base_purl, ECOSYSTEMS.get(kind, kind), name, version)
@@ -180,7 +178,8 @@ def match_ecosystem(component: ComponentQuery, package: Mapping[str, object]) ->
     ecosystem, _, release = str(package.get("ecosystem", "")).partition(":")
     base_purl = str(package.get("purl", "")).partition("?")[0].partition("@")[0]
     if base_purl != component.purl:
-        if ecosystem != component.ecosystem:
+        # NVD and Bitnami both describe upstream releases, under the same names.
+        if ("Bitnami" if ecosystem == NVD else ecosystem) != component.ecosystem:
             return None
         if normalize_name(ecosystem, str(package.get("name", ""))) not in component.names:
             return None
