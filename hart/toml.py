@@ -53,7 +53,9 @@ _ERROR_LOCATION = re.compile(
 )
 
 
-def loads(text: str | bytes, *, thing: str, limit: int = TOML_MAX) -> dict[str, Any]:
+def loads(
+    text: str | bytes, *, thing: str, limit: int = TOML_MAX, keys_max: int = TOML_KEYS_MAX
+) -> dict[str, Any]:
     """Parse a TOML document of at most `limit` bytes, with an optional byte order mark.
 
     `thing` names the document in error messages. A syntax error raises FormatError, with `line` and
@@ -62,7 +64,7 @@ def loads(text: str | bytes, *, thing: str, limit: int = TOML_MAX) -> dict[str, 
     if len(text) > limit:
         raise LimitError(thing, f"is larger than {limit} bytes")
     text = normalize_newlines(decode_text(text, subject=thing))
-    _check_limits_before_parsing(text, thing)
+    _check_limits_before_parsing(text, thing, keys_max)
     try:
         data = tomllib.loads(text)
     except RecursionError:
@@ -145,7 +147,7 @@ def _find_end(text: str, opener: str, start: int) -> int:
     return len(text)
 
 
-def _check_limits_before_parsing(text: str, subject: str) -> None:
+def _check_limits_before_parsing(text: str, subject: str, keys_max: int) -> None:
     """Enforce the limits that protect tomllib, raising LimitError for the first violation."""
     # Masked strings and comments keep their newlines, so line numbers stay correct.
     masked = "".join(_mask_strings_and_comments(text))
@@ -165,11 +167,8 @@ def _check_limits_before_parsing(text: str, subject: str) -> None:
         depth = depth + 1 if bracket[0] in "[{" else max(0, depth - 1)
         if depth > TOML_NESTING_MAX:
             refuse(bracket.start(), f"brackets are nested more than {TOML_NESTING_MAX} levels deep")
-    if (
-        len(masked) > TOML_KEYS_MAX
-        and masked.count("=") + len(_TABLE_HEADER.findall(masked)) > TOML_KEYS_MAX
-    ):
-        raise LimitError(subject, f"has more than {TOML_KEYS_MAX} keys")
+    if len(masked) > keys_max and masked.count("=") + len(_TABLE_HEADER.findall(masked)) > keys_max:
+        raise LimitError(subject, f"has more than {keys_max} keys")
 
 
 def _check_parsed_document(data: dict[str, object], subject: str) -> None:

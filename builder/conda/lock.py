@@ -16,12 +16,15 @@ from builder.conda.core.environment import SUBDIRS, Environment, LockedPackage
 from builder.execution.environment import release_to_epoch
 from builder.plan.folder import PlanPlace, read_text
 from hart.toml import loads
-from steadlib.errors import FormatError, PlanError
+from steadlib.errors import FormatError, LimitError, PlanError
 from steadlib.files import is_absent, write_atomic
-from steadlib.limits import LOCK_FILE_MAX
+from steadlib.limits import LOCK_FILE_MAX, MIB
 
 LOCK_NAME: Final = "conda.lock"
 LOCK_FORMAT: Final = 1
+LOCK_MAX: Final = 2 * MIB  # This fits about 12,000 packages, and is parsed within a second.
+LOCK_KEYS_MAX: Final = LOCK_MAX // 32  # A package has three keys, and takes more than 96 bytes.
+RESTORE_ADVICE: Final = "restore it from version control, or delete it to choose the versions again"
 HEADER: Final = "# Stead generates this file. Commit it, and update it with `stead plan pin`."
 # The file in an environment's package that lists the conda-forge packages it contains.
 CONTENTS_NAME: Final = "CONDA_PACKAGES"
@@ -41,12 +44,12 @@ def read_lock(path: Path) -> list[Environment]:
     """Return the locked environments, or an empty list if the file does not exist."""
     if is_absent(path):
         return []
-    return parse_lock(read_text(path, limit=LOCK_FILE_MAX), path)
+    return parse_lock(read_text(path, limit=LOCK_MAX), path)
 
 
 def parse_lock(text: str, path: Path = Path(LOCK_NAME)) -> list[Environment]:
     try:
-        table = loads(text, thing=str(path))
+        table = loads(text, thing=str(path), limit=LOCK_MAX, keys_max=LOCK_KEYS_MAX)
         if isinstance(table.get("format"), int) and table["format"] > LOCK_FORMAT:
             raise PlanError(str(path), "was written by a newer Stead", next="upgrade Stead")
         environments = msgspec.convert(table, _LockFile).environment
@@ -56,8 +59,11 @@ def parse_lock(text: str, path: Path = Path(LOCK_NAME)) -> list[Environment]:
         raise PlanError(
             str(path),
             f"is damaged: {error.cause if isinstance(error, FormatError) else error}",
-            next="restore it from version control, or delete it to choose the versions again",
+            next=RESTORE_ADVICE,
         ) from error
+    except LimitError as error:
+        error.next = RESTORE_ADVICE
+        raise
     return environments
 
 

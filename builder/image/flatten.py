@@ -10,6 +10,7 @@ from typing import IO, Final
 from msgspec.structs import replace
 
 from builder.image.core.tree import Inode, Tree
+from hart.archive.entry_reader import BoundedInfo
 from hart.image.settings import ID_COUNT
 from steadlib.errors import FormatError
 from steadlib.limits import MIB
@@ -108,7 +109,7 @@ def read_members(layer: IO[bytes]) -> Iterator[tarfile.TarInfo]:
     layer.seek(0)
     if not size:
         return
-    with tarfile.open(fileobj=layer, mode="r:", encoding="utf-8") as archive:
+    with tarfile.open(fileobj=layer, mode="r:", encoding="utf-8", tarinfo=BoundedInfo) as archive:
         while member := archive.next():
             archive.members.clear()  # type: ignore[attr-defined]  # The list would fill the memory.
             yield member

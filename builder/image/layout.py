@@ -19,6 +19,7 @@ from typing import IO, Final, cast
 from builder.image.core.documents import Descriptor, ImageConfig, Manifest, SavedImage, decode
 from builder.image.flatten import FlatImage
 from builder.image.layer_cache import LayerCache
+from hart.archive.entry_reader import BoundedInfo
 from hart.archive.members import DEFAULT as INSTALL_LIMITS
 from hart.archive.zstd import ZstdError, ZstdFile
 from steadlib.errors import FormatError, LimitError, NotFoundError, TrustError
@@ -49,7 +50,9 @@ def open_image(path: Path, platform: str, work_dir: Path, subject: str) -> Itera
                 file = stack.enter_context(tempfile.TemporaryFile(dir=work_dir))
                 _copy(stack.enter_context(content), file, "sha256")
                 file.seek(0)
-            archive = stack.enter_context(tarfile.open(fileobj=file, mode="r:"))
+            archive = stack.enter_context(
+                tarfile.open(fileobj=file, mode="r:", tarinfo=BoundedInfo)
+            )
             members = {posixpath.normpath(member.name): member for member in archive}
 
             def open_member(name: str) -> IO[bytes] | None:

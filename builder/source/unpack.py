@@ -41,14 +41,22 @@ class Quota(Struct):
         self.member_count += 1
         if self.member_count > UNPACK_MEMBERS_MAX:
             raise LimitError(self.archive_name, f"has more than {UNPACK_MEMBERS_MAX} members")
+        self._check_size(self.size + entry.declared_size)
         return replace(entry, content=self._count_bytes(entry.content))
 
     def _count_bytes(self, content: Iterable[bytes]) -> Iterator[bytes]:
         for chunk in content:
             self.size += len(chunk)
-            if self.size > UNPACK_MAX:
-                raise LimitError(self.archive_name, f"unpacks to more than {UNPACK_MAX} bytes")
+            self._check_size(self.size)
             yield chunk
+
+    def _check_size(self, size: int) -> None:
+        if size > UNPACK_MAX:
+            raise LimitError(
+                self.archive_name,
+                f"unpacks to more than {UNPACK_MAX} bytes",
+                next="set unpack = false, and unpack what you need in [steps] prepare",
+            )
 
 
 def unpack(

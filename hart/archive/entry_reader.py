@@ -34,8 +34,22 @@ EXTENDED_HEADER_TYPES: Final = (
 )
 
 
-class StrictInfo(tarfile.TarInfo):
-    """A TarInfo that refuses damaged headers, and headers that would fill the memory."""
+class BoundedInfo(tarfile.TarInfo):
+    """A TarInfo that refuses headers that would fill the memory."""
+
+    def _proc_member(self, archive: tarfile.TarFile) -> tarfile.TarInfo:
+        if self.type in EXTENDED_HEADER_TYPES and self.size > HEADER_MAX:
+            raise LimitError(
+                self.name,
+                f"the archive header is larger than {HEADER_MAX} bytes",
+                next="the archive or image is probably damaged, so create or download it again",
+            )
+        member: tarfile.TarInfo = super()._proc_member(archive)  # type: ignore[misc]
+        return member
+
+
+class StrictInfo(BoundedInfo):
+    """A TarInfo that also refuses damaged headers."""
 
     @classmethod
     def fromtarfile(cls, archive: tarfile.TarFile) -> Self:
@@ -44,12 +58,6 @@ class StrictInfo(tarfile.TarInfo):
         except (tarfile.InvalidHeaderError, tarfile.TruncatedHeaderError) as error:  # type: ignore[attr-defined]
             # tarfile would treat this as the end of the archive, and omit the remaining members.
             raise tarfile.ReadError(str(error)) from error
-
-    def _proc_member(self, archive: tarfile.TarFile) -> tarfile.TarInfo:
-        if self.type in EXTENDED_HEADER_TYPES and self.size > HEADER_MAX:
-            raise LimitError(self.name, f"the archive header is larger than {HEADER_MAX} bytes")
-        member: tarfile.TarInfo = super()._proc_member(archive)  # type: ignore[misc]
-        return member
 
 
 def read_archive(path: Path, *, thing: str, advice: str = "") -> Iterator[Entry]:
@@ -94,7 +102,7 @@ def _read_tar(tar: tarfile.TarFile, thing: str) -> Iterator[Entry]:
         elif info.islnk():
             yield Entry(name=name, kind=MemberKind.HARDLINK, link=info.linkname)
         elif info.isreg() and (stream := tar.extractfile(info)) is not None:
-            yield _build_file_entry(name, mode, info.mtime, _read_chunks(stream, thing))
+            yield _build_file_entry(name, mode, info.mtime, info.size, _read_chunks(stream, thing))
         else:
             raise FormatError(thing, f"{name!r} is a device, pipe or other special file")
 
@@ -112,15 +120,26 @@ def _read_zip(archive: zipfile.ZipFile, thing: str) -> Iterator[Entry]:
                 yield Entry(name=name, kind=MemberKind.SYMLINK, link=target)
             elif stat.S_IFMT(mode) in (0, stat.S_IFREG):
                 content = _read_chunks(stream, thing)
-                yield _build_file_entry(name, mode & 0o755 or 0o644, _get_zip_mtime(info), content)
+                yield _build_file_entry(
+                    name, mode & 0o755 or 0o644, _get_zip_mtime(info), info.file_size, content
+                )
             else:
                 raise FormatError(thing, f"{name!r} is a device, pipe or other special file")
 
 
-def _build_file_entry(name: str, mode: int, mtime_s: float, content: Iterator[bytes]) -> Entry:
+def _build_file_entry(
+    name: str, mode: int, mtime_s: float, size: int, content: Iterator[bytes]
+) -> Entry:
     # Not every file system can store a time outside this range.
     mtime_ns = int(mtime_s) * 10**9 + int(mtime_s % 1 * 10**9) if 0 <= mtime_s < 2**32 else 0
-    return Entry(name=name, kind=MemberKind.FILE, mode=mode, mtime_ns=mtime_ns, content=content)
+    return Entry(
+        name=name,
+        kind=MemberKind.FILE,
+        mode=mode,
+        mtime_ns=mtime_ns,
+        content=content,
+        declared_size=size,
+    )
 
 
 def _get_zip_mtime(info: zipfile.ZipInfo) -> int:

@@ -34,6 +34,7 @@ class Entry(Struct, frozen=True, kw_only=True):
     mtime_ns: int = 0
     link: str = ""
     content: Iterable[bytes] = ()
+    declared_size: int = 0  # The size in the archive's header, which may be wrong.
 
 
 def split_path(path: str, *, thing: str) -> Parts:

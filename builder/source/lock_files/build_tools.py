@@ -12,6 +12,7 @@ from collections.abc import Iterable
 from pathlib import Path
 from typing import Final
 
+from hart.archive.entry_reader import BoundedInfo
 from steadlib.files import read_text, translate_os_errors
 from steadlib.text import normalize_newlines
 
@@ -42,7 +43,7 @@ def read_app_requirements(directory: Path) -> tuple[str, ...]:
 def read_sdist_requirements(file: Path) -> tuple[str, ...]:
     """Return the build requirements of a source distribution."""
     try:
-        with translate_os_errors(file), tarfile.open(file) as archive:
+        with translate_os_errors(file), tarfile.open(file, tarinfo=BoundedInfo) as archive:
             for member in archive:
                 if (
                     member.isfile()
