@@ -14,6 +14,7 @@ from typing import Final
 
 import rattler
 from rattler import exceptions
+from rattler.networking import RetryMiddleware
 
 from builder.conda.core.environment import (
     SUBDIRS,
@@ -35,6 +36,7 @@ from steadlib.errors import ConflictError, NotFoundError, SteadError, TrustError
 # The properties of the oldest supported host. RHEL 9 has the oldest kernel.
 VIRTUAL_PACKAGES: Final = {"__glibc": OLDEST_GLIBC, "__linux": "5.14", "__unix": "0"}
 INDEX_TIMEOUT_S: Final = 600  # A mirror without sharded indexes sends 50 MB at once.
+INDEX_RETRIES: Final = 3  # A sharded index takes one request per package, and any of them can fail.
 VERSIONS_SHOWN: Final = 12
 EXPLANATION_LINES_MAX: Final = 25
 UNDATED_S: Final = 946_684_800  # Old packages have no build time, and count as built in 2000.
@@ -111,9 +113,8 @@ class _Index:
 
     def __init__(self, context: FetchContext) -> None:
         self._channels = [rattler.Channel(find_channel_url(context.environ))]
-        self._gateway = rattler.Gateway(
-            cache_dir=context.cache / "conda-index", client=rattler.Client(timeout=INDEX_TIMEOUT_S)
-        )
+        client = rattler.Client([RetryMiddleware(INDEX_RETRIES)], timeout=INDEX_TIMEOUT_S)
+        self._gateway = rattler.Gateway(cache_dir=context.cache / "conda-index", client=client)
 
     async def solve(
         self,
@@ -123,11 +124,14 @@ class _Index:
     ) -> list[rattler.RepoDataRecord]:
         files = {package.file_name for package in preferred}
         candidates = await self._query([package.name for package in preferred], request.target)
+        properties = [(name, version, "0") for name, version in VIRTUAL_PACKAGES.items()]
+        # The bare architecture stands for the oldest CPU, without any extensions.
+        properties.append(("__archspec", "1", request.target.partition("-")[0]))
         virtual_packages = [
             rattler.GenericVirtualPackage(
-                rattler.PackageName(name), rattler.Version(version), rattler.BuildString("0")
+                rattler.PackageName(name), rattler.Version(version), rattler.BuildString(build)
             )
-            for name, version in VIRTUAL_PACKAGES.items()
+            for name, version, build in properties
         ]
         explanation = ""
         # The sysroot decides which glibc a compiler's output needs.

@@ -24,6 +24,7 @@ class Mirror:
         self.records = {subdir: {} for subdir in (*SUBDIRS.values(), "noarch")}
         self.requests = []
         self.is_truncating = False
+        self.failing_once = set()  # The next GET request for each of these paths fails.
         mirror = self
 
         class Handler(BaseHTTPRequestHandler):
@@ -49,6 +50,10 @@ class Mirror:
     def respond(self, request):
         path = request.path.removeprefix("/conda-forge/")
         self.requests.append(path)
+        if request.command == "GET" and path in self.failing_once:
+            self.failing_once.remove(path)
+            request.send_error(503)
+            return
         subdir, _, name = path.partition("/")
         body = self.files.get(path, b"")
         if name == "repodata.json" and subdir in self.records:
