@@ -3,13 +3,12 @@
 from __future__ import annotations
 
 from collections.abc import Iterator
-from pathlib import Path
 from typing import BinaryIO, Final
 
 from hart.archive.archive_index import ArchiveIndex, decode
 from hart.archive.block_reader import check, stored_index
 from hart.archive.members import DEFAULT
-from hart.archive.patch_reader import patched
+from hart.archive.patch_reader import PatchBase, patched
 from hart.archive.patch_writer import UnpackedContent, patches
 from hart.archive.zstd import Compressor
 from hart.artifact import read_header
@@ -32,7 +31,7 @@ def generate_patch(old: BinaryIO, new: BinaryIO) -> Iterator[bytes]:
     yield from patches(old_content, new_content)
 
 
-def restore_package(patch: BinaryIO, previous: Path) -> Iterator[bytes]:
+def restore_package(patch: BinaryIO, previous: PatchBase) -> Iterator[bytes]:
     """Yield the exact bytes of a package, given its patch against the release in `previous`.
 
     Raise FormatError or TrustError if that release was modified, or if this machine's zstd

@@ -13,6 +13,7 @@ in which packages are installed. A package is relocatable if it works under any 
 
 from __future__ import annotations
 
+import filecmp
 import os
 import stat
 from collections.abc import Callable, Mapping, Sequence
@@ -55,7 +56,7 @@ from builder.steps.template_aliases import resolve_template_aliases
 from hart.archive.compressed_parts import CompressedParts
 from hart.archive.members import DEFAULT as INSTALL_LIMITS
 from hart.archive.members import service_of
-from hart.archive.package_format import PackageFormat, format_of, other_format
+from hart.archive.package_format import PackageFormat, format_of, locate_dependency, other_format
 from hart.archive.workers import pool
 from hart.artifact import checksum, sign_bytes
 from hart.evidence.bundle import BLAKE2B
@@ -64,6 +65,7 @@ from hart.evidence.envelope import Subject
 from hart.file_list import files_list
 from hart.ident import Ident
 from hart.metafiles import METAFILES, Metadata, for_any_root, render
+from hart.package import read_artifact
 from hart.target import Target, host_target
 from steadlib.errors import BuildError, ConflictError, LimitError
 from steadlib.files import (
@@ -364,6 +366,7 @@ def copy_to_results(
                 sha256=other_sha256,
             )
         )
+    link_dependencies(path, target, options)
     result = link_into_results(path, results)
     # Include the attestations of an earlier build that produced the same artifact.
     if get_attestations_path(path).is_file():
@@ -617,6 +620,21 @@ def add_to_cache(signed: Path, cache_path: Path) -> Path:
                 ) from None
         fsync_dir(cache_path.parent)
     return cache_path
+
+
+def link_dependencies(artifact: Path, target: Target, options: Options) -> None:
+    """Add the cached dependencies of the same origin, which a depot may lack, to the results."""
+    metadata = read_artifact(artifact).metadata
+    for ident in metadata.tdeps:
+        if ident.origin != metadata.ident.origin:
+            continue
+        archive = options.root.artifacts / ident.archive_name(target)
+        directory = locate_dependency(options.results, archive.name).parent
+        other_formats = (other_format(archive, format_) for format_ in PackageFormat)
+        for file in (archive, get_attestations_path(archive), *other_formats):
+            destination = directory / file.relative_to(archive.parent)
+            if file.is_file() and not (destination.is_file() and filecmp.cmp(file, destination)):
+                link_into_results(file, destination.parent)
 
 
 def link_into_results(artifact: Path, results: Path) -> Path:

@@ -34,6 +34,7 @@ from depot.client.local_install import (
 )
 from depot.client.responses import RemotePackage
 from depot.routes import PAGE
+from hart.archive.package_format import locate_dependency
 from hart.artifact import authorise_key, checksum, read_header
 from hart.ident import Ident
 from hart.keys.cache import KeyName, PublicSigningKey, parse_key
@@ -149,6 +150,12 @@ class Artifacts:
     )
     _key_lock: asyncio.Lock = field(default_factory=asyncio.Lock, init=False)
 
+    def has_file(self, ident: Ident) -> bool:
+        """Return whether a release has a local file, which may still be invalid."""
+        name = ident.archive_name(self.target)
+        is_local = self.local_dir is not None and locate_dependency(self.local_dir, name).exists()
+        return is_local or (self.cache / name).exists()
+
     async def obtain(self, ident: Ident, record: RemotePackage | None = None) -> Candidate:
         """Return a verified artifact of this exact release, downloading it if necessary."""
         path = self.cache / ident.archive_name(self.target)
@@ -243,7 +250,7 @@ class Artifacts:
         """
         if self.local_dir is None:
             return None
-        path = self.local_dir / ident.archive_name(self.target)
+        path = locate_dependency(self.local_dir, ident.archive_name(self.target))
         if not path.is_file():
             return None
         try:

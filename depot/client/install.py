@@ -18,23 +18,21 @@ from __future__ import annotations
 
 import asyncio
 import os
-import tempfile
 from collections.abc import Callable
-from contextlib import suppress
 from dataclasses import dataclass
 from pathlib import Path
-from typing import BinaryIO, TypeAlias, cast
+from typing import TypeAlias
 
 from depot.channel_state import ChannelState
 from depot.client.api import Depot
 from depot.client.artifacts import (
     ArtifactEvent,
     Artifacts,
-    DeltaDownloaded,
     KeyMissingError,
     Noticed,
     build_not_in_channel_error,
 )
+from depot.client.delta_update import DeltaUpdate
 from depot.client.early_install import install_while_downloading
 from depot.client.local_install import Candidate, InstallReport, from_file
 from depot.client.release_choice import (
@@ -53,8 +51,8 @@ from hart.installed.tree import InstalledPackage, InstalledTree
 from hart.keys.cache import KeyCache
 from hart.version import ident_key
 from steadlib.compat.former_paths import make_forwarding_getattr
-from steadlib.errors import InputError, NotFoundError, SteadError, TrustError
-from steadlib.files import make_dirs, translate_os_errors
+from steadlib.errors import InputError, NotFoundError, TrustError
+from steadlib.files import translate_os_errors
 
 # Keep the names that moved to artifacts.py importable from this module.
 __getattr__ = make_forwarding_getattr("depot.client.artifacts")
@@ -101,8 +99,8 @@ async def install(
 ) -> InstallReport:
     """Install the newest release of `wanted` from a channel, dependencies first.
 
-    If `depot` is None, install from the artifact cache. `needs_archive` rules out a delta update,
-    which adds nothing to that cache.
+    If `depot` is None, install from the artifact cache. A delta update adds nothing to that cache,
+    unless `needs_archive` is true.
 
     Raise NotFoundError if the package is not in the channel or a dependency is missing. TrustError,
     UnavailableError and StorageError are also possible. An error never leaves a package partially
@@ -273,31 +271,40 @@ async def _install(
     on_event(Resolved(choice=choice))
     if (installed := tree.find(choice.ident)) is not None:
         return InstallReport(package=installed, new=[], choice=choice)
-    is_cached = (artifacts.cache / choice.ident.archive_name(artifacts.target)).exists()
-    if candidate is None and artifacts.depot is not None and not is_cached:
+    deltas = DeltaUpdate(artifacts, tree, needs_archive)
+
+    def report_installed(idents: list[Ident]) -> list[Ident]:
+        for ident in idents:
+            on_event(Installed(ident=ident))
+        return idents
+
+    if candidate is None and artifacts.depot is not None and not artifacts.has_file(choice.ident):
         record = record or await artifacts.depot.package(choice.ident, target=artifacts.target)
-        if record is not None:
-            for text in record.notices:
-                on_event(Noticed(text=text))
-            require_glibc(record.ident, record.c_library, get_host_glibc())
-        # If all dependencies are already installed, as is typical for an update, try two faster
-        # methods first: applying a delta, and unpacking during the download.
-        if record is not None and all(tree.find(dependency) for dependency in record.tdeps):
-            package = None if needs_archive else await install_update(artifacts, tree, record)
-            if package is None:
-                package = await install_while_downloading(artifacts, tree, record)
-            if package is not None:
-                on_event(Installed(ident=choice.ident))
-                return InstallReport(package=package, new=[choice.ident], choice=choice)
+    elif candidate is None:
+        candidate = await artifacts.obtain(choice.ident, record)
+    if candidate is None and record is not None:
+        for text in record.notices:
+            on_event(Noticed(text=text))
+        require_glibc(record.ident, record.c_library, get_host_glibc())
+        # Try two faster methods first: applying a delta, and unpacking during the download.
+        if package := await deltas.apply(record):
+            new = report_installed(deltas.installed)
+            return InstallReport(package=package, new=new, choice=choice)
+        if not artifacts.has_file(choice.ident) and all(map(tree.find, record.tdeps)):
+            if package := await install_while_downloading(artifacts, tree, record):
+                new = report_installed([*deltas.installed, choice.ident])
+                return InstallReport(package=package, new=new, choice=choice)
             # The installation during the download failed. Verify the downloaded file, so that the
             # error says what is wrong with it.
             candidate = await artifacts.check_download(choice.ident)
     candidate = candidate or await artifacts.obtain(choice.ident, record)
+    await deltas.apply_to_dependencies(candidate.metadata.tdeps)
+    new = report_installed(deltas.installed)
     candidates = await artifacts.obtain_closure(
         candidate, is_present=lambda ident: tree.find(ident) is not None
     )
-    newly_installed = await _install_in_order(artifacts, tree, candidates, on_event)
-    return InstallReport(package=tree.get(choice.ident), new=newly_installed, choice=choice)
+    new += await _install_in_order(artifacts, tree, candidates, on_event)
+    return InstallReport(package=tree.get(choice.ident), new=new, choice=choice)
 
 
 async def _install_in_order(
@@ -328,41 +335,5 @@ async def _install_in_order(
 async def install_update(
     artifacts: Artifacts, tree: InstalledTree, record: RemotePackage
 ) -> InstalledPackage | None:
-    """Install a release by applying a delta to an installed release of the same package.
-
-    The dependencies must already be installed. A delta does not produce a package file, so nothing
-    is added to the artifact cache.
-
-    Return None if the update fails for any reason. The caller then downloads and installs the whole
-    package, which reports any real problem.
-    """
-    ident = record.ident
-    notices: list[str] = []
-    if artifacts.depot is None or (previous := tree.find(ident.family)) is None:
-        return None
-    make_dirs(artifacts.cache)
-
-    def install(stream: BinaryIO) -> InstalledPackage:
-        stream.seek(0)
-        return tree.install_stream(
-            stream,
-            artifacts.keys.public,
-            thing=str(ident),
-            expect=ident,
-            report=notices.append,
-            previous=previous,
-        )
-
-    with (
-        suppress(SteadError),
-        translate_os_errors(artifacts.cache),
-        tempfile.TemporaryFile(dir=artifacts.cache) as file,
-    ):
-        # `Depot.update` downloads the delta from the previous release into the file.
-        size = await artifacts.depot.update(record, previous.ident, cast("BinaryIO", file))
-        package = await asyncio.to_thread(install, cast("BinaryIO", file))
-        artifacts.on_event(DeltaDownloaded(ident=ident, since=previous.ident, size=size))
-        for text in notices:
-            artifacts.on_event(Noticed(text=text))
-        return package
-    return None
+    """Install a release from a delta, or return None if that is not possible."""
+    return None if artifacts.depot is None else await DeltaUpdate(artifacts, tree).apply(record)

@@ -24,7 +24,7 @@ from typing import TypeAlias
 from depot.client.advice import apply_or_approve
 from depot.client.api import Depot, UnreadFormatError, Uploaded
 from depot.client.local_install import Candidate, open_artifact, read_key_name
-from hart.archive.package_format import PackageFormat, format_of, other_format
+from hart.archive.package_format import PackageFormat, format_of, locate_dependency, other_format
 from hart.artifact import checksum
 from hart.evidence.bundle import merge, of_artifact
 from hart.ident import Ident
@@ -180,8 +180,8 @@ class Publisher:
     def _find_dependency_file(self, ident: Ident, target: str, artifact: Path) -> Path:
         name = ident.archive_name(target)
         for directory in (artifact.parent, *self.places):
-            if (directory / name).is_file():
-                return directory / name
+            if (path := locate_dependency(directory, name)).is_file():
+                return path
         raise NotFoundError(
             f"dependency {ident} of {artifact}",
             "is not in the depot, in the artifact's directory or in "

@@ -38,7 +38,7 @@ from hart.archive.block_reader import BlockReader, stored_index
 from hart.archive.directories import Directories, make_directory, set_mode_and_mtime, write_all
 from hart.archive.members import DEFAULT, ArchiveCaps, MemberKind, Parts, TarMember
 from hart.archive.pack import pack as pack  # noqa: PLC0414  a released name of this module
-from hart.archive.patch_reader import PatchReader
+from hart.archive.patch_reader import PatchBase, PatchReader
 from hart.archive.tar_reader import TarReader
 from hart.archive.xz_blocks import Block
 from hart.archive.xz_reader import ByteSource, XzReader
@@ -282,7 +282,7 @@ def extract(
     root: str = "/hab",
     blocks: Sequence[Block] = (),
     index: ArchiveIndex | None = None,
-    previous: Path | None = None,
+    previous: PatchBase | None = None,
 ) -> Extracted:
     """Extract the release directory of a payload into the empty directory `into`.
 

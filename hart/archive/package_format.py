@@ -34,3 +34,11 @@ def other_format(artifact: Path, format_: PackageFormat) -> Path:
     The path is in a subdirectory, so that `*.hart` matches each package only once.
     """
     return artifact.parent / format_ / artifact.name
+
+
+def locate_dependency(directory: Path, name: str) -> Path:
+    """Return the path for the archive of a dependency of the packages in `directory`.
+
+    Unless the archive is beside them, it is in a subdirectory, where `*.hart` does not match it.
+    """
+    return directory / name if (directory / name).is_file() else directory / "deps" / name

@@ -10,7 +10,9 @@ docs/internals/package-format.md.
 from __future__ import annotations
 
 import re
-from collections.abc import Iterator, Sequence
+from collections.abc import Iterable, Iterator, Sequence
+from itertools import takewhile
+from operator import eq
 from struct import Struct
 from typing import Any, Final, NamedTuple
 
@@ -18,6 +20,7 @@ import msgpack
 
 from hart.archive.archive_index import BLOCK, ArchiveIndex
 from hart.archive.members import MemberKind
+from hart.ident import Ident
 from steadlib.errors import FormatError
 from steadlib.limits import KIB, MIB
 
@@ -37,6 +40,22 @@ class Part(NamedTuple):
     path: str
     start: int
     length: int
+
+
+def rank_bases(ident: Ident, installed: Iterable[Ident]) -> list[Ident]:
+    """Return the releases that a patch for `ident` can start from, the most similar first.
+
+    The highest version is a poor choice: a host may run two series of one runtime, and the version
+    of a conda-forge environment ends with a hash.
+    """
+
+    def rank(base: Ident) -> tuple[int, str, str]:
+        parts = (re.split(r"[.-]", str(release.version)) for release in (ident, base))
+        shared_count = sum(takewhile(bool, map(eq, *parts)))
+        return shared_count, str(base.release), str(base.version)
+
+    bases = (base for base in installed if base.family == ident.family)
+    return sorted(bases, key=rank, reverse=True)
 
 
 def files(index: ArchiveIndex) -> Iterator[tuple[str, int]]:

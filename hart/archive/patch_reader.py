@@ -10,10 +10,11 @@ The parameter `thing` names the package in error messages.
 from __future__ import annotations
 
 import os
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from functools import cached_property, partial
 from hashlib import blake2b
 from pathlib import Path
+from typing import TypeAlias
 
 from hart.archive.archive_index import DIGEST, ArchiveIndex, largest
 from hart.archive.block_reader import BlockContent, BlockReader, Source, unpack_block
@@ -24,12 +25,21 @@ from hart.archive.zstd import decompress_pieces
 from hart.file_list import parse_checksums
 from steadlib.errors import FormatError, TrustError
 
+# The directory of the older release, or a function that locates each of its files.
+PatchBase: TypeAlias = Path | Callable[[str], Path]
+
 
 class PatchReader(BlockReader):
     """A BlockReader that applies a patch to the release installed in `previous`."""
 
     def __init__(
-        self, raw: Source, index: ArchiveIndex, caps: ArchiveCaps, previous: Path, *, thing: str
+        self,
+        raw: Source,
+        index: ArchiveIndex,
+        caps: ArchiveCaps,
+        previous: PatchBase,
+        *,
+        thing: str,
     ) -> None:
         super().__init__(raw, index, caps, thing=thing)
         self._content = BlockContent(patched(raw, index, previous, thing=thing))
@@ -72,7 +82,9 @@ class PatchReader(BlockReader):
         return parse_checksums(bytes(self._files_metafile), self.index.release)
 
 
-def patched(raw: Source, index: ArchiveIndex, previous: Path, *, thing: str) -> Iterator[bytes]:
+def patched(
+    raw: Source, index: ArchiveIndex, previous: PatchBase, *, thing: str
+) -> Iterator[bytes]:
     """Yield the reconstructed content of all blocks."""
     sizes = index.sizes()
     if index.first:  # The metafile block is stored unchanged.
@@ -103,7 +115,7 @@ def _read_block(raw: Source, size: int, thing: str) -> tuple[list[Part], bytes]:
 
 
 def _apply_patch(
-    previous: Path, parts: list[Part], frame: bytes, size: int, thing: str
+    previous: PatchBase, parts: list[Part], frame: bytes, size: int, thing: str
 ) -> list[bytes]:
     chunks = decompress_pieces(
         frame,
@@ -116,11 +128,10 @@ def _apply_patch(
     return chunks
 
 
-def _read_old_part(previous: Path, part: Part, thing: str) -> bytes:
+def _read_old_part(previous: PatchBase, part: Part, thing: str) -> bytes:
+    path = previous(part.path) if callable(previous) else f"{previous}/{part.path}"
     try:
-        fd = os.open(
-            f"{previous}/{part.path}", os.O_RDONLY | os.O_NOFOLLOW | os.O_NONBLOCK | os.O_CLOEXEC
-        )
+        fd = os.open(path, os.O_RDONLY | os.O_NOFOLLOW | os.O_NONBLOCK | os.O_CLOEXEC)
         try:
             data = os.pread(fd, part.length, part.start)
         finally:

@@ -14,6 +14,7 @@ from hart.archive.archive_index import ArchiveIndex
 from hart.archive.block_reader import stored_index
 from hart.archive.extract import Extracted, extract
 from hart.archive.members import stores_of
+from hart.archive.patch_reader import PatchBase
 from hart.archive.xz_blocks import read_blocks
 from hart.artifact import Verified
 from hart.ident import Ident
@@ -42,7 +43,7 @@ def unpack(
     *,
     root: Root,
     report: Callable[[str], None] | None = None,
-    previous: Path | None = None,
+    previous: PatchBase | None = None,
 ) -> None:
     """Extract the payload that starts at the stream's current position.
 
@@ -66,7 +67,7 @@ def _extract_blocks(
     into: Path,
     ident: Ident,
     root: Root,
-    previous: Path | None,
+    previous: PatchBase | None,
 ) -> Extracted:
     """Extract a Stead archive, checking each block against the verified index."""
     stored_index(stream, thing=f"package {ident}")  # Skip to the first block.

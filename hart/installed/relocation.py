@@ -9,12 +9,14 @@ from __future__ import annotations
 
 import os
 import re
-from collections.abc import Iterable, Mapping
+from collections.abc import Callable, Iterable, Iterator, Mapping
+from contextlib import contextmanager
 from hashlib import blake2b
 from pathlib import Path
 from typing import Final, NamedTuple
 
 from hart.file_list import regular_files
+from hart.installed.staging import Staging
 from hart.metafiles import Metadata, read_bounded
 from steadlib.errors import FormatError, UsageError
 from steadlib.files import translate_os_errors
@@ -94,6 +96,23 @@ def move_installed_data(data: bytes, directory: Path, prefix: str, *, is_binary:
     longer, shorter = sorted((str(directory), str(directory.resolve())), key=len, reverse=True)
     old = longer if os.fsencode(longer) in data else shorter
     return replace_prefix(data, old, prefix, is_binary=is_binary)
+
+
+@contextmanager
+def restore_originals(directory: Path, metadata: Metadata) -> Iterator[Callable[[str], Path]]:
+    """Yield a function that locates each file of a package with the content of its archive."""
+    rooms = list_relocations(directory, metadata, directory)
+    if not rooms:
+        yield directory.joinpath
+        return
+    with Staging.beside(directory) as staging:
+        copies = {name: staging.path / str(number) for number, name in enumerate(rooms)}
+        with translate_os_errors(directory):
+            for name, room in rooms.items():
+                data = (directory / name).read_bytes()
+                original = move_installed_data(data, directory, metadata.prefix, is_binary=room > 0)
+                copies[name].write_bytes(original)
+        yield lambda name: copies.get(name) or directory / name
 
 
 def translate_checksums(

@@ -24,7 +24,7 @@ import fcntl
 import io
 import os
 from collections.abc import Callable, Collection, Iterable, Iterator, Mapping
-from contextlib import AbstractContextManager, contextmanager, suppress
+from contextlib import AbstractContextManager, contextmanager, nullcontext, suppress
 from dataclasses import dataclass, replace
 from functools import partial
 from pathlib import Path
@@ -48,7 +48,7 @@ from hart.installed.c_library import (
 from hart.installed.garbage import Kept, dependants
 from hart.installed.payload import unpack
 from hart.installed.pins import find_running_releases, restorable_releases, supervisor_pins
-from hart.installed.relocation import relocate, translate_checksums
+from hart.installed.relocation import relocate, restore_originals, translate_checksums
 from hart.installed.rename import rename_directory
 from hart.installed.staging import Staging, new_name, prune, remove, sweep
 from hart.metafiles import Metadata
@@ -287,8 +287,12 @@ class InstalledTree:
                 metafiles.parse(read_metafiles(stream, thing=thing, index=verified.index))
             )
         self.sweep_temporary()
+        base = restore_originals(previous.path, previous.metadata) if previous else nullcontext()
         try:
-            with Staging.beside(self.root.package(announcement.ident)) as staging:
+            with (
+                base as originals,
+                Staging.beside(self.root.package(announcement.ident)) as staging,
+            ):
                 make_world_readable(staging.path.parent, self.root.pkgs)
                 stream.seek(verified.header.payload_offset)
                 unpack(
@@ -298,7 +302,7 @@ class InstalledTree:
                     announcement.ident,
                     root=self.root,
                     report=report,
-                    previous=previous.path if previous else None,
+                    previous=originals,
                 )
                 metadata = self._check_extracted(staging, announcement.ident, subject=thing)
                 relocate(staging.path, metadata, self.root.package(metadata.ident))

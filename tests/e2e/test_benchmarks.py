@@ -28,6 +28,7 @@ PARSE_ONLY_COMMANDS = (
     "benchmarks/bundle.py --baseline 89ebd8b4",
     "benchmarks/failover.py",
     "benchmarks/idle_host.py",
+    "benchmarks/large/environment_update.py",
     "benchmarks/large/image_conversion.py",
     "benchmarks/set_variables.py",
     # With --quick, these do the same as another documented command.

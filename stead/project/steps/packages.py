@@ -16,6 +16,7 @@ from itertools import compress
 from pathlib import Path, PurePosixPath
 from typing import Final
 
+from hart.archive.patch import rank_bases
 from hart.ident import Ident
 from stead.project.agent_protocol import operations
 from stead.project.agent_protocol.protocol import CHUNK_SIZE, PACKAGES_DIR, Operation
@@ -180,10 +181,8 @@ def send_patch(
     """Send an archive as a patch to the hosts with an older release. Return those that have it."""
     if artifact.size < PATCHED_SIZE_MIN or not source.supports_patches:
         return []
-    family = f"{Ident.parse(artifact.ident).family}/"
     installed = {ident for inventory in inventories.values() for ident in inventory.installed}
-    bases = [ident for ident in installed if ident.startswith(family)]
-    bases.sort(key=lambda ident: ident.rpartition("/")[2], reverse=True)
+    bases = list(map(str, rank_bases(Ident.parse(artifact.ident), map(Ident.parse, installed))))
     patch = file.with_suffix(".patch")
     try:
         with patch.open("wb") as sink:

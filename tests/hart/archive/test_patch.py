@@ -17,7 +17,7 @@ from hart.archive import archive_index, block_writer
 from hart.archive.archive_index import ArchiveIndex
 from hart.archive.members import MemberKind, TarMember
 from hart.archive.pack import pack_blocks
-from hart.archive.patch import MARGIN, OLD_MAX, Part, decode, encode, similar
+from hart.archive.patch import MARGIN, OLD_MAX, Part, decode, encode, rank_bases, similar
 from hart.artifact import sign_blocks
 from hart.ident import Ident
 from hart.installed.tree import InstalledPackage, InstalledTree
@@ -229,3 +229,13 @@ def test_a_patch_restores_the_exact_package_or_fails(tmp_path) -> None:
     (host.previous.path / "lib/same").write_bytes(TEXT.replace(b"1", b"2"))
     with pytest.raises(SteadError):
         list(restore_package(io.BytesIO(host.patch), host.previous.path))
+
+
+def test_the_best_base_is_the_latest_release_of_the_same_series() -> None:
+    versions = ["3.12.1-ff", "3.12.1-00", "3.13.0-aa"]
+    older, newer, other = (
+        Ident("acme", "python", version, f"2026010100000{number}")
+        for number, version in enumerate(versions)
+    )
+    wanted = Ident("acme", "python", "3.12.2-bb", "20260201000000")
+    assert rank_bases(wanted, [older, other, newer]) == [newer, older, other]

@@ -52,7 +52,10 @@ def install_release(request: InstallRelease) -> None:
 
     async def download() -> None:
         async with open_depot(request.url, request.token) as depot:
-            await install(depot, tree, keys, ident, channel="stable", target=host_target())
+            # Backups include the archives.
+            await install(
+                depot, tree, keys, ident, channel="stable", target=host_target(), needs_archive=True
+            )
 
     asyncio.run(download())
     run_pending_hooks(tree.get(ident), tree, environ=os.environ, switch_user=can_switch_user())
