@@ -32,6 +32,30 @@ def refresh_environments(locked: Sequence[Environment], context: FetchContext) -
     ]
 
 
+def list_held_updates(locked: Sequence[Environment], context: FetchContext) -> list[str]:
+    """Describe the updates within a series that a request for an exact version excludes."""
+    held = set()
+    for entry in locked:
+        dependencies = entry.request.dependencies
+        exact = {dependency.name for dependency in dependencies if _is_exact(dependency)}
+        if not exact:
+            continue
+        requires = tuple(
+            str(CondaDependency(dependency.name) if dependency.name in exact else dependency)
+            for dependency in dependencies
+        )
+        (newest,) = refresh_environments([replace(entry, requires=requires)], context)
+        for name in exact.intersection(list_updates(entry.files, newest)):
+            held.add(f"{name} {newest.versions[name]}")
+    return sorted(held)
+
+
+def _is_exact(dependency: CondaDependency) -> bool:
+    preferred = (dependency.version or "").partition(",")[0]
+    highest = preferred.rpartition("-")[2]
+    return highest.count(".") >= 2 and not highest.endswith("+")
+
+
 def _iter_series(environment: Environment) -> Iterator[str]:
     """Yield the dependencies that hold the requested packages and any runtime in their series."""
     names = {package.name for package in environment.requested_packages} - WITHOUT_SERIES

@@ -30,25 +30,8 @@ def find_plans(workspace_dir: Path, options: Options, target: Target) -> list[Wo
 
     Raise NotFoundError if there are none, or a PlanError that lists every unreadable plan.
     """
-    if not workspace_dir.is_dir():
-        raise NotFoundError(
-            str(workspace_dir),
-            "no such directory",
-            next="specify the directory that contains the plans",
-        )
+    files = find_files(workspace_dir, PLAN_NAMES)
     workspace_dir = workspace_dir.absolute()
-    file_filter = FileFilter(workspace_dir)
-    git_files = list_git_files(workspace_dir)
-    candidates = (
-        path
-        for path in (file_filter.walk() if git_files is None else git_files)
-        if path.name in PLAN_NAMES and path.is_file()
-    )
-    files = [
-        path
-        for path in candidates
-        if file_filter(path) not in (ExclusionReason.GENERATED, ExclusionReason.HISTORY)
-    ]
     locations: list[PlanPlace] = []
     problems: list[SteadError] = []
     for context in find_build_contexts(files, workspace_dir, options.output_dirs):
@@ -79,6 +62,29 @@ def find_plans(workspace_dir: Path, options: Options, target: Target) -> list[Wo
             next="to create a plan: stead plan init NAME",
         )
     return plans
+
+
+def find_files(workspace_dir: Path, names: Collection[str]) -> list[Path]:
+    """Return the absolute paths of the source files that have one of the names."""
+    if not workspace_dir.is_dir():
+        raise NotFoundError(
+            str(workspace_dir),
+            "no such directory",
+            next="specify the directory that contains the plans",
+        )
+    workspace_dir = workspace_dir.absolute()
+    file_filter = FileFilter(workspace_dir)
+    git_files = list_git_files(workspace_dir)
+    candidates = (
+        path
+        for path in (file_filter.walk() if git_files is None else git_files)
+        if path.name in names and path.is_file()
+    )
+    return [
+        path
+        for path in candidates
+        if file_filter(path) not in (ExclusionReason.GENERATED, ExclusionReason.HISTORY)
+    ]
 
 
 def find_build_contexts(
