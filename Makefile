@@ -138,7 +138,7 @@ COMPILE = uv pip compile --universal --python-version 3.11 --generate-hashes --n
 FOR_CONTAINERS = --no-emit-package py-rattler
 lock:
 	$(COMPILE) $(FOR_CONTAINERS) pyproject.toml -o requirements/run.lock
-	$(COMPILE) --extra aws --extra certificates --extra openid --extra postgres --extra s3 -c requirements/run.lock pyproject.toml -o requirements/package.lock
+	$(COMPILE) --extra audit --extra aws --extra certificates --extra openid --extra postgres --extra s3 -c requirements/run.lock pyproject.toml -o requirements/package.lock
 	$(COMPILE) --extra dev pyproject.toml -o requirements/dev.lock
 	$(COMPILE) --extra dev --extra aws-test pyproject.toml -o requirements/aws-test.lock
 	echo pip | $(COMPILE) - -o requirements/pip.lock

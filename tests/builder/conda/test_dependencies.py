@@ -163,6 +163,14 @@ def test_the_sbom_lists_each_component_with_its_license(workshop, plan):
     assert (build_environment(workshop, plan).path / "licenses/base/LICENSE").is_file()
 
 
+def test_the_sbom_lists_python_packages_under_their_pypi_names(mirror, workshop, plan):
+    metadata = "lib/python3.12/site-packages/other-2.0.dist-info/METADATA"
+    mirror.add("tool", "2.0", files={metadata: "Name: other\nVersion: 2.0\n"})
+    envelope = json.loads(beside(workshop.build(plan).path).read_text().splitlines()[0])
+    components = json.loads(base64.b64decode(envelope["payload"]))["predicate"]["components"]
+    assert "pkg:pypi/other@2.0" in {entry["purl"] for entry in components}
+
+
 def test_a_cross_build_links_the_packages_of_its_target(mirror, workshop):
     mirror.add("tool", "1.5", subdir=SUBDIRS[OTHER_TARGET])
     plan = workshop.plan(render_plan(["conda:tool"], install="! command -v tool"))

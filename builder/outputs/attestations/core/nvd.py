@@ -19,7 +19,7 @@ UNCERTAIN: Final = "is_uncertain"
 # for versions that the record does not state in a readable form.
 Claim: TypeAlias = tuple[str, Mapping[str, str] | None]
 # These projects report a range for each of their series, which NVD's analysts sometimes merge.
-PRECISE_REPORTERS: Final = ("openssl-security@openssl.org", "cna@python.org")
+PRECISE_REPORTERS: Final = {"openssl-security@openssl.org": "openssl", "cna@python.org": "python"}
 CPE_BOUNDS: Final = {
     "versionStartIncluding": ">=",
     "versionStartExcluding": ">",
@@ -52,10 +52,13 @@ def convert_record(record: Mapping[str, Any]) -> dict[str, Any] | None:
     texts = (row["value"] for row in record.get("descriptions", ()) if row["lang"] == "en")
     description = " ".join(next(texts, "").split())
     first, second = list(_iter_cpe_claims(record)), list(_iter_reported_claims(record))
-    if record.get("sourceIdentifier") in PRECISE_REPORTERS and all(row[1] for row in second):
+    reporter = PRECISE_REPORTERS.get(record.get("sourceIdentifier", ""))
+    if reporter and all(row[1] for row in second):
         first, second = second, first
     decided = {project for project, _ in first}
     claims = first + [claim for claim in second if claim[0] not in decided]
+    if reporter and not record.get("configurations") and not record.get("affected"):
+        claims = [(reporter, None)]
     affected = [_build_entry(*claim) for claim in claims]
     if not affected and not record.get("configurations"):
         affected = [

@@ -21,7 +21,7 @@ _PROJECTS: Final = """
     expat libexpat libexpat_project:libexpat
     ffmpeg ffmpeg:ffmpeg
     freetype libfreetype libfreetype6 freetype:freetype
-    git git-scm:git git:git
+    git git-scm:git git:git git_project:git
     glib libglib gnome:glib
     gnutls gnu:gnutls
     haproxy haproxy:haproxy
@@ -36,7 +36,7 @@ _PROJECTS: Final = """
     libpng libpng:libpng pnggroup:libpng
     libssh2 libssh2:libssh2
     libtiff libtiff:libtiff
-    libuv libuv:libuv
+    libuv libuv:libuv libuv_project:libuv
     libwebp libwebp-base webmproject:libwebp google:libwebp
     libxml2 libxml2-16 libxml2-devel xmlsoft:libxml2 gnome:libxml2
     libxslt xmlsoft:libxslt gnome:libxslt
@@ -59,7 +59,7 @@ _PROJECTS: Final = """
     redis redis-server redis:redis redislabs:redis
     ruby ruby-lang:ruby
     sqlite libsqlite sqlite:sqlite
-    util-linux libuuid kernel:util-linux
+    util-linux libuuid kernel:util-linux util-linux_project:util-linux
     xz liblzma liblzma-devel xz-tools xz-gpl-tools tukaani:xz tukaani-project:xz
     zlib libzlib zlib:zlib
     zstd facebook:zstandard
