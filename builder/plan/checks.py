@@ -379,6 +379,8 @@ def check_service(plan: Plan, plan_files: Folder, *, strict: bool) -> list[PlanF
             if suggestion
             else f"; valid hooks: {', '.join(HOOKS)}"
         )
+        if hook == "reload":
+            hint = " and never runs: rename it to 'reconfigure'"
         make_finding = make_error if strict else make_warning
         findings.append(make_finding(f"hooks/{file}", f"{hook!r} is not a hook{hint}"))
     return findings

@@ -48,6 +48,7 @@ from builder.runtimes.shared_libraries.needed_c_library import (
 )
 from builder.runtimes.shared_libraries.programs import MACHINES
 from builder.source.file_copy import copy_file
+from builder.steps.conda_warnings import iter_tool_warnings, list_server_warnings
 from builder.steps.hook_shell import correct_hook_shells
 from builder.steps.secret_removal.private_files import remove_private_files
 from builder.steps.secret_removal.redact_copies import redact_copies
@@ -121,6 +122,8 @@ def prepare_tree(session: Session, tree: Path, report: Callable[[str], None]) ->
         add_plan_files(session, tree, report)
     elif session.dependencies.aliases:  # Habitat's own packages also run on hosts without Bash.
         correct_hook_shells(tree, session.reporter.note)
+    for warning in list_server_warnings(session, tree):
+        report(f"{WARNING_PREFIX}{warning}")
     remove_secrets(session, tree)
     if session.plan.service is not None:
         link_data(tree, session.plan.service.data, session.root.service(session.plan.name))
@@ -183,11 +186,8 @@ def pack_tree(
         scan = scanner.finish(
             skip=METAFILES, service=service_of(session.ident, str(session.root.path))
         )
-        for names in filter(None, scan.files_by_build_path[: len(tool_paths)]):
-            report(
-                f"{WARNING_PREFIX}these files refer to build_deps, which hosts do not get: "
-                f"{', '.join(names[:5])}; next: move what they need at run time to deps"
-            )
+        for warning in iter_tool_warnings(session, tree, scan.files_by_build_path):
+            report(f"{WARNING_PREFIX}{warning}")
         relocatable = has_relocations or is_relocatable(
             session.root.path, scan.files_by_build_path, report
         )

@@ -8,7 +8,7 @@ from pathlib import Path
 from typing import cast
 
 from builder.conda.core.environment import Environment, adapt_to_cross_build, list_requests
-from builder.conda.core.habitat_names import CORE_ORIGIN, suggest_dependencies
+from builder.conda.core.habitat_names import CORE_ORIGIN, READY_MADE_PLANS, suggest_dependencies
 from builder.conda.lock import read_lock, write_lock
 from builder.conda.substitution import add_original_names, apply_substitutions, choose_substitutions
 from builder.conda.update import choose_environments, is_same_list
@@ -57,6 +57,13 @@ def resolve_with_conda(
 def _add_suggestions(error: NotFoundError) -> None:
     unpublished = [*map(Ident.parse, cast("list[str]", error.data.get("unpublished", [])))]
     advice = []
+    # A name may end with its series, as in core/haproxy19.
+    servers = {
+        ident.name.rstrip("0123456789") for ident in unpublished if ident.origin == CORE_ORIGIN
+    }
+    if plans := [f"plans/{name}" for name in READY_MADE_PLANS if name in servers]:
+        error.data["plans"] = plans
+        advice.append(f"use the ready-made {' and '.join(plans)} in Stead's repository")
     if suggestions := [name for ident in unpublished for name in suggest_dependencies(ident)]:
         error.data["suggestions"] = suggestions
         advice.append(f"check whether {' or '.join(suggestions)} is the software that you need")

@@ -98,6 +98,16 @@ UNRELATED_VERSIONS: Final = frozenset(
 )
 # The first number identifies the series of these packages, and the first two that of all others.
 ONE_NUMBER_SERIES: Final = frozenset({"erlang", "gxx", "nodejs", "openjdk"})
+# The servers in the `plans` directory of Stead's repository.
+READY_MADE_PLANS: Final = (
+    "etcd",
+    "haproxy",
+    "memcached",
+    "nginx",
+    "postgresql",
+    "rabbitmq",
+    "redis",
+)
 
 
 def find_equivalents(dependency: Ident) -> tuple[CondaDependency, ...] | None:

@@ -1,8 +1,12 @@
 """Habitat's core packages are replaced with conda-forge's if no depot has them."""
 
+from pathlib import Path
+
 import pytest
 
 from builder.conda.lock import read_lock
+from builder.outputs.attestations.core.contents import GO_BUILD_INFO_MAGIC
+from builder.steps.conda_warnings import may_need_directory
 from builder.steps.pin import pin
 from steadlib.errors import NotFoundError, UnavailableError
 from tests.support.builder.conda_mirror import render_plan
@@ -136,3 +140,28 @@ def test_only_hooks_with_bash_syntax_get_bash(workshop):
     hooks = workshop.install(workshop.build(plan)).path / "hooks"
     assert (hooks / "run").read_text() == "#!/bin/bash -e\nsource a\n"
     assert (hooks / "init").read_text() == "#!/bin/sh\n. a\n"
+
+
+def test_a_missing_server_names_the_ready_made_plan(workshop):
+    with pytest.raises(NotFoundError) as caught:
+        workshop.build(workshop.plan(render_plan(["core/haproxy"])))
+    assert caught.value.data["plans"] == ["plans/haproxy"]
+
+
+@pytest.mark.parametrize("files", [{}, {"hooks__run": "#!/bin/sh\nexec nginx\n"}])
+def test_the_build_names_the_directives_that_nginx_needs(mirror, workshop, capfd, files):
+    mirror.add("nginx", "1.0")
+    text = "pkg_name=site\npkg_version=1\npkg_deps=(core/nginx)\npkg_svc_user=root\n"
+    text += "pkg_svc_run=nginx\ndo_build() { :; }\ndo_install() { :; }\n"
+    workshop.build(workshop.plan(text, file="plan.sh", **files))
+    assert "user hab hab;" in capfd.readouterr().err
+
+
+def test_a_go_program_does_not_need_the_directory_of_its_compiler(tmp_path):
+    program = tmp_path / "program"
+    content = Path("/bin/true").read_bytes() + b"/tools/go/src/runtime/proc.go"
+    program.write_bytes(content)
+    assert may_need_directory(program, Path("/tools"))
+    program.write_bytes(content + GO_BUILD_INFO_MAGIC)
+    assert not may_need_directory(program, Path("/tools"))
+    assert may_need_directory(program, Path("/lib"))  # The dynamic loader is there.

@@ -139,6 +139,12 @@ def test_unknown_hooks_get_a_hint() -> None:
     assert "health-check" in filter_messages(old, Severity.WARNING)[0]
 
 
+def test_reload_hook_is_pointed_to_reconfigure() -> None:
+    files = make_plan_files(hooks={"reload": "#!/bin/sh\n"})
+    findings = check_plan_directory(PLAN, files, strict=False)
+    assert "reconfigure" in filter_messages(findings, Severity.WARNING)[0]
+
+
 def test_templates_must_compile_and_values_in_hooks_be_quoted() -> None:
     broken = make_plan_files(
         default="name = 'a'",
