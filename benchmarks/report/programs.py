@@ -39,6 +39,7 @@ PROGRAMS: Final = {
     "image-conversion": Program(
         "One changed file in a 300 MB image", "benchmarks/large/image_conversion.py"
     ),
+    "component-search": Program("Search for a component", "benchmarks/large/component_search.py"),
     "change": Program("Time from a code change to the new response", "benchmarks/change.py"),
     "workspace": Program("Parallel workspace builds", "benchmarks/workspace.py --plans 40"),
     "start-up": Program("Start-up", "benchmarks/start_up.py --instructions", long=True),
