@@ -15,11 +15,11 @@ from builder.outputs.attestations.advisory_list import AdvisoryList
 from builder.outputs.attestations.conda_contents import list_conda_components
 from builder.outputs.attestations.core.component import package_url
 from builder.outputs.attestations.core.contents import detect_components
-from builder.outputs.attestations.core.summary import get_object, get_objects
 from builder.outputs.attestations.locate import locate_for_file, locate_for_installed
+from depot.cli.components import Impact, fetch_inventory, find_impact, show_impact
+from depot.cli.options import create_depot_client, depot_options
 from hart.cli.keys import key_cache
-from hart.evidence.bundle import Evidence
-from hart.evidence.envelope import Kind
+from hart.evidence.components import read_sbom_purls
 from hart.file_list import regular_files
 from hart.installed.tree import InstalledPackage, InstalledTree
 from hart.keys.cache import KeyCache
@@ -75,6 +75,8 @@ GAP_REASONS = {
     metavar="ID",
     help="Ignore the vulnerability with this ID or alias. Can be repeated.",
 )
+@click.option("--running", is_flag=True, help="Check all releases that rings report to the depot.")
+@depot_options
 @cache_options
 @json_option
 def audit(
@@ -84,7 +86,10 @@ def audit(
     ignore: tuple[str, ...],
     root: str | None,
     cache_key_path: str | None,
+    url: str | None,
+    auth: str | None,
     *,
+    running: bool,
     as_json: bool,
 ) -> int:
     """Find known vulnerabilities in the software that packages contain.
@@ -92,12 +97,14 @@ def audit(
     Pass artifact FILEs, or the IDENTs of installed packages to check together with their
     dependencies. By default, all installed packages are checked.
 
-    The audit runs offline and sends no data. Download the vulnerability lists first, for example:
+    Only --running contacts the depot. Download the vulnerability lists first, for example:
     https://osv-vulnerabilities.storage.googleapis.com/PyPI/all.zip
 
     Native libraries from conda-forge, such as OpenSSL, need the yearly feeds of NVD. The report
     lists each component that the given databases do not cover.
     """
+    if running and sources:
+        raise UsageError("--running", "checks all reported releases", next="omit IDENT and FILE")
     if not databases:
         example = "https://osv-vulnerabilities.storage.googleapis.com/PyPI/all.zip"
         raise UsageError(
@@ -117,7 +124,12 @@ def audit(
         ) from error
     # A package URL (purl), such as pkg:pypi/django@5.2, identifies a component.
     packages_by_purl: dict[str, set[str]] = {}
-    for package, purls in collect_purls(sources, root, key_cache(root, cache_key_path)):
+    inventory = fetch_inventory(create_depot_client(url, auth)) if running else None
+    for package, purls in (
+        inventory.components.items()
+        if inventory
+        else collect_purls(sources, root, key_cache(root, cache_key_path))
+    ):
         for purl in purls:
             packages_by_purl.setdefault(purl, set()).add(package)
     report = compare(packages_by_purl, [AdvisoryList(path) for path in databases], ignore)
@@ -126,8 +138,12 @@ def audit(
         for vulnerability in report.vulnerabilities
         if not {vulnerability.id, *vulnerability.aliases} & set(ignore)
     ]
-    show_report(report, vulnerabilities, as_json=as_json)
-    if any(
+    affected = {package for vulnerability in vulnerabilities for package in vulnerability.packages}
+    impact = find_impact(inventory, affected) if inventory else None
+    show_report(report, vulnerabilities, impact, as_json=as_json)
+    if inventory and impact and not as_json:
+        show_impact(inventory, impact, is_complete=not report.gaps)
+    if (impact and impact.unchecked_releases) or any(
         vulnerability.severity >= Severity[fail_on.upper()] for vulnerability in vulnerabilities
     ):
         return EXIT_DIFFERS
@@ -135,7 +151,11 @@ def audit(
 
 
 def show_report(
-    report: AuditReport, vulnerabilities: list[Vulnerability], *, as_json: bool
+    report: AuditReport,
+    vulnerabilities: list[Vulnerability],
+    impact: Impact | None,
+    *,
+    as_json: bool,
 ) -> None:
     """Print the report's totals and `vulnerabilities`, which omits the ignored ones."""
     rows = [
@@ -160,7 +180,7 @@ def show_report(
             "checked": report.checked,
             "unchecked": msgspec.to_builtins(report.gaps),
         }
-        show_json(totals | {"vulnerabilities": rows})
+        show_json(totals | {"vulnerabilities": rows} | msgspec.to_builtins(impact or {}))
         return
     summary = (
         f"{report.checked} of {report.components} components checked "
@@ -243,22 +263,3 @@ def scan_installed_package(
     except SteadError:
         # The package's key is not in the cache. The file scan covers everything except sources.
         return purls
-
-
-def read_sbom_purls(attestations: Evidence) -> set[str]:
-    """Return the package URLs listed in the SBOM attestations."""
-    sboms = [statement.predicate for statement in attestations.of(Kind.SBOM)]
-    # An SBOM in CycloneDX format describes the package itself under metadata.component.
-    entries = [
-        component
-        for sbom in sboms
-        for component in (
-            get_object(get_object(sbom, "metadata"), "component"),
-            *get_objects(sbom, "components"),
-        )
-    ]
-    return {
-        str(component["purl"])
-        for component in entries
-        if component.get("purl") and component.get("scope") != "excluded"
-    }

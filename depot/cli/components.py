@@ -67,7 +67,7 @@ def find_impact(inventory: Inventory, packages: Collection[str]) -> Impact:
     )
 
 
-def show_impact(inventory: Inventory, impact: Impact) -> None:
+def show_impact(inventory: Inventory, impact: Impact, *, is_complete: bool = True) -> None:
     hosts: dict[tuple[str, str, str], list[str]] = {}
     for service in impact.services:
         hosts.setdefault((service.ring, service.group, service.package), []).append(service.host)
@@ -76,7 +76,7 @@ def show_impact(inventory: Inventory, impact: Impact) -> None:
         dict(zip(columns, (*key, summarize_names(names, limit=LISTED_NAMES_MAX)), strict=True))
         for key, names in hosts.items()
     ]
-    result = "none found in the releases with an SBOM" if inventory.unchecked else "none left"
+    result = "none left" if is_complete and not inventory.unchecked else "none in what was checked"
     empty = f"{result} (searched origins: {', '.join(inventory.origins)})"
     show_rows(rows, columns, as_json=False, empty_message=empty)
     if impact.rebuild:

@@ -84,7 +84,8 @@ class Selector(NamedTuple):
 
     def matches(self, purl: Purl) -> bool:
         """Return whether a component is selected. An unreadable version is in every range."""
-        names = map(_normalize, (purl.name, purl.name.rpartition("/")[2], purl.source))
+        base = purl.name.rpartition("/")[2]
+        names = map(_normalize, (purl.name, base, base.removeprefix("lib"), purl.source))
         if self.kind not in ("", purl.kind) or self.name not in names:
             return False
         for symbol, bound in self.bounds:

@@ -45,13 +45,17 @@ def parse_fleet_command(
         if is_explicit or has_local_supervisor or path == "apply":
             return None
     elif (
-        options & {"-u", "--url"} or any(map(environ.get, DEPOT_VARIABLES)) or not needs_depot(path)
+        options & {"-u", "--url"}
+        or any(map(environ.get, DEPOT_VARIABLES))
+        or not needs_depot(path, options)
     ):
         return None
     return FleetCommand(path, args[len(path.split()) :], host, scope or "depot")
 
 
-def needs_depot(path: str) -> bool:
+def needs_depot(path: str, options: set[str]) -> bool:
+    if path == "pkg audit":
+        return "--running" in options
     if not VERBS[path]["target"].startswith("depot.") or path.startswith(LOCAL_COMMANDS):
         return False
     return any(parameter.name == "url" for parameter in load(path).params)

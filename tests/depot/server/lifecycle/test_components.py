@@ -26,6 +26,7 @@ LIBSSL = "deb/debian/libssl3@3.0.17-1~deb12u2?upstream=openssl"
         ("openssl>1.1.1,<1.1.1w", "generic/core/openssl@1.1.1a", True),
         ("openssl=3.5", "conda/openssl@3.5.0", True),
         ("openssl<3", "generic/openssl@main", True),
+        ("curl<9", "conda/libcurl@8.1", True),
         ("openssl", "pypi/pyopenssl@1", False),
         ("openssl<=3.0.17", LIBSSL, True),
         ("openssl<3.0.17-1~deb12u10", LIBSSL, True),

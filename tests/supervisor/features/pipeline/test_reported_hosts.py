@@ -6,6 +6,7 @@ import pytest
 
 from tests.support import forked
 from tests.support.fleet.fleet import fleet
+from tests.support.fleet.web_service import install_web_release
 from tests.support.supervisor.real_depot import depot
 from tests.support.waiting import until
 
@@ -39,6 +40,7 @@ def test_the_old_release_counts_until_the_last_host_has_updated(tmp_path):
                 cluster.members[0].service_status("web")["release"],
                 cluster.install_release(2),
             )
+            install_web_release(cluster.watcher.root, 2)
             cluster.members[2].stop()
             cluster.deploy(new)
             assert cluster.wait_for_rollout(within_s=120)["result"] == "done"
