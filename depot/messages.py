@@ -73,6 +73,7 @@ class ReportedHost(Struct):
     name: str = ""
     services: dict[str, str] = {}  # The release of each service group.
     reachable: bool = True
+    complete: bool = True  # If false, the host may still have the services of earlier reports.
 
 
 class HostedService(Struct, order=True):
@@ -88,6 +89,7 @@ class Inventory(Struct, kw_only=True):
 
     origins: list[str]  # The origins that were searched.
     services: list[HostedService]
+    unknown_hosts: list[str] = []  # Unreachable hosts whose services were never reported.
     dependencies: dict[str, list[str]] = {}  # Those of each service's release, at any depth.
     components: dict[str, list[str]] = {}  # The package URLs in each release and dependency.
     unchecked: list[str] = []  # The releases and dependencies without a valid SBOM.

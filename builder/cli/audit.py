@@ -143,7 +143,7 @@ def audit(
     show_report(report, vulnerabilities, impact, as_json=as_json)
     if inventory and impact and not as_json:
         show_impact(inventory, impact, is_complete=not report.gaps)
-    if (impact and impact.unchecked_releases) or any(
+    if (impact and impact.has_gaps) or any(
         vulnerability.severity >= Severity[fail_on.upper()] for vulnerability in vulnerabilities
     ):
         return EXIT_DIFFERS

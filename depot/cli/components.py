@@ -25,7 +25,12 @@ class Impact(Struct):
     services: list[HostedService]
     rebuild: list[str]  # The plans, as ORIGIN/NAME.
     unreported_hosts: list[str]
+    unchecked_hosts: list[str]
     unchecked_releases: list[str]
+
+    @property
+    def has_gaps(self) -> bool:
+        return bool(self.unchecked_hosts or self.unchecked_releases)
 
 
 def fetch_inventory(depot: Depot, component: str = "") -> Inventory:
@@ -63,6 +68,7 @@ def find_impact(inventory: Inventory, packages: Collection[str]) -> Impact:
             }
         ),
         unreported_hosts=sorted({one.host for one in inventory.services if not one.reporting}),
+        unchecked_hosts=inventory.unknown_hosts,
         unchecked_releases=inventory.unchecked,
     )
 
@@ -76,13 +82,14 @@ def show_impact(inventory: Inventory, impact: Impact, *, is_complete: bool = Tru
         dict(zip(columns, (*key, summarize_names(names, limit=LISTED_NAMES_MAX)), strict=True))
         for key, names in hosts.items()
     ]
-    result = "none left" if is_complete and not inventory.unchecked else "none in what was checked"
+    result = "none left" if is_complete and not impact.has_gaps else "none in what was checked"
     empty = f"{result} (searched origins: {', '.join(inventory.origins)})"
     show_rows(rows, columns, as_json=False, empty_message=empty)
     if impact.rebuild:
         say(f"plans to rebuild: {', '.join(impact.rebuild)}")
     for names, text in (
         (impact.unreported_hosts, "these hosts have not reported, so their last releases count"),
+        (impact.unchecked_hosts, "these hosts are unchecked, as they have never reported"),
         (impact.unchecked_releases, "these releases are unchecked, as the depot lacks their SBOMs"),
     ):
         if names:
@@ -101,4 +108,4 @@ def search_component(depot: Depot, component: str, *, as_json: bool) -> int:
         if names := sorted({str(Purl.parse(url)) for urls in matches.values() for url in urls}):
             say(f"found {', '.join(names)}")
         show_impact(inventory, impact)
-    return EXIT_DIFFERS if impact.services or impact.unchecked_releases else 0
+    return EXIT_DIFFERS if impact.services or impact.has_gaps else 0

@@ -17,7 +17,7 @@ from depot.server.database.catalog import Package
 from depot.server.database.sqlite_reader import SqliteReader
 from depot.server.database.trust_records import load_origin_keys
 from depot.server.evidence import ATTESTATION_FILES, get_checksums
-from depot.server.lifecycle.reported_hosts import list_services
+from depot.server.lifecycle.reported_hosts import list_services, list_unknown_hosts
 from depot.server.lifecycle.running import get_account_origins
 from depot.server.request import RequestContext
 from depot.server.responses import json_response
@@ -68,6 +68,7 @@ def _find_packages(reader: SqliteReader, ident: str, origins: Collection[str]) -
 def _read_catalog(reader: SqliteReader, account_id: int) -> tuple[Inventory, list[Package]]:
     origins = sorted(get_account_origins(reader, account_id))
     inventory = Inventory(origins=origins, services=list_services(reader, origins, now_us()))
+    inventory.unknown_hosts = list_unknown_hosts(reader, origins, now_us())
     packages = []
     for ident in {service.package for service in inventory.services}:
         packages += (found := _find_packages(reader, ident, origins))

@@ -8,7 +8,6 @@ sender (`SenderReport`) to the ring. That state is not part of the report to the
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Iterable
 from typing import TYPE_CHECKING, Final
 
 from msgspec.structs import replace
@@ -46,7 +45,7 @@ class ReleaseReporter(HostPart):
         self._sender_state: SenderReport | None = None  # None until monitoring has started.
         self._retry_at = 0.0
         self._last_message = ""
-        self._cache: tuple[Census, Releases, Hosts, bytes] | None = None
+        self._cache: tuple[Census, float, Releases, Hosts, bytes] | None = None
         self._error_boundary = LoopErrorBoundary(host, "release reporting")
 
     def facts(self) -> dict[str, bytes]:
@@ -84,7 +83,7 @@ class ReleaseReporter(HostPart):
         all_senders = lost_senders | reachable_senders
         if choose_sender(reachable_senders) != own_id or clock.now() < self._retry_at:
             return
-        releases, hosts, digest = self._get_releases(reachable_senders)
+        releases, hosts, digest = self._get_releases()
         if not release_report.is_due(digest, all_senders.values(), now):
             return
         try:
@@ -109,15 +108,23 @@ class ReleaseReporter(HostPart):
             )
         self._host.sync.publish()
 
-    def _get_releases(self, senders: Iterable[bytes]) -> tuple[Releases, Hosts, bytes]:
-        """Return the running releases and their digest, cached until the census changes."""
-        if self._cache is None or self._cache[0] is not self._host.census:
-            releases = release_report.collect_running_releases(self._host.census)
-            # A host becomes a sender after it has published its services, so it is really idle.
-            hosts = release_report.collect_hosts(self._host.census, map(bytes.hex, senders))
+    def _get_releases(self) -> tuple[Releases, Hosts, bytes]:
+        """Return the report's content and digest, cached for a while unless the census changes."""
+        census, now = self._host.census, clock.now()
+        if self._cache is None or self._cache[0] is not census or now >= self._cache[1]:
+            releases = release_report.collect_running_releases(census)
+            hosts = release_report.collect_hosts(
+                census, self._host.ring.members, self._host.records
+            )
             digest = release_report.hash_releases(releases, hosts)
-            self._cache = self._host.census, releases, hosts, digest
-        return self._cache[1:]
+            self._cache = (
+                census,
+                now + release_report.REPORT_MIN_INTERVAL_S,
+                releases,
+                hosts,
+                digest,
+            )
+        return self._cache[2:]
 
     def _log_once(self, message: str, level: Level = "info") -> None:
         if message != self._last_message:

@@ -24,8 +24,14 @@ from msgspec.structs import replace
 from depot.messages import ReportedHost
 from steadlib.wire import encode
 from supervisor.features.notifications.core.event_sender import SenderReport
+from supervisor.gossip.engine.core.record_exchange import has_left
+from supervisor.gossip.membership.members import RingMember
 from supervisor.gossip.messages import MemberHealth
-from supervisor.model.groups.census import Census
+from supervisor.gossip.record_types import departed_key
+from supervisor.gossip.records.records import Records
+from supervisor.model.groups.census import REACHABLE, Census
+from supervisor.model.groups.fact_view import read_host_fact
+from supervisor.model.groups.facts import HOST_FACT_NAME, has_no_other_services
 
 REPORT_MIN_INTERVAL_S: Final = 60.0  # The minimum interval between two reports.
 # An unchanged report is resent after 20 hours, which ensures one report per day.
@@ -64,21 +70,25 @@ def _name_hosts(census: Census) -> dict[str, str]:
     return {key: name if counts[name] == 1 else f"{name} {key[:8]}" for key, name in names.items()}
 
 
-def collect_hosts(census: Census, live_ids: Iterable[str]) -> Hosts:
-    """Return the loaded services by member ID, including those that would start again.
+def collect_hosts(census: Census, members: Iterable[RingMember], records: Records) -> Hosts:
+    """Return the known services of each host by its member ID, including the stopped ones.
 
-    The depot keeps a host's services until a report replaces them, so removed and idle hosts
-    have empty entries.
+    A host withdraws its services while it shuts down, so its list is not always complete.
     """
     if sum(map(len, census.groups.values())) > SERVICES_MAX:
         return {}
-    hosts, names = {member_id: ReportedHost() for member_id in live_ids}, _name_hosts(census)
+    services: dict[str, dict[str, str]] = {}
     for group in census.groups.values():
-        for member in group:
-            host = hosts.setdefault(member.sys.member_id, ReportedHost())
-            if not member.is_removed:
-                host.name, host.reachable = names[member.sys.member_id], member.is_reachable
-                host.services[str(member.group)] = str(member.pkg)
+        for entry in group:
+            services.setdefault(entry.sys.member_id, {})[str(entry.group)] = str(entry.pkg)
+    hosts, names = {}, _name_hosts(census)
+    for member in members:
+        key = member.id.hex()
+        host = hosts[key] = ReportedHost(names.get(key, member.announcement.name))
+        if not has_left(records.get(departed_key(member.id)), member.generation):
+            host.services, host.reachable = services.get(key, {}), member.health in REACHABLE
+            fact = read_host_fact(records, member.id, HOST_FACT_NAME)
+            host.complete = host.reachable and has_no_other_services(fact, len(host.services))
     return hosts
 
 

@@ -82,8 +82,10 @@ async def test_a_host_that_is_off_is_listed_until_it_has_updated(tmp_path):
             await publish(depot, token, artifact(tmp_path / "w", ident(version=version)), version)
             for version in ("3.5.0", "3.5.1")
         ]
-        # In the second report, the ring has forgotten the host.
-        for others in (host("b", old, reachable=False), {}):
+        off = {"b" * 32: {"name": "b", "reachable": False, "complete": False}}
+        assert (await report_and_search(depot, token, hosts=off)).unchecked_hosts == ["b"]
+        # In the last report, the ring has forgotten the host.
+        for others in (host("b", old, reachable=False), off, {}):
             impact = await report_and_search(depot, token, hosts=host("a", new) | others)
             assert [(one.host, one.group) for one in impact.services] == [("b", "web.prod")]
             assert (impact.rebuild, impact.unreported_hosts) == (["acme/web"], ["b"])

@@ -41,6 +41,7 @@ def test_the_old_release_counts_until_the_last_host_has_updated(tmp_path):
                 cluster.install_release(2),
             )
             install_web_release(cluster.watcher.root, 2)
+            await_answer([old], [])
             cluster.members[2].stop()
             cluster.deploy(new)
             assert cluster.wait_for_rollout(within_s=120)["result"] == "done"

@@ -3,8 +3,12 @@
 from __future__ import annotations
 
 from dataclasses import replace
+from unittest.mock import Mock
+
+import pytest
 
 from depot.messages import ReportedHost
+from steadlib.wire import encode
 from supervisor.features.notifications.core.event_sender import SenderReport
 from supervisor.features.pipeline.core.release_report import (
     REPORT_MIN_INTERVAL_S,
@@ -16,7 +20,9 @@ from supervisor.features.pipeline.core.release_report import (
     mark_reported,
 )
 from supervisor.gossip.messages import MemberHealth
+from supervisor.gossip.record_types import fact_prefix
 from supervisor.model.groups.census import build_census
+from supervisor.model.groups.facts import HOST_FACT_NAME
 from tests.support.ring.records import ME, PEER, member
 
 WEB, DB = "t/web/1.0/20260101000000", "t/db/1.0/20260101000000"
@@ -55,11 +61,19 @@ def test_report_is_due_daily_and_after_a_change_with_a_minimum_interval() -> Non
     assert is_due(after, reports, 100.0 + REPORT_MIN_INTERVAL_S)
 
 
-def test_a_host_that_is_off_keeps_its_services_until_it_is_removed() -> None:
-    off = replace(member(PEER, hostname="b"), host_health=MemberHealth.DEPARTED, state="down")
-    before, after = (
-        collect_hosts(build_census([replace(off, is_removed=value)]), []) for value in (False, True)
-    )
-    assert before == {PEER.id.hex(): ReportedHost("b", {"web.default": WEB}, reachable=False)}
-    assert after == {PEER.id.hex(): ReportedHost()}
-    assert hash_releases({}, before) != hash_releases({}, after)
+@pytest.mark.parametrize(
+    ("health", "fact", "is_complete"),
+    [
+        (MemberHealth.ALIVE, {"services": 1, "lists_all": True}, True),
+        (MemberHealth.ALIVE, {"services": 2, "lists_all": True}, False),
+        (MemberHealth.ALIVE, {"services": 1}, False),
+        (MemberHealth.DEPARTED, {"services": 1, "lists_all": True}, False),
+    ],
+)
+def test_only_a_live_host_can_confirm_that_it_has_no_other_service(health, fact, is_complete):
+    census = build_census([replace(member(PEER, hostname="b"), state="down")])
+    records = {fact_prefix(PEER.id) + HOST_FACT_NAME: Mock(key="host", body=encode(fact))}
+    hosts = collect_hosts(census, [Mock(id=PEER.id, health=health)], records)
+    is_alive = health is MemberHealth.ALIVE
+    assert hosts == {PEER.id.hex(): ReportedHost("b", {"web.default": WEB}, is_alive, is_complete)}
+    assert hash_releases({}, hosts) != hash_releases({}, {})
