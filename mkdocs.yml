@@ -82,6 +82,7 @@ nav:
       - Build packages:
           - guides/write-a-plan.md
           - guides/lock-dependencies.md
+          - guides/security-fixes.md
           - guides/test-a-plan.md
           - guides/publish.md
           - guides/export.md

@@ -84,11 +84,14 @@ def collect_hosts(census: Census, members: Iterable[RingMember], records: Record
     hosts, names = {}, _name_hosts(census)
     for member in members:
         key = member.id.hex()
-        host = hosts[key] = ReportedHost(names.get(key, member.announcement.name))
-        if not has_left(records.get(departed_key(member.id)), member.generation):
-            host.services, host.reachable = services.get(key, {}), member.health in REACHABLE
-            fact = read_host_fact(records, member.id, HOST_FACT_NAME)
-            host.complete = host.reachable and has_no_other_services(fact, len(host.services))
+        name, loaded = names.get(key, member.announcement.name), services.get(key, {})
+        if has_left(records.get(departed_key(member.id)), member.generation):
+            hosts[key] = ReportedHost(name)
+            continue
+        is_reachable = member.health in REACHABLE
+        fact = read_host_fact(records, member.id, HOST_FACT_NAME)
+        is_complete = is_reachable and has_no_other_services(fact, len(loaded))
+        hosts[key] = ReportedHost(name, loaded, is_reachable, is_complete)
     return hosts
 
 
