@@ -7,6 +7,7 @@ from pathlib import Path
 from typing import Final
 
 from builder.conda.core.environment import Environment, Request, list_changes, list_requests
+from builder.conda.inspection import refuse_new_overlaps
 from builder.conda.lock import read_lock, write_lock
 from builder.conda.substitution import apply_substitutions, list_locked_substitutions
 from builder.plan.model import Plan
@@ -111,6 +112,7 @@ def upgrade_lock(
     if set(environments) == set(locked):
         return False
     if environments:
+        refuse_new_overlaps(environments, locked, context)
         write_lock(path, environments)
     else:
         with translate_os_errors(path):

@@ -218,7 +218,8 @@ def check_single_release(packages: Iterable[InstalledPackage]) -> None:
     """Raise ConflictError if two of the packages are releases of the same package.
 
     A process must not load two releases of one library. Packages from conda-forge are exempt,
-    because each is self-contained and each plan locks its own.
+    because each is self-contained and each plan locks its own. builder/conda/shadowing.py compares
+    their contents instead.
     """
     seen: dict[Ident, Ident] = {}
     for package in packages:

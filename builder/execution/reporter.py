@@ -59,6 +59,11 @@ class Reporter:
     def warning(self, text: str) -> None:
         warn(text)
 
+    def warn_once(self, text: str) -> None:
+        if text not in self._noted:
+            self._noted.add(text)
+            self.warning(text)
+
     def begin(self, step: str) -> None:
         self.clear()
         self.step = step

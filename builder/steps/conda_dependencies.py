@@ -9,7 +9,9 @@ from typing import cast
 
 from builder.conda.core.environment import Environment, adapt_to_cross_build, list_requests
 from builder.conda.core.habitat_names import CORE_ORIGIN, READY_MADE_PLANS, suggest_dependencies
+from builder.conda.inspection import list_warnings, refuse_new_overlaps
 from builder.conda.lock import read_lock, write_lock
+from builder.conda.shadowing import describe_shadowing, list_plan_environments
 from builder.conda.substitution import add_original_names, apply_substitutions, choose_substitutions
 from builder.conda.update import choose_environments, is_same_list
 from builder.execution.deps import ResolvedDependencies, resolve
@@ -51,6 +53,9 @@ def resolve_with_conda(
         resolved = add_conda_dependencies(
             resolved, plan, lock_path, options, reporter, is_running=is_running
         )
+    environments = list_plan_environments(f"{plan.origin}/{plan.name}", resolved)
+    for warning in describe_shadowing(environments):
+        reporter.warn_once(warning)
     return add_original_names(resolved, substitutions, reporter.note_once)
 
 
@@ -98,6 +103,7 @@ def add_conda_dependencies(
         plan_dir=Path(), cache=options.root.sources, environ=options.environ, report=reporter.note
     )
     environments = choose_environments(requests, locked, context)
+    refuse_new_overlaps(environments, locked, context)
     fallbacks = {
         describe_fallback(dependency.name, version, dependency.version)
         for environment in environments
@@ -108,6 +114,8 @@ def add_conda_dependencies(
         reporter.warning(warning)
     for environment in environments:
         package = provide_environment(environment, plan.origin, options, reporter)
+        for warning in list_warnings(environment, context):
+            reporter.warn_once(warning)
         resolved = _add_package(resolved, environment, package, options.target)
     if lock_path and (added := [entry for entry in environments if entry not in locked]):
         kept = [

@@ -1,0 +1,69 @@
+"""Find what the file lists of an environment's packages reveal: overlaps and link scripts."""
+
+from __future__ import annotations
+
+import re
+from collections import defaultdict
+from collections.abc import Mapping
+from itertools import combinations
+from typing import Final
+
+from msgspec import Struct
+
+from steadlib.listing import summarize_names
+
+CODE: Final = re.compile(
+    r"(^|/)(s?bin|libexec)/|\.so(\.[\w.]+)?$|\.(a|beam|jar|[cm]?js|lua|node|php|pm|py|rb)$"
+)
+# Many Python packages install their tests by mistake, and each set of utilities has its own `kill`.
+HARMLESS: Final = re.compile(r"site-packages/(docs?|examples?|tests?)/|share/doc/|bin/kill$")
+LINK_SCRIPT: Final = re.compile(r"bin/\..+-(pre|post)-link\.sh")
+
+
+class Overlap(Struct, frozen=True):
+    """Two packages with different files at the same paths, of which only one can be installed."""
+
+    names: tuple[str, str]
+    paths: tuple[str, ...]
+
+    @property
+    def code_paths(self) -> list[str]:
+        """The libraries, programs and modules among the paths."""
+        return [path for path in self.paths if CODE.search(path) and not HARMLESS.match(path)]
+
+    def describe(self, versions: Mapping[str, str]) -> str:
+        packages = " and ".join(f"{name} {versions[name]}" for name in self.names)
+        paths = summarize_names(self.code_paths or self.paths, limit=3)
+        return f"{packages} overwrite each other's {paths}"
+
+
+class Findings(Struct, frozen=True):
+    overlaps: tuple[Overlap, ...] = ()
+    with_link_scripts: tuple[str, ...] = ()
+
+
+def compare_file_lists(file_lists: Mapping[str, Mapping[str, bytes | None]]) -> Findings:
+    """Compare packages, given the checksum of each path in each package."""
+    owners: dict[str, dict[str, bytes | None]] = defaultdict(dict)
+    with_link_scripts = set()
+    for name, files in file_lists.items():
+        for path, checksum in files.items():
+            if LINK_SCRIPT.fullmatch(path):
+                with_link_scripts.add(name)
+            elif "/__pycache__/" not in path:
+                owners[_normalize(path)][name] = checksum
+    paths_by_pair = defaultdict(list)
+    for path, checksums in owners.items():
+        for first, second in combinations(sorted(checksums), 2):
+            if checksums[first] != checksums[second]:
+                paths_by_pair[first, second].append(path)
+    return Findings(
+        tuple(Overlap(pair, tuple(sorted(paths))) for pair, paths in sorted(paths_by_pair.items())),
+        tuple(sorted(with_link_scripts)),
+    )
+
+
+def _normalize(path: str) -> str:
+    """Give a file the same path in native and in noarch Python packages."""
+    path = re.sub(r"^lib/python[^/]+/site-packages/", "site-packages/", path)
+    return re.sub(r"^python-scripts/", "bin/", path)

@@ -1,0 +1,86 @@
+"""Tests for the conflicts that a build reports within and between conda-forge environments."""
+
+import hashlib
+import json
+
+import pytest
+
+from builder.conda.lock import read_lock
+from builder.execution.reporter import Reporter
+from steadlib.errors import ConflictError
+from tests.support.builder.conda_mirror import NATIVE, pack, render_plan
+from tests.support.builder.conda_plans import pin_plan
+
+pytestmark = pytest.mark.slow
+
+
+@pytest.fixture
+def warnings(monkeypatch):
+    texts = []
+    monkeypatch.setattr(Reporter, "warning", lambda _, text: texts.append(text))
+    return texts
+
+
+@pytest.fixture
+def overlapping_plan(mirror, workshop):
+    mirror.add("rival", "1.0", files={"bin/tool": "other"})
+    return workshop.plan(render_plan(["conda:tool", "conda:rival"]))
+
+
+def test_overlapping_code_fails_a_new_lock(workshop, overlapping_plan):
+    for lock in (workshop.build, workshop.build, lambda plan: pin_plan(workshop, plan)):
+        with pytest.raises(ConflictError) as caught:
+            lock(overlapping_plan)
+        assert caught.value.data["overlaps"] == [["rival", "tool"]]
+    assert not (overlapping_plan / "conda.lock").exists()
+    assert not list(workshop.root.artifacts.glob("*.hart"))
+
+
+def test_a_package_without_checksums_is_compared_too(mirror, workshop, overlapping_plan):
+    name = "rival-1.0-0.tar.bz2"
+    record = mirror.records[NATIVE][name]
+    archive = pack({"info/index.json": json.dumps(record).encode(), "bin/tool": b"other"})
+    mirror.files[f"{NATIVE}/{name}"] = archive
+    record["sha256"] = hashlib.sha256(archive).hexdigest()
+    with pytest.raises(ConflictError):
+        workshop.build(overlapping_plan)
+
+
+def test_a_locked_overlap_warns_and_permits_updates(
+    mirror, workshop, overlapping_plan, warnings, monkeypatch
+):
+    with monkeypatch.context() as patch:  # Earlier versions locked without the check.
+        patch.setattr("builder.steps.conda_dependencies.refuse_new_overlaps", lambda *_: None)
+        workshop.build(overlapping_plan)
+    warnings.clear()
+    workshop.build(overlapping_plan)
+    assert any("rival 1.0" in text and "tool 1.0" in text for text in warnings)
+    mirror.add("tool", "1.1")
+    pin_plan(workshop, overlapping_plan)
+    assert read_lock(overlapping_plan / "conda.lock")[0].versions["tool"] == "1.1"
+
+
+@pytest.mark.parametrize("path", ["bin/.pixbuf-post-link.sh", "lib/base.bin"])
+def test_link_scripts_and_overlapping_data_only_warn(mirror, workshop, warnings, path):
+    mirror.add("pixbuf", "1.0", files={path: "exit 1"})
+    workshop.build(workshop.plan(render_plan(["conda:tool", "conda:pixbuf"])))
+    assert sum("pixbuf" in text for text in warnings) == 1
+
+
+@pytest.mark.parametrize(
+    ("deps", "is_shadowed"),
+    [
+        (["conda:perl/5.30"], True),
+        (["conda:perl/5.32", "conda:tool/1"], True),
+        (["conda:tool/2"], True),
+        (["conda:perl/5.30", "conda:tool/1", "conda:base"], False),
+        (["conda:base"], False),
+    ],
+)
+def test_a_shadowed_environment_names_both_plans(mirror, workshop, warnings, deps, is_shadowed):
+    for name, version in (("perl", "5.30"), ("perl", "5.32"), ("tool", "2.0")):
+        mirror.add(name, version)
+    stats = render_plan(["conda:perl/5.30", "conda:tool/1"], name="stats")
+    workshop.install(workshop.build(workshop.plan(stats, name="stats")))
+    workshop.build(workshop.plan(render_plan(["acme/stats", *deps])))
+    assert any("acme/stats" in text and "acme/app" in text for text in warnings) == is_shadowed
