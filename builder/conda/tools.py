@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import ssl
 import sys
 import tempfile
 from collections.abc import Iterable, Iterator, Mapping
@@ -16,6 +15,7 @@ from builder.conda.lock import LOCK_NAME, read_lock
 from builder.execution.environment import HOST_PATH
 from builder.plan.conda_dependency import CondaDependency
 from builder.source.scheme import FetchContext
+from hart.installed.host_environment import add_ca_variables
 from hart.target import host_target
 from steadlib.files import make_dirs, translate_os_errors
 
@@ -32,14 +32,12 @@ def adapt_environ(
     The programs trust this machine's certificate authorities, which a company's registry may need.
     """
     # Unlike the steps, these programs could write to their own package.
-    adapted = {**environ, "PYTHONDONTWRITEBYTECODE": "1"}
+    adapted = {**add_ca_variables(environ), "PYTHONDONTWRITEBYTECODE": "1"}
     for program, name in HOME_VARIABLES.items():
         if (prefix / "bin" / program).exists():
             adapted.pop(name, None)
             if name in variables:
                 adapted[name] = variables[name].replace("$prefix", str(prefix))
-    if certificates := ssl.get_default_verify_paths().cafile:
-        adapted.setdefault("SSL_CERT_FILE", certificates)
     options = adapted.get("JAVA_TOOL_OPTIONS", "")
     store = next((path for path in JAVA_TRUST_STORES if Path(path).is_file()), None)
     if store and "trustStore=" not in options and (prefix / "bin/java").exists():

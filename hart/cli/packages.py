@@ -15,6 +15,7 @@ import click
 
 from hart.closure import runtime_environment
 from hart.ident import Ident
+from hart.installed.host_environment import add_cache_directory
 from hart.installed.tree import InstalledTree
 from hart.root import Root
 from steadlib.cli import declare
@@ -120,9 +121,10 @@ def exec_command(ident: str, command: str, args: tuple[str, ...], root: str | No
     """
     tree = open_installed_tree(root)
     package = tree.get(parse_ident(ident))
+    environ = add_cache_directory(tree.environment(package, os.environ))
     try:
         # Running an arbitrary program is the purpose of this command.
-        os.execvpe(command, [command, *args], tree.environment(package, os.environ))  # noqa: S606
+        os.execvpe(command, [command, *args], environ)  # noqa: S606
     except (FileNotFoundError, NotADirectoryError) as error:
         raise NotFoundError(
             f"command {command}",

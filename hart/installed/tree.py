@@ -35,6 +35,7 @@ from hart.archive.extract import announced, read_metafiles
 from hart.artifact import Trust, Verified, authorise_key, verify
 from hart.file_list import Problem
 from hart.ident import Ident
+from hart.image.settings import read_image_settings
 from hart.installed import garbage
 from hart.installed.added_files import find_added_files, find_modified_data_files
 from hart.installed.admission import check_host, check_signer, not_installed, refused
@@ -46,6 +47,7 @@ from hart.installed.c_library import (
     require_glibcxx,
 )
 from hart.installed.garbage import Kept, dependants
+from hart.installed.host_environment import add_ca_variables
 from hart.installed.payload import unpack
 from hart.installed.pins import find_running_releases, restorable_releases, supervisor_pins
 from hart.installed.relocation import relocate, restore_originals, translate_checksums
@@ -163,7 +165,9 @@ class InstalledTree:
         self, package: InstalledPackage, inherited: Mapping[str, str]
     ) -> dict[str, str]:
         """Return the full environment for running one of the package's programs."""
-        return closure.environment(self.complete_metadata(package), inherited)
+        environ = closure.environment(self.complete_metadata(package), inherited)
+        # An image has its own CAs, and cannot read the host's.
+        return environ if read_image_settings(package.metadata) else add_ca_variables(environ)
 
     def complete_metadata(self, package: InstalledPackage) -> Metadata:
         """Return the package's metadata with RUNTIME_PATH filled in.

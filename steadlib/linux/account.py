@@ -49,6 +49,8 @@ class Account:
     notice: str = field(default="", compare=False)  # A message for the operator.
     # Why the service runs as root, phrased to follow the verb "run".
     root_reason: str = field(default="", compare=False)
+    # The replacement for ~/.cache, if the user has no home directory of its own.
+    cache_dir: str = field(default="", compare=False)
 
     def get_popen_arguments(self) -> dict[str, Any]:
         """Return the keyword arguments that start a subprocess under this account."""
@@ -87,6 +89,15 @@ def get_current_account() -> Account:
     except KeyError:
         group = str(os.getegid())
     return Account(user=user, group=group, home=home)
+
+
+def has_writable_home(account: Account) -> bool:
+    """Return whether an account can keep a cache in its home directory."""
+    for directory in (Path(account.home, ".cache"), Path(account.home)):
+        with suppress(OSError):
+            if account.uid in (None, 0, directory.stat().st_uid) and os.access(directory, os.W_OK):
+                return True
+    return False
 
 
 def get_user_name(uid: int) -> str:
@@ -193,6 +204,8 @@ def clean_environment(
         for name, value in environ.items()
         if name in INHERITED_VARIABLES or name.upper() in extra_names or name.startswith("LC_")
     }
+    if account.cache_dir:
+        inherited["XDG_CACHE_HOME"] = account.cache_dir
     return {
         "PATH": DEFAULT_PATH,
         **inherited,

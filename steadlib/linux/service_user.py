@@ -16,7 +16,13 @@ from pathlib import Path
 from typing import Final
 
 from steadlib.errors import ErrorCode, ServiceError
-from steadlib.linux.account import DEFAULT_PATH, HABITAT_USER, Account, resolve_account
+from steadlib.linux.account import (
+    DEFAULT_PATH,
+    HABITAT_USER,
+    Account,
+    has_writable_home,
+    resolve_account,
+)
 from steadlib.linux.program import run_program
 
 NO_LOGIN: Final = "/usr/sbin/nologin"
@@ -51,7 +57,10 @@ def resolve_service_account(
     then be validated, and can never run with another service's or the supervisor's privileges.
     """
     if not isolate or not can_switch or needs_root(user):
-        return resolve_account(user, group, can_switch=can_switch)
+        account = resolve_account(user, group, can_switch=can_switch)
+        if has_writable_home(account):
+            return account
+        return replace(account, cache_dir=str(service_dir / "var/.cache"))
     name, home = derive_user_name(service_dir.name), str(service_dir / "var")
     if not has_service_user(service_dir.name):
         return Account(user=name, group=name, home=home, uid=NOBODY, gid=NOBODY)

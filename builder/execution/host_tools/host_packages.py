@@ -26,9 +26,9 @@ from builder.execution.host_tools.equivalents import (
 from builder.execution.host_tools.owners import HostOwner, find_owners
 from builder.execution.host_tools.tool_versions import KNOWN_TOOLS, query_tool_version
 from hart.ident import Ident
+from hart.installed.host_environment import find_ca_bundle
 from steadlib.files import translate_os_errors
 
-CA_BUNDLES: Final = ("/etc/ssl/certs/ca-certificates.crt", "/etc/pki/tls/certs/ca-bundle.crt")
 UPDATE_CA_CERTIFICATES: Final = "/usr/sbin/update-ca-certificates"
 SYSTEM_PREFIXES: Final = ("/usr/local", "/usr")
 
@@ -132,7 +132,7 @@ def find_host_packages(
 def locate_on_host(name: str, search_path: str, architecture: str) -> HostLocation | None:
     """Locate a program or library on the host, or return None if it is missing."""
     if name == CERTIFICATES_PACKAGE:
-        bundle = next((file for file in CA_BUNDLES if Path(file).is_file()), None)
+        bundle = find_ca_bundle()
         if bundle is None:
             return None
         # On Debian, no package owns the bundle because it is generated at install time.

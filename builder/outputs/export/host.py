@@ -20,6 +20,7 @@ from typing import Final
 from msgspec import Struct
 
 from builder.outputs.export.entries import Entry
+from hart.installed.host_environment import CA_BUNDLES
 from hart.installed.tree import InstalledPackage
 from hart.toml import loads
 from steadlib.errors import NotFoundError
@@ -39,12 +40,6 @@ PYTHON_PROGRAM: Final = re.compile(r"python3?(\.\d+)?")
 PYTHON_EXTENSION_TAG: Final = re.compile(r"\.cpython-3(\d+)-")
 # On most hosts, these are symlinks into /usr.
 USR_MERGE_DIRS: Final = ("bin", "lib", "lib32", "lib64", "libx32", "sbin")
-CERTIFICATES: Final = (
-    "/etc/ssl/certs/ca-certificates.crt",
-    "/etc/pki/tls/certs/ca-bundle.crt",
-    "/etc/ssl/ca-bundle.pem",
-    "/etc/ssl/cert.pem",
-)
 # The C library loads these on demand.
 DLOPENED_LIBRARIES: Final = ("libgcc_s.so.1", "libnss_files.so.2", "libnss_dns.so.2")
 C_LIBRARY: Final = "libc.so.6"
@@ -164,9 +159,9 @@ def iter_skeleton_entries() -> Iterator[Entry]:
             target = os.readlink(f"/{name}")  # noqa: PTH115  the exact text is needed
             yield Entry(name=name, mode=0o777, link=target)
             yield Entry(name=os.path.normpath(target).lstrip("/"))
-    for path in CERTIFICATES:
+    for path in CA_BUNDLES:
         if Path(path).is_file():
-            yield Entry(name=CERTIFICATES[0].lstrip("/"), mode=0o644, source=Path(path).resolve())
+            yield Entry(name=CA_BUNDLES[0].lstrip("/"), mode=0o644, source=Path(path).resolve())
             break
 
 

@@ -3,12 +3,14 @@
 from __future__ import annotations
 
 import json
+import subprocess
 from pathlib import Path
 
 import pytest
 from click.testing import CliRunner, Result
 
 from depot.cli.binlink import binlink
+from depot.client.binlink import LinkState, remove_links
 from hart.installed.tree import InstalledTree
 from hart.root import Root
 from steadlib.errors import ConflictError, NotFoundError, StorageError
@@ -87,3 +89,28 @@ def test_permission_error_suggests_the_dest_option(
     assert isinstance(error, StorageError)
     # An error's `next` is the suggested next step.
     assert "--dest DIR" in error.next
+
+
+def test_launcher_applies_the_environment_and_goes_with_its_link(link_dir: Path) -> None:
+    tree = InstalledTree(Root(link_dir.parent / "root"))
+    packages = []
+    for name in ("old", "new"):
+        path = (f"/hab/pkgs/{ident(name)}/bin",)
+        meta = metadata(ident(name), path=path, runtime_environment={"WHO": name})
+        files = dict.fromkeys(("bin/greet", "bin/sh"), b'#!/bin/sh\necho "$WHO $1"\n')
+        packages.append(tree.install(make_artifact(link_dir.parent, meta, files), trust))
+    link_dir.mkdir()
+    link = link_dir / "greet"
+    link.symlink_to(packages[0].path / "bin/greet")  # Earlier versions created plain links.
+    for arguments, state, who in (
+        (["acme/old"], LinkState.CREATED, "old"),
+        (["acme/old"], LinkState.UNCHANGED, "old"),
+        (["acme/new"], LinkState.OTHER, "old"),
+        (["acme/new", "--force"], LinkState.CREATED, "new"),
+    ):
+        assert json.loads(run(*arguments, "-d", link_dir, "--json").stdout)[0]["state"] == state
+        assert subprocess.check_output([link, "a  b"], text=True) == f"{who} a  b\n"
+    assert (link_dir / "sh").readlink() == packages[1].path / "bin/sh"
+    tree.uninstall(packages[1].ident)
+    remove_links(link_dir, [packages[1].path])
+    assert list(link_dir.iterdir()) == []

@@ -15,7 +15,7 @@ from pathlib import Path
 import pytest
 
 from builder.detect.folder_plan import generate_plan
-from builder.outputs.export.host import CERTIFICATES
+from hart.installed.host_environment import CA_BUNDLES
 from hart.installed.tree import InstalledPackage, InstalledTree
 from steadlib.errors import ConflictError, NotFoundError, PlanError, UnavailableError
 from tests.support import debian
@@ -285,5 +285,5 @@ def test_php_finds_the_ca_bundle_of_each_distribution(tmp_path: Path, installed_
         # The script prints the two responses with a comma between them. Here both requests fail.
         assert fetch() == ","
         assert {
-            bundle: fetch("--ro-bind", certificate, bundle) for bundle in CERTIFICATES
-        } == dict.fromkeys(CERTIFICATES, "ok,ok")
+            bundle: fetch("--ro-bind", certificate, bundle) for bundle in CA_BUNDLES
+        } == dict.fromkeys(CA_BUNDLES, "ok,ok")
