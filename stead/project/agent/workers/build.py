@@ -97,12 +97,15 @@ def check_conda_lock(request: CheckPackages, options: Options) -> list[PackageUp
     packages = [package for package in request.packages if package.conda_role]
     if not packages:
         return []
+    from builder.conda.inspection import refuse_new_overlaps
     from builder.conda.refresh import describe_updates, refresh_environments  # This is slow.
 
     context = FetchContext(plan_dir=Path(), cache=options.root.sources, environ=options.environ)
     locked = parse_lock(request.conda_lock)
     try:
         refreshed = refresh_environments(locked, context)
+        if request.should_rebuild:  # The check downloads the packages, which a status must not do.
+            refuse_new_overlaps(refreshed, locked, context)
     except (ConflictError, NotFoundError, UnavailableError) as error:
         return [PackageUpdate(ident=package.ident, error=str(error)) for package in packages]
     locked_files = {entry.request: entry.files for entry in locked}
