@@ -98,7 +98,7 @@ def test_not_found_error_suggests_installed_alternatives(
 
 
 def test_path_of_a_legacy_package_includes_its_dependencies(
-    tree: InstalledTree, tmp_path: Path
+    monkeypatch: pytest.MonkeyPatch, tree: InstalledTree, tmp_path: Path
 ) -> None:
     """Old packages lack RUNTIME_PATH, so it is assembled from the PATH metafiles."""
     install(tree, tmp_path, metadata(LIB, path=(f"/hab/pkgs/{LIB}/bin",)))
@@ -108,6 +108,7 @@ def test_path_of_a_legacy_package_includes_its_dependencies(
         metadata(WEB, tdeps=[LIB], path=(f"/hab/pkgs/{WEB}/bin",), runtime_environment={"A": "1"}),
     )
     path = f"{tree.root.package(WEB)}/bin:{tree.root.package(LIB)}/bin"
+    monkeypatch.setattr("hart.installed.host_environment.CA_BUNDLES", ())
     assert tree.environment(web, {"PATH": "/usr/bin", "HOME": "/"}) == {
         "PATH": f"{path}:/usr/bin",
         "HOME": "/",
