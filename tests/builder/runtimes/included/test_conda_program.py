@@ -105,10 +105,12 @@ def test_python_trusts_the_host_s_certificates_unless_others_are_configured(tmp_
 def test_the_programs_of_a_ready_made_database_can_be_linked(tmp_path, name, programs) -> None:
     plan = shutil.copytree(Path(__file__).parents[4] / "plans" / name, tmp_path / name)
     (plan / "conda.lock").unlink()
-    [dependency] = tomllib.loads((plan / "plan.toml").read_text())["package"]["deps"]
+    dependency, *tools = tomllib.loads((plan / "plan.toml").read_text())["package"]["deps"]
     with Mirror() as mirror:
         files = {f"bin/{program}": f'#!/bin/sh\necho {program} "$@"' for program in programs}
         mirror.add(*dependency.removeprefix("conda:").split("/"), files=files)
+        for tool in tools:
+            mirror.add(tool.removeprefix("conda:"), "1.0")
         workshop = mirror.create_workshop(tmp_path)
         package = workshop.install(workshop.build(plan))
     for program in programs:
