@@ -15,6 +15,7 @@ from typing import Literal
 from msgspec import Struct
 
 from builder.conda.core.environment import Environment, list_changes, list_requests
+from builder.conda.inspection import refuse_new_overlaps
 from builder.conda.lock import LOCK_NAME, read_lock, write_lock
 from builder.conda.refresh import list_held_updates, refresh_environments
 from builder.conda.substitution import apply_substitutions, list_locked_substitutions
@@ -85,6 +86,7 @@ def _update_plan(file: Path, context: FetchContext, *, should_write: bool) -> Pl
     if not changes:
         return PlanStatus(str(file), "held" if held else "current", reason=reason)
     if should_write:
+        refuse_new_overlaps(refreshed, locked, context)
         write_lock(lock, refreshed)
     return PlanStatus(str(file), "updated" if should_write else "outdated", changes, reason)
 

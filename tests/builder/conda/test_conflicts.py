@@ -5,8 +5,10 @@ import json
 
 import pytest
 
+from builder.cli.plan_pin_all import update_plans
 from builder.conda.lock import read_lock
 from builder.execution.reporter import Reporter
+from builder.source.scheme import FetchContext
 from steadlib.errors import ConflictError
 from tests.support.builder.conda_mirror import NATIVE, pack, render_plan
 from tests.support.builder.conda_plans import pin_plan
@@ -84,3 +86,13 @@ def test_a_shadowed_environment_names_both_plans(mirror, workshop, warnings, dep
     workshop.install(workshop.build(workshop.plan(stats, name="stats")))
     workshop.build(workshop.plan(render_plan(["acme/stats", *deps])))
     assert any("acme/stats" in text and "acme/app" in text for text in warnings) == is_shadowed
+
+
+def test_an_update_of_all_plans_introduces_no_overlap(mirror, workshop):
+    plan = workshop.plan(render_plan(["conda:tool"]))
+    pin_plan(workshop, plan)
+    before = read_lock(plan / "conda.lock")
+    mirror.add("base", "1.0.1", files={"bin/tool": "other"})
+    context = FetchContext(plan_dir=plan, cache=workshop.root.sources, environ=mirror.environ)
+    (status,) = update_plans(plan, context, should_write=True)
+    assert (status.exit_code, read_lock(plan / "conda.lock")) == (6, before)
