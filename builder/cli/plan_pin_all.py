@@ -66,10 +66,10 @@ def update_plans(
 def _update_plan(file: Path, context: FetchContext, *, should_write: bool) -> PlanStatus:
     lock = file.with_name(LOCK_NAME)
     locked = read_lock(lock)
+    image = None
     if file.name == "plan.toml":
         plan = read_plan(read_for_editing(file)[1], thing=str(file))
-        if plan.image:
-            return _update_image(file, plan.image, context, should_write=should_write)
+        image = plan.image  # The lock of an image pins its container runtime.
         if not _is_lock_of(plan, locked, context):
             raise PlanError(
                 str(lock),
@@ -83,11 +83,21 @@ def _update_plan(file: Path, context: FetchContext, *, should_write: bool) -> Pl
     changes = sorted({text for new in refreshed for text in list_changes(before[new.request], new)})
     held = list_held_updates(refreshed, context)
     reason = f"the plan's versions exclude {', '.join(held)}" if held else ""
-    if not changes:
-        return PlanStatus(str(file), "held" if held else "current", reason=reason)
-    if should_write:
+    tag = _find_tag(image) if image else ""
+    reference = pin_reference(tag, context) if tag else ""
+    if changes and should_write:
         refuse_new_overlaps(refreshed, locked, context)
         write_lock(lock, refreshed)
+    if image and not tag:
+        reason = "its image was not checked, because it is not a tag in a registry"
+        if not changes:
+            return PlanStatus(str(file), "unchecked", reason=reason)
+    elif image and reference != image.reference:
+        changes.append(f"{tag} (new build)")
+        if should_write:
+            _write_reference(file, reference)
+    if not changes:
+        return PlanStatus(str(file), "held" if held else "current", reason=reason)
     return PlanStatus(str(file), "updated" if should_write else "outdated", changes, reason)
 
 
@@ -100,17 +110,13 @@ def _is_lock_of(plan: Plan, locked: Sequence[Environment], context: FetchContext
     return expected == {(entry.role, entry.requires) for entry in locked}
 
 
-def _update_image(
-    file: Path, image: Image, context: FetchContext, *, should_write: bool
-) -> PlanStatus:
-    tag = (image.reference or "").partition("@")[0]
-    if ":" not in tag.rpartition("/")[2]:
-        return PlanStatus(str(file), "unchecked", reason="its image is not a tag in a registry")
-    reference = pin_reference(tag, context)
-    if reference == image.reference:
-        return PlanStatus(str(file), "current")
-    if should_write:
-        bom, text = read_for_editing(file)
-        text = replace_source(text, Image(reference=reference), thing=str(file))
-        write_atomic(file, (bom + text).encode(), mode=file.stat().st_mode & 0o777)
-    return PlanStatus(str(file), "updated" if should_write else "outdated", [f"{tag} (new build)"])
+def _find_tag(image: Image) -> str:
+    """Return an image's NAME:TAG, or "" if it does not follow a tag in a registry."""
+    name = (image.reference or "").partition("@")[0]
+    return name if ":" in name.rpartition("/")[2] else ""
+
+
+def _write_reference(file: Path, reference: str) -> None:
+    bom, text = read_for_editing(file)
+    text = replace_source(text, Image(reference=reference), thing=str(file))
+    write_atomic(file, (bom + text).encode(), mode=file.stat().st_mode & 0o777)

@@ -16,7 +16,15 @@ from builder.source.scheme import FetchContext
 
 # Every version of these packages can replace the earlier ones.
 WITHOUT_SERIES: Final = frozenset(
-    {"ca-certificates", "libcurl", "libgcc", "libsqlite", "tzdata", *RUNTIME_LIBRARIES.values()}
+    {
+        "ca-certificates",
+        "libcurl",
+        "libgcc",
+        "libsqlite",
+        "passt",
+        "tzdata",
+        *RUNTIME_LIBRARIES.values(),
+    }
 )
 
 

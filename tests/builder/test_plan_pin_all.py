@@ -84,10 +84,14 @@ def test_a_plan_that_locks_nothing_is_not_current(add_plan, pin_all):
     assert pin_all("--check") == (0, ["unchecked"])
 
 
-def test_an_image_follows_its_tag(add_plan, pin_all, monkeypatch):
+def test_an_image_follows_its_tag_and_its_runtime_is_updated(
+    mirror, add_plan, pin_all, monkeypatch
+):
     old, new = (f"sha256:{digit * 64}" for digit in "12")
     monkeypatch.setattr("builder.image.registry._run_crane", lambda *_: new)
-    file = add_plan("a") / "plan.toml"
+    mirror.add("runc", "1.4.0")
+    mirror.add("passt", "1")
+    file = add_plan("a", "conda:runc/1.4", "conda:passt") / "plan.toml"
     text = f'[package]\nname = "a"\nversion = "1"\n[image]\nreference = "example.com/a:1@{old}"\n'
     file.write_text(text)
     assert pin_all("--check") == (12, ["outdated"])
@@ -96,3 +100,5 @@ def test_an_image_follows_its_tag(add_plan, pin_all, monkeypatch):
     assert pin_all("--check") == (0, ["current"])
     file.write_text(text.replace(":1@", "@"))
     assert pin_all("--check") == (0, ["unchecked"])
+    mirror.add("runc", "1.4.1")
+    assert pin_all("--check") == (12, ["outdated"])
