@@ -76,7 +76,7 @@ class ReportedHost(Struct):
     complete: bool = True  # If false, the host may still have the services of earlier reports.
 
 
-class HostedService(Struct, order=True):
+class HostedService(Struct, frozen=True, order=True):
     ring: str
     group: str  # Older supervisors leave this empty.
     host: str
@@ -89,8 +89,9 @@ class Inventory(Struct, kw_only=True):
 
     origins: list[str]  # The origins that were searched.
     services: list[HostedService]
-    unknown_hosts: list[str] = []  # Unreachable hosts whose services were never reported.
-    dependencies: dict[str, list[str]] = {}  # Those of each service's release, at any depth.
+    unknown_hosts: list[str] = []  # The hosts that have never listed all their services.
+    knows_name: bool = True  # Whether any version of the selected component occurs.
+    dependencies: dict[str, list[str]] = {}  # Those of each release and dependency, at any depth.
     components: dict[str, list[str]] = {}  # The package URLs in each release and dependency.
     unchecked: list[str] = []  # The releases and dependencies without a valid SBOM.
 

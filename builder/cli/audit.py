@@ -16,8 +16,8 @@ from builder.outputs.attestations.conda_contents import list_conda_components
 from builder.outputs.attestations.core.component import package_url
 from builder.outputs.attestations.core.contents import detect_components
 from builder.outputs.attestations.locate import locate_for_file, locate_for_installed
-from depot.cli.components import Impact, fetch_inventory, find_impact, show_impact
-from depot.cli.options import create_depot_client, depot_options
+from depot.client.command_options import create_depot_client, depot_options
+from depot.client.inventory import Impact, fetch_inventory, find_impact, show_impact
 from hart.cli.keys import key_cache
 from hart.evidence.components import read_sbom_purls
 from hart.file_list import regular_files
@@ -138,12 +138,13 @@ def audit(
         for vulnerability in report.vulnerabilities
         if not {vulnerability.id, *vulnerability.aliases} & set(ignore)
     ]
+    lacks_database = any(gap.reason == "no-database" for gap in report.gaps)
     affected = {package for vulnerability in vulnerabilities for package in vulnerability.packages}
     impact = find_impact(inventory, affected) if inventory else None
     show_report(report, vulnerabilities, impact, as_json=as_json)
     if inventory and impact and not as_json:
         show_impact(inventory, impact, is_complete=not report.gaps)
-    if (impact and impact.has_gaps) or any(
+    if (impact and (impact.has_gaps or lacks_database)) or any(
         vulnerability.severity >= Severity[fail_on.upper()] for vulnerability in vulnerabilities
     ):
         return EXIT_DIFFERS
@@ -153,7 +154,7 @@ def audit(
 def show_report(
     report: AuditReport,
     vulnerabilities: list[Vulnerability],
-    impact: Impact | None,
+    impact: Impact | None = None,
     *,
     as_json: bool,
 ) -> None:

@@ -18,9 +18,9 @@ from depot.cli.local_depot import (
     resolve_data_directory,
     run_admin_request,
 )
-from depot.cli.options import option_or_env, run_with_depot
 from depot.client import team
 from depot.client.api import Depot
+from depot.client.command_options import option_or_env, run_with_depot
 from depot.routes import DEFAULT_URL
 from depot.server import access
 from depot.server.admin_messages import (

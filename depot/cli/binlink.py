@@ -10,9 +10,9 @@ from pathlib import Path
 
 import click
 
-from depot.cli.options import option_or_env
 from depot.client.binlink import DEFAULT_DIR, LinkState
 from depot.client.binlink import binlink as create_links
+from depot.client.command_options import option_or_env
 from hart.ident import Ident
 from hart.installed.ownership import open_downloads
 from hart.installed.tree import InstalledPackage, InstalledTree

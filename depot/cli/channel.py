@@ -13,10 +13,15 @@ from typing import Any
 import click
 from msgspec.structs import replace
 
-from depot.cli.options import apply_change, create_depot_client, depot_options, run_with_depot
 from depot.client import lifecycle
 from depot.client.advice import apply_or_approve
 from depot.client.api import Depot
+from depot.client.command_options import (
+    apply_change,
+    create_depot_client,
+    depot_options,
+    run_with_depot,
+)
 from depot.messages import RevertResult
 from steadlib.cli import declare
 from steadlib.cli.console import say, show_json, show_rows, warn

@@ -16,12 +16,12 @@ from typing import NamedTuple
 import click
 
 from depot.cli.install import DEFAULT_CHANNEL
-from depot.cli.options import option_or_env, resolve_target
 from depot.cli.publish import UploadOutput
 from depot.cli.remote_install import InstallReporter
 from depot.client import copying, transfer_file
 from depot.client.api import Depot
 from depot.client.artifacts import Downloaded, Downloading, Noticed
+from depot.client.command_options import option_or_env, resolve_target
 from depot.client.install import Event
 from depot.client.targets import find_targets
 from depot.client.transfer_file import Transfer

@@ -12,15 +12,15 @@ from typing import Any
 import click
 
 from depot.cli.install import DEFAULT_CHANNEL
-from depot.cli.options import (
+from depot.cli.remote_install import InstallReporter
+from depot.client.api import Depot
+from depot.client.command_options import (
     create_depot_client,
     depot_options,
     option_or_env,
     resolve_target,
     run_with_depot,
 )
-from depot.cli.remote_install import InstallReporter
-from depot.client.api import Depot
 from depot.client.download_closure import (
     PackageSelection,
     download_with_dependencies,

@@ -14,15 +14,15 @@ from typing import BinaryIO, TypeAlias
 import click
 
 from depot.cli.install import DEFAULT_CHANNEL
-from depot.cli.options import (
+from depot.client.api import Depot
+from depot.client.artifacts import build_not_in_channel_error
+from depot.client.command_options import (
     create_depot_client,
     depot_options,
     option_or_env,
     resolve_target,
     run_with_depot,
 )
-from depot.client.api import Depot
-from depot.client.artifacts import build_not_in_channel_error
 from hart.archive.contents import PackagedFile, contents
 from hart.artifact import Header, checksum
 from hart.cli.artifact import describe_artifact

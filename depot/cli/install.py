@@ -15,7 +15,7 @@ from typing import Any
 
 import click
 
-from depot.cli.options import (
+from depot.client.command_options import (
     create_depot_client,
     depot_options,
     hook_timeout_option,

@@ -13,8 +13,13 @@ from typing import Any, Final
 import click
 from msgspec.structs import asdict
 
-from depot.cli.options import apply_change, create_depot_client, depot_options, run_with_depot
 from depot.client import team
+from depot.client.command_options import (
+    apply_change,
+    create_depot_client,
+    depot_options,
+    run_with_depot,
+)
 from hart.cli.keys import choose_origin
 from steadlib.cli import declare
 from steadlib.cli.console import show_rows

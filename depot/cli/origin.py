@@ -13,8 +13,8 @@ from typing import Any
 
 import click
 
-from depot.cli.options import create_depot_client, depot_options, run_with_depot
 from depot.client.api import Depot
+from depot.client.command_options import create_depot_client, depot_options, run_with_depot
 from hart.cli.keys import choose_origin, key_cache
 from hart.keys.cache import KeyCache, KeyName, PublicSigningKey, parse_key
 from steadlib.cli import declare

@@ -14,9 +14,14 @@ from typing import Any
 import click
 
 from depot.channels import UNSTABLE
-from depot.cli.options import create_depot_client, depot_options, resolve_target, run_with_depot
 from depot.client.advice import apply_or_approve, suggest_approval_steps
 from depot.client.api import Depot
+from depot.client.command_options import (
+    create_depot_client,
+    depot_options,
+    resolve_target,
+    run_with_depot,
+)
 from depot.client.signed_channels.signer import sign_channel_change
 from depot.client.targets import find_targets
 from hart.cli.keys import key_cache

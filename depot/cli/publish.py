@@ -17,11 +17,11 @@ from typing import Any
 
 import click
 
-from depot.cli.options import create_depot_client, depot_options, run_with_depot
 from depot.cli.promotion import warn_if_not_newest
 from depot.cli.release import show_releases
 from depot.client import lifecycle
 from depot.client.api import Depot
+from depot.client.command_options import create_depot_client, depot_options, run_with_depot
 from depot.client.signed_channels.signer import sign_channel_change
 from depot.client.upload import (
     Event,

@@ -14,16 +14,16 @@ from typing import Any
 
 import click
 
-from depot.cli.options import (
+from depot.client import lifecycle
+from depot.client.advice import apply_or_approve
+from depot.client.api import Depot
+from depot.client.command_options import (
     apply_change,
     create_depot_client,
     depot_options,
     resolve_target,
     run_with_depot,
 )
-from depot.client import lifecycle
-from depot.client.advice import apply_or_approve
-from depot.client.api import Depot
 from depot.client.signed_channels.signer import (
     sign_release_removal,
     sign_release_restore,
@@ -307,7 +307,7 @@ def where(ident: str, *, as_json: bool, **at: Any) -> int:
         or ":" in ident.split("/", maxsplit=1)[0]
         or {*"<=>"} & {*ident}
     ):
-        from depot.cli.components import search_component  # Other commands need no SBOMs.
+        from depot.client.inventory import search_component  # Other commands need no SBOMs.
 
         return search_component(create_depot_client(**at), ident, as_json=as_json)
     package = Ident.parse(ident)

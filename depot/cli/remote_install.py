@@ -6,10 +6,10 @@ from contextlib import ExitStack, nullcontext
 from pathlib import Path
 from typing import Self
 
-from depot.cli.options import resolve_target, run_with_depot
 from depot.client import artifacts
 from depot.client.api import Depot
 from depot.client.artifacts import KeyMissingError
+from depot.client.command_options import resolve_target, run_with_depot
 from depot.client.evidence import download_attestations
 from depot.client.install import Event, Installed, Resolved, install_file
 from depot.client.install import install as install_package

@@ -15,9 +15,9 @@ import click
 
 from depot.channel_state import ChannelState
 from depot.channels import STABLE, UNSTABLE, check_name
-from depot.cli.options import create_depot_client, depot_options, run_with_depot
 from depot.client.advice import suggest_on_error
 from depot.client.api import Depot
+from depot.client.command_options import create_depot_client, depot_options, run_with_depot
 from depot.client.signed_channels.follower import wall_us
 from depot.client.signed_channels.revocation import revoke_key
 from depot.client.signed_channels.signer import ChannelSigner

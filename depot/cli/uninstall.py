@@ -13,8 +13,8 @@ from typing import Any
 import click
 
 from depot.cli.binlink import choose_link_directory
-from depot.cli.options import hook_timeout_option
 from depot.client.binlink import remove_links
+from depot.client.command_options import hook_timeout_option
 from depot.client.install_hook import run_uninstall_hook
 from hart.ident import Ident
 from hart.installed.added_files import summarize_files

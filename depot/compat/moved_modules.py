@@ -1,10 +1,10 @@
 """The released modules that have moved, in the format of steadlib/compat/former_paths.py."""
 
 MOVED = """
-depot -> depot.cli: admin=server cli_install=install cli_options=options cli_origin=origin
-    cli_publish=publish cli_uninstall=uninstall
-depot -> depot.client: binlink choice=release_choice download fetch=install install_hook
-    part=part_file records=responses retry transport upload
+depot -> depot.cli: admin=server cli_install=install cli_origin=origin cli_publish=publish
+    cli_uninstall=uninstall
+depot -> depot.client: binlink choice=release_choice cli_options=command_options download
+    fetch=install install_hook part=part_file records=responses retry transport upload
 depot -> depot.server: access admin_socket answers=responses call=request check=verify log publish
     store tokens
 depot -> depot.server.api: serve_channels=channel_routes serve_origins=origins
@@ -14,6 +14,7 @@ depot -> depot.server.database: audit catalog schema sortkey=version_sort_key sq
 depot -> depot.server.delivery: serve_download=downloads
 depot -> depot.server.storage: blobs database=sqlite filesystem
 depot.cli -> depot.cli: login=account
+depot.cli -> depot.client: options=command_options
 depot.client -> depot.client: plain_transport=transport redirect=transport update=install
 depot.client -> depot.client.signed_channels: channel_trust=follower
 depot.client -> steadlib.http: certificate

@@ -12,6 +12,7 @@ from urllib.parse import parse_qsl, unquote
 
 from hart.evidence.bundle import Evidence
 from hart.evidence.envelope import Kind
+from hart.evidence.upstream_names import PROJECT_BY_PACKAGE, identify_conda_package
 from steadlib.errors import UsageError
 
 OPERATORS: Final = {
@@ -38,6 +39,7 @@ KINDS: Final = (
     "pypi",
 )
 VERSION: Final = re.compile(r"(?:\d+:|v|go)?(\d{1,30}(?:\.\d{1,30})*)(.*)")
+BUILD_SUFFIX: Final = re.compile(r"(?i)(?:\+|[.~-](?:dfsg|final|release|jre)).*")
 PRERELEASE: Final = re.compile(r"(?i)~|[-._]?(?:alpha|beta|canary|dev|pre|rc|snapshot|[abm]\d)")
 
 
@@ -46,6 +48,7 @@ class Purl(NamedTuple):
     name: str
     version: str
     source: str  # The source package, such as openssl for Debian's libssl3.
+    build: str  # The build string of a conda package.
 
     @classmethod
     def parse(cls, text: str) -> Purl:
@@ -54,9 +57,9 @@ class Purl(NamedTuple):
         name, separator, version = rest.rpartition("@")
         if not (separator and name):
             name, version = rest, ""
-        source = dict(parse_qsl(query)).get("upstream", "")
-        source = re.sub(r"@.*|-[^-]+-[^-]+\.src\.rpm", "", source)
-        return cls(kind, unquote(name), unquote(version), source)
+        qualifiers = dict(parse_qsl(query))
+        source = re.sub(r"@.*|-[^-]+-[^-]+\.src\.rpm", "", qualifiers.get("upstream", ""))
+        return cls(kind, unquote(name), unquote(version), source, qualifiers.get("build", ""))
 
     def __str__(self) -> str:
         return f"{self.kind}:{self.name} {self.version}"
@@ -74,22 +77,35 @@ class Selector(NamedTuple):
         match = SELECTOR.fullmatch(re.sub(r" *([<>=,]+) *", r"\1", text))
         bounds = match["bounds"].split(",") if match and match["bounds"] else []
         is_valid = all(map(BOUND.fullmatch, bounds)) and not re.search(r"/[\d.]+$", text)
+        signs = [bound[:1] for bound in bounds]
+        if is_valid and len(bounds) > 1:  # The range must not be empty.
+            upper, *_, lower = (_get_version_key(bound.lstrip("<=>")) for bound in sorted(bounds))
+            is_valid = sorted(signs) == ["<", ">"] and lower < upper
         if not (match and is_valid) or match["kind"] not in (None, *KINDS):
             raise UsageError(
                 text,
-                "is not a component with an optional type and version range",
+                "is not a component with an optional type and one version range",
                 next=f"write it like 'conda:openssl>=3.5,<3.5.1'; types: {', '.join(KINDS)}",
             )
         return cls(match["kind"] or "", _normalize(match["name"]), BOUND.findall(",".join(bounds)))
 
+    def has_name_of(self, purl: Purl) -> bool:
+        base = purl.name.rpartition("/")[2]
+        kinds, names = ["", purl.kind], [purl.name, base, base.removeprefix("lib"), purl.source]
+        if purl.kind == "conda":
+            kind, name = identify_conda_package(purl.name, purl.build)
+            kinds, names = [*kinds, kind], [*names, name]
+        elif purl.kind in DISTRIBUTION_KINDS:  # Their names can end with a series: python3.11.
+            name = re.sub(r"[\d.-]+$", "", purl.source or base)
+            names += [name, PROJECT_BY_PACKAGE.get(name, name), base.removeprefix("python3-")]
+        return self.kind in kinds and self.name in map(_normalize, names)
+
     def matches(self, purl: Purl) -> bool:
         """Return whether a component is selected. An unreadable version is in every range."""
-        base = purl.name.rpartition("/")[2]
-        names = map(_normalize, (purl.name, base, base.removeprefix("lib"), purl.source))
-        if self.kind not in ("", purl.kind) or self.name not in names:
+        if not self.has_name_of(purl):
             return False
         for symbol, bound in self.bounds:
-            version = purl.version
+            version = purl.version if {*"+-"} & {*bound} else BUILD_SUFFIX.sub("", purl.version)
             if purl.kind in DISTRIBUTION_KINDS and "-" not in bound:
                 version = re.split("[-+]", version)[0]  # Compare without the revision.
             key = _get_version_key(version)

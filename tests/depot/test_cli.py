@@ -587,10 +587,10 @@ def test_html_response_suggests_checking_the_depot_url(shell: Shell) -> None:
 def test_sending_a_token_over_remote_http_prints_a_warning(
     shell: Shell, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    from depot.cli.options import create_depot_client
+    from depot.client.command_options import create_depot_client
 
     warnings: list[str] = []
-    monkeypatch.setattr("depot.cli.options.warn", warnings.append)
+    monkeypatch.setattr("depot.client.command_options.warn", warnings.append)
     # The token comes from STEAD_TOKEN. Only the first URL is both remote and unencrypted.
     create_depot_client("http://depot.example", auth=None)
     create_depot_client("https://depot.example", auth=None)

@@ -418,14 +418,16 @@ CREATE INDEX running_releases_of_origin ON running_releases (origin, ident);
 # The last known services of each host. `services` maps the groups of one origin to their releases.
 REPORTED_HOSTS: Final = _add_type_checks("""
 CREATE TABLE reported_hosts (
+    account_id INTEGER NOT NULL REFERENCES accounts,
     member TEXT NOT NULL,
     origin TEXT NOT NULL,
     ring TEXT NOT NULL,
     name TEXT NOT NULL,
     services TEXT NOT NULL,
     is_reachable INTEGER NOT NULL,
+    was_complete INTEGER NOT NULL,
     reported_us INTEGER NOT NULL,
-    PRIMARY KEY (member, origin)
+    PRIMARY KEY (account_id, origin, member)
 );
 """)
 

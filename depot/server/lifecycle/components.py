@@ -70,12 +70,12 @@ def _read_catalog(reader: SqliteReader, account_id: int) -> tuple[Inventory, lis
     inventory = Inventory(origins=origins, services=list_services(reader, origins, now_us()))
     inventory.unknown_hosts = list_unknown_hosts(reader, origins, now_us())
     packages = []
-    for ident in {service.package for service in inventory.services}:
-        packages += (found := _find_packages(reader, ident, origins))
-        idents = (str(dependency) for package in found for dependency in package.artifact.tdeps)
-        inventory.dependencies[ident] = list(dict.fromkeys(idents))
-    for ident in set().union(*inventory.dependencies.values()) - inventory.dependencies.keys():
-        packages += _find_packages(reader, ident, origins)
+    pending = {service.package for service in inventory.services}
+    while pending:
+        packages += (found := _find_packages(reader, ident := pending.pop(), origins))
+        idents = {str(dependency) for package in found for dependency in package.artifact.tdeps}
+        inventory.dependencies[ident] = sorted(idents)
+        pending |= idents.difference(inventory.dependencies)
     return inventory, packages
 
 
@@ -90,13 +90,12 @@ async def show_inventory(context: RequestContext) -> web.Response:
     contents = await read_components(context, packages)
 
     def add_components() -> None:
-        selected = {
-            url
-            for url in set().union(*contents)
-            if not selector or selector.matches(Purl.parse(url))
-        }
-        unchecked = set(inventory.dependencies).union(*inventory.dependencies.values())
-        unchecked.difference_update(str(package.ident) for package in packages)
+        selected = set().union(*contents)
+        if selector is not None:
+            named = [url for url in selected if selector.has_name_of(Purl.parse(url))]
+            inventory.knows_name = bool(named)
+            selected = {url for url in named if selector.matches(Purl.parse(url))}
+        unchecked = inventory.dependencies.keys() - {str(package.ident) for package in packages}
         for package, urls in zip(packages, contents, strict=True):
             inventory.components.setdefault(str(package.ident), []).extend(sorted(urls & selected))
             if not urls:

@@ -19,41 +19,42 @@ REPORT_OVERDUE_US: Final = 86_400 * 1_000_000  # A ring reports at least once a 
 
 
 def store_hosts(
-    writer: SqliteWriter, ring: str, hosts: Mapping[str, ReportedHost], origins: Collection[str]
+    writer: SqliteWriter,
+    ring: str,
+    hosts: Mapping[str, ReportedHost],
+    account_id: int,
+    origins: Collection[str],
 ) -> None:
     """Update the services of the reported hosts, and keep those of all others."""
     writer.execute(
         "DELETE FROM reported_hosts WHERE reported_us < ?", writer.at_us - REPORT_LIFETIME_US
     )
-    # The key has no account, because the hosts of a ring may report with different ones.
+    query = "SELECT * FROM reported_hosts WHERE account_id = ? AND origin = ?"
+    delete = "DELETE FROM reported_hosts WHERE account_id = ? AND member = ? AND origin = ?"
+    insert = "INSERT INTO reported_hosts VALUES (?, ?, ?, ?, ?, ?, ?, ?, ?)"
     for origin in origins if hosts else ():
-        rows = writer.reader.fetch_all("SELECT * FROM reported_hosts WHERE origin = ?", origin)
-        stored = {row["member"]: json.loads(row["services"]) for row in rows}
+        stored = {row["member"]: row for row in writer.reader.fetch_all(query, account_id, origin)}
         for member, host in hosts.items():
-            services = json.dumps(merge_services(stored.get(member), host, origin))
-            row = (member, origin, ring, host.name, services, int(host.reachable), writer.at_us)
+            services = {
+                group: ident
+                for group, ident in host.services.items()
+                if ident.startswith(f"{origin}/")
+            }
+            was_complete = host.complete
+            if not host.complete and member in stored:
+                services = json.loads(stored[member]["services"]) | services
+                was_complete = stored[member]["was_complete"]
+            key, flags = (account_id, member, origin), map(int, (host.reachable, was_complete))
+            writer.execute(delete, *key)
             writer.execute(
-                "DELETE FROM reported_hosts WHERE member = ? AND origin = ?", member, origin
+                insert, *key, ring, host.name, json.dumps(services), *flags, writer.at_us
             )
-            writer.execute("INSERT INTO reported_hosts VALUES (?, ?, ?, ?, ?, ?, ?)", *row)
-
-
-def merge_services(
-    stored: dict[str, str] | None, host: ReportedHost, origin: str
-) -> dict[str, str] | None:
-    """Return a host's services of one origin, or None if nothing is known about them."""
-    if not (host.complete or host.services):
-        return stored
-    services = host.services if host.complete else (stored or {}) | host.services
-    return {group: ident for group, ident in services.items() if ident.startswith(f"{origin}/")}
 
 
 def list_unknown_hosts(reader: SqliteReader, origins: Collection[str], at_us: int) -> list[str]:
-    query = "SELECT * FROM reported_hosts WHERE services = 'null' AND reported_us >= ?"
+    query = "SELECT * FROM reported_hosts WHERE was_complete = 0 AND reported_us >= ?"
     rows = reader.fetch_all(query, at_us - REPORT_LIFETIME_US)
-    return sorted(
-        {row["name"] for row in rows if row["origin"] in origins and not row["is_reachable"]}
-    )
+    return sorted({row["name"] for row in rows if row["origin"] in origins})
 
 
 def list_services(
@@ -64,7 +65,7 @@ def list_services(
     for row in reader.fetch_all("SELECT * FROM reported_hosts WHERE reported_us >= ?", since_us):
         if row["origin"] in origins:
             is_current = bool(row["is_reachable"]) and row["reported_us"] >= due_us
-            for group, ident in (json.loads(row["services"]) or {}).items():
+            for group, ident in json.loads(row["services"]).items():
                 services.append(HostedService(row["ring"], group, row["name"], ident, is_current))
     # Older supervisors report only the hosts of each release.
     known = {(service.ring, service.host, service.package) for service in services}
@@ -73,4 +74,4 @@ def list_services(
             if (row["ring"], host, row["ident"]) not in known:
                 is_current = row["reported_us"] >= due_us
                 services.append(HostedService(row["ring"], "", host, row["ident"], is_current))
-    return sorted(services)
+    return sorted(set(services))

@@ -143,7 +143,7 @@ def store_report(writer: SqliteWriter, report: RunningReport, account_id: int) -
             member,
         )
     account_origins = get_account_origins(writer.reader, account_id)
-    store_hosts(writer, report.ring, report.hosts, account_origins)
+    store_hosts(writer, report.ring, report.hosts, account_id, account_origins)
     ignored_origins: set[str] = set()
     for ident, hosts in report.releases.items():
         origin = ident.partition("/")[0]

@@ -34,7 +34,6 @@ def test_a_library_is_found_until_its_fix_runs(mirror, tmp_path):
             env = {**server.env, **mirror.environ, "STEAD_ORIGIN": "t"}
             result = forked.stead(*arguments, env=env, cwd=plans)
             assert result.returncode == code, result.stderr
-            print(result.stdout, result.stderr)
             return result.stdout
 
         def ship():
@@ -54,6 +53,8 @@ def test_a_library_is_found_until_its_fix_runs(mirror, tmp_path):
             assert "web1" in run(*command, code=12)
             answer = json.loads(run(*command, "--json", code=12))
             assert (answer["rebuild"], answer["unchecked_releases"]) == (["t/app"], [])
+        run("pkg", "where", "opensl", code=5)
+        run(*AUDIT[:-1], f"{AUDIT[-1]}/PYSEC-2023-62.json", code=12)  # OpenSSL needs NVD.
         mirror.add("openssl", "3.0.7")
         run("plan", "pin", "--all")
         ship()

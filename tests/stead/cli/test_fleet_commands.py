@@ -2,7 +2,7 @@
 
 import pytest
 
-from depot.cli.options import create_depot_client
+from depot.client.command_options import create_depot_client
 from depot.client.default_depot import DefaultDepot, use_default_depot
 from stead.cli.fleet_commands import parse_fleet_command
 

@@ -15,7 +15,7 @@ from urllib.parse import parse_qs, unquote
 from msgspec import Struct
 
 from builder.outputs.attestations.core.nvd import NVD
-from builder.outputs.attestations.core.upstream_names import (
+from hart.evidence.upstream_names import (
     PROJECT_BY_PRODUCT,
     identify_conda_package,
 )

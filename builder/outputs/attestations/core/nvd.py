@@ -11,7 +11,7 @@ import re
 from collections.abc import Iterator, Mapping
 from typing import Any, Final, TypeAlias
 
-from builder.outputs.attestations.core.upstream_names import PROJECT_BY_PACKAGE, PROJECT_BY_PRODUCT
+from hart.evidence.upstream_names import PROJECT_BY_PACKAGE, PROJECT_BY_PRODUCT
 
 NVD: Final = "NVD"
 UNCERTAIN: Final = "is_uncertain"

@@ -4,7 +4,7 @@ import msgspec
 import pytest
 
 from depot import routes
-from depot.cli.components import find_impact
+from depot.client.inventory import find_impact
 from depot.messages import Inventory
 from hart.evidence.bundle import BLAKE2B
 from hart.evidence.components import Purl, Selector
@@ -27,6 +27,10 @@ LIBSSL = "deb/debian/libssl3@3.0.17-1~deb12u2?upstream=openssl"
         ("openssl=3.5", "conda/openssl@3.5.0", True),
         ("openssl<3", "generic/openssl@main", True),
         ("curl<9", "conda/libcurl@8.1", True),
+        ("pypi:django<=5.2", "conda/django@5.2+local?build=pyh1_0", True),
+        ("xz", "conda/liblzma@5.8", True),
+        ("python", "deb/debian/python3.11@3.11.2-6", True),
+        ("zlib<=1.2.13", "deb/debian/zlib1g@1:1.2.13.dfsg-1?upstream=zlib", True),
         ("openssl", "pypi/pyopenssl@1", False),
         ("openssl<=3.0.17", LIBSSL, True),
         ("openssl<3.0.17-1~deb12u10", LIBSSL, True),
@@ -40,7 +44,10 @@ def test_a_selector_matches_by_name_source_and_version(text, url, expected):
     assert Selector.parse(text).matches(Purl.parse(f"pkg:{url}")) == expected
 
 
-@pytest.mark.parametrize("text", ["", "a<", "a 3", "a<x", "pip:a", "a=3.*", "conda:openssl/3.5"])
+@pytest.mark.parametrize(
+    "text",
+    ["", "a<", "a 3", "a<x", "a>2,<1", "a>1,<2,>3,<4", "pip:a", "a=3.*", "conda:openssl/3.5"],
+)
 def test_a_selector_that_could_match_nothing_is_refused(text):
     with pytest.raises(UsageError):
         Selector.parse(text)
@@ -78,6 +85,7 @@ def host(name, release, reachable=True):
 async def test_a_host_that_is_off_is_listed_until_it_has_updated(tmp_path):
     async with running_depot(tmp_path / "depot") as depot:
         token = await depot.create_acme_origin()
+        bob = await depot.member(token, "bob")
         old, new = [
             await publish(depot, token, artifact(tmp_path / "w", ident(version=version)), version)
             for version in ("3.5.0", "3.5.1")
@@ -89,6 +97,7 @@ async def test_a_host_that_is_off_is_listed_until_it_has_updated(tmp_path):
             impact = await report_and_search(depot, token, hosts=host("a", new) | others)
             assert [(one.host, one.group) for one in impact.services] == [("b", "web.prod")]
             assert (impact.rebuild, impact.unreported_hosts) == (["acme/web"], ["b"])
+        assert await report_and_search(depot, bob, hosts={"b" * 32: {}}) == impact
         impact = await report_and_search(depot, token, hosts=host("b", new))
         assert not any(msgspec.structs.astuple(impact))
         assert (await depot.request(routes.INVENTORY)).status == 401
@@ -103,11 +112,15 @@ async def test_dependencies_are_searched_and_missing_sboms_are_named(tmp_path):
             artifact(tmp_path / "l", ident(name="tls")),
         )
         await publish(depot, token, library, "3.5.0")
-        web = await publish(depot, token, artifact(tmp_path / "w", tdeps=[library.ident]))
+        middle = artifact(tmp_path / "m", ident(name="http"), tdeps=[library.ident])
+        await publish(depot, token, middle, "4")
+        web = await publish(
+            depot, token, artifact(tmp_path / "w", tdeps=[library.ident, middle.ident])
+        )
         local = str(ident(name="local"))
         impact = await report_and_search(depot, token, releases={web: {"a": 1}, local: {"b": 1}})
         assert [one.host for one in impact.services] == ["a"]
         assert (impact.rebuild, impact.unchecked_releases) == (
-            ["acme/tls", "acme/web"],
+            ["acme/http", "acme/tls", "acme/web"],
             [local, web],
         )

@@ -2,7 +2,7 @@
 
 import pytest
 
-from depot.cli.options import create_depot_client
+from depot.client.command_options import create_depot_client
 from stead.fleet.ssh.commands import connect_depot, list_service_hosts, read_fleet
 
 

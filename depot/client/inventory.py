@@ -6,9 +6,9 @@ from collections.abc import Collection
 
 from msgspec import Struct, to_builtins
 
-from depot.cli.options import run_with_depot
 from depot.client import lifecycle
 from depot.client.api import Depot
+from depot.client.command_options import run_with_depot
 from depot.messages import HostedService, Inventory
 from hart.evidence.components import Purl, Selector
 from hart.ident import Ident
@@ -47,26 +47,18 @@ def fetch_inventory(depot: Depot, component: str = "") -> Inventory:
 
 def find_impact(inventory: Inventory, packages: Collection[str]) -> Impact:
     """Return the services that run or depend on the affected packages."""
-    causes = {
-        release: [ident for ident in (*dependencies, release) if ident in packages]
+    affected = {
+        release
         for release, dependencies in inventory.dependencies.items()
+        if any(ident in packages for ident in (release, *dependencies))
     }
-    idents = {
-        Ident.parse(ident)
-        for release, found in causes.items()
-        if found
-        for ident in (*found, release)
-    }
+    services = [service for service in inventory.services if service.package in affected]
+    # A conda-forge environment has no plan of its own.
+    built = {ident for ident in affected if "/conda-" not in ident}
+    built.update(service.package for service in services)
     return Impact(
-        services=[service for service in inventory.services if causes[service.package]],
-        # A conda-forge environment has no plan of its own.
-        rebuild=sorted(
-            {
-                str(ident.family)
-                for ident in idents
-                if not ident.name.startswith("conda-") or str(ident) in causes
-            }
-        ),
+        services=services,
+        rebuild=sorted({str(Ident.parse(ident).family) for ident in built}),
         unreported_hosts=sorted({one.host for one in inventory.services if not one.reporting}),
         unchecked_hosts=inventory.unknown_hosts,
         unchecked_releases=inventory.unchecked,
@@ -89,7 +81,7 @@ def show_impact(inventory: Inventory, impact: Impact, *, is_complete: bool = Tru
         say(f"plans to rebuild: {', '.join(impact.rebuild)}")
     for names, text in (
         (impact.unreported_hosts, "these hosts have not reported, so their last releases count"),
-        (impact.unchecked_hosts, "these hosts are unchecked, as they have never reported"),
+        (impact.unchecked_hosts, "these hosts are unchecked, as their services are unknown"),
         (impact.unchecked_releases, "these releases are unchecked, as the depot lacks their SBOMs"),
     ):
         if names:
@@ -102,6 +94,12 @@ def search_component(depot: Depot, component: str, *, as_json: bool) -> int:
     inventory = fetch_inventory(depot, component)
     matches = {ident: urls for ident, urls in inventory.components.items() if urls}
     impact = find_impact(inventory, matches)
+    if not (inventory.knows_name or impact.has_gaps):
+        raise NotFoundError(
+            component,
+            "is in no reported release, in any version",
+            next="compare the name with: stead pkg attestations show IDENT --components",
+        )
     if as_json:
         show_json(to_builtins(impact) | {"components": matches, "origins": inventory.origins})
     else:
