@@ -31,7 +31,7 @@ from builder.image.layout import open_image
 from builder.image.partial_export import export_new_layers
 from builder.image.registry import pull_image
 from builder.outputs.attestations.core.component import Component
-from builder.outputs.attestations.image_contents import list_components
+from builder.outputs.attestations.image_contents import list_components, list_runtimes
 from builder.plan.model import Image
 from builder.source import folder
 from builder.steps.assemble import (
@@ -217,7 +217,7 @@ def _flatten(
         inputs = " ".join([VERSION, *(stored.config.rootfs.diff_ids or ())])
         root_digest = hashlib.sha256(inputs.encode()).hexdigest()
         settings = build_settings(plan, config, flat.tree, flat.read_text, root_digest)
-        components = list(list_components(flat, work_dir, log.warn))
+        components = [*list_components(flat, work_dir, log.warn), *list_runtimes(config.env or ())]
     log.line(f"{subject}: {stored.digest}")
     hooks = session.plan_files.hooks
     if not (settings.entrypoint or settings.command) and hooks["run"].endswith(b" run-image\n"):

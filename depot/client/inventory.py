@@ -82,7 +82,7 @@ def show_impact(inventory: Inventory, impact: Impact, *, is_complete: bool = Tru
     for names, text in (
         (impact.unreported_hosts, "these hosts have not reported, so their last releases count"),
         (impact.unchecked_hosts, "these hosts are unchecked, as their services are unknown"),
-        (impact.unchecked_releases, "these releases are unchecked, as the depot lacks their SBOMs"),
+        (impact.unchecked_releases, "these releases are unchecked, as they lack complete SBOMs"),
     ):
         if names:
             warn(f"{text}: {summarize_names(names, limit=LISTED_NAMES_MAX)}")

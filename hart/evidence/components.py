@@ -15,6 +15,7 @@ from hart.evidence.envelope import Kind
 from hart.evidence.upstream_names import PROJECT_BY_PACKAGE, identify_conda_package
 from steadlib.errors import UsageError
 
+UNLISTED: Final = "pkg:generic/unlisted-packages"  # This entry marks an incomplete SBOM.
 OPERATORS: Final = {
     "<": operator.lt,
     "<=": operator.le,

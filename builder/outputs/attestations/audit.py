@@ -17,6 +17,7 @@ from univers import versions
 
 from builder.outputs.attestations.advisory_list import AdvisoryList
 from builder.outputs.attestations.core.advisory import (
+    DISTRIBUTION_PURL_PREFIXES,
     ComponentQuery,
     Match,
     is_for_release,
@@ -90,6 +91,7 @@ class Gap(Struct, frozen=True, kw_only=True):
     packages: tuple[str, ...]
     database: str | None = None  # The public database that was not given.
     advisories: tuple[str, ...] = ()  # The advisories whose versions could not be compared.
+    unclear: bool = False  # Whether the report's `unclear` list names the component.
 
     def __str__(self) -> str:
         return f"{self.component} {self.version}".strip()
@@ -109,7 +111,8 @@ class AuditReport(Struct, frozen=True, kw_only=True):
 
     @property
     def unchecked(self) -> list[str]:
-        return sorted(set(map(str, self.gaps)))
+        """The components that lack advisories or a comparable version, whatever was given."""
+        return sorted({str(gap) for gap in self.gaps if gap.unclear})
 
 
 def audit(
@@ -184,6 +187,11 @@ def _find_gap(
         version=component.version,
         reason="not-covered",
         packages=tuple(sorted(packages)),
+        unclear=bool(undecided)
+        or (
+            component.purl.startswith(("pkg:conda/", *DISTRIBUTION_PURL_PREFIXES))
+            and component.public_database in (None, NVD)
+        ),
     )
     if undecided:
         return replace(gap, reason="undecided", advisories=tuple(sorted(undecided)))

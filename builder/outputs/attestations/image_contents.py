@@ -6,7 +6,7 @@ import re
 import sqlite3
 import struct
 import tempfile
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Iterable, Iterator
 from contextlib import closing, contextmanager
 from pathlib import Path
 from typing import Final
@@ -14,9 +14,10 @@ from typing import Final
 from builder.execution.host_tools.owners import HostOwner
 from builder.image.core.tree import Inode
 from builder.image.flatten import FlatImage
-from builder.outputs.attestations.core.component import Component
+from builder.outputs.attestations.core.component import Component, make_component
 from builder.outputs.attestations.core.contents import choose_reader, detect_components
 from builder.outputs.attestations.host_files import build_host_component
+from hart.evidence.components import UNLISTED
 
 DETECTED_IN_IMAGE: Final = "in the image"
 DPKG_STATUS: Final = re.compile(r"var/lib/dpkg/status(\.d/[^/]+(?<!\.md5sums))?")
@@ -30,6 +31,15 @@ RPM_TEXT_TAGS: Final = {
     1044: "source",
 }
 RPM_EPOCH_TAG: Final = 1003
+RUNTIME_VERSION: Final = re.compile(
+    r"(HAPROXY|JAVA|MEMCACHED|NODE|PHP|PYTHON|RABBITMQ|REDIS|RUBY)_VERSION=(?:jdk-?|v)?(\d[\d.]*)"
+)
+
+
+def list_runtimes(variables: Iterable[str]) -> Iterator[Component]:
+    """Yield the programs that official images install without a package manager."""
+    for match in filter(None, map(RUNTIME_VERSION.match, variables)):
+        yield make_component("generic", match[1].lower(), match[2], detected_by=DETECTED_IN_IMAGE)
 
 
 def list_components(
@@ -51,6 +61,7 @@ def list_components(
                         packages += _read_rpm(copy)
                 except (sqlite3.Error, struct.error, ValueError, KeyError, TypeError):
                     warn(f"the SBOM lacks the image's RPM packages: cannot read /{path}")
+                    yield Component(name="unlisted-packages", purl=UNLISTED)
             elif choose_reader(path) or path.endswith(".jar"):
                 # The readers need the end of the path. The scratch directory never holds a link.
                 tail = "/".join(path.split("/")[-4:])

@@ -23,7 +23,7 @@ from depot.server.request import RequestContext
 from depot.server.responses import json_response
 from depot.server.store import now_us
 from hart.evidence import bundle
-from hart.evidence.components import Purl, Selector, read_sbom_purls
+from hart.evidence.components import UNLISTED, Purl, Selector, read_sbom_purls
 from hart.ident import Ident
 from steadlib.errors import FormatError, NotFoundError, TrustError
 
@@ -98,7 +98,7 @@ async def show_inventory(context: RequestContext) -> web.Response:
         unchecked = inventory.dependencies.keys() - {str(package.ident) for package in packages}
         for package, urls in zip(packages, contents, strict=True):
             inventory.components.setdefault(str(package.ident), []).extend(sorted(urls & selected))
-            if not urls:
+            if not urls or UNLISTED in urls:
                 unchecked.add(str(package.ident))
         inventory.unchecked = sorted(unchecked)
 

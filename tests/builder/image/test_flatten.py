@@ -15,7 +15,7 @@ import pytest
 from builder.image.flatten import FlatImage
 from builder.image.layer_cache import LayerCache
 from builder.image.layout import open_image
-from builder.outputs.attestations.image_contents import list_components
+from builder.outputs.attestations.image_contents import list_components, list_runtimes
 from hart.archive.zstd import compress
 from steadlib.errors import FormatError, TrustError
 from tests.support.builder.image_layers import merge_layers
@@ -196,6 +196,12 @@ def test_the_inventory_lists_installed_packages(tmp_path) -> None:
         "pkg:apk/os/musl@3-r0",
         "pkg:rpm/os/r@4-5",
         "pkg:npm/ms@6",
+        "pkg:generic/unlisted-packages",
     }
     # The warning is about the unreadable Berkeley DB file.
     assert len(warnings) == 1
+
+
+def test_the_runtimes_of_official_images_are_components():
+    found = list_runtimes(["PYTHON_VERSION=3.12.1", "JAVA_VERSION=jdk-17.0.9+9", "APP_VERSION=2"])
+    assert [one.purl for one in found] == ["pkg:generic/python@3.12.1", "pkg:generic/java@17.0.9"]

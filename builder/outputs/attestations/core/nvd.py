@@ -65,6 +65,12 @@ def convert_record(record: Mapping[str, Any]) -> dict[str, Any] | None:
             _build_entry(*claim) | {UNCERTAIN: True}
             for claim in _iter_described_claims(description)
         ]
+        # A distribution may name only its own package, whose versions differ from the project's.
+        products = (
+            row for report in record.get("affected", ()) for row in report.get("affectedData", ())
+        )
+        projects = {PROJECT_BY_PACKAGE.get(product.get("packageName")) for product in products}
+        affected = affected or [_build_entry(name, None) for name in sorted(filter(None, projects))]
     if not affected or _is_for_other_systems(record):
         return None
     affected.sort(key=lambda entry: entry[UNCERTAIN])  # The first entry that matches decides.

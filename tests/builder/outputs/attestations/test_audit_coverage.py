@@ -179,3 +179,15 @@ def test_release_includes_the_libraries_of_the_audit():
     assert {text.partition(">")[0] for text in project["optional-dependencies"]["audit"]} <= {
         *locked
     }
+
+
+def test_an_advisory_that_names_only_a_distribution_package_is_undecided(tmp_path):
+    product = {"vendor": "Red Hat", "product": "RHEL", "packageName": "libxml2"}
+    assert (
+        judge(tmp_path, {"affected": [{"affectedData": [product]}]}, "libxml2@2.9") == "undecided"
+    )
+
+
+def test_a_package_of_your_own_is_a_gap_but_not_unclear():
+    report = run_audit(REAL, "pkg:generic/acme/shop@1", "pkg:npm/ms@1", "pkg:conda/other@1")
+    assert (len(report.gaps), report.unchecked) == (3, ["other 1"])
