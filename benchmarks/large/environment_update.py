@@ -19,6 +19,7 @@ sys.path.insert(0, str(Path(__file__).resolve().parents[2]))
 from benchmarks.depot import read_startup_json, running_process
 from benchmarks.packages import MB, STEAD, Bench
 from benchmarks.quick import parse_arguments
+from benchmarks.report.figure import record
 from benchmarks.updates import install
 
 PLAN = """[package]
@@ -52,6 +53,12 @@ def measure(bench: Bench, url: str, versions: list[str]) -> None:
     print(f"environment     {measure_size(host / 'pkgs') / 2 / MB:6.1f} MB")
     print(f"first download  {full / MB:6.1f} MB")
     print(f"update          {update / MB:6.1f} MB, {update / full:.1%} of the first download")
+    record(
+        "Download size relative to the full package after a patch release of OpenSSL",
+        [100 * update / full],
+        "%",
+        at_most=10,
+    )
     if update > full / 10:
         sys.exit("the goal of 10% was missed")
 

@@ -35,6 +35,9 @@ PROGRAMS: Final = {
         "benchmarks/package_memory.py habitat --megabytes 60",
     ),
     "updates": Program("Download size of updates", "benchmarks/updates.py"),
+    "environment-update": Program(
+        "Update of a conda-forge environment", "benchmarks/large/environment_update.py"
+    ),
     "image-update": Program("Update of a 300 MB image", "benchmarks/large/image_update.py"),
     "image-conversion": Program(
         "One changed file in a 300 MB image", "benchmarks/large/image_conversion.py"
