@@ -23,6 +23,7 @@ WITHOUT_SERIES: Final = frozenset(
         "libsqlite",
         "passt",
         "tzdata",
+        *("curl", "expat", "libexpat", "sqlite", "xz", "zlib"),
         *RUNTIME_LIBRARIES.values(),
     }
 )
@@ -41,11 +42,17 @@ def refresh_environments(locked: Sequence[Environment], context: FetchContext) -
 
 
 def list_held_updates(locked: Sequence[Environment], context: FetchContext) -> list[str]:
-    """Describe the updates within a series that a request for an exact version excludes."""
+    """Describe the updates within a series that an exact version or another package excludes."""
     held = set()
     for entry in locked:
         dependencies = entry.request.dependencies
         exact = {dependency.name for dependency in dependencies if _is_exact(dependency)}
+        if "openssl" in entry.versions.keys() - exact:  # Another package may pin it.
+            series = CondaDependency("openssl", get_series("openssl", entry.versions["openssl"]))
+            request = replace(entry.request, requires=(str(series),))
+            (alone,) = choose_environments([request], [], context)
+            if "openssl" in list_updates(entry.files, alone):
+                held.add(f"openssl {alone.versions['openssl']}")
         if not exact:
             continue
         requires = tuple(

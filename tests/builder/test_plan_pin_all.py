@@ -102,3 +102,13 @@ def test_an_image_follows_its_tag_and_its_runtime_is_updated(
     assert pin_all("--check") == (0, ["unchecked"])
     mirror.add("runc", "1.4.1")
     assert pin_all("--check") == (12, ["outdated"])
+
+
+def test_neither_a_dependency_nor_a_minor_release_hides_a_fix(mirror, add_plan, pin_all):
+    mirror.add("old", "1", depends=["openssl 3.5.0"])
+    mirror.add("curl", "8.14.1")
+    add_plan("a", "conda:old")
+    add_plan("b", "conda:curl")
+    mirror.add("openssl", "3.5.1")
+    mirror.add("curl", "8.16.0")
+    assert pin_all("--check") == (12, ["held", "outdated"])
