@@ -68,6 +68,10 @@ def build_metadata(session: Session, tree: Path) -> Metadata:
         name: in_place(value, prefix) for name, value in plan.environment_push.items()
     }
     inherited = [package.metadata.runtime_environment for package in resolved.run]
+    if any(_has_conda_python(package.path) for package in resolved.run) and not any(
+        "PYTHONNOUSERSITE" in table for table in inherited
+    ):
+        own_variables.setdefault("PYTHONNOUSERSITE", "1")  # ~/.local would override the lock.
     # `tdeps` are the transitive runtime dependencies.
     tdeps = merge_tdeps((package.ident, package.metadata.tdeps) for package in resolved.run)
     service = plan.service
@@ -120,6 +124,10 @@ def build_metadata(session: Session, tree: Path) -> Metadata:
         stead_only=session.plan_files.stead_only,
         is_service=service is not None,
     )
+
+
+def _has_conda_python(directory: Path) -> bool:
+    return (directory / "CONDA_PACKAGES").exists() and (directory / "bin/python").exists()
 
 
 def _build_runtime_path(

@@ -156,7 +156,7 @@ def _create_session(
 
 
 def _build_artifact(environment: Environment, session: Session) -> Path:
-    from builder.conda import link  # py-rattler is slow to import.
+    from builder.conda import link, omissions  # py-rattler is slow to import.
 
     tree = session.host_paths.out
     prefix = str(Root(DEFAULT_ROOT).package(session.ident))
@@ -172,6 +172,9 @@ def _build_artifact(environment: Environment, session: Session) -> Path:
             f"bin/{name}" for name in INTERPRETERS if (tree / "bin" / name).exists()
         ),
     )
+    if environment.role == "deps":
+        for warning in omissions.describe_omissions(tree, plan.environment):
+            session.reporter.warn_once(warning)
     with session.step("package") as log:
         check_size_limits(tree, make_accessible(tree), f"package {session.ident}")
         return pack_tree(replace(session, plan=plan), tree, log.line, has_relocations=True).path

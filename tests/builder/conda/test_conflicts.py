@@ -2,6 +2,7 @@
 
 import hashlib
 import json
+from pathlib import Path
 
 import pytest
 
@@ -96,3 +97,18 @@ def test_an_update_of_all_plans_introduces_no_overlap(mirror, workshop):
     context = FetchContext(plan_dir=plan, cache=workshop.root.sources, environ=mirror.environ)
     (status,) = update_plans(plan, context, should_write=True)
     assert (status.exit_code, read_lock(plan / "conda.lock")) == (6, before)
+
+
+def test_missing_libraries_and_variables_are_named(mirror, workshop, warnings):
+    program = Path("/bin/true").read_bytes().replace(b"libc.so.6", b"libX.so.6")
+    script = "export KEPT=$CONDA_PREFIX/bin\nexport PATH=$KEPT:$PATH\n"
+    mirror.add("gl", "1", files={"bin/gl": program, "etc/conda/activate.d/gl.sh": script})
+    workshop.build(workshop.plan(render_plan(["conda:gl"])))
+    assert [word in str(warnings) for word in ("libX.so.6", "PATH", "KEPT")] == [True, True, False]
+
+
+def test_python_ignores_the_modules_in_a_home_directory(mirror, workshop):
+    mirror.add("python", "3.13.1")
+    mirror.add("pip", "25")
+    built = workshop.build(workshop.plan(render_plan(["conda:python"])))
+    assert workshop.install(built).metadata.runtime_environment["PYTHONNOUSERSITE"] == "1"

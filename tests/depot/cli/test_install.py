@@ -33,6 +33,7 @@ def test_installing_a_file_does_not_load_the_depot_client(tmp_path: Path) -> Non
     ).split()
     assert (tmp_path / "root/pkgs" / str(ident("acme/app"))).is_dir()
     assert {name for name in modules if name.startswith("depot.client.")} == {
+        "depot.client.command_options",
         "depot.client.local_install",
         "depot.client.release_choice",
     }

@@ -58,6 +58,7 @@ EXTENSIONS: Final = (
         send={"ring": "prod", "releases": {}},
         scope="read",
     ),
+    Row("GET /depot/inventory?component=openssl", SIGNED_IN, "origins services", scope="read"),
     Row("GET /depot/channels/acme/stable/state", NOT_FOUND),
     Row(
         "PUT /depot/channels/acme/stable/state",
