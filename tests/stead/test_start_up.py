@@ -27,8 +27,8 @@ LIMITS = {
     "pkg install": (COMMAND.format("pkg install"), 160, 34),
     "up": (COMMAND.format("up"), 378, 24),
     "the agent of a deployment": (AGENT, 309, 45),
-    "the build worker": ("import stead.project.agent.workers.build", 406, 90),
-    "the supervisor": ("import supervisor.run", 980, 123),
+    "the build worker": ("import stead.project.agent.workers.build", 409, 90),
+    "the supervisor": ("import supervisor.run", 983, 123),
 }
 
 

@@ -16,7 +16,6 @@ from itertools import compress
 from pathlib import Path, PurePosixPath
 from typing import Final
 
-from hart.archive.patch import rank_bases
 from hart.ident import Ident
 from stead.project.agent_protocol import operations
 from stead.project.agent_protocol.protocol import CHUNK_SIZE, PACKAGES_DIR, Operation
@@ -182,6 +181,8 @@ def send_patch(
     if artifact.size < PATCHED_SIZE_MIN or not source.supports_patches:
         return []
     installed = {ident for inventory in inventories.values() for ident in inventory.installed}
+    from hart.archive.patch import rank_bases  # The archive modules are slow to import.
+
     bases = list(map(str, rank_bases(Ident.parse(artifact.ident), map(Ident.parse, installed))))
     patch = file.with_suffix(".patch")
     try:
