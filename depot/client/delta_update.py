@@ -11,8 +11,9 @@ import asyncio
 import tempfile
 from collections.abc import AsyncIterator, Sequence
 from contextlib import asynccontextmanager, suppress
-from dataclasses import dataclass, field
 from typing import BinaryIO, cast
+
+from msgspec import Struct, field
 
 from depot.client.artifacts import Artifacts, DeltaDownloaded, Downloading, Noticed
 from depot.client.responses import RemotePackage
@@ -26,8 +27,7 @@ from steadlib.errors import NotFoundError, SteadError
 from steadlib.files import make_dirs, open_atomic, translate_os_errors
 
 
-@dataclass(slots=True)
-class DeltaUpdate:
+class DeltaUpdate(Struct):
     """The deltas of one installation. `installed` lists the releases that they have added.
 
     With `needs_archive`, a delta adds the release's archive to the cache instead of installing it.

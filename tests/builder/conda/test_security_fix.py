@@ -2,6 +2,7 @@
 
 import asyncio
 import json
+import subprocess
 from urllib.request import urlopen
 
 import pytest
@@ -9,10 +10,10 @@ import pytest
 from depot.client.api import Depot
 from depot.client.lifecycle import report_running
 from hart.package import read_artifact
-from tests.support import forked
 from tests.support.builder.conda_mirror import render_plan
 from tests.support.paths import PROJECT
 from tests.support.supervisor.real_depot import depot
+from tests.support.supervisor.real_supervisor import STEAD
 
 pytestmark = pytest.mark.slow
 WHERE = ("pkg", "where", "openssl>=3,<3.0.7")
@@ -32,7 +33,15 @@ def test_a_library_is_found_until_its_fix_runs(mirror, tmp_path):
 
         def run(*arguments, code=0):
             env = {**server.env, **mirror.environ, "STEAD_ORIGIN": "t"}
-            result = forked.stead(*arguments, env=env, cwd=plans)
+            # A fork would lack the solver's threads if an earlier test had started them.
+            result = subprocess.run(
+                [*STEAD, *arguments],
+                env=env,
+                cwd=plans,
+                capture_output=True,
+                text=True,
+                check=False,
+            )
             assert result.returncode == code, result.stderr
             return result.stdout
 
