@@ -66,7 +66,6 @@ from hart.evidence.envelope import Subject
 from hart.file_list import files_list
 from hart.ident import Ident
 from hart.metafiles import METAFILES, Metadata, for_any_root, render
-from hart.package import read_artifact
 from hart.target import Target, host_target
 from steadlib.errors import BuildError, ConflictError, LimitError
 from steadlib.files import (
@@ -624,6 +623,8 @@ def add_to_cache(signed: Path, cache_path: Path) -> Path:
 
 def link_dependencies(artifact: Path, target: Target, options: Options) -> None:
     """Add the cached dependencies of the same origin, which a depot may lack, to the results."""
+    from hart.package import read_artifact  # This keeps the build worker's start short.
+
     metadata = read_artifact(artifact).metadata
     for ident in metadata.tdeps:
         if ident.origin != metadata.ident.origin:

@@ -28,6 +28,7 @@ from builder.inputs.describe import BuildInputs
 from builder.plan.folder import locate, read_folder
 from builder.plan.plan_toml import read_plan
 from builder.steps.assemble import check_size_limits, make_accessible, pack_tree
+from builder.steps.conda_omissions import describe_omissions
 from hart.archive.package_format import PackageFormat
 from hart.ident import Ident
 from hart.installed.tree import InstalledPackage, InstalledTree
@@ -156,7 +157,7 @@ def _create_session(
 
 
 def _build_artifact(environment: Environment, session: Session) -> Path:
-    from builder.conda import link, omissions  # py-rattler is slow to import.
+    from builder.conda import link  # py-rattler is slow to import.
 
     tree = session.host_paths.out
     prefix = str(Root(DEFAULT_ROOT).package(session.ident))
@@ -173,7 +174,7 @@ def _build_artifact(environment: Environment, session: Session) -> Path:
         ),
     )
     if environment.role == "deps":
-        for warning in omissions.describe_omissions(tree, plan.environment):
+        for warning in describe_omissions(tree, plan.environment):
             session.reporter.warn_once(warning)
     with session.step("package") as log:
         check_size_limits(tree, make_accessible(tree), f"package {session.ident}")
