@@ -187,6 +187,7 @@ def show_report(
         f"{report.checked} of {report.components} components checked "
         f"against {report.advisories} advisories"
     )
+    verdict = "no known vulnerabilities" if report.checked else "nothing could be checked"
     table_rows = [
         row | {"fixed": row["fixed"] or "no fix", "packages": ", ".join(vulnerability.packages)}
         for row, vulnerability in zip(rows, vulnerabilities, strict=True)
@@ -195,7 +196,7 @@ def show_report(
         table_rows,
         ("severity", "id", "component", "version", "fixed", "packages", "summary"),
         as_json=False,
-        empty_message=f"no known vulnerabilities: {summary}",
+        empty_message=f"{verdict}: {summary}",
     )
     warn_about_gaps(report.gaps)
     if rows:

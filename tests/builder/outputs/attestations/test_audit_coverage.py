@@ -191,3 +191,11 @@ def test_an_advisory_that_names_only_a_distribution_package_is_undecided(tmp_pat
 def test_a_package_of_your_own_is_a_gap_but_not_unclear():
     report = run_audit(REAL, "pkg:generic/acme/shop@1", "pkg:npm/ms@1", "pkg:conda/other@1")
     assert (len(report.gaps), report.unchecked) == (3, ["other 1"])
+
+
+def test_a_report_that_checked_nothing_gives_no_all_clear(capsys):
+    verdicts = set()
+    for purl in ("pkg:conda/openssl@99", "pkg:conda/unknown@1"):
+        show_report(run_audit(REAL, purl), [], as_json=False)
+        verdicts.add("".join(capsys.readouterr()).partition(":")[0])
+    assert len(verdicts) == 2
