@@ -1,4 +1,4 @@
-"""Check an environment's packages for overlapping files and for link scripts.
+"""Check an environment's packages for overlapping files.
 
 The check reads the file lists of the downloads, so it needs no linking. Its result is cached beside
 the downloads, because a record in the environment's package would change that package's ident.
@@ -53,7 +53,7 @@ def refuse_new_overlaps(
 
 
 def list_warnings(environment: Environment, context: FetchContext) -> list[str]:
-    """Describe an environment's overlaps and link scripts, if that requires no download."""
+    """Describe an environment's overlaps, if that requires no download."""
     if not _get_cache_file(environment, context).exists():
         cache = SourceCache(context.cache)
         if not all(cache.find(package.sha256) for package in environment.packages):
@@ -63,12 +63,6 @@ def list_warnings(environment: Environment, context: FetchContext) -> list[str]:
     for overlap in findings.overlaps:
         advice = f"; next: {_advise(overlap, environment)}" if overlap.code_paths else ""
         warnings.append(overlap.describe(environment.versions) + advice)
-    if findings.with_link_scripts:
-        warnings.append(
-            f"the link scripts of {', '.join(findings.with_link_scripts)} were skipped, so the "
-            "files that they generate are missing; next: if a program needs such a file, "
-            "generate it in a step or in the init hook"
-        )
     return warnings
 
 

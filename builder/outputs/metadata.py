@@ -69,9 +69,10 @@ def build_metadata(session: Session, tree: Path) -> Metadata:
     }
     inherited = [package.metadata.runtime_environment for package in resolved.run]
     if any(_has_conda_python(package.path) for package in resolved.run) and not any(
-        "PYTHONNOUSERSITE" in table for table in inherited
+        table.keys() & {"PYTHONNOUSERSITE", "PYTHONUSERBASE"}
+        for table in (*inherited, own_variables)
     ):
-        own_variables.setdefault("PYTHONNOUSERSITE", "1")  # ~/.local would override the lock.
+        own_variables["PYTHONNOUSERSITE"] = "1"  # ~/.local would override the lock.
     # `tdeps` are the transitive runtime dependencies.
     tdeps = merge_tdeps((package.ident, package.metadata.tdeps) for package in resolved.run)
     service = plan.service

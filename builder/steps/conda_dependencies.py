@@ -56,6 +56,10 @@ def resolve_with_conda(
     environments = list_plan_environments(f"{plan.origin}/{plan.name}", resolved)
     for warning in describe_shadowing(environments):
         reporter.warn_once(warning)
+    if environments or any(package.metadata.has_relocations for package in resolved.build_closure):
+        from builder.conda.activate import activate_environments
+
+        resolved = activate_environments(resolved)
     return add_original_names(resolved, substitutions, reporter.note_once)
 
 
@@ -92,6 +96,8 @@ def add_conda_dependencies(
     `is_running` means that a plan.sh may have changed its lists since the build started. The lock
     then keeps the environments for the original lists too.
     """
+    from builder.steps.conda_omissions import describe_link_scripts, describe_omissions
+
     assert plan.origin is not None
     requests = list_requests(
         plan.conda_deps, plan.conda_build_deps, target=options.target, build_target=host_target()
@@ -114,7 +120,12 @@ def add_conda_dependencies(
         reporter.warning(warning)
     for environment in environments:
         package = provide_environment(environment, plan.origin, options, reporter)
-        for warning in list_warnings(environment, context):
+        warnings = [*list_warnings(environment, context), *describe_link_scripts(package.path)]
+        if (environment.role, environment.target) == ("deps", options.target):
+            variables = {*package.metadata.runtime_environment, *plan.environment}
+            variables.update(plan.environment_push)
+            warnings += describe_omissions(package.path, variables, context.cache)
+        for warning in warnings:
             reporter.warn_once(warning)
         resolved = _add_package(resolved, environment, package, options.target)
     if lock_path and (added := [entry for entry in environments if entry not in locked]):

@@ -1,42 +1,74 @@
-"""Find the libraries and variables that a linked environment expects, but does not get."""
+"""Find the files and variables that an installed environment expects, but does not get."""
 
 from __future__ import annotations
 
 import re
 from collections.abc import Collection, Iterator
+from contextlib import suppress
 from pathlib import Path
 from typing import Final
 
+import msgspec
+
+from builder.conda.activate import list_dropped_variables
 from builder.runtimes.shared_libraries.base_system import BASE_LIBRARIES
 from builder.runtimes.shared_libraries.programs import map_elf_file, may_be_elf_file
-from steadlib.files import translate_os_errors, walk
+from steadlib.errors import StorageError
+from steadlib.files import make_dirs, translate_os_errors, walk, write_atomic
 from steadlib.linux import elf
 from steadlib.listing import summarize_names
 
-# Scripts keep the former values in variables with these words, for their deactivation.
-# Most environments contain libxml2, which works without its catalog.
-EXPORT: Final = re.compile(r"(?m)^\s*export\s+(?!\w*(?:CONDA|BACKUP|XML_CATALOG))([A-Z]\w*)=")
+LINK_SCRIPT: Final = re.compile(r"\.(.+)-(?:pre|post)-link\.sh")
 LISTED_LIBRARIES_MAX: Final = 8
+# No metadata reveals these needs. Each key is a program and the path that it needs.
+UNDECLARED_NEEDS: Final = {
+    ("bin/orterun", "bin/ssh"): "Open MPI's mpirun needs ssh, even on a single host; "
+    "next: if your hosts lack it, add conda:openssh to deps",
+    ("bin/conda", "conda-meta"): "conda cannot list or change the environment in a package; "
+    "next: give conda a --prefix in the service's data directory",
+}
 
 
-def describe_omissions(tree: Path, variables: Collection[str]) -> Iterator[str]:
-    """Yield a warning for each kind of omission. The environment sets `variables`."""
-    with translate_os_errors(tree):
-        libraries = _list_missing_libraries(tree)
-        scripts = [
-            file.read_text("utf-8", "replace") for file in tree.glob("etc/conda/activate.d/*.sh")
-        ]
-    if libraries:
+def describe_link_scripts(tree: Path) -> Iterator[str]:
+    matches = (LINK_SCRIPT.fullmatch(file.name) for file in tree.glob("bin/.*-link.sh"))
+    if names := sorted({match[1] for match in matches if match}):
+        yield (
+            f"the link scripts of {', '.join(names)} were skipped, so the files that they generate "
+            "are missing; next: if a program needs such a file, generate it in a step or in the "
+            "init hook"
+        )
+
+
+def describe_omissions(tree: Path, variables: Collection[str], cache: Path) -> Iterator[str]:
+    """Yield a warning for each kind of omission. The package already sets `variables`."""
+    for (program, needed), warning in UNDECLARED_NEEDS.items():
+        if (tree / program).exists() and not (tree / needed).exists():
+            yield warning
+    if libraries := _load_missing_libraries(tree, cache):
         yield (
             "the conda-forge packages need libraries that hosts may lack: "
             f"{summarize_names(libraries, limit=LISTED_LIBRARIES_MAX)}; next: if you use these "
             "files, add the libraries' packages to deps"
         )
-    if names := sorted(set(EXPORT.findall("\n".join(scripts))).difference(variables)):
+    if names := sorted(list_dropped_variables(tree).difference(variables)):
         yield (
-            f"the scripts in etc/conda/activate.d would also change {', '.join(names)}; "
-            "next: if a program needs that, export the variable in your command"
+            f"the scripts in etc/conda/activate.d may also change {', '.join(names)}; "
+            "next: if a program needs that, add the variable to [environment.set], or export "
+            "it in your command"
         )
+
+
+def _load_missing_libraries(tree: Path, cache: Path) -> list[str]:
+    """Scan an environment only once. Its version contains a digest of its contents."""
+    file = cache / "conda-findings" / f"libraries-{tree.parent.name}.json"
+    with suppress(OSError, msgspec.DecodeError):
+        return msgspec.json.decode(file.read_bytes(), type=list[str])
+    with translate_os_errors(tree):
+        libraries = _list_missing_libraries(tree)
+    with suppress(StorageError):  # The cache of an offline build may be read-only.
+        make_dirs(file.parent)
+        write_atomic(file, msgspec.json.encode(libraries), mode=0o644, durable=False)
+    return libraries
 
 
 def _list_missing_libraries(tree: Path) -> list[str]:

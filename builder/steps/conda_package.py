@@ -28,7 +28,6 @@ from builder.inputs.describe import BuildInputs
 from builder.plan.folder import locate, read_folder
 from builder.plan.plan_toml import read_plan
 from builder.steps.assemble import check_size_limits, make_accessible, pack_tree
-from builder.steps.conda_omissions import describe_omissions
 from hart.archive.package_format import PackageFormat
 from hart.ident import Ident
 from hart.installed.tree import InstalledPackage, InstalledTree
@@ -173,9 +172,6 @@ def _build_artifact(environment: Environment, session: Session) -> Path:
             f"bin/{name}" for name in INTERPRETERS if (tree / "bin" / name).exists()
         ),
     )
-    if environment.role == "deps":
-        for warning in describe_omissions(tree, plan.environment):
-            session.reporter.warn_once(warning)
     with session.step("package") as log:
         check_size_limits(tree, make_accessible(tree), f"package {session.ident}")
         return pack_tree(replace(session, plan=plan), tree, log.line, has_relocations=True).path

@@ -1,4 +1,4 @@
-"""Find what the file lists of an environment's packages reveal: overlaps and link scripts."""
+"""Find the overlaps between the file lists of an environment's packages."""
 
 from __future__ import annotations
 
@@ -17,7 +17,6 @@ CODE: Final = re.compile(
 )
 # Many Python packages install their tests by mistake, and each set of utilities has its own `kill`.
 HARMLESS: Final = re.compile(r"site-packages/(docs?|examples?|tests?)/|share/doc/|bin/kill$")
-LINK_SCRIPT: Final = re.compile(r"bin/\..+-(pre|post)-link\.sh")
 
 
 class Overlap(Struct, frozen=True):
@@ -39,18 +38,14 @@ class Overlap(Struct, frozen=True):
 
 class Findings(Struct, frozen=True):
     overlaps: tuple[Overlap, ...] = ()
-    with_link_scripts: tuple[str, ...] = ()
 
 
 def compare_file_lists(file_lists: Mapping[str, Mapping[str, bytes | None]]) -> Findings:
     """Compare packages, given the checksum of each path in each package."""
     owners: dict[str, dict[str, bytes | None]] = defaultdict(dict)
-    with_link_scripts = set()
     for name, files in file_lists.items():
         for path, checksum in files.items():
-            if LINK_SCRIPT.fullmatch(path):
-                with_link_scripts.add(name)
-            elif "/__pycache__/" not in path:
+            if "/__pycache__/" not in path:
                 owners[_normalize(path)][name] = checksum
     paths_by_pair = defaultdict(list)
     for path, checksums in owners.items():
@@ -58,8 +53,7 @@ def compare_file_lists(file_lists: Mapping[str, Mapping[str, bytes | None]]) -> 
             if checksums[first] != checksums[second]:
                 paths_by_pair[first, second].append(path)
     return Findings(
-        tuple(Overlap(pair, tuple(sorted(paths))) for pair, paths in sorted(paths_by_pair.items())),
-        tuple(sorted(with_link_scripts)),
+        tuple(Overlap(pair, tuple(sorted(paths))) for pair, paths in sorted(paths_by_pair.items()))
     )
 
 

@@ -2,6 +2,7 @@
 
 import hashlib
 import json
+import shutil
 from pathlib import Path
 
 import pytest
@@ -10,6 +11,7 @@ from builder.cli.plan_pin_all import update_plans
 from builder.conda.lock import read_lock
 from builder.execution.reporter import Reporter
 from builder.source.scheme import FetchContext
+from hart.installed.tree import InstalledTree
 from steadlib.errors import ConflictError
 from tests.support.builder.conda_mirror import NATIVE, pack, render_plan
 from tests.support.builder.conda_plans import pin_plan
@@ -99,12 +101,32 @@ def test_an_update_of_all_plans_introduces_no_overlap(mirror, workshop):
     assert (status.exit_code, read_lock(plan / "conda.lock")) == (6, before)
 
 
-def test_missing_libraries_and_variables_are_named(mirror, workshop, warnings):
+def test_every_build_names_the_omissions(mirror, workshop, warnings):
     program = Path("/bin/true").read_bytes().replace(b"libc.so.6", b"libX.so.6")
-    script = "export KEPT=$CONDA_PREFIX/bin\nexport PATH=$KEPT:$PATH\n"
-    mirror.add("gl", "1", files={"bin/gl": program, "etc/conda/activate.d/gl.sh": script})
-    workshop.build(workshop.plan(render_plan(["conda:gl"])))
-    assert [word in str(warnings) for word in ("libX.so.6", "PATH", "KEPT")] == [True, True, False]
+    script = "export KEPT=$CONDA_PREFIX/bin\nexport LOST=$(id)\nexport OWN=$(id)\n"
+    files = {"bin/gl": program, "bin/.mesa-post-link.sh": "", "etc/conda/activate.d/gl.sh": script}
+    mirror.add("mesa", "1", files=files)
+    plan = workshop.plan(render_plan(["conda:mesa"]) + '\n[environment.set]\nOWN = "1"\n')
+    for has_cache in (True, True, False):
+        if not has_cache:  # A machine that takes the environment from a depot has no downloads.
+            shutil.rmtree(workshop.root.sources)
+        warnings.clear()
+        workshop.build(plan)
+        words = ("libX.so.6", "mesa", "LOST", "KEPT", "OWN")
+        assert [word for word in words if word in str(warnings)] == ["libX.so.6", "mesa", "LOST"]
+
+
+def test_activation_reaches_dependants_but_leaves_the_environment_unchanged(mirror, workshop):
+    script = "export MODE=a\nexport OWN=a\nexport PATH=$CONDA_PREFIX/lib/sdk:$PATH\n"
+    mirror.add("sdk", "1", files={"lib/sdk/run": "", "etc/conda/activate.d/sdk.sh": script})
+    text = render_plan(["conda:sdk"], name="inner") + '\n[environment.set]\nOWN = "b"\n'
+    inner = workshop.install(workshop.build(workshop.plan(text)))
+    environment = InstalledTree(workshop.root).get(inner.metadata.deps[0])
+    assert not environment.metadata.runtime_environment
+    for deps in (["acme/inner"], ["acme/inner", "conda:sdk"]):
+        outer = workshop.install(workshop.build(workshop.plan(render_plan(deps))))
+        assert outer.metadata.runtime_environment == {"MODE": "a", "OWN": "b"}
+        assert f"{environment.path}/lib/sdk" in outer.metadata.runtime_path
 
 
 def test_python_ignores_the_modules_in_a_home_directory(mirror, workshop):
@@ -112,3 +134,20 @@ def test_python_ignores_the_modules_in_a_home_directory(mirror, workshop):
     mirror.add("pip", "25")
     built = workshop.build(workshop.plan(render_plan(["conda:python"])))
     assert workshop.install(built).metadata.runtime_environment["PYTHONNOUSERSITE"] == "1"
+
+
+def test_python_keeps_a_user_directory_that_the_plan_chose(mirror, workshop):
+    mirror.add("python", "3.13.1")
+    mirror.add("pip", "25")
+    text = render_plan(["conda:python"]) + '\n[environment.set]\nPYTHONUSERBASE = "$prefix"\n'
+    package = workshop.install(workshop.build(workshop.plan(text)))
+    assert "PYTHONNOUSERSITE" not in package.metadata.runtime_environment
+
+
+@pytest.mark.parametrize(
+    ("programs", "count"), [(["orterun"], 1), (["orterun", "ssh"], 0), (["conda"], 1)]
+)
+def test_known_undeclared_needs_are_named(mirror, workshop, warnings, programs, count):
+    mirror.add("suite", "1", files={f"bin/{name}": "" for name in programs})
+    workshop.build(workshop.plan(render_plan(["conda:suite"])))
+    assert len(warnings) == count
