@@ -19,6 +19,9 @@ from steadlib.linux import elf
 from steadlib.listing import summarize_names
 
 LINK_SCRIPT: Final = re.compile(r"\.(.+)-(?:pre|post)-link\.sh")
+HOST_INTERPRETER: Final = re.compile(
+    rb"#! *((?:/usr(?:/local)?)?/bin/(?!(?:env|sh|bash)\s)[\w.-]+)"
+)
 LISTED_LIBRARIES_MAX: Final = 8
 # No metadata reveals these needs. Each key is a program and the path that it needs.
 UNDECLARED_NEEDS: Final = {
@@ -50,12 +53,27 @@ def describe_omissions(tree: Path, variables: Collection[str], cache: Path) -> I
             f"{summarize_names(libraries, limit=LISTED_LIBRARIES_MAX)}; next: if you use these "
             "files, add the libraries' packages to deps"
         )
+    with translate_os_errors(tree):
+        scripts = list(_iter_host_scripts(tree))
+    if scripts:
+        yield (
+            "these conda-forge scripts use an interpreter that hosts may lack: "
+            f"{summarize_names(scripts, limit=3)}; next: if you use such a script, pass it to an "
+            "interpreter from deps"
+        )
     if names := sorted(list_dropped_variables(tree).difference(variables)):
         yield (
             f"the scripts in etc/conda/activate.d may also change {', '.join(names)}; "
             "next: if a program needs that, add the variable to [environment.set], or export "
             "it in your command"
         )
+
+
+def _iter_host_scripts(tree: Path) -> Iterator[str]:
+    for path in filter(Path.is_file, sorted(tree.glob("bin/*"))):
+        with path.open("rb") as file:
+            if match := HOST_INTERPRETER.match(file.read(256)):  # Linux reads no more than this.
+                yield f"bin/{path.name} ({match[1].decode()})"
 
 
 def _load_missing_libraries(tree: Path, cache: Path) -> list[str]:

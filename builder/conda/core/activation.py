@@ -19,6 +19,9 @@ IGNORED: Final = re.compile(
 PLAIN_ASSIGNMENT: Final = re.compile(r'(export\s+"?)?(?P<name>\w+)=(?P<value>[^`\\;&|<>()~]*)')
 NAME: Final = re.compile(r"""(?:^|[\s;])["']?([A-Z]\w*)(?=\+?=|[\s;]|$)""")
 REFERENCE: Final = re.compile(r"\$(?:(\w+)|\{(\w+)\})")
+CONDA_BUILD_BLOCK: Final = re.compile(
+    r'(?m)^if \[+ "\$\{?CONDA_BUILD\b\S* ==? "?1"? \]+; then\n(?:[ \t].*\n|\n)*fi$'
+)
 BLOCK_START: Final = re.compile(r"(?:^|[;&|]|\b(?:then|else|do))\s*(?:if|case|for|while)\s|\{")
 BLOCK_END: Final = re.compile(r"(?:^|;)\s*(?:fi|esac|done)\b|\}")
 
@@ -39,7 +42,7 @@ def read_exports(scripts: Iterable[str], prefix: str) -> dict[str, str | None]:
     values: dict[str, str | None] = {"CONDA_PREFIX": prefix}
     exported = set()
     for script in scripts:
-        for line, is_certain in _iter_lines(script):
+        for line, is_certain in _iter_lines(CONDA_BUILD_BLOCK.sub("", script)):
             for arguments in re.findall(r"\bexport\s([^;&|]*)", line):
                 exported.update(NAME.findall(arguments))
             if is_certain and (match := PLAIN_ASSIGNMENT.fullmatch(line)):

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import re
 from collections import defaultdict
-from collections.abc import Mapping
+from collections.abc import Iterable, Mapping
 from itertools import combinations
 from typing import Final
 
@@ -24,11 +24,14 @@ class Overlap(Struct, frozen=True):
 
     names: tuple[str, str]
     paths: tuple[str, ...]
+    # Programs load libNAME.so.N, so libNAME.so beside it serves only the linker.
+    development_links: tuple[str, ...] = ()
 
     @property
     def code_paths(self) -> list[str]:
         """The libraries, programs and modules among the paths."""
-        return [path for path in self.paths if CODE.search(path) and not HARMLESS.match(path)]
+        paths = (path for path in self.paths if path not in self.development_links)
+        return [path for path in paths if CODE.search(path) and not HARMLESS.match(path)]
 
     def describe(self, versions: Mapping[str, str]) -> str:
         packages = " and ".join(f"{name} {versions[name]}" for name in self.names)
@@ -52,9 +55,15 @@ def compare_file_lists(file_lists: Mapping[str, Mapping[str, bytes | None]]) -> 
         for first, second in combinations(sorted(checksums), 2):
             if checksums[first] != checksums[second]:
                 paths_by_pair[first, second].append(path)
-    return Findings(
-        tuple(Overlap(pair, tuple(sorted(paths))) for pair, paths in sorted(paths_by_pair.items()))
-    )
+    overlaps = []
+    for pair, paths in sorted(paths_by_pair.items()):
+        links = set(paths).intersection(*(_list_link_names(file_lists[name]) for name in pair))
+        overlaps.append(Overlap(pair, tuple(sorted(paths)), tuple(sorted(links))))
+    return Findings(tuple(overlaps))
+
+
+def _list_link_names(paths: Iterable[str]) -> list[str]:
+    return [path.partition(".so.")[0] + ".so" for path in paths if ".so." in path]
 
 
 def _normalize(path: str) -> str:

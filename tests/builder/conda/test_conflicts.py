@@ -151,3 +151,10 @@ def test_known_undeclared_needs_are_named(mirror, workshop, warnings, programs, 
     mirror.add("suite", "1", files={f"bin/{name}": "" for name in programs})
     workshop.build(workshop.plan(render_plan(["conda:suite"])))
     assert len(warnings) == count
+
+
+def test_scripts_that_need_an_interpreter_of_the_host_are_named(mirror, workshop, warnings):
+    lines = {"one": "/usr/bin/perl -w", "two": "/bin/sh", "six": "/usr/bin/env perl", "perl": ""}
+    mirror.add("suite", "1", files={f"bin/{name}": f"#!{line}\n" for name, line in lines.items()})
+    workshop.build(workshop.plan(render_plan(["conda:suite"])))
+    assert [name for name in ("one", "two", "six") if f"bin/{name}" in str(warnings)] == ["one"]

@@ -35,3 +35,8 @@ def test_path_collects_the_directories_of_all_scripts():
     first = 'export R=$CONDA_PREFIX/a\nNEW_PATH=$(clean)\nexport PATH="${R}:${NEW_PATH}"'
     exports = read_exports([first, "export PATH=$PATH:$CONDA_PREFIX/b"], "/env")
     assert exports["PATH"] == "/env/a:/env/b"
+
+
+def test_variables_for_conda_build_are_skipped():
+    script = 'if [[ "${CONDA_BUILD:-}" = "1" ]]; then\n  export A=1\n\nfi\nexport B=2'
+    assert read_exports([script], "/env") == {"B": "2"}
