@@ -40,7 +40,8 @@ def fetch_inventory(depot: Depot, component: str = "") -> Inventory:
         raise NotFoundError(
             depot.url,
             f"has no reports about your origins ({', '.join(inventory.origins) or 'none'})",
-            next="run this on the hosts, with a member's token: stead sup run --report-releases",
+            next="for a fleet's own depot, run stead apply and wait a minute; otherwise, run "
+            "this on the hosts, with a member's token: stead sup run --report-releases",
         )
     return inventory
 

@@ -134,7 +134,7 @@ class CensusSync(HostPart):
     def facts(self) -> dict[str, bytes]:
         """Return the ring facts that describe this host and its services."""
         listed = {member.group for member in self._own_members}
-        lists_all = all(
+        lists_all = not self._host.shutdown_reason and all(
             service.spec.service_group in listed or service.spec.is_job or service.is_unloading
             for service in self._host.services.values()
         )

@@ -388,7 +388,7 @@ TEMPLATE_OPTIONS: Final = {
             "depot_token",
             type=click.Choice(["aws-sts"]),
             help=(
-                "Let hosts read private packages with their IAM role. "
+                "Let hosts read private packages and report their releases with their IAM role. "
                 "Allow the role with stead depot aws-role [default: public packages only]."
             ),
         ),

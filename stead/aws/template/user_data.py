@@ -110,6 +110,8 @@ def list_supervisor_options(fleet: Fleet) -> list[str]:
     options = [f"--role {fleet.role.name}"] if fleet.role else []
     if fleet.fingerprint:
         options.append(f"--ring-fingerprint {fleet.fingerprint} --join-with aws-sts")
+    if fleet.depot_token:
+        options.append("--report-releases")
     if fleet.operators:
         options.append(f"--operators {OPERATORS_FILE}")
     if fleet.proves_identity:

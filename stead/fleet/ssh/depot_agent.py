@@ -13,20 +13,23 @@ from pathlib import Path
 from typing import Final
 
 from depot.client.api import Depot
+from depot.client.lifecycle import fetch_inventory
 from hart.keys.format import parse_key
 from stead.fleet.ssh.depot_certificate import ensure_certificate, read_authority
 from stead.fleet.ssh.operations import DepotAccess, DepotAddress, GrantDepotAccess, StartDepot
 from stead.fleet.ssh.rules import DEPOT_PORT, DEPOT_UNIT, UNIT_MARK
 from stead.project.agent.channel import Channel
+from stead.project.agent.projects import ROOT
 from stead.project.preflight import PROGRAM
 from steadlib import about
-from steadlib.errors import ConflictError, ServiceError, UnavailableError
+from steadlib.errors import ConflictError, DeniedError, ServiceError, UnavailableError, UsageError
 from steadlib.http.connection import LOOPBACK
 from steadlib.linux.program import run_program
 from steadlib.polling import poll_until
 from supervisor.base import clock
 from supervisor.cli.systemd.host_setup import SYSTEM, add_user, run_system_command, write_if_changed
 from supervisor.cli.systemd.systemd_unit import adapt_to_selinux, render_unit
+from supervisor.features.pipeline.report_token import read_report_token, write_report_token
 
 DATA_DIR: Final = "/var/lib/stead-depot"
 TLS_FILE: Final = Path("/etc/stead-depot/tls.pem")
@@ -51,12 +54,26 @@ def start_depot(request: StartDepot, channel: Channel) -> DepotAddress:
         restart_unit(unit)
         write_if_changed(STARTED_FILE, stamp)
     access = grant_access(GrantDepotAccess())
-    client = Depot(
-        f"https://{LOOPBACK}:{DEPOT_PORT}", token=access.token, authority=access.authority
-    )
-    asyncio.run(add_keys(client, request.origin_keys))
+    asyncio.run(add_keys(create_client(access.token), request.origin_keys))
     host = f"[{request.address}]" if is_ipv6 else request.address
-    return DepotAddress(f"https://{host}:{DEPOT_PORT}", access.authority)
+    url = f"https://{host}:{DEPOT_PORT}"
+    if not asyncio.run(is_accepted(read_report_token(ROOT, url))):
+        write_report_token(ROOT, url, create_token("read", "10y"))
+    return DepotAddress(url, access.authority)
+
+
+def create_client(token: str) -> Depot:
+    return Depot(
+        f"https://{LOOPBACK}:{DEPOT_PORT}", token=token, authority=read_authority(TLS_FILE)
+    )
+
+
+async def is_accepted(token: str) -> bool:
+    with suppress(DeniedError, UsageError):
+        async with create_client(token) as depot:
+            await fetch_inventory(depot, "")
+            return True
+    return False
 
 
 def render_depot_unit(interface: str) -> str:
@@ -92,11 +109,17 @@ async def add_keys(depot: Depot, keys: Sequence[str]) -> None:
 def grant_access(_: GrantDepotAccess) -> DepotAccess:
     if not (TLS_FILE.exists() and is_listening()):
         raise UnavailableError("the depot", "is not running", next="run stead apply fleet.toml")
-    options = [f"--data={DATA_DIR}", f"--account={ACCOUNT}", f"--expires={TOKEN_LIFETIME}"]
-    result = run_program([PROGRAM, "depot", "token", "create", *options, "--scope=admin", "--json"])
+    return DepotAccess(create_token("admin", TOKEN_LIFETIME), read_authority(TLS_FILE))
+
+
+def create_token(scope: str, lifetime: str) -> str:
+    options = [f"--data={DATA_DIR}", f"--account={ACCOUNT}", f"--expires={lifetime}"]
+    result = run_program(
+        [PROGRAM, "depot", "token", "create", *options, f"--scope={scope}", "--json"]
+    )
     if not result.ok:
         raise ServiceError("the depot", result.reason, next=f"journalctl -u {DEPOT_UNIT}")
-    return DepotAccess(json.loads(result.text)["token"], read_authority(TLS_FILE))
+    return str(json.loads(result.text)["token"])
 
 
 OPERATIONS = (start_depot, grant_access)

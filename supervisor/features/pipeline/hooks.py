@@ -1,4 +1,4 @@
-"""Report the running releases to the depot if `--report-releases` is set."""
+"""Report the running releases to the depot."""
 
 from collections.abc import Iterator
 
@@ -10,5 +10,4 @@ from supervisor.features.pipeline.release_reporter import ReleaseReporter
 
 class Hooks(FeatureHooks):
     def create_parts(self, host: Host) -> Iterator[HostPart]:
-        if host.settings.report_releases:
-            yield ReleaseReporter(host)
+        yield ReleaseReporter(host)

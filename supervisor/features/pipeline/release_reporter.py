@@ -1,4 +1,4 @@
-"""Report the running releases to the depot (`sup run --report-releases`).
+"""Report the running releases to the depot if `--report-releases` or a token file is set.
 
 release_report.py defines the report's content and schedule. The ring chooses one host as the
 sender, in the same way as for notifications. For that purpose, each host publishes its state as a
@@ -8,6 +8,7 @@ sender (`SenderReport`) to the ring. That state is not part of the report to the
 from __future__ import annotations
 
 import asyncio
+from hashlib import blake2b
 from typing import TYPE_CHECKING, Final
 
 from msgspec.structs import replace
@@ -24,6 +25,7 @@ from supervisor.features.notifications.core.event_sender import (
 )
 from supervisor.features.pipeline.core import release_report
 from supervisor.features.pipeline.core.release_report import Hosts, Releases
+from supervisor.features.pipeline.report_token import read_report_token
 from supervisor.model.groups.census import Census
 from supervisor.service.error_isolation import LoopErrorBoundary
 
@@ -69,6 +71,13 @@ class ReleaseReporter(HostPart):
 
         The first call only publishes this host as a candidate.
         """
+        depot_url = self._host.depots.configured_url
+        token = read_report_token(self._host.root, depot_url) if depot_url else ""
+        if not (token or self._host.settings.report_releases):
+            if self._sender_state is not None:
+                self._sender_state = None
+                self._host.sync.publish()
+            return
         now = clock.wall()
         own_id = bytes.fromhex(self._host.sys.member_id)
         if self._sender_state is None:
@@ -84,11 +93,13 @@ class ReleaseReporter(HostPart):
         if choose_sender(reachable_senders) != own_id or clock.now() < self._retry_at:
             return
         releases, hosts, digest = self._get_releases()
+        if token:  # A replaced depot issues a new token, and has no report yet.
+            digest = blake2b(digest + token.encode(), digest_size=len(digest)).digest()
         if not release_report.is_due(digest, all_senders.values(), now):
             return
         try:
             body = release_report.build_body(self._host.ring.name, releases, hosts, all_senders)
-            ignored_origins = await self._host.depots.report_running(own_id.hex(), body)
+            ignored_origins = await self._host.depots.report_running(own_id.hex(), body, token)
         except SteadError as error:
             self._retry_at = clock.now() + RELEASES_RETRY_S
             self._log_once(

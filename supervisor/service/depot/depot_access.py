@@ -99,7 +99,7 @@ class Depots:
 
     @asynccontextmanager
     async def _open_client(
-        self, url: str | None, *, timeout_s: float | None = None
+        self, url: str | None, *, timeout_s: float | None = None, with_token: str = ""
     ) -> AsyncIterator[Depot]:
         """Open a depot client. If `timeout_s` is given, use it as the timeout and do not retry."""
         # Importing aiohttp would block the event loop.
@@ -116,7 +116,7 @@ class Depots:
             client_settings = ClientSettings(
                 request_s=timeout_s, read_s=timeout_s, backoff=Backoff(tries=1, connect_tries=1)
             )
-        own_token = token if is_own_depot else None
+        own_token = with_token or (token if is_own_depot else None)
         proxy = self._getenv("STEAD_PROXY")
         depot = Depot(
             depot_url,
@@ -249,12 +249,12 @@ class Depots:
         async with self._open_client(url, timeout_s=DEPOT_CONNECT_S) as depot:
             return await lifecycle.fetch_pipeline(depot, package, limit=limit)
 
-    async def report_running(self, member: str, report: dict[str, Any]) -> list[str]:
-        """Report the releases that this ring runs to the default depot.
+    async def report_running(self, member: str, report: dict[str, Any], token: str) -> list[str]:
+        """Report the releases that this ring runs to the default depot, with `token` if it is set.
 
         Return the origins whose releases the depot does not store for this account.
         """
-        async with self._open_client(None, timeout_s=DEPOT_READ_S) as depot:
+        async with self._open_client(None, timeout_s=DEPOT_READ_S, with_token=token) as depot:
             return await lifecycle.report_running(depot, member, report)
 
     async def install(

@@ -316,13 +316,15 @@ class Lab:
         assert result.returncode == 0, result.stderr
 
     @contextmanager
-    def send_requests(self, host: str, domain: str, path: str = "/") -> Iterator[list[str]]:
+    def send_requests(
+        self, host: str, domain: str, path: str = "/", *, secure: bool = True
+    ) -> Iterator[list[str]]:
         """Request the home page repeatedly in the background, and yield the list of responses."""
         responses, stop = list[str](), threading.Event()
 
         def request_loop() -> None:
             while not stop.wait(0.05):
-                responses.append(self.get(host, domain, path))
+                responses.append(self.get(host, domain, path, secure=secure))
 
         (thread := threading.Thread(target=request_loop)).start()
         try:

@@ -143,9 +143,9 @@ class Laptop:
         )
 
     def run(
-        self, *args: str, stdin: str = "", code: int = 0, program: Sequence[str] = ()
+        self, *args: str, stdin: str = "", code: int | None = 0, program: Sequence[str] = ()
     ) -> subprocess.CompletedProcess[str]:
-        """Run `stead`, assert that it exits with `code`, and return the result."""
+        """Run `stead`, assert that it exits with `code` unless that is None, and return the result."""
         self._add_cached_servers()
         started_at = time.monotonic()
         result = subprocess.run(
@@ -161,7 +161,7 @@ class Laptop:
         self.all_output += result.stderr + result.stdout
         print(f"$ stead {' '.join(args)}  # {time.monotonic() - started_at:.0f} s")
         print(result.stderr + result.stdout, flush=True)
-        assert result.returncode == code, result.stderr + result.stdout
+        assert code in (None, result.returncode), result.stderr + result.stdout
         return result
 
     def run_on_terminal(self, *args: str, password: str = "", code: int = 0) -> str:

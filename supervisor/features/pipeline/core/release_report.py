@@ -32,6 +32,7 @@ from supervisor.gossip.records.records import Records
 from supervisor.model.groups.census import REACHABLE, Census
 from supervisor.model.groups.fact_view import read_host_fact
 from supervisor.model.groups.facts import HOST_FACT_NAME, has_no_other_services
+from supervisor.model.groups.jobs import read_host_jobs
 
 REPORT_MIN_INTERVAL_S: Final = 60.0  # The minimum interval between two reports.
 # An unchanged report is resent after 20 hours, which ensures one report per day.
@@ -71,7 +72,7 @@ def _name_hosts(census: Census) -> dict[str, str]:
 
 
 def collect_hosts(census: Census, members: Iterable[RingMember], records: Records) -> Hosts:
-    """Return the known services of each host by its member ID, including the stopped ones.
+    """Return each host's jobs and services, including the stopped services, by its member ID.
 
     A host withdraws its services while it shuts down, so its list is not always complete.
     """
@@ -91,6 +92,8 @@ def collect_hosts(census: Census, members: Iterable[RingMember], records: Record
         is_reachable = member.health in REACHABLE
         fact = read_host_fact(records, member.id, HOST_FACT_NAME)
         is_complete = is_reachable and has_no_other_services(fact, len(loaded))
+        jobs = read_host_jobs(records, member.id)
+        loaded = {str(job.group): str(job.release) for job in jobs if job.release.is_full} | loaded
         hosts[key] = ReportedHost(name, loaded, is_reachable, is_complete)
     return hosts
 

@@ -8,6 +8,7 @@ from unittest.mock import Mock
 import pytest
 
 from depot.messages import ReportedHost
+from hart.ident import Ident
 from steadlib.wire import encode
 from supervisor.features.notifications.core.event_sender import SenderReport
 from supervisor.features.pipeline.core.release_report import (
@@ -21,8 +22,10 @@ from supervisor.features.pipeline.core.release_report import (
 )
 from supervisor.gossip.messages import MemberHealth
 from supervisor.gossip.record_types import fact_prefix
+from supervisor.model.groups import jobs
 from supervisor.model.groups.census import build_census
 from supervisor.model.groups.facts import HOST_FACT_NAME
+from supervisor.model.spec.spec import ServiceGroup
 from tests.support.ring.records import ME, PEER, member
 
 WEB, DB = "t/web/1.0/20260101000000", "t/db/1.0/20260101000000"
@@ -77,3 +80,13 @@ def test_only_a_live_host_can_confirm_that_it_has_no_other_service(health, fact,
     is_alive = health is MemberHealth.ALIVE
     assert hosts == {PEER.id.hex(): ReportedHost("b", {"web.default": WEB}, is_alive, is_complete)}
     assert hash_releases({}, hosts) != hash_releases({}, {})
+
+
+def test_jobs_count_once_their_releases_are_known():
+    rows = [
+        jobs.JobReport(group=ServiceGroup.parse(group), release=Ident.parse(ident), schedule="once")
+        for group, ident in (("db.default", DB), ("web.default", "t/web"))
+    ]
+    records = {fact_prefix(PEER.id) + jobs.JOBS: Mock(body=jobs.write(rows))}
+    hosts = collect_hosts(build_census([]), [Mock(id=PEER.id)], Mock(get=records.get))
+    assert hosts[PEER.id.hex()].services == {"db.default": DB}

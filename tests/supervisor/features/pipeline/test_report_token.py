@@ -1,0 +1,17 @@
+"""Test the token file that enables release reports."""
+
+from hart.root import Root
+from supervisor.features.pipeline.report_token import (
+    FILE_NAME,
+    read_report_token,
+    write_report_token,
+)
+
+
+def test_only_the_named_depot_gets_the_token(tmp_path):
+    (root := Root(tmp_path)).sup.mkdir(parents=True)
+    assert read_report_token(root, "https://a.test") == ""
+    write_report_token(root, "https://a.test/", "token")
+    assert read_report_token(root, "https://a.test") == "token"
+    assert read_report_token(root, "https://b.test") == ""
+    assert (root.sup / FILE_NAME).stat().st_mode & 0o077 == 0
