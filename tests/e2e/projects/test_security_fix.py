@@ -12,7 +12,7 @@ import pytest
 from tests.support.builder.workshop import Workshop
 from tests.support.packages.image_application import write_application
 from tests.support.packages.oci_archive import file
-from tests.support.plans.packages import build_plan
+from tests.support.paths import PROJECT
 from tests.support.waiting import until
 
 pytestmark = [pytest.mark.slow, pytest.mark.network, pytest.mark.timeout(2400)]
@@ -79,7 +79,7 @@ def write_repository(laptop, hosts):
     (laptop.folder / "acme.pub").write_text(laptop.run("origin", "key", "export", "acme").stdout)
     lines = [
         'fleet = { name = "shop", origin_keys = ["acme.pub"], users = ["nginx"] }',
-        'config."nginx.default" = { listen = "*", port = 80 }',
+        'config."nginx.default" = { listen = "*" }',
         f'hosts."{hosts[0]}" = ["depot", "proxy", "web"]',
         *(f'hosts."{host}" = ["web"]' for host in hosts[1:]),
     ]
@@ -112,7 +112,6 @@ def await_answer(laptop, hosts):
 
 def test_a_fix_reaches_a_host_that_was_off_without_a_failed_request(lab, ann, tmp_path):
     first, _, last = hosts = lab.boot(3)
-    lab.run_checked(first, "echo 80 >/proc/sys/net/ipv4/ip_unprivileged_port_start")
     ann.folder = ann.home / "shop"
     shutil.copytree(Workshop(tmp_path).keys.path, ann.home / "root/cache/keys")
     ann.env |= {
@@ -122,17 +121,21 @@ def test_a_fix_reaches_a_host_that_was_off_without_a_failed_request(lab, ann, tm
     }
     write_repository(ann, hosts)
     ann.run("apply", "fleet.toml", "--wait=0")
+    ann.run("pkg", "build", str(shutil.copytree(PROJECT / "plans/nginx", ann.home / "nginx")))
     publish(ann)
-    ann.run("pkg", "upload", *map(str, build_plan("nginx")), "--channel=stable")
     ann.run("apply", "fleet.toml")
     answer = await_answer(ann, ["web1", "web2", "web3"])
     assert answer["rebuild"] == ["acme/api", "acme/front", "acme/pages"]
+    advisory = (PROJECT / "tests/vectors/advisories/PYSEC-2023-62.json").read_text()
+    audit = "cat >advisory.json; stead pkg audit acme/api --database advisory.json --json"
+    result = lab.run(last, audit, advisory)  # The host's bundle can run an audit.
+    assert json.loads(result.stdout)["checked"]
 
     lab.run_checked(last, "systemctl stop stead; sync")
     lab.power_off(last)
     ann.run("plan", "pin", "--all")
     write_image(ann, "3.5.1")
-    with lab.send_requests(first, "shop.test", secure=False) as responses:
+    with lab.send_requests(first, "shop.test:8080", secure=False) as responses:
         publish(ann)
         assert await_answer(ann, ["web3"])["unreported_hosts"] == ["web3"]
         lab.power_on(last)

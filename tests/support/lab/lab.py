@@ -366,8 +366,8 @@ class Lab:
             self.folder / "root.pem",
         ]
         target_args = [
-            "--resolve",
-            f"{domain}:{443 if secure else 80}:{self.address(host)}",
+            "--connect-to",
+            f"::{self.address(host)}:",
             f"{'https' if secure else 'http'}://{domain}{path}",
         ]
         result = subprocess.run(

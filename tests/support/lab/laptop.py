@@ -145,7 +145,7 @@ class Laptop:
     def run(
         self, *args: str, stdin: str = "", code: int | None = 0, program: Sequence[str] = ()
     ) -> subprocess.CompletedProcess[str]:
-        """Run `stead`, assert that it exits with `code` unless that is None, and return the result."""
+        """Run `stead`, check its exit code unless `code` is None, and return the result."""
         self._add_cached_servers()
         started_at = time.monotonic()
         result = subprocess.run(
