@@ -20,7 +20,8 @@ PLAIN_ASSIGNMENT: Final = re.compile(r'(export\s+"?)?(?P<name>\w+)=(?P<value>[^`
 NAME: Final = re.compile(r"""(?:^|[\s;])["']?([A-Z]\w*)(?=\+?=|[\s;]|$)""")
 REFERENCE: Final = re.compile(r"\$(?:(\w+)|\{(\w+)\})")
 CONDA_BUILD_BLOCK: Final = re.compile(
-    r'(?m)^if \[+ "\$\{?CONDA_BUILD\b\S* ==? "?1"? \]+; then\n(?:[ \t].*\n|\n)*fi$'
+    r'(?m)^if \[+ "\$\{?CONDA_BUILD\b\S* ==? "?1"? \]+(?: \|\| \[ -n "\S*PKG_NAME\S* \])?'
+    r"; then\n(?:[ \t].*\n|\n)*fi$"
 )
 BLOCK_START: Final = re.compile(r"(?:^|[;&|]|\b(?:then|else|do))\s*(?:if|case|for|while)\s|\{")
 BLOCK_END: Final = re.compile(r"(?:^|;)\s*(?:fi|esac|done)\b|\}")

@@ -37,6 +37,8 @@ def test_path_collects_the_directories_of_all_scripts():
     assert exports["PATH"] == "/env/a:/env/b"
 
 
-def test_variables_for_conda_build_are_skipped():
-    script = 'if [[ "${CONDA_BUILD:-}" = "1" ]]; then\n  export A=1\n\nfi\nexport B=2'
+@pytest.mark.parametrize("alternative", ["", ' || [ -n "${PKG_NAME:-}" ]'])
+def test_variables_for_conda_build_are_skipped(alternative):
+    condition = '[ "${CONDA_BUILD:-}" = "1" ]' + alternative
+    script = f"if {condition}; then\n  export A=1\n\nfi\nexport B=2"
     assert read_exports([script], "/env") == {"B": "2"}
