@@ -22,6 +22,7 @@ from builder.conda.substitution import apply_substitutions, list_locked_substitu
 from builder.detect.image.table_text import replace_source
 from builder.image.registry import pin_reference
 from builder.plan.folder import PLAN_NAMES
+from builder.plan.image_table import select_conda_deps
 from builder.plan.model import Image, Plan
 from builder.plan.plan_toml import read_plan
 from builder.source.scheme import FetchContext
@@ -103,10 +104,16 @@ def _update_plan(file: Path, context: FetchContext, *, should_write: bool) -> Pl
 
 def _is_lock_of(plan: Plan, locked: Sequence[Environment], context: FetchContext) -> bool:
     plan = apply_substitutions(plan, list_locked_substitutions(plan, locked))
-    requests = list_requests(
-        plan.conda_deps, plan.conda_build_deps, target=context.target, build_target=context.target
-    )
-    expected = {(request.role, request.requires) for request in requests}
+    expected = {
+        (request.role, request.requires)
+        for target in {entry.target for entry in locked if entry.role == "deps"} or {context.target}
+        for request in list_requests(
+            select_conda_deps(plan, target),
+            plan.conda_build_deps,
+            target=target,
+            build_target=target,
+        )
+    }
     return expected == {(entry.role, entry.requires) for entry in locked}
 
 

@@ -10,6 +10,7 @@ from builder.conda.core.environment import Environment, Request, list_changes, l
 from builder.conda.inspection import refuse_new_overlaps
 from builder.conda.lock import read_lock, write_lock
 from builder.conda.substitution import apply_substitutions, list_locked_substitutions
+from builder.plan.image_table import select_conda_deps
 from builder.plan.model import Plan
 from builder.source.scheme import FetchContext
 from hart.target import Target
@@ -93,7 +94,10 @@ def upgrade_lock(
     for target in targets:
         if plan is not None:
             requests += list_requests(
-                plan.conda_deps, plan.conda_build_deps, target=target, build_target=target
+                select_conda_deps(plan, target),
+                plan.conda_build_deps,
+                target=target,
+                build_target=target,
             )
         else:
             entries = [entry for entry in locked if entry.target == target] or locked

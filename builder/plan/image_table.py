@@ -17,13 +17,15 @@ from hart.image.host_names import SELF, is_external, is_valid_host, split_target
 from hart.image.settings import is_storable_path
 from hart.runtime.assets import URL_PATH_PATTERN
 from hart.runtime.backing_services import BACKING_SERVICES
+from hart.target import Target
 
 REFERENCE: Final = re.compile(
     r"(?P<name>(?:[a-zA-Z0-9][a-zA-Z0-9.-]*(?::[0-9]+)?/)?[a-z0-9][a-z0-9._/-]*)"
     r"(?::(?P<tag>\w[\w.-]{0,127}))?(?:@(?P<digest>sha256:[0-9a-f]{64}))?",
     re.ASCII,
 )
-RUNTIME: Final = (CondaDependency("runc", "1.4"), CondaDependency("passt"))
+PASST: Final = CondaDependency("passt")
+RUNTIME: Final = (CondaDependency("runc", "1.4"), PASST)
 SOURCE_KEYS: Final = ("dockerfile", "reference", "archive")
 BUILD_KEYS: Final = ("context", "target", "args", "args_from_env", "secrets", "include")
 BUILD_NAME: Final = re.compile(r"[\w.-]+", re.ASCII)
@@ -149,6 +151,18 @@ def find_conflicts(plan: Plan) -> Iterator[Problem]:
     for key, (is_set, advice) in conflicts.items():
         if is_set:
             yield Problem(key, f"this setting of {key[-1]} does not work with [image]: {advice}")
+
+
+def needs_debian_pasta(plan: Plan, target: Target) -> bool:
+    """Return whether a package must bring pasta, which conda-forge builds only for x86-64."""
+    return plan.image is not None and target == Target.AARCH64_LINUX and PASST in plan.conda_deps
+
+
+def select_conda_deps(plan: Plan, target: Target) -> tuple[CondaDependency, ...]:
+    """Return the runtime dependencies that conda-forge supplies for a target."""
+    if needs_debian_pasta(plan, target):
+        return tuple(dependency for dependency in plan.conda_deps if dependency != PASST)
+    return plan.conda_deps
 
 
 def add_image(plan: Plan, image: Image) -> Plan:

@@ -20,6 +20,7 @@ from builder.execution.options import Options
 from builder.execution.reporter import Reporter
 from builder.plan.accepted_version import describe_fallback
 from builder.plan.conda_dependency import CONDA_PREFIX
+from builder.plan.image_table import select_conda_deps
 from builder.plan.model import Plan
 from builder.source.scheme import FetchContext
 from builder.steps.conda_package import provide_environment
@@ -100,7 +101,10 @@ def add_conda_dependencies(
 
     assert plan.origin is not None
     requests = list_requests(
-        plan.conda_deps, plan.conda_build_deps, target=options.target, build_target=host_target()
+        select_conda_deps(plan, options.target),
+        plan.conda_build_deps,
+        target=options.target,
+        build_target=host_target(),
     )
     if options.target != host_target():
         requests = adapt_to_cross_build(requests, host_target())

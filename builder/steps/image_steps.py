@@ -29,9 +29,11 @@ from builder.image.flatten import NOBODY
 from builder.image.layer_cache import LayerCache, lock_layer_cache
 from builder.image.layout import open_image
 from builder.image.partial_export import export_new_layers
+from builder.image.pasta import install_pasta
 from builder.image.registry import pull_image
 from builder.outputs.attestations.core.component import Component
 from builder.outputs.attestations.image_contents import list_components, list_runtimes
+from builder.plan.image_table import needs_debian_pasta
 from builder.plan.model import Image
 from builder.source import folder
 from builder.steps.assemble import (
@@ -68,6 +70,9 @@ def run(session: Session, image: Image) -> BuiltArtifact:
                 remove(path)
     with session.step("package") as log:
         tree = session.host_paths.out
+        if needs_debian_pasta(session.plan, session.target):
+            components.append(install_pasta(tree, session.fetch_context))
+            session = replace(session, plan=replace(session.plan, bin_dirs=("bin",)))
         check_size_limits(tree, make_accessible(tree), f"package {session.ident}")
         add_plan_files(session, tree, log.line)
         return pack_tree(session, tree, log.line, components=components)

@@ -36,6 +36,7 @@ tell ports "$(cat /proc/net/tcp /proc/net/tcp6 2>/dev/null | sed -n 's/^ *[0-9]*
 tell free "$({ stat -f -c '%a %S' /hab || stat -f -c '%a %S' /; } 2>/dev/null)"
 """  # noqa: E501
 PROGRAM: Final = "/hab/bin/stead"
+ARCHITECTURES: Final = ("x86_64", "aarch64")
 # The free space, in bytes, needed for the archive, its unpacked files and a first application.
 REQUIRED_FREE_BYTES: Final = GIB
 
@@ -113,6 +114,12 @@ def check_host_requirements(
             login.label,
             "is not a Linux host with systemd",
             next="see docs/reference/installation.md for other ways to run a supervisor",
+        )
+    if survey.cpu_architecture and survey.cpu_architecture not in ARCHITECTURES:
+        raise UsageError(
+            login.label,
+            f"has the architecture {survey.cpu_architecture}, which Stead does not support",
+            next="use a host with a 64-bit system for x86-64 or arm64",
         )
     if survey.glibc and is_older(survey.glibc, OLDEST_GLIBC) and not survey.stead_release:
         raise UsageError(

@@ -11,18 +11,22 @@ them to the oldest version, which every glibc still provides.
 
 from __future__ import annotations
 
+import struct
 import sys
-from collections.abc import Iterator
+from collections.abc import Iterator, Mapping
 from pathlib import Path
 from typing import Final
 
 from steadlib.files import translate_os_errors, walk
 from steadlib.linux.elf import (
     ELF64_PREFIX,
+    SHT_DYNSYM,
     SHT_GNU_VERNEED,
+    SYMBOL_SIZE,
     find_versioned_symbols,
     read_machine,
     read_sections,
+    read_string,
     read_version_needs,
 )
 
@@ -35,18 +39,37 @@ COMPATIBLE_SYMBOLS: Final = {
     b"GLIBC_2.35": {b"hypot", b"hypotf"},
     b"GLIBC_2.38": {b"fmod", b"fmodf"},
 }
+C23_PREFIX: Final = b"__isoc23_"
+C23_PARSERS: Final = {b"sscanf", b"strtol", b"strtoul"}
 
 
-def lower_symbol_versions(data: bytes) -> bytes:
-    """Return the ELF file patched to require the oldest version of `COMPATIBLE_SYMBOLS`."""
+def use_c17_parsers(data: bytes) -> bytes:
+    """Return an ELF file that calls `C23_PARSERS` as they were before glibc 2.38.
+
+    The program must not depend on binary numbers such as 0b11, or on the conversion `%a`.
+    """
+    patched = bytearray(data)
+    start, size, strings_offset = read_sections(data)[SHT_DYNSYM]
+    for offset in range(start, start + size, SYMBOL_SIZE):
+        (name_offset,) = struct.unpack_from("<I", data, offset)
+        name = read_string(data, strings_offset + name_offset)
+        if name.startswith(C23_PREFIX) and name.removeprefix(C23_PREFIX) in C23_PARSERS:
+            struct.pack_into("<I", patched, offset, name_offset + len(C23_PREFIX))
+    return lower_symbol_versions(bytes(patched), {b"GLIBC_2.38": C23_PARSERS})
+
+
+def lower_symbol_versions(
+    data: bytes, symbols: Mapping[bytes, set[bytes]] = COMPATIBLE_SYMBOLS
+) -> bytes:
+    """Return the ELF file patched to require the oldest version of `symbols`."""
     sections = read_sections(data)
     patched = bytearray(data)
     # Each `need` is a symbol version that the file requires. Symbols refer to it by its
     # `version_index`.
     for need in read_version_needs(data):
         if (
-            need.name in COMPATIBLE_SYMBOLS
-            and find_versioned_symbols(data, need.version_index) <= COMPATIBLE_SYMBOLS[need.name]
+            need.name in symbols
+            and find_versioned_symbols(data, need.version_index) <= symbols[need.name]
         ):
             oldest_version = OLDEST_VERSIONS[read_machine(data)]
             # The section refers to a string table, which holds the names of the versions.

@@ -178,6 +178,7 @@ def test_application_with_local_data_is_limited_to_one_host(
     ("survey_line", "message"),
     [
         ("systemd ", "is not a Linux host with systemd"),
+        ("machine armv7l", "armv7l"),
         ("ports 0016 01BB", "port 443"),
         ("root /srv/stead", "root directory /srv/stead"),
         ("services web", "other than the systemd unit"),
