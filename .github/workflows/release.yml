@@ -50,9 +50,11 @@ jobs:
     needs: build
     strategy:
       matrix:
-        runner: [ubuntu-22.04, ubuntu-22.04-arm]
+        runner: [ubuntu-24.04, ubuntu-24.04-arm]
     runs-on: ${{ matrix.runner }}
+    container: amazonlinux:2023 # It has the oldest supported glibc, 2.34.
     steps:
+      - run: dnf install -y -q findutils gzip openssh shadow-utils tar util-linux
       - uses: actions/download-artifact@v4
         with:
           name: dist

@@ -81,8 +81,7 @@ class StoredImage:
         self._open_file = open_file
         self._subject = subject
         self._layers: tuple[Descriptor | str, ...]
-        if index := open_file("index.json"):
-            index.close()
+        if self._has("index.json"):
             self.digest, manifest = self._choose_manifest(platform)
             assert manifest.config is not None
             data = self._read(manifest.config)
@@ -131,6 +130,9 @@ class StoredImage:
         for entry in pending:
             if len(pending) > DOCUMENTS_MAX:
                 raise LimitError(self._subject, f"has more than {DOCUMENTS_MAX} manifests")
+            # `docker save` keeps the whole index, but only the platforms that were pulled.
+            if entry.is_attachment or (entry.platform and not self._has(entry.path)):
+                continue
             if entry.platform and str(entry.platform) != platform:
                 others.add(str(entry.platform))
                 continue
@@ -146,6 +148,11 @@ class StoredImage:
         self._require_one(len(manifests))
         return manifests.popitem()
 
+    def _has(self, name: str) -> bool:
+        if file := self._open_file(name):
+            file.close()
+        return file is not None
+
     def _require_one(self, count: int) -> None:
         if count != 1:
             raise FormatError(self._subject, f"holds {count} images", next="export exactly one")
@@ -154,7 +161,7 @@ class StoredImage:
         return FormatError(
             self._subject,
             f"is built for {', '.join(sorted(available))}, not for {platform}",
-            next=f"use an image that was built with --platform {platform}",
+            next=f"use an image that was built or pulled with --platform {platform}",
             platforms=sorted(available),
         )
 

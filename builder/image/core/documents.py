@@ -27,6 +27,12 @@ class Descriptor(Struct, frozen=True):
     digest: Digest
     size: int
     platform: Platform | None = None
+    annotations: dict[str, str] | None = None
+
+    @property
+    def is_attachment(self) -> bool:
+        """Whether this is an attestation or a signature that `docker save` lists with its image."""
+        return "io.containerd.manifest.subject" in (self.annotations or ())
 
     @property
     def path(self) -> str:

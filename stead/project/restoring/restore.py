@@ -29,6 +29,7 @@ from stead.project.hosts import Hosts, map_concurrently
 from stead.project.restoring import choice, moments
 from stead.project.restoring.sources import Sources, find_data_holder
 from stead.project.steps import backups, removal
+from stead.project.steps.backups import BUCKET_ADVICE
 from steadlib.cli.console import say, warn
 from steadlib.cli.duration import format_duration
 from steadlib.errors import ConflictError, NotFoundError, ServiceError, SteadError, UnavailableError
@@ -144,10 +145,7 @@ class Search:
                 f"{retry_command} --from DIR"
             )
         elif isinstance(error, UnavailableError) and is_bucket:
-            error.next = (
-                "if the host has no access to the bucket, set STEAD_BACKUP_ACCESS_KEY_ID and "
-                f"STEAD_BACKUP_SECRET_ACCESS_KEY; then run {retry_command}"
-            )
+            error.next = f"{BUCKET_ADVICE}; then run {retry_command}"
         raise error
 
     def open_backup(self) -> Backup:

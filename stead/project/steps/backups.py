@@ -41,6 +41,10 @@ JOB_TIMEOUT_S: Final = 12 * 3600
 # These are read from STEAD_BACKUP_* variables. The user's own AWS_* credentials are not used
 # because they grant much broader access.
 BUCKET_CREDENTIAL_NAMES: Final = ("ACCESS_KEY_ID", "SECRET_ACCESS_KEY", "DEFAULT_REGION")
+BUCKET_ADVICE: Final = (
+    "set STEAD_BACKUP_DEFAULT_REGION to the bucket's region, and if the host has no access to the "
+    "bucket, also STEAD_BACKUP_ACCESS_KEY_ID and STEAD_BACKUP_SECRET_ACCESS_KEY"
+)
 READ_HOST_KEYS: Final = "cat /etc/ssh/ssh_host_*_key.pub"
 AUTHORIZE_KEY_SCRIPT: Final = """
 set -e
@@ -254,9 +258,6 @@ def configure_location(hosts: Hosts, location: str) -> None:
                 f"otherwise set a different backup-to in {PROJECT_FILE}"
             )
         elif BackupPlace.parse(location).kind == "bucket":
-            error.next = (
-                "set STEAD_BACKUP_ACCESS_KEY_ID and STEAD_BACKUP_SECRET_ACCESS_KEY, and run "
-                f"{project.format_command('up')} once"
-            )
+            error.next = f"{BUCKET_ADVICE}; then run {project.format_command('up')} once"
         error.cause += f"; {project.service} is running, but without backups"
         raise

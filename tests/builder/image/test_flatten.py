@@ -205,3 +205,24 @@ def test_the_inventory_lists_installed_packages(tmp_path) -> None:
 def test_the_runtimes_of_official_images_are_components():
     found = list_runtimes(["PYTHON_VERSION=3.12.1", "JAVA_VERSION=jdk-17.0.9+9", "APP_VERSION=2"])
     assert [one.purl for one in found] == ["pkg:generic/python@3.12.1", "pkg:generic/java@17.0.9"]
+
+
+def test_the_attestation_that_docker_29_saves_is_not_a_second_image(tmp_path) -> None:
+    layout = Layout()
+    image, attestation = layout.add_image([LAYER], {}), layout.add_image([], {})
+    del attestation["platform"]
+    attestation["annotations"] = {"io.containerd.manifest.subject": image["digest"]}
+    assert read(layout.write(tmp_path / "i", image, attestation)) == "one"
+
+
+def test_an_index_offers_only_the_platforms_that_were_pulled(tmp_path) -> None:
+    layout = Layout()
+    images = [
+        layout.add_image([LAYER], {}, platform="linux/arm64"),
+        *(Layout().add_image([LAYER], {}, platform=name) for name in ("linux/amd64", "linux/386")),
+    ]
+    path = layout.write(tmp_path / "i", layout.add_document("index", manifests=images))
+    assert read(path, "linux/arm64") == "one"
+    with pytest.raises(FormatError) as caught:
+        read(path, "linux/amd64")
+    assert caught.value.data["platforms"] == ["linux/arm64"]

@@ -122,8 +122,13 @@ def get_backup_status(request: operations.GetBackupStatus) -> BackupStatus:
 
 
 def set_backup_credentials(request: operations.SetBackupCredentials) -> None:
-    """Store the environment variables that give access to the backup bucket."""
-    access_private_file(request.service, "credentials.json", json.dumps(request.credentials))
+    """Store the environment variables that give access to the backup bucket.
+
+    Omitted variables keep their values, but an empty request deletes all of them.
+    """
+    stored = json.loads(access_private_file(request.service, "credentials.json") or "{}")
+    credentials = stored | request.credentials if request.credentials else {}
+    access_private_file(request.service, "credentials.json", json.dumps(credentials))
 
 
 def configure_backups(request: operations.ConfigureBackups) -> None:
