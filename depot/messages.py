@@ -90,6 +90,7 @@ class Inventory(Struct, kw_only=True):
     origins: list[str]  # The origins that were searched.
     services: list[HostedService]
     unknown_hosts: list[str] = []  # The hosts that have never listed all their services.
+    expired_hosts: list[str] = []  # The hosts whose last reports are too old to count.
     knows_name: bool = True  # Whether any version of the selected component occurs.
     dependencies: dict[str, list[str]] = {}  # Those of each release and dependency, at any depth.
     components: dict[str, list[str]] = {}  # The package URLs in each release and dependency.

@@ -25,6 +25,7 @@ class Impact(Struct):
     services: list[HostedService]
     rebuild: list[str]  # The plans, as ORIGIN/NAME.
     unreported_hosts: list[str]
+    expired_hosts: list[str]
     unchecked_hosts: list[str]
     unchecked_releases: list[str]
 
@@ -61,6 +62,7 @@ def find_impact(inventory: Inventory, packages: Collection[str]) -> Impact:
         services=services,
         rebuild=sorted({str(Ident.parse(ident).family) for ident in built}),
         unreported_hosts=sorted({one.host for one in inventory.services if not one.reporting}),
+        expired_hosts=inventory.expired_hosts,
         unchecked_hosts=inventory.unknown_hosts,
         unchecked_releases=inventory.unchecked,
     )
@@ -75,13 +77,15 @@ def show_impact(inventory: Inventory, impact: Impact, *, is_complete: bool = Tru
         dict(zip(columns, (*key, summarize_names(names, limit=LISTED_NAMES_MAX)), strict=True))
         for key, names in hosts.items()
     ]
-    result = "none left" if is_complete and not impact.has_gaps else "none in what was checked"
+    is_certain = is_complete and not (impact.has_gaps or impact.expired_hosts)
+    result = "none left" if is_certain else "none in what was checked"
     empty = f"{result} (searched origins: {', '.join(inventory.origins)})"
     show_rows(rows, columns, as_json=False, empty_message=empty)
     if impact.rebuild:
         say(f"plans to rebuild: {', '.join(impact.rebuild)}")
     for names, text in (
         (impact.unreported_hosts, "these hosts have not reported, so their last releases count"),
+        (impact.expired_hosts, "these hosts are assumed to be gone, as their reports expired"),
         (impact.unchecked_hosts, "these hosts are unchecked, as their services are unknown"),
         (impact.unchecked_releases, "these releases are unchecked, as they lack complete SBOMs"),
     ):

@@ -17,7 +17,11 @@ from depot.server.database.catalog import Package
 from depot.server.database.sqlite_reader import SqliteReader
 from depot.server.database.trust_records import load_origin_keys
 from depot.server.evidence import ATTESTATION_FILES, get_checksums
-from depot.server.lifecycle.reported_hosts import list_services, list_unknown_hosts
+from depot.server.lifecycle.reported_hosts import (
+    list_expired_hosts,
+    list_services,
+    list_unknown_hosts,
+)
 from depot.server.lifecycle.running import get_account_origins
 from depot.server.request import RequestContext
 from depot.server.responses import json_response
@@ -69,6 +73,7 @@ def _read_catalog(reader: SqliteReader, account_id: int) -> tuple[Inventory, lis
     origins = sorted(get_account_origins(reader, account_id))
     inventory = Inventory(origins=origins, services=list_services(reader, origins, now_us()))
     inventory.unknown_hosts = list_unknown_hosts(reader, origins, now_us())
+    inventory.expired_hosts = list_expired_hosts(reader, origins, now_us())
     packages = []
     pending = {service.package for service in inventory.services}
     while pending:

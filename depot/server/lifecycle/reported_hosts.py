@@ -16,6 +16,7 @@ from steadlib.limits import RUNNING_REPORT_S
 
 REPORT_LIFETIME_US: Final = int(RUNNING_REPORT_S * 1e6)
 REPORT_OVERDUE_US: Final = 86_400 * 1_000_000  # A ring reports at least once a day.
+NAME_LIFETIME_US: Final = 90 * REPORT_OVERDUE_US  # Answers name an expired host for this long.
 
 
 def store_hosts(
@@ -27,7 +28,7 @@ def store_hosts(
 ) -> None:
     """Update the services of the reported hosts, and keep those of all others."""
     writer.execute(
-        "DELETE FROM reported_hosts WHERE reported_us < ?", writer.at_us - REPORT_LIFETIME_US
+        "DELETE FROM reported_hosts WHERE reported_us < ?", writer.at_us - NAME_LIFETIME_US
     )
     query = "SELECT * FROM reported_hosts WHERE account_id = ? AND origin = ?"
     delete = "DELETE FROM reported_hosts WHERE account_id = ? AND member = ? AND origin = ?"
@@ -53,6 +54,13 @@ def store_hosts(
 
 def list_unknown_hosts(reader: SqliteReader, origins: Collection[str], at_us: int) -> list[str]:
     query = "SELECT * FROM reported_hosts WHERE was_complete = 0 AND reported_us >= ?"
+    rows = reader.fetch_all(query, at_us - REPORT_LIFETIME_US)
+    return sorted({row["name"] for row in rows if row["origin"] in origins})
+
+
+def list_expired_hosts(reader: SqliteReader, origins: Collection[str], at_us: int) -> list[str]:
+    """Return the hosts whose services no longer count, although they never left their rings."""
+    query = "SELECT * FROM reported_hosts WHERE services <> '{}' AND reported_us < ?"
     rows = reader.fetch_all(query, at_us - REPORT_LIFETIME_US)
     return sorted({row["name"] for row in rows if row["origin"] in origins})
 

@@ -124,3 +124,13 @@ async def test_dependencies_are_searched_and_missing_sboms_are_named(tmp_path):
             ["acme/http", "acme/tls", "acme/web"],
             [local, web],
         )
+
+
+@pytest.mark.asyncio
+@pytest.mark.usefixtures("storage")
+async def test_a_host_is_still_named_after_its_report_has_expired(tmp_path, monkeypatch):
+    async with running_depot(tmp_path / "depot") as depot:
+        token = await depot.create_acme_origin()
+        await report_and_search(depot, token, hosts=host("b", str(ident())) | {"c" * 32: {}})
+        monkeypatch.setattr("depot.server.lifecycle.reported_hosts.REPORT_LIFETIME_US", 0)
+        assert (await report_and_search(depot, token)).expired_hosts == ["b"]
