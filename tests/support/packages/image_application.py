@@ -50,8 +50,8 @@ CONFIG = {
 }
 
 
-def write_application(path: Path, version: str, *members: Member, **config) -> Path:
-    layer = make_layer(
+def make_application_layer(version: str, *members: Member) -> bytes:
+    return make_layer(
         *host_programs(*(f"/usr/bin/{name}" for name in PROGRAMS)),
         symlink("bin", "usr/bin"),
         directory("tmp", 0o1777),
@@ -63,4 +63,7 @@ def write_application(path: Path, version: str, *members: Member, **config) -> P
         file("data/seed", version.encode(), uid=33, gid=33),
         *members,
     )
-    return write_image(path, [layer], **CONFIG | config)
+
+
+def write_application(path: Path, version: str, *members: Member, **config) -> Path:
+    return write_image(path, [make_application_layer(version, *members)], **CONFIG | config)
