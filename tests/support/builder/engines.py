@@ -16,7 +16,9 @@ from tests.support.lab.lab import find_cgroup_mount
 from tests.support.machines.image import KEYRING
 from tests.support.waiting import until
 
-PACKAGES = "docker.io,docker-cli,docker-buildx,podman,crun,uidmap,passt,iproute2,passwd,mount"
+PACKAGES = (
+    "docker.io,docker-cli,docker-buildx,podman,crun,uidmap,passt,iproute2,nftables,passwd,mount"
+)
 DOCKER = "dockerd --iptables=false --ip6tables=false --feature=containerd-snapshotter"
 AS_USER = (
     "setpriv --reuid=1000 --regid=1000 --clear-groups "
