@@ -228,7 +228,9 @@ def build_place(place: PlanPlace, options: Options, target: Target, reporter: Re
     release = choose_release(options)
     plan, folder, text = _load_validated(place, release, options, target, reporter)
     assert plan.origin is not None
-    if plan.image is not None:
+    if options.received_image:  # Its sources and secrets have stayed on the user's machine.
+        plan, options = replace(plan, folders=()), _select_stead_format(options)
+    elif plan.image is not None:
         from builder.image import arguments  # Native builds do not need this module.
 
         values = arguments.find_values(plan.image, place.application, options)

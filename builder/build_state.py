@@ -2,9 +2,8 @@
 
 from __future__ import annotations
 
-import time
 from collections.abc import Iterator, Mapping
-from contextlib import contextmanager
+from contextlib import AbstractContextManager
 from dataclasses import dataclass, field
 from pathlib import Path
 
@@ -32,8 +31,6 @@ from hart.image.settings import ImageSettings
 from hart.keys.cache import SecretSigningKey
 from hart.root import Root
 from hart.target import Target, host_target
-from steadlib.cli.duration import describe_duration
-from steadlib.errors import SteadError
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -207,25 +204,6 @@ class Session:
         """Create the log for the next step, with the step number as its file name prefix."""
         return Log(self.directory.logs / f"{next(self.step_numbers):02d}-{step}.log")
 
-    @contextmanager
-    def step(self, name: str) -> Iterator[Tee]:
+    def step(self, name: str) -> AbstractContextManager[Tee]:
         """Provide logging and progress output for a step that runs in this process."""
-        log = self.open_log(name)
-        self.reporter.begin(name)
-        started_s = time.monotonic()
-        try:
-            yield self.reporter.tee(log)
-        except SteadError as error:
-            log.line(f"failed: {error.thing}: {error.cause}")
-            self.reporter.end(ok=False)
-            error.data.setdefault("log", str(log.path))
-            raise
-        except BaseException:
-            log.line("interrupted")
-            self.reporter.end(ok=False)
-            raise
-        else:
-            log.line(f"done in {describe_duration(time.monotonic() - started_s)}")
-            self.reporter.end(ok=True)
-        finally:
-            log.close()
+        return self.reporter.log_step(name, self.open_log(name))

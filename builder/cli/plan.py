@@ -110,7 +110,7 @@ def plan_init(
 ) -> None:
     """Create a plan in ./habitat for the application in the current directory.
 
-    The plan builds the application's Dockerfile if Docker, Podman or Buildah works on this machine.
+    The plan builds the application's Dockerfile, which requires Docker, Podman or Buildah.
     --native, --kind, --process, --host-runtime and --no-run choose a native build instead. The
     first native build starts the application once in a sandbox without network access, and corrects
     any settings that the plan had to guess. --image also changes the image of an existing plan.
@@ -422,10 +422,10 @@ def apply_to_existing_plan(place: PlanPlace, image: str, context: FetchContext) 
         )
     if current is None:
         return
-    chosen = resolve_image_option(image, Path.cwd(), context)
+    chosen = resolve_image_option(image, place.context, context)
     if chosen.source != current.source:
         if chosen.dockerfile:
-            chosen = find_build_settings(Path.cwd(), chosen)
+            chosen = find_build_settings(place.context, chosen)
         if chosen.include:
             context.report(f"[image] include passes {', '.join(chosen.include)} to the build")
         text = replace_source(text, chosen, thing=name)

@@ -56,6 +56,8 @@ class Options:
     pass_env: tuple[str, ...] = ()
     # The variables and files that [image] names. If None, they are read on this machine.
     image_values: Mapping[str, bytes] | None = field(default=None, repr=False)
+    # The layer cache that holds an image from the user's machine, and the hash of its inputs.
+    received_image: tuple[str, str] | None = None
     compression: int | None = None  # None selects each format's default.
     formats: tuple[PackageFormat, ...] = (PackageFormat.HABITAT, PackageFormat.STEAD)
 

@@ -13,6 +13,7 @@ from __future__ import annotations
 import contextlib
 import hashlib
 import os
+import select
 import signal
 import stat
 import subprocess
@@ -34,12 +35,15 @@ from steadlib.errors import BuildError, SteadError
 from steadlib.files import translate_os_errors
 from steadlib.limits import MIB, STEP_DEADLINE_S, STEP_KILL_S
 from steadlib.linux.child_process import (
+    TICK_S,
     ExitStatus,
     LimitedSink,
     RequestChannel,
     Sink,
+    copy_available,
     wait_for_child,
 )
+from steadlib.linux.program import kill_group
 
 # The maximum size of a step's log. Further output is counted and discarded so that a runaway loop
 # cannot fill the disk.
@@ -172,6 +176,28 @@ def run(
         if gate is not None:
             gate.check()
         return exit_status
+
+
+def run_portably(
+    argv: Sequence[str], *, cwd: Path, environ: Mapping[str, str], log: Sink, deadline_s: float
+) -> ExitStatus:
+    """Run a command like `run`, but without the system calls that only Linux has."""
+    deadline = time.monotonic() + deadline_s
+    with start(argv, cwd, environ, ()) as child:
+        assert child.stdout is not None
+        fd = child.stdout.fileno()
+        os.set_blocking(fd, False)
+        try:
+            while child.poll() is None and time.monotonic() < deadline:
+                select.select([fd], [], [], TICK_S)
+                if not copy_available(fd, log):
+                    with suppress(subprocess.TimeoutExpired):
+                        child.wait(TICK_S)
+            copy_available(fd, log)
+        finally:
+            if is_running := child.poll() is None:
+                kill_group(child)
+        return ExitStatus(child.wait(), timed_out=is_running)
 
 
 @contextmanager

@@ -9,7 +9,8 @@ from __future__ import annotations
 import re
 import sys
 import time
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Iterator, Sequence
+from contextlib import contextmanager
 from pathlib import Path
 
 from msgspec import Struct
@@ -19,6 +20,7 @@ from builder.plan.private_content import without_credentials
 from steadlib.cli.console import DIM, GREEN, RED, colorize, supports_color, warn, write_stderr_line
 from steadlib.cli.duration import describe_duration
 from steadlib.cli.live_line import LiveLine, LoggedLine
+from steadlib.errors import SteadError
 from steadlib.files import translate_os_errors
 
 # This prefix is a log format: a line that starts with it is also reported as a warning.
@@ -126,6 +128,28 @@ class Reporter:
                 if line.startswith(STEP_WARNING_PREFIX):
                     text = _clean_line(line.removeprefix(STEP_WARNING_PREFIX))
                     self.warning(f"{text}; for the cause, see {path}")
+
+    @contextmanager
+    def log_step(self, name: str, log: Log) -> Iterator[Tee]:
+        """Report the block as a step, and close its log afterwards."""
+        self.begin(name)
+        started_s = time.monotonic()
+        try:
+            yield self.tee(log)
+        except SteadError as error:
+            log.line(f"failed: {error.thing}: {error.cause}")
+            self.end(ok=False)
+            error.data.setdefault("log", str(log.path))
+            raise
+        except BaseException:
+            log.line("interrupted")
+            self.end(ok=False)
+            raise
+        else:
+            log.line(f"done in {describe_duration(time.monotonic() - started_s)}")
+            self.end(ok=True)
+        finally:
+            log.close()
 
     def tee(self, log: Log) -> Tee:
         self._log = log

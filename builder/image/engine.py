@@ -77,6 +77,10 @@ class Engine(Struct, frozen=True):
         return {**environ, REGISTRIES_VARIABLE: str(adapted)}
 
 
+def is_disabled(environ: Mapping[str, str]) -> bool:
+    return environ.get(CHOICE_VARIABLE) == "none"
+
+
 def find_engine(environ: Mapping[str, str]) -> Engine:
     """Return the first builder that works, or raise NotFoundError."""
     choice = environ.get(CHOICE_VARIABLE, "")
@@ -102,4 +106,5 @@ def find_engine(environ: Mapping[str, str]) -> Engine:
         "image builder",
         "; ".join(reasons) or "Docker, Podman and Buildah are not installed",
         next="install or start Docker, Podman or Buildah",
+        no_engine=True,
     )

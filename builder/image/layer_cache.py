@@ -22,6 +22,7 @@ from steadlib.files import make_dirs, translate_os_errors
 from steadlib.limits import MIB
 from steadlib.version import VERSION
 
+CACHE_DIR: Final = "cache/image-layers"  # The path is relative to the root.
 UNUSED_MAX_S: Final = 14 * 86400  # After this time, a package is no longer being worked on.
 FIELDS: Final = ("name", "mode", "uid", "gid", "mtime", "linkname", "size", "offset_data", "sparse")
 
@@ -31,6 +32,7 @@ class LayerCache:
 
     def __init__(self, directory: Path) -> None:
         self._directory = directory
+        self.record_path = Path(f"{directory}.json")  # It describes an image that was received.
         self._intact: set[str] = set()
 
     def get_path(self, diff_id: str, suffix: str = "tar") -> Path:

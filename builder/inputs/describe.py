@@ -226,7 +226,9 @@ def _read_settings(
     for name, value in select_passed_variables(names, environ).items():
         if name.upper() not in PROXY_VARIABLES:
             settings[f"variable {name}"] = hash_value([name, value], key=secret)
-    if plan.image is not None:  # As in a builder's own cache, secrets are not inputs.
+    if options.received_image:
+        settings["source of the image"] = hash_value(options.received_image[1], key=secret)
+    elif plan.image is not None:  # As in a builder's own cache, secrets are not inputs.
         from builder.image import arguments  # Native builds do not need this module.
 
         values = arguments.find_values(plan.image, place.application, options)

@@ -9,6 +9,7 @@ import fcntl
 import os
 import shutil
 import stat
+import sys
 from pathlib import Path
 from typing import Final
 
@@ -20,7 +21,7 @@ CLONE_MIN: Final = 32 * KIB  # Copying a smaller file takes no longer than attem
 
 def copy_file(source: Path | str, target: Path | str) -> None:
     """Copy a file like `shutil.copyfile`, using a reflink if possible."""
-    if not _clone(source, target):
+    if sys.platform != "linux" or not _clone(source, target):
         shutil.copyfile(source, target)
 
 

@@ -44,7 +44,7 @@ from builder.detect.monorepo.plan_location import derive_package_name
 from builder.detect.omissions import ask_about_unreadable
 from builder.detect.plan_text import GeneratedPlan
 from builder.detect.reader import read_snapshot
-from builder.image.engine import find_engine
+from builder.image.engine import find_engine, is_disabled
 from builder.image.registry import pin_reference
 from builder.plan.image_table import REFERENCE
 from builder.plan.model import Image, Plan
@@ -198,11 +198,6 @@ def _find_dockerfile(
                     f"not using {path}; if it builds the application, pass it to --image"
                 )
         return None
-    try:
-        engine = find_engine(context.environ)
-    except NotFoundError as error:
-        context.report(f"not using {candidates[0]}, because no image builder works: {error.cause}")
-        return None
     find = partial(glob.glob, root_dir=app_dir, include_hidden=True)
     for path in list(candidates):
         text = application.texts.get(path, "")
@@ -215,7 +210,24 @@ def _find_dockerfile(
     # The settings of a Compose file belong to the image that it builds.
     deployed = set(_list_deployed_dockerfiles(application, files)).intersection(built)
     candidates = [path for path in candidates if path in deployed] or candidates
-    return (dockerfiles.choose_dockerfile(candidates, built), engine.name) if candidates else None
+    engine = _require_engine(candidates[0], context) if candidates else None
+    return (dockerfiles.choose_dockerfile(candidates, built), engine) if engine else None
+
+
+def _require_engine(dockerfile: str, context: FetchContext) -> str | None:
+    """Return the name of the image builder, or None if the user has disabled image builds."""
+    try:
+        return find_engine(context.environ).name
+    except NotFoundError as error:
+        if is_disabled(context.environ):
+            context.report(f"not using {dockerfile}, because {error.cause}")
+            return None
+        raise NotFoundError(
+            dockerfile,
+            f"cannot be built: {error.cause}",
+            next=f"{error.next}; or, to build the application without this file, pass --native",
+            no_engine=True,
+        ) from None
 
 
 def _list_deployed_dockerfiles(

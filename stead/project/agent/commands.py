@@ -173,6 +173,13 @@ def receive_file(request: operations.WriteFile, channel: Channel) -> None:
         drain(chunks)
 
 
+def copy_file(request: operations.CopyFile) -> None:
+    path = Path(request.path)
+    make_dirs(path.parent, mode=0o700)
+    with Path(request.source).open("rb") as source, open_atomic(path, mode=0o600) as file:
+        shutil.copyfileobj(source, file)
+
+
 def drain(chunks: Iterator[bytes]) -> None:
     """Discard the remaining chunks, which the client keeps sending even after an error."""
     for _ in chunks:
@@ -280,6 +287,7 @@ def create_build_directory(request: operations.OpenWorkplace) -> str:
 
 OPERATIONS = (
     receive_file,
+    copy_file,
     send_file,
     send_patch,
     receive_patch,

@@ -35,7 +35,7 @@ MODULES: Final = (
     *("backup_and_restore.backups", "archiver.survey"),
     *("images", "keys", "secret_store", "services", "addresses", "group_state", "cleanup"),
     *("database_access.servers", "database_access.importing", "database_access.usage"),
-    "included_packages",
+    *("included_packages", "received_images"),
     *("backup_and_restore.sources", "backup_and_restore.staging", "backup_and_restore.cutover"),
     *("stead.compat.legacy_clients", "stead.fleet.ssh.depot_agent"),
 )

@@ -28,6 +28,7 @@ from stead.project.agent_protocol.replies import (
     Artifact,
     BackupReleases,
     BackupStatus,
+    BuilderFacts,
     ChosenBackup,
     Claim,
     CopySurvey,
@@ -120,6 +121,11 @@ class WriteFile(Operation[None], tag="receive"):
     mode: int = 0o600
 
 
+class CopyFile(Operation[None], tag="copy"):
+    source: str
+    path: str
+
+
 class ReadFile(Operation[None], tag="send"):
     path: str
 
@@ -179,6 +185,36 @@ class BuildPackage(Operation[str], tag="build_package"):
     token: str
     has_depot: bool = False
     image_values: dict[str, bytes] | None = None  # The variables and files that [image] names.
+    received_image: tuple[str, str] | None = None  # The `cache` and `inputs` of HasImage.
+
+
+class ProbeBuilder(Operation[BuilderFacts], tag="probe_builder"):
+    pass
+
+
+class HasImage(Operation[bool], tag="has_image"):
+    """Return whether a layer cache holds the whole image whose inputs have the given hash."""
+
+    home: str
+    cache: str
+    inputs: str
+
+
+class OfferImage(Operation[list[str]], tag="offer_image"):
+    """Return the layers that the cache lacks, and send the hashes of reusable data."""
+
+    home: str
+    cache: str
+    image: bytes  # A ReceivedImage as JSON.
+
+
+class WriteImage(Operation[None], tag="receive_image"):
+    """Receive the missing layers, with one batch in each chunk, and drop the previous image."""
+
+    home: str
+    cache: str
+    image: bytes
+    layers: list[str]
 
 
 class ListIncludedPackages(Operation[list[IncludedPackage]], tag="included_packages"):

@@ -40,9 +40,10 @@ DATABASE_ACCESS: Final = "database-access"  # The agent supports `stead database
 PATCHES: Final = "patches"  # An agent with this capability sends and receives archives as patches.
 ARCHIVER: Final = "archiver"  # A host with this capability can run a project's archiver.
 SNAPSHOTS: Final = "snapshots"  # An agent with this capability knows the operation ReadSnapshot.
+IMAGES: Final = "images"  # The agent receives images, and knows the operation CopyFile.
 ABILITIES: Final = (
     *(TYPED_COMMANDS, PROJECT_HEALTH, SIGNING, ISOLATION, ADDRESSES),
-    *(DATABASE_ACCESS, ARCHIVER, PATCHES, SNAPSHOTS),
+    *(DATABASE_ACCESS, ARCHIVER, PATCHES, SNAPSHOTS, IMAGES),
 )
 HEARTBEAT_INTERVAL_S: Final = 3.0
 IDLE_TIMEOUT_S: Final = 30.0

@@ -89,6 +89,11 @@ class SiteResponse(Struct, kw_only=True):
     error: str = ""
 
 
+class BuilderFacts(Struct, kw_only=True):
+    target: str
+    engine: str = ""  # The image builder that works on the machine, if any.
+
+
 class Artifact(Struct, kw_only=True):
     """A package archive and the name of the key that signed it."""
 

@@ -22,6 +22,7 @@ from stead.project.agent_protocol.protocol import (
     DATABASE_ACCESS,
     GREETING,
     HEARTBEAT_INTERVAL_S,
+    IMAGES,
     ISOLATION,
     PATCHES,
     PROJECT_HEALTH,
@@ -92,6 +93,7 @@ class Agent:
         self._lacks_typed_commands = TYPED_COMMANDS not in hello.abilities
         self.supports_project_health = PROJECT_HEALTH in hello.abilities
         self.supports_isolation = ISOLATION in hello.abilities
+        self.supports_images = IMAGES in hello.abilities
         self.supports_patches = PATCHES in hello.abilities
         self.supports_snapshots = SNAPSHOTS in hello.abilities
         self.supports_archiver = ARCHIVER in hello.abilities
@@ -105,6 +107,10 @@ class Agent:
         if self._accepts_signing:
             self._sign = sign
             self.call(OfferSigning())
+
+    def can_copy_from(self, other: Agent) -> bool:
+        """Return whether this agent can read the files of another, because they share a host."""
+        return self.supports_images and self._ssh is not None and self._ssh is other._ssh
 
     def say(self, text: str) -> None:
         say(f"{self.label}: {text}")

@@ -1,6 +1,7 @@
 """Build a project's packages, either locally or on a Linux host over SSH.
 
-The build is run by an agent, a `stead agent` process on the build machine.
+The build is run by an agent, a `stead agent` process on the build machine. A remote builder
+usually gets an image from the user's machine (see local_image.py).
 """
 
 from __future__ import annotations
@@ -13,9 +14,10 @@ import sys
 import tarfile
 from collections.abc import Iterable, Iterator, Mapping
 from concurrent.futures import Future, ThreadPoolExecutor
-from contextlib import ExitStack, closing, suppress
+from contextlib import ExitStack, closing, contextmanager, suppress
+from functools import cached_property
 from pathlib import Path
-from typing import IO, Final, NamedTuple
+from typing import IO, TYPE_CHECKING, Final, NamedTuple
 
 import msgspec
 from msgspec.structs import replace
@@ -53,12 +55,16 @@ from steadlib.files import read_text, walk, write_atomic
 from steadlib.git import require_complete_checkout
 from steadlib.limits import LOCK_FILE_MAX, PLAN_MAX, TOML_MAX
 
+if TYPE_CHECKING:
+    from stead.project.steps.local_image import LocalImage
+
 PLAN_PATHS: Final = ("habitat/plan.toml", "habitat/plan.sh", "plan.toml", "plan.sh")
 # The paths that `plan init` and the first build create.
 GENERATED_PATHS: Final = ("habitat", "plan.toml", "pylock.toml", "conda.lock")
 # Paths that are never sent to a remote builder, such as `.git/config` or `web/.env.local`.
 EXCLUDED_PATH: Final = re.compile(
-    r"(?:^|/)(?:\.git|\.venv|node_modules|__pycache__|\.env(?:\.local|\.production)?)(?:/|$)"
+    r"(?:^|/)(?:\.git|\.venv|node_modules|__pycache__|\.env(?:\.local|\.production)?"
+    r"|\.stead-build-\w+)(?:/|$)"
 )
 
 
@@ -126,6 +132,8 @@ class Builder:
         self._choice = choice or PlanChoice()
         self._glibc_by_host = glibc_by_host
         self._is_locked = False
+        self._received_image: tuple[str, str] | None = None
+        self._generated_files: set[str] = set()
         self._project = hosts.project
         self._project_dir = hosts.project_dir
         self._is_remote = ssh is not None
@@ -167,46 +175,75 @@ class Builder:
                 told=say,
             )
             self._is_locked = True
-        say(f"building on {self.agent.label}")
-        original_files = read_plan_files(self._project_dir)
-        if self._is_remote:
-            names = list_source_files(self._project_dir)
-            names += list_image_files(self._project_dir, self._choice.image)
-            names = omit_build_secrets(self._project_dir, names)
-            self.agent.call(
-                Unpack(self._source_dir),
-                source=stream_archive(self._project_dir, dict.fromkeys(names)),
+        self.prepare_plan()
+        check_questions(self._project, self._project_dir, self._choice)
+        image = _read_plan_outline(self._project_dir).image
+        if (image.dockerfile or image.reference or image.archive) and self._local_image:
+            self._received_image = self._local_image.send(
+                read_image_values(self._project_dir) or {}
             )
-        try:
-            if self.prepare_plan() and self._is_remote:
-                self._fetch_plan(original_files)
-                original_files = read_plan_files(self._project_dir)
-            check_questions(self._project, self._project_dir, self._choice)
+        say(f"building on {self.agent.label}")
+        with self._share_sources():
             release = self.build_package(".", anew=force)
-        finally:
-            if self._is_remote:
-                self._fetch_plan(original_files)
         self.agent.call(TidyBuilds(home=self._build_dir, ident=release))
         if self._glibc_by_host:
             artifacts = self.agent.call(ListArtifacts(ident=release, folder=self.artifacts_dir))
             check_glibc(artifacts, self._glibc_by_host, self._project.format_command("up"))
         return release
 
-    def prepare_plan(self) -> bool:
-        """Generate the plan or change its image, and return whether either was needed."""
+    @cached_property
+    def _local_image(self) -> LocalImage | None:
+        if not (self._is_remote and self.agent.supports_images):
+            return None
+        from stead.project.steps.local_image import LocalImage  # This loads much of the builder.
+
+        return LocalImage(self._project, self._project_dir, self.agent, self._build_dir)
+
+    @contextmanager
+    def _share_sources(self) -> Iterator[None]:
+        """Send the sources to a remote builder, and fetch its changes to the plan afterwards."""
+        if not self._is_remote:
+            yield
+            return
+        directory = self._project_dir
+        original_files = read_plan_files(directory)
+        names = list_source_files(directory)
+        if self._received_image:
+            names = select_plan_files(directory, names)
+        else:
+            names += list_image_files(directory, self._choice.image)
+        # A generated plan is needed even if Git ignores it.
+        names += [name for name in original_files if name in self._generated_files]
+        names = omit_build_secrets(directory, names)
+        self.agent.call(
+            Unpack(self._source_dir), source=stream_archive(directory, dict.fromkeys(names))
+        )
+        try:
+            yield
+        finally:
+            self._fetch_plan(original_files)
+
+    def prepare_plan(self) -> None:
+        """Generate the plan or change its image, if either is needed."""
         choice = self._choice
         has_plan = any((self._project_dir / name).exists() for name in PLAN_PATHS)
         if has_plan and not choice.changes_plan:
-            return False
-        request = InitPlan(self._build_dir, self._source_dir, choice.image, choice.native)
-        self.agent.call(request, told=show_indented)
+            return
+        is_written = None
+        if not choice.native and self._local_image:
+            is_written = self._local_image.write_plan(choice.image, has_plan=has_plan)
+        if not is_written:
+            is_native = choice.native or is_written is False
+            request = InitPlan(self._build_dir, self._source_dir, choice.image, is_native)
+            with self._share_sources():
+                self.agent.call(request, told=show_indented)
         self._choice = PlanChoice(accepted=choice.accepted)  # A tag must not move from now on.
         if not has_plan:
+            self._generated_files = set(read_plan_files(self._project_dir))
             say(
                 "created habitat/, which defines how the application is built and started; "
                 "commit this directory"
             )
-        return True
 
     def build_package(self, plan: str, *, anew: bool = False) -> str:
         """Build `plan`, a directory or the name of a bundled plan, and return the release.
@@ -214,6 +251,8 @@ class Builder:
         If `anew` is true, build even if nothing has changed.
         """
         source = self._source_dir if plan == "." else self._build_dir
+        received_image = self._received_image if plan == "." else None
+        needs_values = plan == "." and not received_image
         request = BuildPackage(
             self._build_dir,
             source,
@@ -222,7 +261,8 @@ class Builder:
             if_changed=not anew,
             token=self._depot_token,
             has_depot=bool(self._project.depot_url),
-            image_values=read_image_values(self._project_dir) if plan == "." else None,
+            image_values=read_image_values(self._project_dir) if needs_values else None,
+            received_image=received_image,
         )
         return self.agent.call(request, told=show_indented)
 
@@ -308,7 +348,16 @@ def list_source_files(directory: Path) -> list[str]:
     ]
 
 
+def select_plan_files(directory: Path, names: list[str]) -> list[str]:
+    """Return the sources that a builder needs to package an image that it has received."""
+    selected = [name for name in names if name.startswith("habitat/")]
+    has_links = any((directory / name).is_symlink() for name in selected)
+    return selected if "habitat/plan.toml" in selected and not has_links else names
+
+
 class _ImagePaths(msgspec.Struct, frozen=True):
+    dockerfile: str = ""
+    reference: str = ""
     archive: str = ""
     args_from_env: list[str] | dict[str, str] = []
     secrets: list[str] | dict[str, str] = []

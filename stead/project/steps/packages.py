@@ -151,7 +151,7 @@ def copy_artifacts(
         )
     with tempfile.TemporaryDirectory(prefix="stead-") as temp_dir:
         files_by_host = dict[Host, dict[str, Path]]()
-        patched = set[tuple[Host, Path]]()
+        delivered = set[tuple[Host, Path]]()
         for artifact in artifacts:
             file = Path(temp_dir, PurePosixPath(artifact.path).name)
             receivers = {
@@ -164,13 +164,18 @@ def copy_artifacts(
                 files_by_host.setdefault(host, {})[artifact.ident] = file
             if hosts.project.depot_url:
                 continue
+            for host in [host for host in receivers if host.can_copy_from(source)]:
+                host.call(operations.MarkSent([file.name]))
+                host.call(operations.CopyFile(artifact.path, f"{PACKAGES_DIR}/{file.name}"))
+                delivered.add((host, file))
+                del receivers[host]
             for host in send_patch(source, artifact, receivers, file):
-                patched.add((host, file))
-            if any((host, file) not in patched for host in receivers):
+                delivered.add((host, file))
+            if any((host, file) not in delivered for host in receivers):
                 with file.open("wb") as sink:
                     source.call(operations.ReadFile(artifact.path), sink=sink.write)
         map_concurrently(
-            files_by_host, lambda host: install(hosts, host, files_by_host[host], patched)
+            files_by_host, lambda host: install(hosts, host, files_by_host[host], delivered)
         )
 
 
@@ -213,9 +218,9 @@ def upload(host: Host, request: Operation[None], file: Path) -> None:
 
 
 def install(
-    hosts: Hosts, host: Host, files: Mapping[str, Path], patched: Collection[tuple[Host, Path]]
+    hosts: Hosts, host: Host, files: Mapping[str, Path], delivered: Collection[tuple[Host, Path]]
 ) -> None:
-    """Install archives, and first upload those that the host has not received as a patch."""
+    """Install archives, and first upload those that the host has not received yet."""
     host.call(operations.MarkSent([file.name for file in files.values()]))
     names = " and ".join(ident.split("/", 1)[1] for ident in files)  # Omit each ident's origin.
     if hosts.project.depot_url:
@@ -223,7 +228,7 @@ def install(
         # The release comes last, after its dependencies, which the depot supplies automatically.
         install_from_depot(hosts, list(files)[-1], host)
         return
-    unsent = [file for file in files.values() if (host, file) not in patched]
+    unsent = [file for file in files.values() if (host, file) not in delivered]
     megabytes = math.ceil(sum(file.stat().st_size for file in unsent) / 10**6)
     host.say(f"installing {names}, {megabytes} MB" if unsent else f"installing {names}")
     for file in unsent:

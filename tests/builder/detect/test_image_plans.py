@@ -23,7 +23,7 @@ from hart.image.launcher.relay import plan_routes
 from stead.project import plan_questions
 from stead.project.cli import settings
 from stead.project.steps.build import list_image_files
-from steadlib.errors import ConflictError, PlanError, UsageError
+from steadlib.errors import ConflictError, NotFoundError, PlanError, UsageError
 
 DOCKERFILE = 'FROM base AS web\nCOPY index.html /\nEXPOSE 443 80\nCMD ["serve"]\n'
 COMPOSE = """
@@ -101,10 +101,16 @@ def test_a_native_plan_stays_native(option) -> None:
         init({}, "--image", "Dockerfile")
 
 
-def test_the_plan_is_native_without_a_builder(monkeypatch, tmp_path) -> None:
+def test_a_missing_builder_is_an_error_unless_builders_are_disabled(monkeypatch, tmp_path) -> None:
     # Remove the fake Podman that the autouse fixture provides.
     monkeypatch.undo()
     monkeypatch.chdir(tmp_path / "shop")
+    with monkeypatch.context() as patch:
+        patch.delenv("STEAD_IMAGE_BUILDER")
+        patch.setenv("PATH", str(tmp_path))
+        with pytest.raises(NotFoundError):
+            init({"Dockerfile": DOCKERFILE})
+    assert not Path("habitat").exists()
     assert init({"Dockerfile": DOCKERFILE}).image is None
 
 

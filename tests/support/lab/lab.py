@@ -145,6 +145,27 @@ class Lab:
             self._await_login(host)
         return hosts
 
+    def boot_small(self, free_bytes: int) -> tuple[str, Path]:
+        """Boot a host with a limited disk, and return it with the disk's mount point."""
+        (disk := self.folder / f"web{self._count + 1}").mkdir()
+        subprocess.run(["mount", "-t", "tmpfs", f"-osize={free_bytes}", "disk", disk], check=True)
+        self.servers.callback(subprocess.run, ["umount", "--lazy", disk], check=True)
+        return self.boot(1, with_disk=True)[0], disk
+
+    def measure_memory(self, host: str) -> int:
+        """Return the bytes that a host's processes have allocated, without the page cache."""
+        group = self._get_cgroup(host.removeprefix("deploy@").removesuffix(".test"))
+        total = 0
+        for directory, _, _ in os.walk(group):
+            pids = []
+            with suppress(OSError):
+                pids = Path(directory, "cgroup.procs").read_text().split()
+            for pid in pids:
+                with suppress(OSError):
+                    rows = map(str.split, Path(f"/proc/{pid}/status").read_text().splitlines())
+                    total += sum(int(row[1]) * 1024 for row in rows if row[0] == "RssAnon:")
+        return total
+
     def delay_ssh(self, round_trip_ms: int) -> None:
         relay = f"{sys.executable} -IS {Path(__file__).with_name('slow_link.py')}"
         with (self.folder / "ssh_config").open("a") as config:

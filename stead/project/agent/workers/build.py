@@ -42,7 +42,10 @@ def prepare_options(request: BuildPackage | CheckPackages) -> Options:
 
 def build_package(request: BuildPackage) -> str:
     options = replace(
-        prepare_options(request), if_changed=request.if_changed, image_values=request.image_values
+        prepare_options(request),
+        if_changed=request.if_changed,
+        image_values=request.image_values,
+        received_image=request.received_image,
     )
     with lock_releases(options.root):
         return str(build(Path(request.plan), options, Reporter()).ident)
