@@ -113,7 +113,14 @@ class _Index:
 
     def __init__(self, context: FetchContext) -> None:
         self._channels = [rattler.Channel(find_channel_url(context.environ))]
-        client = rattler.Client([RetryMiddleware(INDEX_RETRIES)], timeout=INDEX_TIMEOUT_S)
+        try:
+            client = rattler.Client([RetryMiddleware(INDEX_RETRIES)], timeout=INDEX_TIMEOUT_S)
+        except ValueError as error:
+            raise UnavailableError(
+                f"the index of {CHANNEL}",
+                "cannot be read, because no HTTPS client can be set up",
+                next="install the package ca-certificates on the machine that builds",
+            ) from error
         self._gateway = rattler.Gateway(cache_dir=context.cache / "conda-index", client=client)
 
     async def solve(

@@ -16,7 +16,7 @@ import socket
 import subprocess
 import tarfile
 from collections.abc import Iterator
-from contextlib import ExitStack
+from contextlib import ExitStack, contextmanager
 from pathlib import Path
 from types import SimpleNamespace
 
@@ -33,7 +33,14 @@ from hart.image.settings import ROOT_ARCHIVE, read_image_settings
 from hart.installed.tree import InstalledTree
 from stead.project.ssh_transport.connection import Agent
 from stead.project.steps.build import Builder, PlanChoice
-from steadlib.errors import BuildError, FormatError, PlanError, UnavailableError, UsageError
+from steadlib.errors import (
+    BuildError,
+    FormatError,
+    NotFoundError,
+    PlanError,
+    UnavailableError,
+    UsageError,
+)
 from supervisor.model.template_rendering.release import parse_signal
 from tests.support.build_cache import build_once
 from tests.support.builder.shared_caches import create_fast_workshop, share_downloads
@@ -268,21 +275,62 @@ def test_registry_image_needs_a_pinned_digest_and_login_but_no_builder(
         build(workshop, application, environ)
 
 
-def test_a_remote_builder_returns_the_pinned_plan(
-    workshop, tools, base, tmp_path, monkeypatch
-) -> None:
-    """A local agent stands in for SSH, and works on its own copy of the directory."""
-    for name, value in (tools | {"XDG_STATE_HOME": str(workshop.base / "state")}).items():
-        monkeypatch.setenv(name, value)
-    monkeypatch.setattr("stead.project.steps.build.Agent", lambda *_, **__: Agent(None))
-    project = SimpleNamespace(name="acme", service="wiki", depot_url="")
+@pytest.fixture
+def open_remote_builder(workshop, tools, monkeypatch, tmp_path_factory):
+    """Return a function that opens a builder. Only the machine `side` has an engine and a login.
 
-    def deploy(image: str) -> str:
+    A local agent stands in for SSH, and works on its own copy of the directory.
+    """
+    empty = str(tmp_path_factory.mktemp("empty"))
+    without_tools = {"STEAD_IMAGE_BUILDER": "podman", "DOCKER_CONFIG": empty}
+    Path(empty, "podman").symlink_to("/bin/false")
+    without_tools["PATH"] = f"{empty}:{tools['PATH']}"
+
+    def set_environ(*, has_tools: bool) -> None:
+        environ = tools | {"XDG_STATE_HOME": str(workshop.base / "state")}
+        for name, value in (environ if has_tools else environ | without_tools).items():
+            monkeypatch.setenv(name, value)
+
+    @contextmanager
+    def open_builder(application: Path, side: str, image: str = "") -> Iterator[Builder]:
+        monkeypatch.setattr("stead.project.steps.build.Agent", lambda *_, **__: Agent(None))
+        project = SimpleNamespace(
+            name="acme", service=side, depot_url="", builder=side == "builder"
+        )
         with ExitStack() as stack:
             hosts = SimpleNamespace(
-                project=project, project_dir=tmp_path, user_name="ann", callback=stack.callback
+                project=project, project_dir=application, user_name="ann", callback=stack.callback
             )
-            return Builder(hosts, object(), choice=PlanChoice(image)).build_application()
+            set_environ(has_tools=side in ("host", "builder"))
+            builder = Builder(hosts, object(), choice=PlanChoice(image))
+            set_environ(has_tools=side in ("laptop", "mac"))
+            yield builder
+
+    return open_builder
+
+
+def test_a_dockerfile_without_any_engine_gets_no_plan(open_remote_builder, tmp_path) -> None:
+    (tmp_path / "Dockerfile").write_text("FROM base\n")
+    (tmp_path / "index.html").touch()
+    with open_remote_builder(tmp_path, "neither") as builder, pytest.raises(NotFoundError):
+        builder.build_application()
+    assert not (tmp_path / "habitat").exists()
+
+
+@pytest.mark.parametrize("side", ["laptop", "mac", "host", "builder"])
+def test_a_remote_builder_returns_the_pinned_plan(
+    open_remote_builder, base, side, tmp_path, monkeypatch
+) -> None:
+    if side == "mac":  # It has no crane, so its engine pulls.
+        monkeypatch.setattr("builder.image.registry.sys", SimpleNamespace(platform="darwin"))
+        monkeypatch.setattr(
+            "builder.image.registry.shutil", SimpleNamespace(which=lambda *_, **__: None)
+        )
+        base = "base"
+
+    def deploy(image: str) -> str:
+        with open_remote_builder(tmp_path, side, image) as builder:
+            return builder.build_application()
 
     first = deploy(base)
     assert f'reference = "{base}@sha256:' in (tmp_path / "habitat/plan.toml").read_text()
@@ -334,20 +382,15 @@ def test_arguments_reach_the_image_and_secrets_only_its_build(workshop, tools) -
 
 
 @pytest.mark.usefixtures("base")
-def test_a_remote_builder_gets_the_values_and_keeps_no_secret(workshop, tools, monkeypatch) -> None:
+@pytest.mark.parametrize("side", ["laptop", "builder"])
+def test_a_remote_build_uses_the_values_and_keeps_no_secret(
+    workshop, open_remote_builder, side, monkeypatch
+) -> None:
     state = workshop.base / "state"
-    for name, value in (tools | {"XDG_STATE_HOME": str(state)}).items():
-        monkeypatch.setenv(name, value)
-    monkeypatch.setattr("stead.project.steps.build.Agent", lambda *_, **__: Agent(None))
     application = write_plan(
-        workshop, "remote", SECRET_TABLE, Dockerfile=SECRET_DOCKERFILE, login="hidden-login"
+        workshop, side, SECRET_TABLE, Dockerfile=SECRET_DOCKERFILE, login="hidden-login"
     )
-    project = SimpleNamespace(name="acme", service="remote", depot_url="")
-    with ExitStack() as stack:
-        hosts = SimpleNamespace(
-            project=project, project_dir=application, user_name="ann", callback=stack.callback
-        )
-        builder = Builder(hosts, object())  # The agent starts without the variables.
+    with open_remote_builder(application, side) as builder:  # The agent lacks the variables.
         monkeypatch.setenv("TOKEN", "hidden-login-token")
         releases = []
         for url in ("remote", "", "remote"):  # The tests share the cache of layers.
@@ -356,6 +399,22 @@ def test_a_remote_builder_gets_the_values_and_keeps_no_secret(workshop, tools, m
     assert releases[0] == releases[2] != releases[1]
     files = filter(Path.is_file, state.rglob("*"))
     assert not [path for path in files if b"hidden-login" in path.read_bytes()]
+
+
+@pytest.mark.parametrize("parent", ["projects", ".local"])
+def test_an_engine_gets_no_path_that_a_snap_cannot_open(workshop, tools, tmp_path, parent) -> None:
+    plan = write_plan(workshop, "snap", 'dockerfile = "Dockerfile"', Dockerfile="FROM scratch\n")
+    application = shutil.copytree(plan, tmp_path / parent / "snap")
+    (docker := tmp_path / "docker").write_text(
+        '#!/bin/sh\n[ "$2" = build ] || exit 0\nfor a; do :; done\necho $PWD $a >~/log; exit 1'
+    )
+    docker.chmod(0o755)
+    environ = {"HOME": str(tmp_path), "PATH": f"{tmp_path}:{tools['PATH']}"}
+    with pytest.raises(BuildError):
+        build(workshop, application, tools | environ | {"STEAD_IMAGE_BUILDER": "docker"})
+    for path in map(Path, (tmp_path / "log").read_text().split()):
+        assert not str(path.relative_to(tmp_path)).startswith(".")
+        assert not path.exists()
 
 
 def generate_layers(rng: random.Random) -> list[bytes]:

@@ -41,5 +41,8 @@ def relay_conda_forge(lab: Lab, host: str) -> None:
     with entered(lab.network):
         server = ThreadingHTTPServer((ROUTER, 0), Relay)
     lab.servers.enter_context(serving(server))
+    # The solver does not start without certificate authorities, which all cloud images have.
+    script = "mkdir -p /etc/ssl/certs; cat >>/etc/ssl/certs/ca-certificates.crt"
+    lab.run_checked(host, script, (lab.folder / "root.pem").read_bytes())
     setting = f"{MIRROR_VARIABLE}=http://{ROUTER}:{server.server_port}"
     lab.run_checked(host, f"echo {setting} >>/etc/environment")
