@@ -35,6 +35,7 @@ async def test_a_visitor_finds_a_package_and_its_files(tmp_path: Path, width: in
             assert await page.get_by_role("searchbox").input_value() == "we"
             await page.get_by_role("link", name="acme/web").click()
             await page.get_by_role("link", name="1.0").first.click()
+            await page.get_by_role("heading", name="Files").evaluate("e => e.scrollIntoView()")
             await page.get_by_text("bin/it").wait_for()
             assert await page.locator("img[src=x]").count() == 0
             assert await page.evaluate("document.documentElement.scrollWidth <= innerWidth"), (
