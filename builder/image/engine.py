@@ -50,10 +50,21 @@ class Engine(Struct, frozen=True):
             str(src / image.context),
         ]
 
-    def compose_export(self, tag: str, archive: str) -> list[str]:
+    def compose_export(self, tag: str, archive: str, options: Sequence[str] = ()) -> list[str]:
         if self.name == "buildah":
             return [self.program, "push", "--quiet", tag, f"docker-archive:{archive}"]
-        return [self.program, "save", "--output", archive, tag]
+        return [self.program, "save", *options, "--output", archive, tag]
+
+    def select_platform(self, platform: str, environ: Mapping[str, str]) -> list[str]:
+        """Return the export options for a pulled image, which may have several platforms.
+
+        Docker's containerd store would look for its own platform. The option is new in Docker 28.
+        """
+        if self.name != "docker":
+            return []
+        command = [self.program, "save", "--help"]
+        usage = run_program(command, environ=environ, timeout_s=PROBE_TIMEOUT_S).text
+        return [f"--platform={platform}"] if "--platform" in usage else []
 
     def prepare_environment(self, environ: Mapping[str, str], work_dir: Path) -> dict[str, str]:
         """Return the user's variables, adapted so that short names refer to Docker Hub."""

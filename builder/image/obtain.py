@@ -189,7 +189,8 @@ def _run_engine(job: ImageJob, engine: Engine, cache: LayerCache, directory: Pat
         if export_new_layers(engine, job.tag, directory / "image", cache, environ):
             log.line("exported only the new layers")
             return directory / "image"
-        run(engine.compose_export(job.tag, "image.tar"), log, {})
+        options = engine.select_platform(job.platform, environ) if image.reference else []
+        run(engine.compose_export(job.tag, "image.tar", options), log, {})
     return directory / "image.tar"
 
 

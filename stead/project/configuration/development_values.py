@@ -8,7 +8,6 @@ from contextlib import suppress
 from pathlib import Path
 from typing import Final
 
-from builder.plan.private_names import is_example
 from hart.config import dotenv
 from hart.config.secret_names import DEVELOPMENT, is_credential
 from stead.project.commit import run_git
@@ -24,6 +23,8 @@ LOCAL_HOSTS: Final = re.compile(
 
 def _read_examples(directory: Path) -> Iterator[str]:
     """Yield the texts of the example files, also of those in the last commit."""
+    from builder.plan.private_names import is_example  # Commands load without the builder.
+
     for path in directory.glob("*"):
         if is_example(path.name):
             with suppress(SteadError):

@@ -8,6 +8,7 @@ import pytest
 
 from builder.image import transfer
 from builder.image.core.documents import ImageConfig, RootFs
+from builder.image.engine import Engine
 from builder.image.layer_cache import LayerCache
 from builder.image.registry import qualify_name
 from stead.project.agent_protocol.protocol import CHUNK_SIZE
@@ -53,3 +54,11 @@ def test_unchanged_files_are_sent_only_if_their_copy_is_damaged(tmp_path, is_dam
 )
 def test_an_engine_gets_the_full_name_of_a_repository(reference, name) -> None:
     assert qualify_name(reference) == name
+
+
+@pytest.mark.parametrize("option", ["--platform", "--output"])
+def test_docker_saves_the_hosts_platform_if_it_has_the_option(tmp_path, option) -> None:
+    (docker := tmp_path / "docker").write_text(f"#!/bin/sh\necho {option}")
+    docker.chmod(0o755)
+    options = Engine("docker", str(docker)).select_platform("linux/arm64", {})
+    assert options == (["--platform=linux/arm64"] if option == "--platform" else [])
