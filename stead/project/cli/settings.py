@@ -20,7 +20,6 @@ from stead.project.configuration import project_directory, variables
 from stead.project.configuration.development_values import find_unfit
 from stead.project.configuration.project_file import PROJECT_FILE
 from stead.project.hosts import Host, Hosts, map_concurrently
-from stead.project.plan_questions import asks_for, record_answers
 from stead.project.ssh_transport.ssh import is_interactive
 from stead.project.steps import application, claims, settings, states
 from stead.project.steps.build import PLAN_PATHS, preview_package
@@ -100,6 +99,8 @@ def set_values(
       stead set STRIPE_KEY
       stead set --from .env.production
     """
+    from stead.project.plan_questions import record_answers  # This loads the builder.
+
     plain_values, secret_values, imported = collect_values(
         assignments, file, environment, generate=generate
     )
@@ -167,6 +168,8 @@ def find_bound_keys(hosts: Hosts, keys: set[str], imported: Mapping[str, str]) -
 
 def skip_development_values(project_dir: Path, file: str, imported: Mapping[str, str]) -> list[str]:
     """Warn about unfit values. Return their keys if the file is imported on Stead's advice."""
+    from stead.project.plan_questions import asks_for  # This loads the builder.
+
     keys = sorted(find_unfit(imported, Path(file).parent))
     if not keys:
         return []

@@ -52,7 +52,7 @@ def deploy(agents, release):
     artifacts = [Artifact(ident=release, path=path, key="shop-1", size=0)]
     builder = SimpleNamespace(
         build_application=lambda: release,
-        agent=SimpleNamespace(call=lambda *_, **__: artifacts),
+        agent=SimpleNamespace(_ssh=None, call=lambda *_, **__: artifacts),
         artifacts_dir="",
         keys_dir="",
     )
