@@ -76,6 +76,16 @@ def solve(
     )
 
 
+def find_newest(spec: str, subdir: str, context: FetchContext) -> LockedPackage:
+    """Return the newest package that matches a conda specification, without its dependencies."""
+    with _translate_index_errors():
+        records = asyncio.run(_Index(context).query_subdirs([spec], [rattler.Subdir(subdir)]))
+    if not records:
+        raise NotFoundError(spec, f"is not in {CHANNEL} for {subdir}", next=NETWORK_ADVICE)
+    newest = max(records, key=lambda entry: (entry.version, entry.build_number, entry.file_name))
+    return _lock_record(newest)
+
+
 @contextmanager
 def _translate_index_errors() -> Iterator[None]:
     try:
@@ -172,12 +182,13 @@ class _Index:
         return matches or difflib.get_close_matches(name, sorted(names), cutoff=0.75)
 
     async def _query(self, specs: Sequence[str], target: Target) -> list[rattler.RepoDataRecord]:
+        return await self.query_subdirs(specs, _list_subdirs(target))
+
+    async def query_subdirs(
+        self, specs: Sequence[str], subdirs: list[rattler.Subdir]
+    ) -> list[rattler.RepoDataRecord]:
         groups = await self._gateway.query(
-            self._channels,
-            _list_subdirs(target),
-            specs,
-            recursive=False,
-            channel_relations="disabled",
+            self._channels, subdirs, specs, recursive=False, channel_relations="disabled"
         )
         return [record for group in groups for record in group]
 

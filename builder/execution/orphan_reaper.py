@@ -31,7 +31,8 @@ KILL_ROUNDS_MAX = 1000  # Bounds the loop if a process forks faster than it can 
 @contextmanager
 def reap_orphans() -> Iterator[None]:
     """Adopt the processes that are orphaned inside the block and kill them on exit."""
-    if threading.current_thread() is not threading.main_thread():
+    is_main_thread = threading.current_thread() is threading.main_thread()
+    if not is_main_thread or not hasattr(LIBC, "prctl"):  # macOS cannot adopt orphans.
         yield
         return
     was_subreaper = ctypes.c_int(0)

@@ -1,7 +1,7 @@
 """Build the bundle for one architecture, which is a tar archive that hosts unpack at `/`.
 
 The bundle is built from the files of the running Stead and from pinned tools. No program of the
-target architecture runs, so one machine can build the bundles for all architectures.
+target architecture runs, so one machine, even a Mac, can build the bundles for all architectures.
 """
 
 from __future__ import annotations
@@ -33,7 +33,7 @@ from hart.installed.tree import InstalledTree
 from hart.keys.cache import KeyCache
 from hart.keys.format import generate_signing_pair, revision_at
 from hart.root import Root
-from hart.target import Target, host_target
+from hart.target import Target
 from stead.bundle import go_toolchain, parts, tools
 from stead.bundle.cache import lock_cache, mark_used
 from stead.bundle.release_number import SOURCE_DIR
@@ -41,16 +41,14 @@ from steadlib.about import PACKAGE_DIRS
 from steadlib.cli.console import say
 from steadlib.cli.duration import describe_duration
 from steadlib.cli.live_line import show_still_running
-from steadlib.errors import BuildError, NotFoundError, StorageError, UsageError
+from steadlib.errors import BuildError, StorageError, UsageError
 from steadlib.files import make_dirs, open_atomic
 from steadlib.limits import GIB, MIB
-from steadlib.linux.program import run_program
 from steadlib.version import VERSION
 
 PLAN_DIR: Final = Path(__file__).with_name("plan")  # In a checkout, its files are symlinks.
 INCLUDED_PACKAGES: Final = ("web-server", "backup", "private-network")
 OLDEST_GLIBC: Final = (2, 34)  # This is the version of the oldest supported hosts.
-OLDEST_GO: Final = (1, 26)  # The go.mod files of the included packages require this version.
 FIRST_BUILD_BYTES: Final = 5 * GIB  # Most of this space is for Go's modules and compiler cache.
 BUILD_BYTES: Final = GIB  # This suffices without Go, or once its caches are filled.
 COMPLETE_MARKER: Final = "complete"  # This file means that a build has compiled the proxy.
@@ -113,21 +111,7 @@ def choose_target(architecture: str) -> Target:
 
 def check_preconditions(cache_dir: Path, *, needs_go: bool = True) -> None:
     """Raise an error if this machine cannot build bundles. This takes less than a second."""
-    if sys.platform != "linux" or "CS_GNU_LIBC_VERSION" not in os.confstr_names:
-        raise UsageError(
-            "the host bundle",
-            "can be built only on Linux with the GNU C library",
-            next="run `make release` on such a machine, and install the result with its install.sh",
-        )
-    if needs_go and not tools.read_pins("go", host_target()):
-        result = run_program(["go", "version"], environ={**os.environ, "GOTOOLCHAIN": "local"})
-        version = re.search(r"go(\d+)\.(\d+)", result.text)
-        if version is None or tuple(map(int, version.groups())) < OLDEST_GO:
-            raise NotFoundError(
-                f"Go {OLDEST_GO[0]}.{OLDEST_GO[1]} or newer",
-                f"is not on PATH, and Stead cannot download it for {host_target()} machines",
-                next="install Go from https://go.dev/dl/, and run the command again",
-            )
+    tools.find_machine()
     make_dirs(cache_dir)
     advice = "set XDG_CACHE_HOME, or CACHE for make release, to a directory on another file system"
     file_system = os.statvfs(cache_dir)
@@ -225,14 +209,13 @@ def provide_build_tools(request: BundleRequest, cache_dir: Path) -> dict[str, st
     def add_to_path(directory: Path) -> None:
         environ["PATH"] = f"{directory}/bin:{environ.get('PATH', '')}"
 
-    build_cache, target = get_build_cache_dir(cache_dir), host_target()
+    build_cache, target = get_build_cache_dir(cache_dir), tools.find_machine()
     tools_dir, download_dir = build_cache / "tools", build_cache / "src"
-    if "stead" in request.packages and tools.read_pins("python", target):
+    if "stead" in request.packages:
         add_to_path(tools.provide_tool("python", target, tools_dir, download_dir))
     if request.needs_go:
         with lock_cache(cache_dir, "go"):
-            if tools.read_pins("go", target):
-                add_to_path(tools.provide_tool("go", target, tools_dir, download_dir))
+            add_to_path(tools.provide_tool("go", target, tools_dir, download_dir))
             for version, checksum in tools.read_pins("go-toolchain", target).items():
                 add_to_path(go_toolchain.provide_toolchain(version, checksum, tools_dir, environ))
     return environ
@@ -273,11 +256,8 @@ def run_builder(
     plan: str, request: BundleRequest, work_dir: Path, environ: dict[str, str], lock_fd: int
 ) -> None:
     """Build one package into `work_dir/results`, and show the output only if the build fails."""
-    command = [
-        *(sys.executable, "-P", "-m", "stead", "pkg", "build", plan, "--origin", "stead"),
-        *("--release", request.release, "--target", request.target),
-        *("--format", "stead", "--compression", "1"),
-    ]
+    module = "stead.bundle.package"
+    command = [sys.executable, "-P", "-m", module, plan, request.release, request.target]
     log_path = work_dir / "build.log"
     with log_path.open("wb") as log:
         builder = subprocess.Popen(

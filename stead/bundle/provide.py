@@ -2,10 +2,8 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable
 from pathlib import Path
 from typing import Final
-from urllib.parse import quote
 
 from builder.source.cache import sha256_of
 from stead.bundle import archive, parts
@@ -25,11 +23,9 @@ def check_bundle(architecture: str, release: str, part: str = parts.BASE) -> Non
         archive.check_preconditions(get_cache_dir(), needs_go=request.needs_go)
 
 
-def find_cached(
-    architecture: str, release: str, part: str, build_host: str = ""
-) -> tuple[Path, str] | None:
+def find_cached(architecture: str, release: str, part: str) -> tuple[Path, str] | None:
     """Return a part's path and SHA-256 checksum, or None if it is missing or damaged."""
-    path = _locate_bundle(_build_request(architecture, release, part), build_host)
+    path = _locate_bundle(_build_request(architecture, release, part))
     recorded = read_optional(path.with_name("sha256"), limit=KIB)
     if not path.is_file() or (checksum := sha256_of(path)).encode() != recorded:
         return None
@@ -37,32 +33,19 @@ def find_cached(
     return path, checksum
 
 
-def provide_bundle(
-    architecture: str,
-    release: str,
-    part: str = parts.BASE,
-    fetch: Callable[[Path], str] | None = None,
-    build_host: str = "",
-) -> tuple[Path, str]:
-    """Return the path of a part and its SHA-256 checksum.
-
-    `fetch` replaces the local build. It writes the part from `build_host` to a path, and returns
-    its checksum.
-    """
-    if cached := find_cached(architecture, release, part, build_host):
+def provide_bundle(architecture: str, release: str, part: str = parts.BASE) -> tuple[Path, str]:
+    """Return the path of a part and its SHA-256 checksum."""
+    if cached := find_cached(architecture, release, part):
         return cached
     request = _build_request(architecture, release, part)
-    path, cache_dir = _locate_bundle(request, build_host), get_cache_dir()
+    path, cache_dir = _locate_bundle(request), get_cache_dir()
     with lock_cache(cache_dir, part) as lock_fd:
         # Another command may have built it in the meantime.
-        if cached := find_cached(architecture, release, part, build_host):
+        if cached := find_cached(architecture, release, part):
             return cached
         make_dirs(path.parent)
-        if fetch is None:
-            say(f"building {parts.TITLES[part]} for {architecture}, once for each version of Stead")
-            checksum = archive.build_archive(request, path.parent, cache_dir, lock_fd)
-        else:
-            checksum = fetch(path)
+        say(f"building {parts.TITLES[part]} for {architecture}, once for each version of Stead")
+        checksum = archive.build_archive(request, path.parent, cache_dir, lock_fd)
         write_atomic(path.with_name("sha256"), checksum.encode())
         mark_used(path.parents[1], keep=BUNDLES_MAX)
     return path, checksum
@@ -78,9 +61,7 @@ def _build_request(architecture: str, release: str, part: str) -> archive.Bundle
     )
 
 
-def _locate_bundle(request: archive.BundleRequest, build_host: str = "") -> Path:
+def _locate_bundle(request: archive.BundleRequest) -> Path:
     """Return a part's path in the cache, which changes with each of Stead's files."""
     name = f"{request.release}-{about.build()}-{request.target}"
-    if build_host:  # One project's build host must not supply the code for another project's hosts.
-        name += f"-{quote(build_host, safe='@')}"
     return get_cache_dir() / "bundles" / name / request.part / request.file_name

@@ -63,8 +63,8 @@ def read_requests(environ: Mapping[str, str]) -> list[archive.BundleRequest]:
     keys = KeyCache(Path(environ["STEAD_KEYS"]).absolute()) if environ.get("STEAD_KEYS") else None
     if keys is not None:
         keys.latest_secret("stead")
-    names = environ.get("ARCHITECTURES", "").split()
-    targets = [archive.choose_target(name) for name in names] or [host_target()]
+    names = environ.get("ARCHITECTURES", "").split() or [host_target().partition("-")[0]]
+    targets = [archive.choose_target(name) for name in names]
     packages = environ["WITH"].split() if "WITH" in environ else archive.INCLUDED_PACKAGES
     return [
         archive.BundleRequest(

@@ -13,15 +13,23 @@ import zipfile
 from pathlib import Path
 from typing import IO, Final, cast
 
+from builder.conda.core.environment import SUBDIRS
 from builder.conda.download import download_package
 from builder.runtimes.packaged_python.c_library import iter_binaries
 from builder.runtimes.packaged_python.copy_interpreter import select_excluded, write_sitecustomize
+from builder.source.scheme import FetchContext
 from hart.archive.entry_reader import read_tar_stream
 from hart.archive.tree_writer import write_entries
 from hart.target import Target
+from steadlib.errors import UsageError
+from steadlib.files import make_dirs, write_atomic
 from steadlib.linux.elf import parse_binary
 
 PINS_FILE: Final = Path(__file__).with_name("tools.toml")
+# The machines that can build bundles, with conda-forge's names for them.
+MACHINES: Final = {**SUBDIRS, Target.AARCH64_DARWIN: "osx-arm64", Target.X86_64_DARWIN: "osx-64"}
+# The versions to choose from if a machine has no pin. The `go` command needs no other package.
+UNPINNED_SPECS: Final = {"go": "go >=1.26,<1.28.0a0"}
 SHF_ALLOC: Final = 2  # The flag of the ELF sections that are loaded into memory.
 if sys.version_info >= (3, 14):
     from compression import zstd
@@ -40,6 +48,37 @@ def read_pins(tool: str, target: Target) -> dict[str, str]:
     return dict(tomllib.loads(PINS_FILE.read_text("utf-8"))[tool].get(target, {}))
 
 
+def find_machine() -> Target:
+    """Return the platform whose programs this process can run, or raise UsageError."""
+    import rattler  # It is slow to import.
+
+    subdir = str(rattler.Subdir.current())
+    lacks_glibc = sys.platform == "linux" and "CS_GNU_LIBC_VERSION" not in os.confstr_names
+    for machine, name in MACHINES.items():
+        if name == subdir and not lacks_glibc:
+            return machine
+    raise UsageError(
+        "the host bundle",
+        "can be built only on macOS or on Linux with the GNU C library, on x86-64 or arm64",
+        next="run `make release` on such a machine, and install the result with its install.sh",
+    )
+
+
+def choose_packages(tool: str, target: Target, download_dir: Path) -> dict[str, str]:
+    """Return a tool's pins. If it has none, lock its newest package in `download_dir`."""
+    if pins := read_pins(tool, target):
+        return pins
+    lock_file = download_dir / f"{tool}-{target}.json"
+    if not lock_file.exists():
+        from builder.conda.solve import find_newest  # py-rattler is slow to import.
+
+        make_dirs(download_dir)
+        context = FetchContext(plan_dir=download_dir, cache=download_dir, environ=os.environ)
+        package = find_newest(UNPINNED_SPECS[tool], MACHINES[target], context)
+        write_atomic(lock_file, json.dumps({package.file: package.sha256}).encode())
+    return dict(json.loads(lock_file.read_bytes()))
+
+
 def provide_tool(tool: str, target: Target, parent_dir: Path, download_dir: Path) -> Path:
     """Return the directory that contains a tool, downloading the tool if necessary."""
     directory = parent_dir / f"{tool}-{target}"
@@ -47,7 +86,7 @@ def provide_tool(tool: str, target: Target, parent_dir: Path, download_dir: Path
         partial_dir = directory.with_suffix(".partial")
         shutil.rmtree(partial_dir, ignore_errors=True)
         partial_dir.mkdir(parents=True)
-        for name, sha256 in read_pins(tool, target).items():
+        for name, sha256 in choose_packages(tool, target, download_dir).items():
             package = download_package(name, sha256, download_dir, os.environ)
             unpack_conda_package(package, name, partial_dir)
         if tool == "python":
@@ -137,6 +176,8 @@ def unpack_conda_package(package: Path, name: str, destination: Path) -> None:
         if placeholder := record.get("prefix_placeholder"):
             path = destination / record["_path"]
             is_binary = record["file_mode"] == "binary"
+            if is_binary and name.startswith("osx-"):
+                continue  # macOS kills a program that has changed since it was signed.
             path.write_bytes(replace_prefix(path.read_bytes(), placeholder, is_binary=is_binary))
     if (licenses := destination / "info/licenses").is_dir():
         os.renames(licenses, destination / "share/licenses" / Path(name).name.rsplit("-", 2)[0])

@@ -1,19 +1,26 @@
 """Run `stead` in a Python that simulates macOS: `python -m tests.support.macos ARGUMENTS`.
 
-The simulation removes the Linux-only names from the standard library and hides /proc. The single
-argument `--import-all` imports the module of every command instead of running one.
+The simulation removes the Linux-only names from the standard library and the C library, and hides
+/proc. The single argument `--import-all` imports the module of every command instead of running
+one, and `-m MODULE` runs a module. The processes that build the host bundle are simulated too.
+
+Other programs, such as the shell, Go and the pinned Python, are still those for Linux, and the file
+system still distinguishes case.
 """
 
 from __future__ import annotations
 
+import ctypes
 import errno
 import fcntl
 import os
 import resource
+import runpy
 import select
 import selectors
 import shutil
 import socket
+import subprocess
 import sys
 import sysconfig
 import tempfile
@@ -22,6 +29,7 @@ import urllib.request  # noqa: F401  on macOS it would import a compiled module 
 from typing import Any
 
 import stead
+from steadlib.linux.system_calls import LIBC
 
 LINUX_ONLY = {
     errno: "EUCLEAN",
@@ -39,6 +47,22 @@ LINUX_ONLY = {
     ),
     time: "CLOCK_BOOTTIME",
 }
+LINUX_FUNCTIONS = ("adjtimex", "mallopt", "prctl", "renameat2", "syncfs", "syscall")
+
+
+class MacLibrary(ctypes.CDLL):
+    def __getattr__(self, name: str) -> Any:
+        if name in LINUX_FUNCTIONS:
+            raise AttributeError(name)
+        return super().__getattr__(name)
+
+
+class MacProcess(subprocess.Popen):
+    def __init__(self, args: Any, *arguments: Any, **options: Any) -> None:
+        match args:
+            case [sys.executable, "-P", "-m", module, *rest] if module.startswith("stead.bundle."):
+                args = [sys.executable, "-P", __file__, "-m", module, *rest]
+        super().__init__(args, *arguments, **options)
 
 
 def hide_proc(event: str, arguments: tuple[Any, ...]) -> None:
@@ -58,6 +82,9 @@ def pretend_to_be_macos() -> None:
     system = os.uname_result(("Darwin", "laptop", "24.0.0", "", "arm64"))
     os.uname = lambda: system
     sysconfig.get_config_vars()  # This caches a module whose name contains the real platform.
+    LIBC.__class__ = MacLibrary
+    subprocess.Popen = MacProcess
+    os.confstr = lambda _name: None
     sys.platform = "darwin"
     sys.addaudithook(hide_proc)
 
@@ -67,5 +94,8 @@ if __name__ == "__main__":
     if sys.argv[1:] == ["--import-all"]:
         for verb in stead.VERBS:
             stead.load(verb)
+    elif sys.argv[1:2] == ["-m"]:
+        del sys.argv[:2]
+        runpy.run_module(sys.argv[0], run_name="__main__")
     else:
         stead.main()

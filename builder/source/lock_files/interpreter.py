@@ -60,7 +60,11 @@ class Interpreter(Struct, frozen=True, kw_only=True):
 
     def for_target(self, target: Target) -> Interpreter:
         """Return the equivalent interpreter for another build target."""
-        machine = {"platform_machine": ARCHITECTURES[target].python}
+        machine = {
+            "platform_machine": ARCHITECTURES[target].python,
+            "platform_system": "Linux",
+            "sys_platform": "linux",
+        }
         return replace(
             self,
             markers={**self.markers, **machine},

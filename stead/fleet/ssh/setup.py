@@ -63,7 +63,7 @@ class Setup:
 
     def describe(self) -> dict[str, list[str]]:
         """Return the steps of each host that needs any."""
-        sources, steps = Sources(self._hosts, []), {}
+        sources, steps = Sources(self._hosts), {}
         for entry in self.connections.usable:
             survey = self.surveys[entry]
             release, _ = install.choose_release(survey.system, sources, survey.system.stead_release)

@@ -5,15 +5,12 @@ The modules that build and download are slow to import, and most deployments nee
 
 from __future__ import annotations
 
-import sys
-from collections.abc import Sequence
 from functools import cached_property
 from typing import TYPE_CHECKING, Final
 
 from stead.project import local_state
 from stead.project.hosts import Hosts
 from stead.project.local_state import Archive
-from stead.project.ssh_transport.ssh import Ssh
 from steadlib import errors
 from steadlib.cli.console import warn
 
@@ -32,11 +29,10 @@ UPGRADE_ERRORS: Final = (
 
 
 class Sources:
-    """The bundles that one command can obtain. `connections` are its open SSH connections."""
+    """The bundles that one command can obtain."""
 
-    def __init__(self, hosts: Hosts, connections: Sequence[Ssh]) -> None:
+    def __init__(self, hosts: Hosts) -> None:
         self._hosts = hosts
-        self._connections = connections
         self._url = local_state.get_release_url()
         self._builds: dict[str, Builds] = {}
         self.buildable_release = local_state.find_buildable_release()
@@ -76,8 +72,7 @@ class Sources:
         from stead.project.bundles.builds import Builds
 
         if architecture not in self._builds:
-            ssh = None if sys.platform == "linux" else self._connect_build_host()
-            self._builds[architecture] = Builds(architecture, self.buildable_release, ssh)
+            self._builds[architecture] = Builds(architecture, self.buildable_release)
             self._hosts.callback(self._builds[architecture].close)
         return self._builds[architecture]
 
@@ -93,10 +88,3 @@ class Sources:
         if release < self._own_release:  # An old release keeps its valid signature.
             warn(f"{self._url} serves release {release}, which is older than your Stead")
         return release, checksums
-
-    def _connect_build_host(self) -> Ssh:
-        login = self._hosts.project.builder or self._connections[0].login
-        connections = [ssh for ssh in self._connections if ssh.login == login]
-        if connections := connections or self._hosts.log_in([login]):
-            return connections[0]
-        raise self._hosts.unreachable.pop(login)

@@ -41,7 +41,7 @@ def plan_installs(
     """
     if not surveys:
         return {}
-    sources = Sources(hosts, list(surveys))
+    sources = Sources(hosts)
     programs = Programs(hosts, {ssh: surveys[ssh] for ssh in configured}, sources)
     if configured:
         hosts.install_programs = programs.install

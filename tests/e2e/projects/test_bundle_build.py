@@ -10,7 +10,6 @@ from pathlib import Path
 import pytest
 
 from tests.support import release_builds
-from tests.support.lab.build_host import seed_build_cache
 from tests.support.lab.lab import Lab
 from tests.support.lab.laptop import Exit, Laptop
 from tests.support.paths import PROJECT
@@ -37,7 +36,6 @@ def list_built_parts(laptop: Laptop) -> set[str]:
 
 def test_bundle_parts_are_built_on_demand_from_macos_and_linux(lab: Lab, tmp_path: Path) -> None:
     first, second = lab.boot(2, with_disk=True)
-    seed_build_cache(lab, first)
     lab.point_dns("greeter.test", first)
     ann = remove_prebuilt_release(Laptop(lab, tmp_path, tmp_path / "ann").create("greeter"))
     ann.stead("up", f"--host={first}", program=STEAD_ON_MACOS)

@@ -12,7 +12,6 @@ from pathlib import Path
 
 import pytest
 
-from builder.source.cache import sha256_of
 from stead.bundle import archive, cache, parts, provide
 from steadlib import about
 from steadlib.errors import StorageError, UsageError
@@ -115,17 +114,3 @@ def test_signing_key_revisions_of_different_parts_never_collide() -> None:
     for part in parts.PACKAGES:
         for now_s in range(1_800_000_000, 1_800_000_010):
             assert owners.setdefault(archive.choose_key_revision(part, now_s), part) == part
-
-
-def test_a_bundle_from_a_build_host_is_reused_only_with_that_host(tmp_path, monkeypatch) -> None:
-    def fetch(path: Path) -> str:
-        path.write_text("bundle")
-        return sha256_of(path)
-
-    monkeypatch.setenv("XDG_CACHE_HOME", str(tmp_path))
-    monkeypatch.setattr(provide.about, "build", lambda: "build")
-    provide.provide_bundle("x86_64", "1", "base", fetch, build_host="staging")
-    hosts_with_cache_hit = [
-        host for host in ("", "staging", "prod") if provide.find_cached("x86_64", "1", "base", host)
-    ]
-    assert hosts_with_cache_hit == ["staging"]

@@ -67,7 +67,8 @@ def build_cross_variables(
     }
     compilers = {name: f"{gnu}-{tool}" for name, tool in tools.items()}
     # Configure scripts read these as the values of --build and --host.
-    configure = {"build_alias": ARCHITECTURES[host].gnu, "host_alias": gnu}
+    build_alias = ARCHITECTURES[host].gnu if host in ARCHITECTURES else str(host)
+    configure = {"build_alias": build_alias, "host_alias": gnu}
     return {
         **compilers,
         **configure,
