@@ -130,6 +130,8 @@ def run(
     if sandbox is None and not cwd.is_dir():
         raise BuildError(str(cwd), "no longer exists", next="check whether a step removes it")
     environ = shorten_tmpdir(environ) if has_own_tmpdir and sandbox is None else environ
+    if os.uname().sysname != "Linux":
+        return run_portably(argv, cwd=cwd, environ=environ, log=log, deadline_s=deadline_s)
     # The gate holds a sandboxed command back until its monitoring is set up.
     with open_gate(sandbox) as gate:
         inherited_fds = [*questions.inherited_fds, *holding] if questions else [*holding]
@@ -141,10 +143,8 @@ def run(
 
         def check() -> None:
             tick()
-            if gate is not None:
-                gate.check()
-            if meter is not None:
-                meter.check()
+            for check_monitor in filter(None, (gate and gate.check, meter and meter.check)):
+                check_monitor()
 
         def before_kill() -> None:
             # Shut down gracefully only after an interrupt or an error. Any other exception means
