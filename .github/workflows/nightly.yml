@@ -58,6 +58,22 @@ jobs:
       - if: matrix.suite == 'plans'
         run: make plans
 
+  # Everything that Stead depends on must be obtainable for both architectures, without a cache.
+  obtainable:
+    strategy:
+      fail-fast: false
+      matrix:
+        runner: [ubuntu-24.04, ubuntu-24.04-arm, macos-latest]
+    runs-on: ${{ matrix.runner }}
+    timeout-minutes: 60
+    steps:
+      - uses: actions/checkout@v4
+        with:
+          persist-credentials: false
+      - run: make release ARCHITECTURES='x86_64 aarch64' COMPRESSION=fast
+      - if: ${{ !cancelled() && matrix.runner == 'ubuntu-24.04' }}
+        run: .venv/bin/python -m tests.support.obtainable
+
   go-vulnerabilities:
     runs-on: ubuntu-24.04
     container: golang:bookworm

@@ -10,7 +10,6 @@ import hashlib
 import os
 import re
 import shutil
-import sys
 from collections.abc import Callable, Iterator, Mapping
 from contextlib import AbstractContextManager, closing, contextmanager
 from dataclasses import dataclass, field, replace
@@ -147,11 +146,10 @@ def _run_engine(job: ImageJob, engine: Engine, cache: LayerCache, directory: Pat
     environ = engine.prepare_environment(job.context.environ, directory)
     values, reporter = job.values, job.reporter
     image = replace(job.image, args=arguments.resolve_arguments(job.image, values))
-    run_process = process.run if sys.platform == "linux" else process.run_portably
 
     def run(command: list[str], log: Tee, variables: Mapping[str, str]) -> None:
         with closing(RedactingWriter(log, arguments.list_redactions(image, values))) as output:
-            status = run_process(
+            status = process.run(
                 command,
                 cwd=directory,
                 environ={**environ, **variables},

@@ -5,6 +5,7 @@ isolated one, so tests with network access solve in a child process.
 """
 
 import asyncio
+import os
 import pickle
 import subprocess
 import sys
@@ -47,3 +48,5 @@ if __name__ == "__main__":
     except SteadError as error:
         reply = type(error), vars(error)
     pickle.dump(reply, sys.stdout.buffer)
+    sys.stdout.flush()
+    os._exit(0)  # py-rattler's threads can crash an interpreter that is shutting down.

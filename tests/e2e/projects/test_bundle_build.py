@@ -4,11 +4,19 @@ Without a prebuilt release, `stead up` builds each part of the bundle (the base,
 and the private network) when a host first needs it.
 """
 
+import os
 import sys
 from pathlib import Path
+from unittest.mock import patch
 
 import pytest
 
+from builder.conda.download import download_package
+from builder.plan.source import LockSource
+from builder.source.lock_files.locked import fetch_locked_packages
+from builder.source.scheme import FetchContext
+from hart.target import Target, host_target
+from stead.bundle import archive, tools
 from tests.support import release_builds
 from tests.support.lab.lab import Lab
 from tests.support.lab.laptop import Exit, Laptop
@@ -30,10 +38,27 @@ def remove_prebuilt_release(laptop: Laptop) -> Laptop:
     return laptop
 
 
+@pytest.fixture
+def _downloads() -> None:
+    """Download what a Mac needs, because the lab cannot reach the package registries."""
+    cache_dir = release_builds.COMPILER_CACHE / "stead"
+    build_cache = archive.get_build_cache_dir(cache_dir)
+    if not (build_cache / archive.COMPLETE_MARKER).exists():
+        release_builds.build_current()
+    for name, sha256 in tools.read_pins("restic", host_target()).items():
+        download_package(name, sha256, build_cache / "src", os.environ)
+    request = archive.BundleRequest(target=host_target(), release="", packages=["stead"])
+    environ = archive.provide_build_tools(request, cache_dir)
+    context = FetchContext(plan_dir=archive.PLAN_DIR, cache=build_cache / "src", environ=environ)
+    with patch("builder.source.lock_files.python.host_target", lambda: Target.AARCH64_DARWIN):
+        fetch_locked_packages(LockSource(path="requirements.txt"), context.plan_dir, context, print)
+
+
 def list_built_parts(laptop: Laptop) -> set[str]:
     return {path.parent.name for path in laptop.home.glob("cache/stead/bundles/*/*/sha256")}
 
 
+@pytest.mark.usefixtures("_downloads")
 def test_bundle_parts_are_built_on_demand_from_macos_and_linux(lab: Lab, tmp_path: Path) -> None:
     first, second = lab.boot(2, with_disk=True)
     lab.point_dns("greeter.test", first)
@@ -41,6 +66,7 @@ def test_bundle_parts_are_built_on_demand_from_macos_and_linux(lab: Lab, tmp_pat
     ann.stead("up", f"--host={first}", program=STEAD_ON_MACOS)
     assert list_built_parts(ann) == {"base"}
     assert lab.run(first, "ls /hab/pkgs/stead").stdout.split() == ["backup", "stead"]
+    assert lab.run(first, "ls ~deploy/.cache/stead").stdout == ""  # The host has compiled nothing.
     ann.stead("backup", program=STEAD_ON_MACOS)
 
     ann.commit()

@@ -116,6 +116,10 @@ def test_an_unpacked_package_has_its_license_and_no_build_path(tmp_path: Path) -
     ]
     assert (out / "lib/a.py").read_text() == "'/usr/share/zoneinfo'"
     assert (out / "share/licenses/lib-a/COPYING").exists()
+    # A change would invalidate the signature of a program for macOS.
+    (mac := tmp_path / "mac").mkdir()
+    tools.unpack_conda_package(tmp_path / "package", "osx-arm64/lib-a-1.0-h0_0.conda", mac)
+    assert (mac / "lib/a.so").read_bytes() == binary
 
 
 def test_the_public_channel_is_used_over_tls_unless_a_mirror_is_set() -> None:

@@ -129,8 +129,20 @@ def assemble_image(platform: Platform, image: Path) -> None:
     shutil.rmtree(work)
 
 
-def download_packages(platform: Platform, work: Path) -> tuple[list[Path], list[Path]]:
-    """Return the packages of the root file system, and those of the kernel and the initrd."""
+def download_programs(platform: Platform, *names: str) -> Path:
+    """Return a cached directory with the files of packages, without their dependencies."""
+
+    def download(entry: Path) -> None:
+        work = entry / "work"
+        debian.apt(work, *update_lists(platform, work), "download", *names)
+        extract_packages(work.glob("*.deb"), entry)
+        shutil.rmtree(work)
+
+    return build_once("machines", lambda: [str(platform), *names], download)
+
+
+def update_lists(platform: Platform, work: Path) -> list[str]:
+    """Download a platform's package lists, and return the options with which apt uses them."""
     own_release = f"Release: {freedesktop_os_release()['VERSION_CODENAME']}"
     query = ("indextargets", "--no-release-info", "--format", "$(REPO_URI)", own_release)
     mirror = debian.apt(work, *query, "Component: main").split()[0]
@@ -147,8 +159,14 @@ def download_packages(platform: Platform, work: Path) -> tuple[list[Path], list[
     }
     options = [f"-o{name}={value}" for name, value in settings.items()]
     debian.apt(work, *options, "update")
+    return options
+
+
+def download_packages(platform: Platform, work: Path) -> tuple[list[Path], list[Path]]:
+    """Return the packages of the root file system, and those of the kernel and the initrd."""
+    options = update_lists(platform, work)
     debian.apt(work, *options, "install", "--download-only", *PACKAGES)
-    metapackage = f"linux-image-cloud-{architecture}"
+    metapackage = f"linux-image-cloud-{DEBIAN_ARCHITECTURES[platform.architecture]}"
     image = f"?and(?name(^linux-image-),?reverse-depends(?exact-name({metapackage})))"
     # From Debian 14, the image is an empty package that depends on the kernel and its modules.
     parts = f"?and(?or(?name(^linux-binary-),?name(^linux-modules-)),?reverse-depends({image}))"
