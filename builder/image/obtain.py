@@ -25,8 +25,6 @@ from builder.image.engine import Engine, find_engine
 from builder.image.layer_cache import LayerCache
 from builder.image.partial_export import export_new_layers
 from builder.image.registry import find_pulling_engine, pull_image, pull_into_engine
-from builder.inputs.core.description import hash_value
-from builder.inputs.files import read_git_state, read_state
 from builder.plan.folder import PlanPlace
 from builder.plan.model import Image, Plan
 from builder.source import folder
@@ -69,28 +67,6 @@ class ImageJob:
         """The tag in the engine's store. Reusing it lets users prune older images."""
         name = "-".join(re.findall("[a-z0-9]+", self.plan.name.lower())) or "image"
         return f"localhost/stead/{name}:{self.key}"
-
-
-def hash_inputs(job: ImageJob) -> str:
-    """Return a hash of what determines the image. As in an engine's cache, secrets do not count."""
-    image, application = job.image, job.place.application
-    inputs: list[object] = [job.platform, image.source, image.context, image.target]
-    inputs += [sorted(arguments.resolve_arguments(image, job.values).items()), list(image.secrets)]
-    if ".git" in image.include:
-        inputs.append(read_git_state(application))
-    archive = application / image.archive
-    paths = [archive, *sorted(folder.iter_all_files(archive))] if image.archive else []
-    for source in job.plan.folders:
-        paths += folder.select_files(source, application, without=_list_own_paths(job)).files
-    secrets = _list_secret_files(job)
-    for path in paths:
-        if not (secrets and folder.follow_link(path) in secrets):
-            with translate_os_errors(path):
-                state = read_state(path, None, by_content=True)
-            inputs.append(
-                [str(path.relative_to(application)), state and (state.mode, state.digest)]
-            )
-    return hash_value(inputs)
 
 
 @contextmanager
@@ -192,7 +168,7 @@ def _run_engine(job: ImageJob, engine: Engine, cache: LayerCache, directory: Pat
     return directory / "image.tar"
 
 
-def _list_own_paths(job: ImageJob) -> tuple[Path, ...]:
+def list_own_paths(job: ImageJob) -> tuple[Path, ...]:
     place = job.place
     return (
         *job.output_dirs,
@@ -201,7 +177,7 @@ def _list_own_paths(job: ImageJob) -> tuple[Path, ...]:
     )
 
 
-def _list_secret_files(job: ImageJob) -> set[Path]:
+def list_secret_files(job: ImageJob) -> set[Path]:
     return set(locate_files(job.image.secrets.values(), job.place.application).values())
 
 
@@ -212,11 +188,11 @@ def _copy_context(job: ImageJob, src: Path) -> None:
         source,
         application,
         src,
-        without=(*_list_own_paths(job), src.parent),
+        without=(*list_own_paths(job), src.parent),
         complete=job.is_prefiltered,
     )
     with translate_os_errors(src):
-        for secret in _list_secret_files(job):  # Otherwise, `COPY .` would package them.
+        for secret in list_secret_files(job):  # Otherwise, `COPY .` would package them.
             if secret.is_relative_to(application.resolve()):
                 (src / secret.relative_to(application.resolve())).unlink(missing_ok=True)
         for directory, _, _ in os.walk(src):  # COPY preserves the modes of directories.

@@ -21,9 +21,12 @@ from builder.image import arguments, transfer
 from builder.image.engine import is_disabled
 from builder.image.layer_cache import CACHE_DIR, LayerCache, lock_layer_cache
 from builder.image.layout import open_image
-from builder.image.obtain import ImageJob, hash_inputs, obtain_image
+from builder.image.obtain import ImageJob, list_own_paths, list_secret_files, obtain_image
+from builder.inputs.core.description import hash_value
+from builder.inputs.files import read_git_state, read_state
 from builder.plan.folder import locate, read_text
 from builder.plan.plan_toml import read_plan
+from builder.source import folder
 from builder.source.scheme import FetchContext
 from hart.root import Root
 from hart.target import Target
@@ -34,7 +37,7 @@ from stead.project.ssh_transport.connection import Agent
 from steadlib.cli.console import say
 from steadlib.cli.live_line import show_still_running
 from steadlib.errors import BuildError, NotFoundError, SteadError, UnavailableError
-from steadlib.files import make_dirs
+from steadlib.files import make_dirs, translate_os_errors
 from supervisor.base import clock
 
 
@@ -44,6 +47,28 @@ def can_run_programs(target: Target) -> bool:
     is_native = os.uname().machine == architecture
     emulators = Path("/proc/sys/fs/binfmt_misc").glob(f"*{architecture}*")
     return sys.platform != "linux" or is_native or any(emulators)
+
+
+def hash_inputs(job: ImageJob) -> str:
+    """Return a hash of what determines the image. As in an engine's cache, secrets do not count."""
+    image, application = job.image, job.place.application
+    inputs: list[object] = [job.platform, image.source, image.context, image.target]
+    inputs += [sorted(arguments.resolve_arguments(image, job.values).items()), list(image.secrets)]
+    if ".git" in image.include:
+        inputs.append(read_git_state(application))
+    archive = application / image.archive
+    paths = [archive, *sorted(folder.iter_all_files(archive))] if image.archive else []
+    for source in job.plan.folders:
+        paths += folder.select_files(source, application, without=list_own_paths(job)).files
+    secrets = list_secret_files(job)
+    for path in paths:
+        if not (secrets and folder.follow_link(path) in secrets):
+            with translate_os_errors(path):
+                state = read_state(path, None, by_content=True)
+            inputs.append(
+                [str(path.relative_to(application)), state and (state.mode, state.digest)]
+            )
+    return hash_value(inputs)
 
 
 class LocalImage:
