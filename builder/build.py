@@ -227,7 +227,6 @@ def build_place(place: PlanPlace, options: Options, target: Target, reporter: Re
     """Build the plan at the location `place` and record the result in the build cache."""
     release = choose_release(options)
     plan, folder, text = _load_validated(place, release, options, target, reporter)
-    assert plan.origin is not None
     if options.received_image:  # Its sources and secrets have stayed on the user's machine.
         plan, options = replace(plan, folders=()), _select_stead_format(options)
     elif plan.image is not None:
@@ -236,6 +235,7 @@ def build_place(place: PlanPlace, options: Options, target: Target, reporter: Re
         values = arguments.find_values(plan.image, place.application, options)
         arguments.require_values(plan.image, values)
         options = replace(_select_stead_format(options), image_values=values)
+    assert plan.origin is not None
     signing_key = options.keys.latest_secret(plan.origin)
     resolved = resolve_deps(plan, options, target, reporter, place=place)
     inputs = BuildInputs(place, plan, resolved, replace(options, target=target))

@@ -141,10 +141,12 @@ def run(
             inherited_fds += gate.inherited_fds
             child = start(gate.command(argv, cwd), Path("/"), environ, inherited_fds)
 
+        monitors = [monitor for monitor in (gate, meter) if monitor is not None]
+
         def check() -> None:
             tick()
-            for check_monitor in filter(None, (gate and gate.check, meter and meter.check)):
-                check_monitor()
+            for monitor in monitors:
+                monitor.check()
 
         def before_kill() -> None:
             # Shut down gracefully only after an interrupt or an error. Any other exception means

@@ -16,7 +16,6 @@ from builder.image.flatten import NOBODY
 from builder.image.layer_cache import CACHE_DIR, LayerCache, lock_layer_cache
 from builder.image.layout import StoredImage, open_image
 from builder.image.obtain import ImageJob, obtain_image
-from builder.image.pasta import install_pasta
 from builder.image.transfer import read_received
 from builder.outputs.attestations.core.component import Component
 from builder.outputs.attestations.image_contents import list_components, list_runtimes
@@ -29,6 +28,7 @@ from builder.steps.assemble import (
     make_accessible,
     pack_tree,
 )
+from builder.steps.pasta import install_pasta
 from hart.image.settings import ROOT_ARCHIVE
 from steadlib.errors import BuildError, NotFoundError
 from steadlib.files import make_dirs, translate_os_errors

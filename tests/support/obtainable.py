@@ -15,12 +15,12 @@ from tempfile import TemporaryDirectory
 
 from builder.conda.core.environment import SUBDIRS, Request
 from builder.conda.solve import solve
-from builder.image import pasta
 from builder.plan.image_table import select_conda_deps
 from builder.plan.plan_toml import read_plan
 from builder.plan.runtime_series import DEFAULT_SERIES
 from builder.source.cache import SourceCache
 from builder.source.scheme import FetchContext
+from builder.steps import pasta
 from stead.bundle import tools
 from steadlib.errors import SteadError
 

@@ -7,9 +7,9 @@ import pytest
 
 from builder.cli.plan_pin import plan_pin
 from builder.conda.lock import read_lock
-from builder.image import pasta
 from builder.runtimes.packaged_python.c_library import find_required_glibc
 from builder.source.scheme import FetchContext
+from builder.steps import pasta
 from hart.installed.tree import InstalledTree
 from hart.target import Target
 from steadlib.errors import UnavailableError
