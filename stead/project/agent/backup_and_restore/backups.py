@@ -124,10 +124,11 @@ def get_backup_status(request: operations.GetBackupStatus) -> BackupStatus:
 def set_backup_credentials(request: operations.SetBackupCredentials) -> None:
     """Store the environment variables that give access to the backup bucket.
 
-    Omitted variables keep their values, but an empty request deletes all of them.
+    A region alone keeps the stored keys. New keys may belong to another provider and its regions.
     """
     stored = json.loads(access_private_file(request.service, "credentials.json") or "{}")
-    credentials = stored | request.credentials if request.credentials else {}
+    is_region = request.credentials.keys() == {"AWS_DEFAULT_REGION"}
+    credentials = stored | request.credentials if is_region else request.credentials
     access_private_file(request.service, "credentials.json", json.dumps(credentials))
 
 

@@ -6,7 +6,7 @@ from stead.project.agent.backup_and_restore import backups
 from stead.project.agent_protocol.operations import SetBackupCredentials
 
 
-def test_the_region_and_the_keys_can_be_set_separately(tmp_path, monkeypatch):
+def test_a_region_keeps_the_keys_but_new_keys_replace_everything(tmp_path, monkeypatch):
     monkeypatch.setattr(backups, "ensure_project_dir", lambda _: tmp_path)
 
     def store(credentials):
@@ -17,5 +17,5 @@ def test_the_region_and_the_keys_can_be_set_separately(tmp_path, monkeypatch):
     region = {"AWS_DEFAULT_REGION": "eu-south-2"}
     assert store(keys) == keys
     assert store(region) == keys | region
-    assert store(keys) == keys | region
+    assert store(keys) == keys
     assert store({}) == {}
