@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import shlex
 from collections.abc import Iterator, Mapping
 from contextlib import AbstractContextManager
 from dataclasses import dataclass, field
@@ -197,7 +198,8 @@ class Session:
         write_files(self.target, self.directory.support_dir)
         functions = ""
         if self.target != host_target():
-            functions = f". {self.step_support_dir / toolchain.SHELL_FUNCTIONS_FILE_NAME}\n"
+            path = self.step_support_dir / toolchain.SHELL_FUNCTIONS_FILE_NAME
+            functions = f". {shlex.quote(str(path))}\n"
         return render_prelude(self.dependencies, self.step_support_dir) + functions
 
     def open_log(self, step: str) -> Log:

@@ -92,3 +92,23 @@ def test_a_package_can_be_verified_and_converted(tmp_path: Path) -> None:
     for line in (f"pkg verify {artifact}", f"pkg convert {artifact} converted --format stead"):
         result = run_on_macos(tmp_path, *line.split())
         assert result.returncode == 0, result.stderr
+
+
+def test_a_package_for_the_host_bundle_can_be_built(tmp_path: Path) -> None:
+    script = """
+import pathlib, sys
+from dataclasses import replace
+from tests.support.builder.workshop import Workshop
+from tests.support.macos import pretend_to_be_macos
+from stead.bundle.archive import check_preconditions
+from hart.target import Target
+
+workshop = Workshop(pathlib.Path(sys.argv[1]))
+workshop.options = replace(workshop.options, target=Target.parse("aarch64-linux"), sandbox=False)
+pretend_to_be_macos()
+check_preconditions(workshop.base, needs_go=False)
+workshop.build(workshop.plan(sys.argv[2]))
+"""
+    plan = 'package = { name = "web", version = "1" }\nsteps.install = \'touch "$out/a"\''
+    (home := tmp_path / "My Home").mkdir()
+    subprocess.run([sys.executable, "-c", script, home, plan], cwd=PROJECT, check=True)

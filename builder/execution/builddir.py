@@ -153,6 +153,8 @@ def set_release_lock(lock_file: IO[str], lock_type: int, release: str) -> None:
 
     The lock belongs to the open file description, so child processes share it.
     """
+    if os.uname().sysname != "Linux":
+        return  # A Mac builds only the host bundle, whose cache has its own lock.
     # The packed value is a `struct flock`: type, whence, start, length and PID.
     fcntl.fcntl(
         lock_file,

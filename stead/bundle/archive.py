@@ -115,7 +115,7 @@ def check_preconditions(cache_dir: Path, *, needs_go: bool = True) -> None:
     make_dirs(cache_dir)
     advice = "set XDG_CACHE_HOME, or CACHE for make release, to a directory on another file system"
     file_system = os.statvfs(cache_dir)
-    if file_system.f_flag & os.ST_NOEXEC:
+    if file_system.f_flag & getattr(os, "ST_NOEXEC", 0):  # macOS lacks this flag.
         raise StorageError(str(cache_dir), "is on a file system with noexec", next=advice)
     free_bytes = file_system.f_bavail * file_system.f_frsize
     has_built = (get_build_cache_dir(cache_dir) / COMPLETE_MARKER).exists()

@@ -104,5 +104,6 @@ def kill_group(child: subprocess.Popen[bytes]) -> None:
 
     The child must not have been reaped yet, so that the group ID is still valid.
     """
-    with contextlib.suppress(ProcessLookupError):
+    # macOS denies the signal if the group has only zombies.
+    with contextlib.suppress(ProcessLookupError, PermissionError):
         os.killpg(child.pid, signal.SIGKILL)

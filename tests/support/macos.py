@@ -33,11 +33,11 @@ from steadlib.linux.system_calls import LIBC
 
 LINUX_ONLY = {
     errno: "EUCLEAN",
-    fcntl: "F_GETPIPE_SZ F_SETPIPE_SZ",
+    fcntl: "F_GETPIPE_SZ F_OFD_SETLK F_SETPIPE_SZ",
     os: (
         "O_PATH O_TMPFILE copy_file_range eventfd fdatasync getxattr listxattr memfd_create "
         "pidfd_open pipe2 posix_fadvise posix_fallocate sched_getaffinity sched_setaffinity "
-        "setxattr splice waitid"
+        "setxattr splice waitid ST_NOEXEC"
     ),
     resource: "prlimit",
     select: "EPOLLIN EPOLLOUT POLLRDHUP epoll",

@@ -185,6 +185,18 @@ class Fleet:
         self._check_log_group()
         self._check_balancer()
         self._check_existing_balancer()
+        self._check_instance_types()
+
+    def _check_instance_types(self) -> None:
+        for role in self.roles:
+            # A `g` after the generation marks Graviton, except for the first family, a1.
+            family = re.match(r"(a1|[a-z]+\d+g[a-z]*)\.|[a-z]+\d+[a-z]*\.", role.instance_type)
+            if family and (arch := "arm64" if family[1] else "x86-64") != self.arch:
+                raise UsageError(
+                    f"instance type {role.instance_type} of the role {role.name}",
+                    f"is {arch}, but the hosts are {self.arch}",
+                    next=f"choose another type, or pass --arch {arch}",
+                )
 
     def _check_discovery(self) -> None:
         """Check the options by which hosts find their ring and register services in DNS."""

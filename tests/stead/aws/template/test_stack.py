@@ -22,6 +22,7 @@ from stead.aws.template.user_data import (
     render_install_script,
 )
 from stead.aws.template.yaml_text import render_yaml
+from stead.fleet.aws_roles import AwsRole
 from steadlib.errors import LimitError, UsageError
 from supervisor.features.clouds.aws.permissions import OPTIONAL_FEATURES, load_permissions
 from tests.support.aws.fleets import (
@@ -466,6 +467,19 @@ def test_depot_downloads_the_rds_ca_bundle_of_its_partition(tmp_path, partition,
     assert address.startswith("https://")
     assert address.endswith(f"{domain_suffix}/global/global-bundle.pem")
     assert "/opt/stead/rds.pem" in script.partition("--catalog")[2]
+
+
+@pytest.mark.parametrize(("arm", "x86"), [("m7gd.large", "m6i.large"), ("a1.large", "g5.xlarge")])
+def test_a_role_needs_an_instance_type_of_the_architecture(arm, x86):
+    def with_type(name):
+        return replace(
+            FLEETS["graviton-tls"],
+            roles=(AwsRole(name="web", account="123456789012", instance_type=name),),
+        )
+
+    assert with_type(arm).list_groups()[0].instance_type == arm
+    with pytest.raises(UsageError):
+        with_type(x86)
 
 
 def test_architecture_selects_image_and_instance_type():
