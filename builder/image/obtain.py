@@ -20,6 +20,7 @@ from builder.execution.builddir import remove
 from builder.execution.reporter import Reporter, Tee
 from builder.execution.sandbox.passed_variables import RedactingWriter
 from builder.image import arguments
+from builder.image.core.dockerignore import is_ignored
 from builder.image.core.documents import get_platform
 from builder.image.engine import Engine, find_engine
 from builder.image.layer_cache import LayerCache
@@ -27,6 +28,7 @@ from builder.image.partial_export import export_new_layers
 from builder.image.registry import find_pulling_engine, pull_image, pull_into_engine
 from builder.plan.folder import PlanPlace
 from builder.plan.model import Image, Plan
+from builder.plan.private_names import find_exclusion_reason
 from builder.source import folder
 from builder.source.scheme import FetchContext
 from hart.image.build_values import locate_files
@@ -96,14 +98,12 @@ def obtain_image(job: ImageJob, cache: LayerCache, work_dir: Path) -> Iterator[P
 def _open_staging_dir(job: ImageJob, work_dir: Path) -> Iterator[Path]:
     """Yield a directory for all files that the engine reads or writes.
 
-    An engine may be confined, but it sees the application, where the user runs it. The exception
-    is a remote builder's copy: a snap cannot open the hidden entries of the home directory.
+    A snap can open only the visible entries of the home directory. The application's directory is
+    no place for build secrets, because a service such as iCloud may synchronize it.
     """
-    home = Path(job.context.environ.get("HOME", "/"))
-    path = job.place.application / f".stead-build-{job.key}"
-    if path.is_relative_to(home) and path.relative_to(home).parts[0].startswith("."):
-        path = home / f"stead-build-{job.key}"
-    if not os.access(path.parent, os.W_OK):
+    home = Path(job.context.environ.get("HOME", ""))
+    path = home / f"stead-build-{job.key}"
+    if not (home.is_absolute() and home.is_dir() and os.access(home, os.W_OK)):
         path = work_dir / "engine"
     try:
         with translate_os_errors(path):
@@ -152,6 +152,12 @@ def _run_engine(job: ImageJob, engine: Engine, cache: LayerCache, directory: Pat
     else:
         src = directory / "src"
         _copy_context(job, src)
+        if names := _list_private_files(image, engine, src):
+            reporter.warning(
+                "the image may get files that look like credentials or local databases: "
+                f"{folder.abbreviate_names(names)}; list them in .dockerignore or, if the image "
+                "needs them, in include = [...] under [image]"
+            )
         if values:
             reporter.note(f"passing to {engine.name}: {', '.join(sorted(values))}")
         with (
@@ -212,6 +218,24 @@ def _copy_context(job: ImageJob, src: Path) -> None:
             )
     if ".git" in image.include:
         _copy_history(job, src)
+
+
+def _list_private_files(image: Image, engine: Engine, src: Path) -> list[str]:
+    """Return the credentials and databases that COPY can read, unless the plan includes them."""
+    context = src / image.context
+    candidates = [src / f"{image.dockerfile}.dockerignore", context / ".dockerignore"]
+    if engine.name != "docker":
+        candidates.insert(1, context / ".containerignore")
+    with translate_os_errors(context):
+        ignore_file = next(filter(Path.is_file, candidates), None)
+        ignore_text = ignore_file.read_text("utf-8-sig", "replace") if ignore_file else ""
+    return sorted(
+        str(path.relative_to(src))
+        for path in folder.iter_all_files(context)
+        if find_exclusion_reason(path.relative_to(src).parts) in folder.PRIVATE_REASONS
+        and not is_ignored(path.relative_to(context).parts, ignore_text)
+        and not any(path.is_relative_to(src / name) for name in image.include)
+    )
 
 
 def _copy_history(job: ImageJob, src: Path) -> None:

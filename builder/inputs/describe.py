@@ -20,7 +20,7 @@ from builder.execution.sandbox.host import find_bubblewrap
 from builder.execution.sandbox.passed_variables import select_passed_variables
 from builder.inputs import host_files
 from builder.inputs.core.description import Description, FileState, hash_value, list_changes
-from builder.inputs.files import list_files, read_git_state, read_state
+from builder.inputs.files import list_files, read_git_state, read_state, stat_directories
 from builder.inputs.scope import find_scope, read_steps, resolve
 from builder.plan.folder import PlanPlace
 from builder.plan.model import BUILDER_FORMAT, Plan
@@ -152,6 +152,11 @@ class BuildInputs:
         settings["list of source files"] = hash_value(
             [self._name(path, application) for path in selected]
         )
+        if self._plan.image and selected:  # COPY preserves the modes of directories.
+            directories = stat_directories(selected, application)
+            settings["modes of source directories"] = hash_value(
+                {name: status.st_mode for name, status in directories.items()}
+            )
         files = dict(self._read_files(paths | dict.fromkeys(selected, True), previous))
         return replace(previous, files=files, settings=settings, unknown=unknown)
 

@@ -13,6 +13,7 @@ from builder.inputs.core.description import FileState, hash_value
 from builder.inputs.scope import Scope, walk_filtered, walk_tree
 from builder.source import lfs
 from builder.source.folder import abbreviate_names
+from steadlib.files import translate_os_errors
 from steadlib.git import find_sparse_files, find_unfetched_submodules, run_git_command
 
 
@@ -55,6 +56,14 @@ def read_state(path: Path, previous: FileState | None, *, by_content: bool) -> F
     with path.open("rb") as stream:
         digest = file_digest(stream, lambda: blake2b(digest_size=32)).hexdigest()
     return FileState(status.st_mode, digest + link, stamp, is_attested=True)
+
+
+def stat_directories(files: Collection[Path], top: Path) -> dict[str, os.stat_result]:
+    """Return the status of each directory from `top` down to the files, by its relative path."""
+    parents = {parent.relative_to(top) for parent in {path.parent for path in files}}
+    names = parents.union(*(parent.parents for parent in parents))
+    with translate_os_errors(top):
+        return {str(name): (top / name).stat() for name in sorted(names)}
 
 
 def read_git_state(project: Path) -> str:

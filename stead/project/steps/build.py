@@ -27,6 +27,7 @@ from hart.archive.members import MemberKind
 from hart.archive.tree_writer import move_tree, open_staging_dir, write_entries
 from hart.image.build_values import locate_files, read_values
 from hart.runtime.backing_services import BACKING_SERVICES
+from hart.target import Target
 from hart.toml import loads
 from stead.project import commit
 from stead.project.agent_protocol.operations import (
@@ -63,8 +64,7 @@ PLAN_PATHS: Final = ("habitat/plan.toml", "habitat/plan.sh", "plan.toml", "plan.
 GENERATED_PATHS: Final = ("habitat", "plan.toml", "pylock.toml", "conda.lock")
 # Paths that are never sent to a remote builder, such as `.git/config` or `web/.env.local`.
 EXCLUDED_PATH: Final = re.compile(
-    r"(?:^|/)(?:\.git|\.venv|node_modules|__pycache__|\.env(?:\.local|\.production)?"
-    r"|\.stead-build-\w+)(?:/|$)"
+    r"(?:^|/)(?:\.git|\.venv|node_modules|__pycache__|\.env(?:\.local|\.production)?)(?:/|$)"
 )
 
 
@@ -113,6 +113,21 @@ def check_questions(project: Project, project_dir: Path, choice: PlanChoice) -> 
         from stead.project.plan_questions import require_answers  # Few deployments need this.
 
         require_answers(project, project_dir, choice.accepted)
+
+
+def check_new_builder(ssh: Ssh, architecture: str, project_dir: Path, choice: PlanChoice) -> None:
+    """Refuse a Dockerfile that no machine can build. A new build host has no image to reuse."""
+    if choice.image:
+        path = project_dir / choice.image
+        name_match = re.search(r"(?i)(?:docker|container)file(?!.*\.(?:tar|tgz|oci))", path.name)
+        is_chosen = bool(name_match) and path.is_file()
+    else:
+        is_chosen = bool(_read_plan_outline(project_dir).image.dockerfile)
+    has_plan = any((project_dir / name).exists() for name in PLAN_PATHS)
+    if not choice.native and (is_chosen or not (has_plan or choice.image)):
+        from stead.project.steps.local_image import check_engine  # This loads much of the builder.
+
+        check_engine(ssh, project_dir, Target.parse(f"{architecture}-linux"), is_chosen=is_chosen)
 
 
 class Builder:

@@ -19,6 +19,7 @@ from stead.project.steps import install, removal
 from stead.project.steps.build import (
     Builder,
     PlanChoice,
+    check_new_builder,
     check_questions,
     choose_builder,
     preview_package,
@@ -57,6 +58,9 @@ def connect(
     new_connections = [ssh for ssh in connections if ssh not in existing_connections]
     if new_connections and needs_builder and not may_skip_build and not plan_choice.changes_plan:
         reject_split_data(project, preview_package(hosts.project_dir))
+    if builder_ssh and not may_skip_build and not surveys[builder_ssh].stead_release:
+        architecture = surveys[builder_ssh].cpu_architecture
+        check_new_builder(builder_ssh, architecture, hosts.project_dir, plan_choice)
     archives = install.plan_installs(hosts, surveys, connections)
     glibc_by_host = {ssh.login: surveys[ssh].glibc for ssh in connections if surveys[ssh].glibc}
     builder = None

@@ -9,21 +9,22 @@ import math
 import os
 import sys
 import tempfile
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from contextlib import ExitStack
 from pathlib import Path
+from typing import Final, NamedTuple
 
 import msgspec
 
 from builder.execution.process import Log, interruptible
 from builder.execution.reporter import Reporter
 from builder.image import arguments, transfer
-from builder.image.engine import is_disabled
+from builder.image.engine import ENGINES, PROBE_TIMEOUT_S, find_engine, is_disabled
 from builder.image.layer_cache import CACHE_DIR, LayerCache, lock_layer_cache
 from builder.image.layout import open_image
 from builder.image.obtain import ImageJob, list_own_paths, list_secret_files, obtain_image
 from builder.inputs.core.description import hash_value
-from builder.inputs.files import read_git_state, read_state
+from builder.inputs.files import read_git_state, read_state, stat_directories
 from builder.plan.folder import locate, read_text
 from builder.plan.plan_toml import read_plan
 from builder.source import folder
@@ -33,12 +34,23 @@ from hart.target import Target
 from stead.project.agent_protocol.operations import HasImage, OfferImage, ProbeBuilder, WriteImage
 from stead.project.configuration.project_file import Project
 from stead.project.local_state import get_state_dir
+from stead.project.preflight import OUTPUT_PREFIX, parse_facts
 from stead.project.ssh_transport.connection import Agent
+from stead.project.ssh_transport.ssh import Ssh
 from steadlib.cli.console import say
 from steadlib.cli.live_line import show_still_running
 from steadlib.errors import BuildError, NotFoundError, SteadError, UnavailableError
 from steadlib.files import make_dirs, translate_os_errors
 from supervisor.base import clock
+
+# Prints the first of its arguments that is a working image builder. It runs without Stead.
+ENGINE_SCRIPT: Final = f"""
+for name; do
+    timeout {PROBE_TIMEOUT_S:.0f} "$name" info >/dev/null 2>&1 || continue
+    echo "{OUTPUT_PREFIX}engine $name"
+    break
+done
+"""
 
 
 def can_run_programs(target: Target) -> bool:
@@ -49,8 +61,15 @@ def can_run_programs(target: Target) -> bool:
     return sys.platform != "linux" or is_native or any(emulators)
 
 
-def hash_inputs(job: ImageJob) -> str:
-    """Return a hash of what determines the image. As in an engine's cache, secrets do not count."""
+class InputHashes(NamedTuple):
+    """The hashes of an image's inputs. `stamps` also changes with an edit that is undone."""
+
+    content: str
+    stamps: str
+
+
+def hash_inputs(job: ImageJob) -> InputHashes:
+    """Hash what determines the image. As in an engine's cache, secrets do not count."""
     image, application = job.image, job.place.application
     inputs: list[object] = [job.platform, image.source, image.context, image.target]
     inputs += [sorted(arguments.resolve_arguments(image, job.values).items()), list(image.secrets)]
@@ -58,8 +77,13 @@ def hash_inputs(job: ImageJob) -> str:
         inputs.append(read_git_state(application))
     archive = application / image.archive
     paths = [archive, *sorted(folder.iter_all_files(archive))] if image.archive else []
+    stamps: list[object] = []
     for source in job.plan.folders:
-        paths += folder.select_files(source, application, without=list_own_paths(job)).files
+        files = folder.select_files(source, application, without=list_own_paths(job)).files
+        paths += files
+        for name, status in stat_directories(files, application).items():
+            inputs.append([name, status.st_mode])
+            stamps.append(status.st_ctime_ns)
     secrets = list_secret_files(job)
     for path in paths:
         if not (secrets and folder.follow_link(path) in secrets):
@@ -68,7 +92,34 @@ def hash_inputs(job: ImageJob) -> str:
             inputs.append(
                 [str(path.relative_to(application)), state and (state.mode, state.digest)]
             )
-    return hash_value(inputs)
+            stamps.append(state and state.stamp)
+    return InputHashes(hash_value(inputs), hash_value(stamps))
+
+
+def check_engine(ssh: Ssh, project_dir: Path, target: Target, *, is_chosen: bool) -> None:
+    """Raise NotFoundError if neither this machine nor a new build host can build the Dockerfile.
+
+    Unless the plan or --image has chosen a Dockerfile, check whether a new plan would use one.
+    """
+    from builder.detect.image.generate import generate_image_plan  # This is slow to import.
+
+    try:
+        if not is_chosen:
+            generate_image_plan(project_dir, _create_context(project_dir, target, lambda _: None))
+        else:
+            find_engine(os.environ)
+    except NotFoundError as error:
+        if not error.data.get("no_engine"):
+            raise
+        if "engine" not in parse_facts(ssh.run(ENGINE_SCRIPT, *ENGINES, as_root=False)):
+            raise
+
+
+def _create_context(directory: Path, target: Target, report: Callable[[str], None]) -> FetchContext:
+    cache = Root(get_state_dir() / "root").sources
+    return FetchContext(
+        plan_dir=directory, cache=cache, environ=dict(os.environ), target=target, report=report
+    )
 
 
 class LocalImage:
@@ -82,13 +133,7 @@ class LocalImage:
         self._builder_has_engine = bool(facts.engine)
         self._cache_name = f"{project.service}.received"
         self._root = Root(get_state_dir() / "root")
-        self._context = FetchContext(
-            plan_dir=project_dir,
-            cache=self._root.sources,
-            environ=dict(os.environ),
-            target=self._target,
-            report=lambda line: say(f"  {line}"),
-        )
+        self._context = _create_context(project_dir, self._target, lambda line: say(f"  {line}"))
 
     def write_plan(self, image_option: str, *, has_plan: bool) -> bool | None:
         """Generate an image plan, or change its image.
@@ -146,8 +191,8 @@ class LocalImage:
             step=lambda name: reporter.log_step(name, Log(logs / f"{name}.log")),
         )
         inputs = hash_inputs(job)
-        if self._agent.call(HasImage(self._build_dir, self._cache_name, inputs)):
-            return self._cache_name, inputs
+        if self._agent.call(HasImage(self._build_dir, self._cache_name, inputs.content)):
+            return self._cache_name, inputs.content
         with lock_layer_cache(self._root.path / CACHE_DIR, owner, clock.wall()) as cache:
             try:
                 image = self._obtain(job, cache, inputs)
@@ -173,7 +218,9 @@ class LocalImage:
             raise error
         say(f"on this machine, {error.thing}: {error.cause}; trying {self._agent.label} instead")
 
-    def _obtain(self, job: ImageJob, cache: LayerCache, inputs: str) -> transfer.ReceivedImage:
+    def _obtain(
+        self, job: ImageJob, cache: LayerCache, inputs: InputHashes
+    ) -> transfer.ReceivedImage:
         subject = f"image {job.image.source}"
         say(f"preparing the {subject} for {job.platform} on this machine")
         with interruptible(), ExitStack() as stack:
@@ -181,9 +228,9 @@ class LocalImage:
             path = stack.enter_context(obtain_image(job, cache, work_dir))
             with job.step("verify"), open_image(path, job.platform, work_dir, subject) as stored:
                 stored.merge_layers(cache, stack)
-        if hash_inputs(job) != inputs:  # After an edit, no later build may reuse this image.
-            inputs = stored.digest
-        return transfer.ReceivedImage(inputs, stored.digest, stored.config)
+        # After an edit, no later build may reuse this image.
+        key = inputs.content if hash_inputs(job) == inputs else stored.digest
+        return transfer.ReceivedImage(key, stored.digest, stored.config)
 
     @show_still_running("the transfer of the image")
     def _upload(self, image: transfer.ReceivedImage, cache: LayerCache) -> None:

@@ -231,3 +231,14 @@ def test_a_generated_plan_keeps_its_key_when_the_build_corrects_it(repository: R
     assert (inputs.description.key, inputs.list_edits()) == (key, [])
     repository.write("app/src/main", "second")
     assert inputs.list_edits()
+
+
+def test_the_modes_of_directories_are_inputs_of_an_image(repository: Repository) -> None:
+    options = repository.options
+    text = f"{TOML_PLAN}[image]\ndockerfile = 'Dockerfile'\n"
+    repository.write("app/habitat/plan.toml", text)
+    location, plan = locate(repository.top / "app", options.target), read_plan(text, thing="plan")
+    resolved = resolve_deps(read_plan(FOLDER_PLAN, thing=""), options, options.target, Reporter())
+    key = BuildInputs(location, plan, resolved, options).description.key
+    (repository.top / "app/src").chmod(0o710)
+    assert BuildInputs(location, plan, resolved, options).description.key != key

@@ -1,5 +1,6 @@
 """Tests for the errors that stop a command before it changes a host."""
 
+import subprocess
 from contextlib import nullcontext
 from unittest.mock import MagicMock
 
@@ -12,7 +13,8 @@ from stead.project.configuration.project_file import Login, Project
 from stead.project.hosts import Hosts
 from stead.project.preflight import Survey
 from stead.project.steps import connect
-from steadlib.errors import ConflictError, UnavailableError
+from stead.project.steps.build import PlanChoice
+from steadlib.errors import ConflictError, NotFoundError, UnavailableError
 
 PROJECT = Project(name="shop", hosts=(Login.parse("a"), Login.parse("b")))
 UPLOADS = 'service.data = ["app/uploads/"]'
@@ -74,3 +76,48 @@ def test_importing_only_empty_values_sets_up_a_new_host(tmp_path, monkeypatch):
     monkeypatch.setattr(settings, "connect_or_set_up", set_up)
     CliRunner().invoke(settings.set_values, ["--from", str(tmp_path / ".env")])
     assert set_up.call_args.kwargs["has_values"]
+
+
+@pytest.mark.parametrize(
+    ("plan", "choice", "engine_side", "is_refused"),
+    [
+        ("", PlanChoice(), "", True),
+        ("", PlanChoice(), "laptop", False),
+        ("", PlanChoice(), "host", False),
+        ("", PlanChoice(native=True), "", False),
+        ("", PlanChoice(image="nginx"), "", False),
+        ('image.dockerfile = "Dockerfile"', PlanChoice(), "", True),
+        ('image.reference = "nginx"', PlanChoice(), "", False),
+        ('image.reference = "nginx"', PlanChoice(image="Dockerfile"), "", True),
+    ],
+)
+def test_a_dockerfile_that_no_machine_can_build_is_refused_before_installing(
+    tmp_path, monkeypatch, plan, choice, engine_side, is_refused
+):
+    (tmp_path / "Dockerfile").write_text("FROM scratch\n")
+    if plan:
+        (tmp_path / "plan.toml").write_text(plan)
+    for side in ("laptop", "host"):
+        (tmp_path / side).mkdir()
+        (tmp_path / side / "docker").write_text(f"#!/bin/sh\nexit {int(side != engine_side)}")
+        (tmp_path / side / "docker").chmod(0o755)
+    (tmp_path / "host/timeout").symlink_to("/usr/bin/timeout")
+    monkeypatch.setenv("PATH", str(tmp_path / "laptop"), prepend=":")
+    monkeypatch.setenv("STEAD_IMAGE_BUILDER", "docker")
+
+    def run(script, *arguments, **_options):
+        command = ["/bin/sh", "-c", script, "sh", *arguments]
+        return subprocess.check_output(command, env={"PATH": tmp_path / "host"}, text=True)
+
+    ssh = MagicMock(login=PROJECT.hosts[0], run=run)
+    surveys = {ssh: Survey(system="Linux", cpu_architecture="aarch64", has_systemd=True)}
+    hosts = MagicMock(project=PROJECT, project_dir=tmp_path, log_in=lambda _: [ssh])
+    installer = MagicMock(survey_hosts=lambda _: surveys)
+    monkeypatch.setattr(connect, "install", installer)
+    monkeypatch.setattr(connect, "Builder", MagicMock())
+    monkeypatch.setattr(connect, "choose_builder", lambda *_: ssh.login)
+    with pytest.raises(NotFoundError) if is_refused else nullcontext():
+        connect.connect(
+            hosts, MagicMock(), needs_builder=True, before_new_hosts=list, plan_choice=choice
+        )
+    assert installer.plan_installs.called != is_refused
