@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import re
 import shutil
 from collections.abc import Mapping, Sequence
 from pathlib import Path
@@ -104,7 +105,10 @@ def find_engine(environ: Mapping[str, str]) -> Engine:
             continue
         result = run_program([program, "info"], environ=environ, timeout_s=PROBE_TIMEOUT_S)
         if not result.ok:
-            reasons.append(f"`{name} info` failed: {result.reason}")
+            # The last line of some Docker versions does not give the cause.
+            match = re.search(rb"(?m)^ERROR: (.+)", result.output + b"\n" + result.error_output)
+            reason = match[1].decode(errors="replace") if match else result.reason
+            reasons.append(f"`{name} info` failed: {reason}")
         elif name != "docker":
             return Engine(name, program)
         elif "buildahVersion" in result.text:  # The command is an alias of Podman.

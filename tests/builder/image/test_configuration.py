@@ -103,3 +103,13 @@ def test_a_docker_client_without_an_engine_is_no_builder(tmp_path) -> None:
         find_engine({"PATH": str(tmp_path)})
     (tmp_path / "buildah").symlink_to("/bin/true")
     assert find_engine({"PATH": str(tmp_path)}).name == "buildah"
+
+
+@pytest.mark.parametrize("redirection", ["", ">&2"])
+def test_a_stopped_docker_is_reported_with_its_own_error(tmp_path, redirection) -> None:
+    (tmp_path / "docker").write_text(
+        f"#!/bin/sh\necho ERROR: no daemon {redirection}\necho errors pretty printing >&2\nexit 1"
+    )
+    (tmp_path / "docker").chmod(0o755)
+    with pytest.raises(NotFoundError, match="no daemon"):
+        find_engine({"PATH": str(tmp_path)})
