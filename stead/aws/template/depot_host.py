@@ -31,7 +31,7 @@ from stead.aws.template.elements import (
     resource,
 )
 from stead.aws.template.endpoints import build_s3_endpoint
-from stead.aws.template.fleet import Fleet, build_tags
+from stead.aws.template.fleet import DEFAULT_INSTANCE_TYPES, Fleet, build_tags
 from stead.aws.template.hosts import build_listener, build_metadata_options, build_root_disk
 from stead.aws.template.network import (
     PUBLIC_SUBNETS,
@@ -86,17 +86,22 @@ def build_depot_resources(fleet: Fleet, permissions: Permissions) -> dict[str, R
 
 
 def build_depot_parameters(fleet: Fleet) -> dict[str, Parameter]:
-    if not fleet.depot_image or fleet.depot_database:
-        return {}
-    description = "Increase this number to replace the depot's instance and keep its volume"
-    return {
-        "DepotGeneration": {
+    parameters: dict[str, Parameter] = {}
+    if fleet.depot_image and fleet.roles:  # Without roles, the depot shares the hosts' parameter.
+        parameters["InstanceType"] = {
+            "Type": "String",
+            "Default": fleet.instance_type or DEFAULT_INSTANCE_TYPES[fleet.arch],
+            "Description": "EC2 instance type of the depot",
+        }
+    if fleet.depot_image and not fleet.depot_database:
+        description = "Increase this number to replace the depot's instance and keep its volume"
+        parameters["DepotGeneration"] = {
             "Type": "Number",
             "Default": 1,
             "MinValue": 1,
             "Description": description,
         }
-    }
+    return parameters
 
 
 def is_depot_action_needed(action: str, fleet: Fleet) -> bool:

@@ -104,3 +104,13 @@ def test_an_error_names_its_place(generate, old, new, place):
 @pytest.mark.parametrize("option", ["--ring=prod", "--service=acme/web"])
 def test_options_cannot_contradict_the_file(generate, option):
     generate(FILE, option, code=2)
+
+
+@pytest.mark.parametrize("options", [(), ("--depot-bucket", "--depot-database")])
+def test_a_stack_with_a_depot_defines_everything_that_it_refers_to(generate, options):
+    options = ("--depot", "ami-12c6146b", *options)
+    text = generate(FILE, "--json", *options).stdout
+    template = json.loads(text)
+    defined = {*template["Parameters"], *template["Resources"]}
+    assert set(re.findall(r'"Ref": "(\w+)"', text)) - defined == set()
+    generate(FILE, "--format", "terraform", *options)
