@@ -68,6 +68,7 @@ nav:
   - How-to guides:
       - Install:
           - guides/install.md
+          - guides/self-test.md
           - guides/upgrade.md
       - Deploy an application:
           - guides/images.md

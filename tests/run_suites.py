@@ -4,7 +4,6 @@ Usage: python -m tests.run_suites all | NAME...
 """
 
 import argparse
-import os
 import subprocess
 import sys
 import time
@@ -44,15 +43,12 @@ def build_commands(name: str) -> list[list[str]]:
 
 def run_pytest(command: list[str], *, buffers_output: bool) -> tuple[bool, int, int]:
     """Return whether pytest reported no failure, and the numbers of all and of skipped tests."""
-    # Suites never use a real AWS account: a test that is killed would leave its resources there.
-    env = os.environ | {"STEAD_TEST_AWS_ACCOUNT": ""}
     with TemporaryDirectory() as directory:
         report, log = Path(directory, "report.xml"), Path(directory, "output")
         with log.open("wb") as file:
             code = subprocess.call(
                 [*command, f"--junit-xml={report}"],
                 cwd=PROJECT,
-                env=env,
                 stdout=file if buffers_output else None,
             )
         print(log.read_text(errors="replace"), end="", flush=True)

@@ -64,7 +64,13 @@ SUITES = {
     "plans": Suite(("plans", "supervisor/api/backing_services"), workers=3, dist="load"),
     "project": Suite(("e2e/projects", "stead/project"), workers=5, dist="load", temporary_gib=16),
     "aws": Suite(
-        ("stead/aws", "steadlib/clouds", "supervisor/features/clouds", "e2e/test_ec2_example.py")
+        (
+            "stead/aws",
+            "steadlib/clouds",
+            "supervisor/features/clouds",
+            "e2e/test_ec2_example.py",
+            "e2e/projects/test_self_test_aws.py",
+        )
     ),
     "released": Suite(("released",), dist="load"),
     # Each guest needs 1 GiB and one core.

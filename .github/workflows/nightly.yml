@@ -74,6 +74,38 @@ jobs:
       - if: ${{ !cancelled() && matrix.runner == 'ubuntu-24.04' }}
         run: .venv/bin/python -m tests.support.obtainable
 
+  # The runner deploys to itself, with its own Docker and AppArmor, Docker Hub and conda-forge.
+  self-test:
+    strategy:
+      fail-fast: false
+      matrix:
+        runner: [ubuntu-24.04, ubuntu-24.04-arm]
+    runs-on: ${{ matrix.runner }}
+    timeout-minutes: 60
+    steps:
+      - uses: actions/checkout@v4
+        with:
+          persist-credentials: false
+      - run: pipx install .
+      - name: Create an SSH login
+        run: |
+          sudo apt-get update -qq
+          sudo apt-get install -y -qq openssh-server
+          sudo systemctl start ssh
+          sudo useradd --home-dir /home/deploy --password '*' deploy
+          echo 'deploy ALL=(ALL) NOPASSWD: ALL' | sudo tee /etc/sudoers.d/deploy
+          install -d -m 700 ~/.ssh
+          ssh-keygen -q -t ed25519 -N '' -f ~/.ssh/id_ed25519
+          sudo install -d -o deploy -m 700 /home/deploy /home/deploy/.ssh
+          sudo install -o deploy -m 600 ~/.ssh/id_ed25519.pub /home/deploy/.ssh/authorized_keys
+          ssh-keyscan localhost >>~/.ssh/known_hosts
+      - run: examples/self-test deploy@localhost
+      - if: always()
+        uses: actions/upload-artifact@v4
+        with:
+          name: self-test-${{ matrix.runner }}
+          path: self-test-*.txt
+
   go-vulnerabilities:
     runs-on: ubuntu-24.04
     container: golang:bookworm

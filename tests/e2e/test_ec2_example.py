@@ -1,14 +1,12 @@
 """Run the commands in examples/ec2/README.md with the real AWS CLI against moto, an AWS mock."""
 
-import shutil
-import subprocess
-import venv
 from hashlib import sha256
 
 import pytest
 
 from steadlib.clouds.aws.client import with_aws
 from supervisor.features.clouds.aws.ring_key import get_or_create_key
+from tests.support.aws.cli import provide_aws_cli
 from tests.support.aws.cloudformation import delete_routes
 from tests.support.aws.fixtures import aws, aws_proxy  # noqa: F401  fixtures
 from tests.support.paths import PROJECT
@@ -20,7 +18,6 @@ from tests.support.tutorials import (
 )
 
 pytestmark = [pytest.mark.network, pytest.mark.slow, pytest.mark.timeout(900)]
-AWS_CLI_REQUIREMENT = "awscli==1.46.3"
 
 
 def simulate_side_effects(call):
@@ -34,26 +31,8 @@ def simulate_side_effects(call):
         with_aws(lambda aws: delete_routes(aws, "fleet"))
 
 
-def install_aws_cli(directory):
-    """Install the AWS CLI in a virtualenv, because it needs a different botocore than Stead."""
-    venv.create(directory, with_pip=True)
-    subprocess.run(
-        [
-            directory / "bin/python",
-            "-m",
-            "pip",
-            "install",
-            "--quiet",
-            "--no-compile",
-            AWS_CLI_REQUIREMENT,
-        ],
-        check=True,
-    )
-    return directory / "bin/aws"
-
-
 def test_example_commands_print_the_documented_output(aws, tmp_path):  # noqa: F811  the fixture
-    program = shutil.which("aws") or install_aws_cli(tmp_path / "venv")
+    program = provide_aws_cli(tmp_path / "venv")
     (tmp_path / "dist").mkdir()
     archive = tmp_path / "dist" / "stead-0.4.0-x86_64-linux.tar.gz"
     archive.write_bytes(b"the archive")

@@ -1,8 +1,4 @@
-"""Creates or upgrades a stack, scales it, replaces its depot, and deletes it.
-
-The test uses moto unless STEAD_TEST_AWS_ACCOUNT names the account of the current credentials.
-docs/reference/aws-stacks.md describes how to run it in a real account, which costs money.
-"""
+"""Creates or upgrades a stack in moto, scales it, replaces its depot, and deletes it."""
 
 import json
 import os
@@ -10,7 +6,6 @@ import re
 import subprocess
 import sys
 from base64 import b64decode
-from contextlib import suppress
 from dataclasses import replace
 from uuid import uuid4
 
@@ -23,20 +18,13 @@ from supervisor.features.clouds.aws.permissions import load_permissions
 from tests.support.aws.cloudformation import adapt_for_moto, delete_routes
 from tests.support.aws.fleets import RELEASED_FLEET, RELEASED_STACK
 from tests.support.paths import PROJECT
-from tests.support.waiting import DEADLINE_S, until
+from tests.support.waiting import until
 
-ACCOUNT = os.environ.get("STEAD_TEST_AWS_ACCOUNT", "")
-pytestmark = [pytest.mark.slow, pytest.mark.timeout(7200 if ACCOUNT else 600)]
+pytestmark = [pytest.mark.slow, pytest.mark.timeout(600)]
 
 
 def wait_until(condition):
-    until(
-        "the stack reaches the expected state",
-        condition,
-        within_s=1800 if ACCOUNT else DEADLINE_S,
-        retry_on=(),
-        interval_s=5 if ACCOUNT else 0.1,
-    )
+    until("the stack reaches the expected state", condition, retry_on=(), interval_s=0.1)
 
 
 class Deployment:
@@ -120,34 +108,9 @@ class Deployment:
         ]
         return [value["Value"] for record in matches for value in record["ResourceRecords"]]
 
-    def refresh_hosts(self):
-        self.scaling.start_instance_refresh(AutoScalingGroupName=self.ids["HostScaling"])
-
     def delete(self):
         self.stacks.delete_stack(StackName=self.id)
         self.stacks.get_waiter("stack_delete_complete").wait(StackName=self.id)
-
-    def clean_up(self):
-        """Delete the stack and everything that it retains, also after a failure."""
-        if not self.id:
-            return
-        resources = self.list_resources()
-        Deployment.delete(self)
-        s3, ssm = self.session.resource("s3"), self.session.client("ssm")
-        for resource in resources:
-            if resource["ResourceType"] == "AWS::S3::Bucket":
-                with suppress(s3.meta.client.exceptions.NoSuchBucket):
-                    bucket = s3.Bucket(resource["PhysicalResourceId"])
-                    bucket.object_versions.delete()
-                    bucket.delete()
-        for volume in self.ec2.describe_volumes(
-            Filters=[{"Name": "tag:Name", "Values": [f"{self.name}-depot"]}]
-        )["Volumes"]:
-            self.ec2.delete_volume(VolumeId=volume["VolumeId"])
-        for parameter in ssm.get_parameters_by_path(Path=f"/stead/{self.name}", Recursive=True)[
-            "Parameters"
-        ]:
-            ssm.delete_parameter(Name=parameter["Name"])
 
 
 class MotoDeployment(Deployment):
@@ -204,21 +167,8 @@ class MotoDeployment(Deployment):
 
 
 @pytest.fixture
-def deployment(request):
-    if not ACCOUNT:
-        yield MotoDeployment(request.getfixturevalue("aws"), request.getfixturevalue("imds"))
-        return
-    archive, sha256, image = (
-        os.environ[f"STEAD_TEST_AWS_{name}"] for name in ("ARCHIVE", "SHA256", "IMAGE")
-    )
-    assert archive.startswith("s3://"), "STEAD_TEST_AWS_ARCHIVE must be an s3:// URL"
-    real = Deployment(
-        replace(RELEASED_FLEET, archive=archive, archive_sha256=sha256, depot_image=image)
-    )
-    account = real.session.client("sts").get_caller_identity()["Account"]
-    assert account == ACCOUNT, "the credentials do not belong to STEAD_TEST_AWS_ACCOUNT"
-    yield real
-    real.clean_up()
+def deployment(aws, imds):
+    return MotoDeployment(aws, imds)
 
 
 def assert_hosts_find_the_volume(deployment, volume):
