@@ -26,6 +26,7 @@ from hart.installed.added_files import find_added_files
 from hart.installed.tree import InstalledTree
 from hart.root import DEFAULT_ROOT, Root
 from stead.project.backups.backup_location import DEFAULT_LOCATION
+from stead.project.backups.log_catalog import LOG_SUFFIX
 from steadlib.errors import ConflictError, NotFoundError, UnavailableError
 from steadlib.linux import procfs
 from steadlib.linux.account import HABITAT_USER
@@ -101,9 +102,10 @@ def find_installation(root: Root, system: SystemPaths) -> Installation:
     data = [path for path in data if not _is_behind_link(path, root)]
     installed += _find_links(root, system)
     backups = [
-        system.locate(DEFAULT_LOCATION) / path.name
+        system.locate(DEFAULT_LOCATION) / (path.name + suffix)
         for path in project_entries
         if root.path == system.locate(DEFAULT_ROOT) and (path / "backup.key").exists()
+        for suffix in ("", LOG_SUFFIX)
     ]
     entries = [
         path for path in root.path.glob("*") if path.name not in ("pkgs", *STEAD_DIRECTORIES)

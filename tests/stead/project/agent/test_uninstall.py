@@ -42,6 +42,7 @@ DATA_FILES = {
     "hab/svc/web/data/guests",
     "hab/svc/web/var/cache",
     "var/backups/stead/web/config",
+    "var/backups/stead/web.log/config",
 }
 UNRELATED_FILES = {
     "etc/needrestart/conf.d/other.conf",
