@@ -37,11 +37,10 @@ echo "$PRETTY_NAME, $(uname -srm), $(systemctl --version | head -n 1)"
 echo $(grep MemTotal /proc/meminfo), free disk: $(df -h --output=avail / | tail -n 1)
 $sudo true
 """
-# A host that builds for another platform uses these directories of the login user.
-LIST_ABSENT_BUILD_DIRECTORIES = """
-for path in "${XDG_CACHE_HOME:-$HOME/.cache}/stead" "$HOME/.local/state/stead"; do
-  [ -e "$path" ] || [ -L "$path" ] || echo "$path"
-done
+# A host that builds for another platform uses this directory of the login user.
+FIND_ABSENT_BUILD_DIRECTORY = """
+path=${XDG_STATE_HOME:-$HOME/.local/state}/stead
+[ -e "$path" ] || [ -L "$path" ] || echo "$path"
 """
 # The link is created atomically, so that only one self-test can own the host.
 CLAIM = '$sudo ln -sT "$1" $claim'
@@ -135,7 +134,7 @@ class ProjectTest:
                     f"delete; use a fresh host. Found:\n{traces}"
                 )
         for host in self.hosts:
-            directories = host.run(LIST_ABSENT_BUILD_DIRECTORIES).splitlines()
+            directories = host.run(FIND_ABSENT_BUILD_DIRECTORY).splitlines()
             self.runner.remove_later(
                 f"the project {NAME} and /run/stead-self-test on {host.login}",
                 partial(host.run, REMOVE, self.runner.id, *directories),

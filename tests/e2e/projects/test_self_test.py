@@ -1,6 +1,7 @@
 """Run examples/self-test on test hosts, with real Docker and a base image made of local files."""
 
 import subprocess
+import sys
 from pathlib import Path
 
 import pytest
@@ -8,8 +9,10 @@ import pytest
 from tests.support import forked
 from tests.support.aws.fake_programs import write_executable
 from tests.support.builder.engines import run_engine
+from tests.support.lab.conda_relay import relay_conda_forge
 from tests.support.lab.server_builds import build_servers
 from tests.support.packages.oci_archive import file, host_programs, make_layer, symlink
+from tests.support.paths import PROJECT
 from tests.support.self_test import run_self_test
 
 pytestmark = [pytest.mark.slow, pytest.mark.network, pytest.mark.timeout(1800)]
@@ -60,9 +63,9 @@ def self_test(ann, lab, tmp_path):
             images = subprocess.check_output([docker, "images", "--all", "--quiet"])
             return [images, *(lab.run(host, INVENTORY).stdout for host in hosts)]
 
-        def run(hosts, fault="", **options):
+        def run(hosts, fault="", stead=forked.STEAD, **options):
             servers = build_servers("selftest", ["postgresql"])
-            wrapper = WRAPPER.format(servers=servers, fault=fault, stead=forked.STEAD)
+            wrapper = WRAPPER.format(servers=servers, fault=fault, stead=stead)
             write_executable(docker.with_name("stead"), wrapper)
             before = take_inventory(hosts)
             outcome = run_self_test(ann.home, env, *hosts, "--base-image=base", **options)
@@ -116,3 +119,10 @@ def test_a_service_that_appears_during_the_test_is_kept(self_test, lab):
     fault = f'[ "$1" != up ] || {{ ssh {host} sudo mkdir -p /hab/svc/shop; exit 1; }}'
     assert self_test([host], fault).code == 3
     lab.run_checked(host, "test -d /hab/svc/shop")
+
+
+def test_it_passes_from_a_simulated_mac(self_test, lab):
+    (host,) = lab.boot(1)
+    relay_conda_forge(lab, host)
+    outcome = self_test([host], stead=f"{sys.executable} -P {PROJECT}/tests/support/macos.py")
+    assert (outcome.code, outcome.problems) == (0, {})
