@@ -37,10 +37,11 @@ echo "$PRETTY_NAME, $(uname -srm), $(systemctl --version | head -n 1)"
 echo $(grep MemTotal /proc/meminfo), free disk: $(df -h --output=avail / | tail -n 1)
 $sudo true
 """
-# A host that builds for another platform uses this directory of the login user.
-FIND_ABSENT_BUILD_DIRECTORY = """
-path=${XDG_STATE_HOME:-$HOME/.local/state}/stead
-[ -e "$path" ] || [ -L "$path" ] || echo "$path"
+# Uninstalling Stead leaves the directory of remote builds, and the mount point of images.
+LIST_ABSENT_DIRECTORIES = """
+for path in "${XDG_STATE_HOME:-$HOME/.local/state}/stead" /run/stead-image; do
+  [ -e "$path" ] || [ -L "$path" ] || echo "$path"
+done
 """
 # The link is created atomically, so that only one self-test can own the host.
 CLAIM = '$sudo ln -sT "$1" $claim'
@@ -55,7 +56,7 @@ then
   exit 1
 fi
 [ ! -x /hab/bin/stead ] || $sudo /hab/bin/stead sup uninstall --purge --yes
-# An interrupted installation has no program that could remove it.
+# An interrupted installation cannot remove itself.
 $sudo rm -rf --one-file-system /hab $claim "$@"
 ! list_traces | grep .
 """
@@ -134,7 +135,7 @@ class ProjectTest:
                     f"delete; use a fresh host. Found:\n{traces}"
                 )
         for host in self.hosts:
-            directories = host.run(FIND_ABSENT_BUILD_DIRECTORY).splitlines()
+            directories = host.run(LIST_ABSENT_DIRECTORIES).splitlines()
             self.runner.remove_later(
                 f"the project {NAME} and /run/stead-self-test on {host.login}",
                 partial(host.run, REMOVE, self.runner.id, *directories),
