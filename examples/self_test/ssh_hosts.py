@@ -37,9 +37,10 @@ echo "$PRETTY_NAME, $(uname -srm), $(systemctl --version | head -n 1)"
 echo $(grep MemTotal /proc/meminfo), free disk: $(df -h --output=avail / | tail -n 1)
 $sudo true
 """
-# Uninstalling Stead leaves the directory of remote builds, and the mount point of images.
-LIST_ABSENT_DIRECTORIES = """
-for path in "${XDG_STATE_HOME:-$HOME/.local/state}/stead" /run/stead-image; do
+# Uninstalling Stead leaves these paths of remote builds, images and the tunnel.
+LIST_ABSENT_PATHS = """
+for path in "${XDG_STATE_HOME:-$HOME/.local/state}/stead" "/tmp/stead-build-$(id -u)" \\
+  /run/stead-image /run/wireguard/stead0.sock; do
   [ -e "$path" ] || [ -L "$path" ] || echo "$path"
 done
 """
@@ -135,10 +136,10 @@ class ProjectTest:
                     f"delete; use a fresh host. Found:\n{traces}"
                 )
         for host in self.hosts:
-            directories = host.run(LIST_ABSENT_DIRECTORIES).splitlines()
+            paths = host.run(LIST_ABSENT_PATHS).splitlines()
             self.runner.remove_later(
                 f"the project {NAME} and /run/stead-self-test on {host.login}",
-                partial(host.run, REMOVE, self.runner.id, *directories),
+                partial(host.run, REMOVE, self.runner.id, *paths),
             )
             host.run(CLAIM, self.runner.id)
 
