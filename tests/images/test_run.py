@@ -22,6 +22,7 @@ import threading
 from collections import Counter
 from collections.abc import Iterator
 from contextlib import ExitStack, contextmanager
+from itertools import takewhile
 from pathlib import Path
 from tempfile import TemporaryDirectory
 
@@ -391,7 +392,8 @@ def test_plan_test_command_deletes_the_service_user(root: Root) -> None:
 
 def test_older_supervisor_versions_refuse_an_image_package(root, tmp_path) -> None:
     release = install_sample(root, 1)
-    for commit in releases.RELEASES:
+    # 9d43c1ec is the first release that runs images.
+    for commit in takewhile(lambda commit: commit != "9d43c1ec", releases.RELEASES):
         directory = tmp_path / commit
         directory.mkdir()
         python = releases.write_python_wrapper(

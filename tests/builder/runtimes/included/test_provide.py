@@ -261,7 +261,8 @@ def test_php_finds_the_ca_bundle_of_each_distribution(tmp_path: Path, installed_
     context = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
     context.load_cert_chain(certificate, key)
     (tmp_path / "page").write_text("ok")
-    _, environ = installed_php
+    # Stead has chosen this machine's bundle, which the simulated hosts lack.
+    environ = {name: value for name, value in installed_php[1].items() if name != "SSL_CERT_FILE"}
     server = ThreadingHTTPServer(
         ("127.0.0.1", 0), partial(SimpleHTTPRequestHandler, directory=tmp_path)
     )

@@ -474,7 +474,9 @@ def test_a_role_needs_an_instance_type_of_the_architecture(arm, x86):
     def with_type(name):
         return replace(
             FLEETS["graviton-tls"],
-            roles=(AwsRole(name="web", account="123456789012", instance_type=name),),
+            roles=(
+                AwsRole(name="web", account="123456789012", iam_role="web", instance_type=name),
+            ),
         )
 
     assert with_type(arm).list_groups()[0].instance_type == arm
