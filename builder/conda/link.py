@@ -5,7 +5,6 @@ No code from the packages runs, so the result is the same on every machine, also
 
 from __future__ import annotations
 
-import asyncio
 import json
 import os
 import re
@@ -23,6 +22,7 @@ from builder.conda.core.activation import IGNORED, iter_path_variables
 from builder.conda.core.environment import SUBDIRS, Environment, LockedPackage
 from builder.conda.download import CHANNEL, download_package
 from builder.conda.lock import CONTENTS_NAME
+from builder.conda.rattler_call import run_rattler
 from builder.execution.builddir import remove
 from builder.source.file_copy import copy_file
 from builder.source.scheme import FetchContext
@@ -85,7 +85,7 @@ def link_environment(
 
     with translate_os_errors(tree):
         try:
-            asyncio.run(link())
+            run_rattler(link())
         except (exceptions.ExtractError, exceptions.InstallerError, exceptions.IoError) as error:
             raise BuildError(
                 f"dependency {environment.request}",

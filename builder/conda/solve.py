@@ -5,7 +5,6 @@ Packages are solved for the oldest supported host, never for the machine that ru
 
 from __future__ import annotations
 
-import asyncio
 import difflib
 from collections.abc import Collection, Iterator, Sequence
 from contextlib import contextmanager
@@ -25,6 +24,7 @@ from builder.conda.core.environment import (
     list_specs,
 )
 from builder.conda.download import CHANNEL, NETWORK_ADVICE, find_channel_url
+from builder.conda.rattler_call import run_rattler
 from builder.execution.environment import epoch_to_release
 from builder.plan.conda_dependency import CONDA_PREFIX, CondaDependency
 from builder.plan.private_content import without_credentials
@@ -65,7 +65,7 @@ def solve(
     """
     context.report(f"solving {request} for {request.target} and glibc {OLDEST_GLIBC}")
     with _translate_index_errors():
-        records = asyncio.run(_Index(context).solve(request, preferred, runtimes))
+        records = run_rattler(_Index(context).solve(request, preferred, runtimes))
     times_s = (record.timestamp.timestamp() for record in records if record.timestamp)
     return Environment(
         target=request.target,
@@ -79,7 +79,7 @@ def solve(
 def find_newest(spec: str, subdir: str, context: FetchContext) -> LockedPackage:
     """Return the newest package that matches a conda specification, without its dependencies."""
     with _translate_index_errors():
-        records = asyncio.run(_Index(context).query_subdirs([spec], [rattler.Subdir(subdir)]))
+        records = run_rattler(_Index(context).query_subdirs([spec], [rattler.Subdir(subdir)]))
     if not records:
         raise NotFoundError(spec, f"is not in {CHANNEL} for {subdir}", next=NETWORK_ADVICE)
     newest = max(records, key=lambda entry: (entry.version, entry.build_number, entry.file_name))
