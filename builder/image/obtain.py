@@ -94,16 +94,24 @@ def obtain_image(job: ImageJob, cache: LayerCache, work_dir: Path) -> Iterator[P
         raise
 
 
+def choose_staging_dir(job: ImageJob) -> Path:
+    """Return a directory that a confined engine can probably open.
+
+    An engine sees the application, where the user runs it, and a snap sees the visible entries of
+    the home directory. The home directory is preferred, and required for secret files, because a
+    service such as iCloud may synchronize the application.
+    """
+    home, application = Path(job.context.environ.get("HOME") or "/"), job.place.application
+    if application.resolve().is_relative_to(home.resolve()) or list_secret_files(job):
+        return home / f"stead-build-{job.key}"
+    return application / f".stead-build-{job.key}"
+
+
 @contextmanager
 def _open_staging_dir(job: ImageJob, work_dir: Path) -> Iterator[Path]:
-    """Yield a directory for all files that the engine reads or writes.
-
-    A snap can open only the visible entries of the home directory. The application's directory is
-    no place for build secrets, because a service such as iCloud may synchronize it.
-    """
-    home = Path(job.context.environ.get("HOME", ""))
-    path = home / f"stead-build-{job.key}"
-    if not (home.is_absolute() and home.is_dir() and os.access(home, os.W_OK)):
+    """Yield a directory for all files that the engine reads or writes."""
+    path = choose_staging_dir(job)
+    if path.parent == Path("/") or not os.access(path.parent, os.W_OK):
         path = work_dir / "engine"
     try:
         with translate_os_errors(path):

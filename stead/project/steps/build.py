@@ -64,7 +64,8 @@ PLAN_PATHS: Final = ("habitat/plan.toml", "habitat/plan.sh", "plan.toml", "plan.
 GENERATED_PATHS: Final = ("habitat", "plan.toml", "pylock.toml", "conda.lock")
 # Paths that are never sent to a remote builder, such as `.git/config` or `web/.env.local`.
 EXCLUDED_PATH: Final = re.compile(
-    r"(?:^|/)(?:\.git|\.venv|node_modules|__pycache__|\.env(?:\.local|\.production)?)(?:/|$)"
+    r"(?:^|/)(?:\.git|\.venv|node_modules|__pycache__|\.env(?:\.local|\.production)?"
+    r"|\.stead-build-\w+)(?:/|$)"
 )
 
 

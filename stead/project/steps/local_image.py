@@ -22,7 +22,13 @@ from builder.image import arguments, transfer
 from builder.image.engine import ENGINES, PROBE_TIMEOUT_S, find_engine, is_disabled
 from builder.image.layer_cache import CACHE_DIR, LayerCache, lock_layer_cache
 from builder.image.layout import open_image
-from builder.image.obtain import ImageJob, list_own_paths, list_secret_files, obtain_image
+from builder.image.obtain import (
+    ImageJob,
+    choose_staging_dir,
+    list_own_paths,
+    list_secret_files,
+    obtain_image,
+)
 from builder.inputs.core.description import hash_value
 from builder.inputs.files import read_git_state, read_state, stat_directories
 from builder.plan.folder import locate, read_text
@@ -78,12 +84,14 @@ def hash_inputs(job: ImageJob) -> InputHashes:
     archive = application / image.archive
     paths = [archive, *sorted(folder.iter_all_files(archive))] if image.archive else []
     stamps: list[object] = []
+    staging_parent = choose_staging_dir(job).parent  # The build itself changes this directory.
     for source in job.plan.folders:
         files = folder.select_files(source, application, without=list_own_paths(job)).files
         paths += files
         for name, status in stat_directories(files, application).items():
             inputs.append([name, status.st_mode])
-            stamps.append(status.st_ctime_ns)
+            if application / name != staging_parent:
+                stamps.append(status.st_ctime_ns)
     secrets = list_secret_files(job)
     for path in paths:
         if not (secrets and folder.follow_link(path) in secrets):

@@ -18,13 +18,13 @@ from tests.support.packages.oci_archive import file, make_layer, write_image
 
 PLAN = '[package]\nname = "shop"\nversion = "1"\n[image]\ndockerfile = "Dockerfile"\n'
 DOCKER = """#!/bin/sh
-[ "$1" != save ] || cp ~/image.tar .
-[ "$2" != build ] || find ~/shop >~/listing
+[ "$1" != save ] || cp "${0%/*}/image.tar" .
+[ "$2" != build ] || find "${0%/*}/shop" >"${0%/*}/listing"
 """
 
 
-@pytest.fixture
-def application(tmp_path, monkeypatch) -> Path:
+@pytest.fixture(params=[".", "elsewhere"])
+def application(request, tmp_path, monkeypatch) -> Path:
     files = {"habitat/plan.toml": PLAN, "Dockerfile": "FROM scratch\n", "web/static/page": "one"}
     for name, text in files.items():
         (path := tmp_path / "shop" / name).parent.mkdir(parents=True, exist_ok=True)
@@ -33,7 +33,8 @@ def application(tmp_path, monkeypatch) -> Path:
     (tmp_path / "docker").write_text(DOCKER)
     (tmp_path / "docker").chmod(0o755)
     monkeypatch.setenv("PATH", str(tmp_path), prepend=os.pathsep)
-    monkeypatch.setenv("HOME", str(tmp_path))
+    (home := tmp_path / request.param).mkdir(exist_ok=True)
+    monkeypatch.setenv("HOME", str(home))
     monkeypatch.setenv("XDG_STATE_HOME", str(tmp_path / "state"))
     monkeypatch.setenv("STEAD_IMAGE_BUILDER", "docker")
     return tmp_path / "shop"
@@ -73,7 +74,7 @@ def test_an_image_with_an_undone_edit_is_not_reused(application, monkeypatch, ed
     assert connect(application).send({}) != key
 
 
-def test_a_build_writes_nothing_into_the_application(application) -> None:
+def test_a_build_with_secrets_writes_nothing_into_the_application(application) -> None:
     """A service such as iCloud may synchronize that directory."""
     (application / "habitat/plan.toml").write_text(PLAN + 'secrets = { a = "~/login" }')
     connect(application).send({"~/login": b"hidden"})
