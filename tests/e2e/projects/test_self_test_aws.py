@@ -116,8 +116,8 @@ def test_ctrl_c_while_the_hosts_launch_cleans_up(self_test, aws):
     assert (outcome.code, outcome.problems) == (130, {"stack": "INTERRUPTED"})
 
 
-def test_a_rejected_template_leaves_nothing(self_test, aws):
-    aws.stub_response("CreateStack", query_error("ValidationError"))
+def test_a_rejected_template_leaves_nothing(self_test, stack):
+    stack.CreateStack = lambda _: query_error("ValidationError")
     assert self_test("--yes").problems == {"stack": "FAILED"}
 
 
