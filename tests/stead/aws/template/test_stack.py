@@ -335,7 +335,7 @@ def test_a_ring_that_admits_hosts_by_their_role_needs_no_stored_key():
     assert "--ring-key" not in script
     assert script.endswith(
         "-- --ring-fingerprint 0123456789abcdef0123456789abcdef --join-with aws-sts"
-        " --aws-identity\n"
+        " --report-releases --aws-identity\n"
     )
     assert "--token aws-sts" in script
 
