@@ -38,7 +38,7 @@ help:
 	@echo "make benchmarks      Run all benchmarks, or NAMES='commands depot', and update the results"
 	@echo "make clean           Remove the virtual environment, the built manual and the demo's files"
 	@echo
-	@echo "Longer tests, which CI does not run:"
+	@echo "Longer tests (the nightly workflow runs every suite and make plans):"
 	@echo "make test-NAME       Run one suite, such as test-depot; CONTRIBUTING.md lists them"
 	@echo "make test-all        Run all suites, and print one summary (needs root)"
 	@echo "make test-scrambled  Test stead up with scrambled messages: nothing may depend on wording"

@@ -161,6 +161,7 @@ nav:
   - Internals:
       - internals/architecture.md
       - internals/decisions.md
+      - internals/threat-model.md
       - internals/ring-integrity.md
       - internals/fleet-convergence.md
       - internals/package-format.md

@@ -1,5 +1,5 @@
 # Build signed host bundles for both architectures, and attach them to a draft release. Run this
-# workflow on a version tag. docs/reference/installation.md describes the secrets.
+# workflow on a version tag. CONTRIBUTING.md describes the secrets.
 name: Release
 
 on:

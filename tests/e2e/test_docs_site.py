@@ -30,5 +30,6 @@ async def search(site: Path, query: str) -> str:
 @pytest.mark.slow
 @needs_chromium
 def test_offline_search_finds_the_security_policy_and_the_changelog(site: Path) -> None:
-    assert "/SECURITY.html" in asyncio.run(search(site, "secrecy"))
+    assert "/SECURITY.html" in asyncio.run(search(site, "defend"))
+    assert "/threat-model.html" in asyncio.run(search(site, "secrecy"))
     assert "/CHANGELOG.html" in asyncio.run(search(site, "changelog"))

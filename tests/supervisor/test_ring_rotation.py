@@ -126,7 +126,7 @@ def test_rotation_during_config_changes_loses_no_member_or_change(
 def test_key_distributed_out_of_band_replaces_leaked_key(
     tmp_path: Path,
 ) -> None:
-    """This follows SECURITY.md: import the key manually, restart the supervisors, and remove the
+    """Follow the threat model: import the key manually, restart the supervisors, and remove the
     old key.
 
     It must also work after a normal rotation.

@@ -17,7 +17,7 @@ from supervisor.gossip.messages import MemberId, Record
 from supervisor.gossip.record_types import fact_prefix
 from supervisor.gossip.records.records import Records
 
-# The facts that count without a permit, by the first part of their names. SECURITY.md says what a
+# Facts that count without a permit, by the first part of their names. The threat model says what a
 # false one can do.
 HOST_FACTS: Final = frozenset(
     {

@@ -367,7 +367,7 @@ async def replace_keys(
         raise LimitError(
             "the ring",
             f"has more than {expulsion.ROSTER_MAX} members, which is the limit for an expulsion",
-            next='follow "Replace the key by hand" in SECURITY.md',
+            next='follow "Replace the key by hand" in docs/internals/threat-model.md',
         )
     cache = get_key_cache(host)
     revision = key_rotation.next_revision(keys, cache.free_revision(ring.name, clock.wall()))
