@@ -101,27 +101,12 @@ class Account:
         ):
             self.run("ssm delete-parameter", f"--name={name}")
 
-    def delete_stack(self, name: str) -> None:
-        """Delete a stack, if it exists, and the buckets and volumes that it retains."""
-        for stack_id in self.query(
-            "cloudformation list-stacks", f"StackSummaries[?StackName=='{name}'].StackId"
-        ):
-            stack = f"--stack-name={stack_id}"
-            self.run("cloudformation delete-stack", stack)
-            self.run("cloudformation wait stack-delete-complete", stack)
-            # Only now is the list complete, because the creation may have been in progress.
-            for kind, resource in self.query(
-                "cloudformation list-stack-resources",
-                "StackResourceSummaries[?PhysicalResourceId].[ResourceType, PhysicalResourceId]",
-                stack,
-            ):
-                if kind == "AWS::S3::Bucket":
-                    self.delete_bucket(resource)
-                elif kind == "AWS::EC2::Volume":
-                    self._delete_volume(resource)
+    def list_stacks(self, name: str) -> list[str]:
+        """Return the IDs of the stacks with a name. AWS lists a deleted stack for 90 days."""
+        query = f"StackSummaries[?StackName=='{name}'].StackId"
+        return list(self.query("cloudformation list-stacks", query))
 
-    def _delete_volume(self, volume: str) -> None:
+    def delete_volume(self, volume: str) -> None:
         selection = f"--filters=Name=volume-id,Values={volume}"
-        if self.query("ec2 describe-volumes", "Volumes", selection):
-            self.run("ec2 wait volume-available", selection)
+        if self.query("ec2 describe-volumes", "Volumes[?State!='deleting']", selection):
             self.run("ec2 delete-volume", f"--volume-id={volume}")

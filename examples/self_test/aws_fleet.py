@@ -14,6 +14,7 @@ from pathlib import Path
 from urllib.request import urlopen
 
 from self_test.aws_account import Account
+from self_test.aws_cleanup import delete_resources
 from self_test.runner import Runner, StepError, poll
 
 CHECKOUT = Path(__file__).parents[2]
@@ -104,6 +105,7 @@ class FleetTest:
             "update": self.update,
             "replace": self.replace_host,
         }
+        self.removal_steps = {"account": self.check_account, "find": self.find_earlier_run}
 
     def confirm_cost(self) -> None:
         self.runner.note(COST.format(name=self.name, account=self.account, region=self.aws.region))
@@ -118,18 +120,36 @@ class FleetTest:
             self.runner.private_values.append(actual)
             raise StepError(f"the credentials belong to account {actual}; set another AWS_PROFILE")
 
+    def remove_resources_later(self) -> None:
+        options = f"--aws={self.account} --region={self.aws.region} --remove={self.runner.id}"
+        self.runner.remove_later(
+            f"{self.name}, which AWS bills until you run: examples/self-test {options}",
+            partial(delete_resources, self.aws, self.name, self.runner.note),
+        )
+
+    def find_earlier_run(self) -> None:
+        self.remove_resources_later()
+        if not self.aws.list_stacks(self.name):
+            self.runner.note(
+                f"{self.aws.region} has had no stack {self.name}. If the test has created one, "
+                "check the ID and the region."
+            )
+
     def find_archive(self) -> Path:
         architecture = ARCHITECTURES[self.architecture][0]
         pattern = f"stead-*-{architecture}-linux.tar.gz"
         chosen = self.runner.environ.get("STEAD_RELEASE")
-        directory = Path(chosen or CHECKOUT / "dist")
-        if not chosen and not directory.exists():  # `make release` would replace the user's files.
-            self.runner.run("make", "release", f"ARCHITECTURES={architecture}", cwd=CHECKOUT)
+        directory = Path(chosen or self.runner.directory / "release")
+        if not chosen:  # The checkout's dist/ may be older than the template.
+            self.runner.run("make", ".venv/.ready", cwd=CHECKOUT)
+            variables = (f"ARCHITECTURES={architecture}", "SIGNING_KEY=")
+            publish = (".venv/bin/python", "-m", "stead.bundle.publish", str(directory))
+            self.runner.run("env", *variables, *publish, cwd=CHECKOUT)
         archives = list(directory.glob(pattern))
         if len(archives) != 1:
             raise StepError(
                 f"{directory} is not a directory with exactly one {pattern}; unset STEAD_RELEASE, "
-                f"and run: make release ARCHITECTURES={architecture}"
+                "so that the test builds the archive"
             )
         return archives[0]
 
@@ -138,7 +158,7 @@ class FleetTest:
         digest = hashlib.sha256(archive.read_bytes()).hexdigest()
         url = f"s3://{self.name}/{archive.name.replace('.tar.gz', f'-{digest}.tar.gz')}"
         self.archive_options = [f"--archive={url}", f"--sha256={digest}"]
-        self.runner.remove_later(f"s3://{self.name}", partial(self.aws.delete_bucket, self.name))
+        self.remove_resources_later()
         self.aws.run("s3 mb", f"s3://{self.name}")
         self.aws.run("s3 cp", str(archive), url, "--no-progress")
 
@@ -160,14 +180,7 @@ class FleetTest:
 
     def create_stack(self) -> None:
         template = f"--template-body=file://{self.write_template()}"
-        stack, path = f"--stack-name={self.name}", f"/stead/{self.name}"
-        self.runner.remove_later(
-            f"the parameters in {path}", partial(self.aws.delete_parameters, path)
-        )
-        self.runner.remove_later(
-            f"the stack {self.name} in {self.aws.region}, with its retained bucket and volume",
-            partial(self.aws.delete_stack, self.name),
-        )
+        stack = f"--stack-name={self.name}"
         # Unlike `deploy`, this cannot change an existing stack. The cleanup replaces the rollback.
         options = ("--capabilities=CAPABILITY_NAMED_IAM", "--on-failure=DO_NOTHING")
         self.aws.run("cloudformation create-stack", stack, template, *options)

@@ -70,9 +70,8 @@ class Runner:
         self.id, self._report = run_id, report
         self.private_values = list_private_values(os.environ)
         self._removals: list[tuple[str, Callable[[], object]]] = []
-        # Ubuntu's Docker snap can read only the home directory.
-        parent = os.environ.get("TMPDIR") or Path.home()
-        temporary = tempfile.TemporaryDirectory(prefix="stead-self-test-", dir=parent)
+        # An image builder in a snap or a virtual machine may see only the home directory.
+        temporary = tempfile.TemporaryDirectory(prefix="stead-self-test-", dir=Path.home())
         self.remove_later(temporary.name, temporary.cleanup)
         self.directory = Path(temporary.name).resolve()
         self.environ = {
@@ -135,7 +134,7 @@ class Runner:
             except FileNotFoundError:
                 raise StepError(f"{program} is not on PATH; install it first") from None
 
-    def run_steps(self, steps: Mapping[str, Callable[[], None]]) -> int:
+    def run_steps(self, steps: Mapping[str, Callable[[], None]], subject: str = "self-test") -> int:
         """Run the steps until one fails, clean up, and return the exit code."""
         exit_code = EXIT_CODES["INTERRUPTED"]
         try:
@@ -148,7 +147,7 @@ class Runner:
             pass  # The signal arrived between two steps.
         if self._run_step("remove", self._clean_up):
             exit_code = EXIT_LEFTOVERS
-        result = f"The self-test {'did not pass' if exit_code else 'passed'}."
+        result = f"The {subject} {'did not pass' if exit_code else 'passed'}."
         self._write(f"{result} Its report is in {self._report.name}.", result)
         return exit_code
 

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import json
 import re
+import secrets
 import shlex
 import shutil
 import time
@@ -23,7 +24,8 @@ ROLLED_BACK = 11  # The exit code of `stead up` for a release that has failed.
 PRELUDE = """
 set -eu
 sudo=$([ "$(id -u)" = 0 ] || echo sudo -n)
-claim=/run/stead-self-test
+claim=/var/lib/stead-self-test
+state=${XDG_STATE_HOME:-$HOME/.local/state}/stead
 list_traces() {
   ls -d /hab /opt/stead /usr/bin/stead /var/backups/stead /etc/systemd/system/stead*.service \\
     /lib/systemd/system/stead*.service 2>/dev/null || true
@@ -39,27 +41,44 @@ $sudo true
 """
 # Uninstalling Stead leaves these paths of remote builds, images and the tunnel.
 LIST_ABSENT_PATHS = """
-for path in "${XDG_STATE_HOME:-$HOME/.local/state}/stead" "/tmp/stead-build-$(id -u)" \\
-  /run/stead-image /run/wireguard/stead0.sock; do
+for path in "$state" "/tmp/stead-build-$(id -u)" /run/stead-image /run/wireguard/stead0.sock; do
   [ -e "$path" ] || [ -L "$path" ] || echo "$path"
 done
 """
 # The link is created atomically, so that only one self-test can own the host.
 CLAIM = '$sudo ln -sT "$1" $claim'
+READ_CLAIM = "readlink $claim || true"
 REMOVE = f"""
-owner=$(readlink $claim || true)
-[ "$owner" = "$1" ] || [ -z "$owner" ] || exit 0
+refuse() {{ echo "$1"; exit 1; }}
+[ "$(readlink $claim)" = "$1" ] || refuse "$claim does not name this test, so nothing was removed."
 shift
-if $sudo find /hab/svc /hab/projects -mindepth 1 -maxdepth 1 -type d -printf '%f\\n' 2>/dev/null |
-  grep -Evx '[.].*|{NAME}(-.*)?|web-server|private-network'
-then
-  echo 'These services were added during the test, so nothing was removed.'
-  exit 1
+for path in /hab/svc /hab/projects; do
+  names=$($sudo sh -c '[ ! -e "$0" ] || find -H "$0" "$@"' $path \\
+    -mindepth 1 -maxdepth 1 ! -type f -printf '%f\\n')
+  ! printf %s "$names" | grep -Evx '[.].*|{NAME}(-.*)?|web-server|private-network' ||
+    refuse 'These services were added during the test, so nothing was removed.'
+done
+if [ -x /hab/bin/stead ]; then
+  $sudo /hab/bin/stead sup uninstall --purge --yes
+elif [ ! -L /hab ] && ! grep ' /hab[/ ]' /proc/mounts; then
+  # An interrupted installation cannot remove itself.
+  $sudo rm -rf /hab/bin /hab/cache /hab/pkgs /hab/projects
+  $sudo rmdir /hab/* /hab 2>/dev/null || true
 fi
-[ ! -x /hab/bin/stead ] || $sudo /hab/bin/stead sup uninstall --purge --yes
-# An interrupted installation cannot remove itself.
-$sudo rm -rf --one-file-system /hab $claim "$@"
-! list_traces | grep .
+for path; do
+  if [ "$path" = "$state" ]; then
+    # Everything else in this directory may hold the keys of a real project.
+    for builds in "$state/people/"*; do
+      [ "$(ls -A "$builds/sources" 2>/dev/null)" != {NAME} ] ||
+        $sudo rm -rf --one-file-system "$builds"
+    done
+    rmdir "$state/people/"* "$state/people" "$state" 2>/dev/null || true
+  else
+    $sudo rm -rf --one-file-system "$path"
+  fi
+done
+! list_traces | grep . || refuse 'These were kept, because they may not belong to the test.'
+$sudo rm $claim
 """
 # The request starts on the host, which therefore needs no DNS record, open port or curl.
 REQUEST = f"""
@@ -82,6 +101,29 @@ class Host:
         if parts["port"]:
             self._ssh += ["-p", parts["port"]]
         self._ssh.append((parts["user"] or "") + name)
+        self._claim_id, self._is_claimed = secrets.token_hex(5), False
+
+    def hide_names(self) -> None:
+        """Keep the names behind an SSH alias out of the report, also if the connection fails."""
+        settings = self._runner.run("ssh", "-G", *self._ssh[1:])
+        for value in re.findall(r"(?m)^(?:hostname|hostkeyalias|proxyjump) (.+)", settings):
+            self._runner.private_values += [value, *re.findall(r"[\w-]+\.[\w.-]+", value)]
+        name = self.run("uname -n")
+        self._runner.private_values += [name, name.partition(".")[0]]
+
+    def claim(self) -> None:
+        paths = self.run(LIST_ABSENT_PATHS).splitlines()
+        self._runner.remove_later(
+            f"the project {NAME} on {self.login}; see docs/guides/self-test.md",
+            partial(self._clean_up, paths),
+        )
+        self.run(CLAIM, self._claim_id)
+        self._is_claimed = True
+
+    def _clean_up(self, paths: Sequence[str]) -> None:
+        # A claim may have succeeded although its connection was interrupted.
+        if self._is_claimed or self.run(READ_CLAIM) == self._claim_id:
+            self.run(REMOVE, self._claim_id, *paths)
 
     def run(self, script: str, *arguments: str) -> str:
         # The login shell may be fish, and its profile may print something.
@@ -129,6 +171,7 @@ class ProjectTest:
     def claim_hosts(self) -> None:
         """Check all hosts before changing any of them."""
         for host in self.hosts:
+            host.hide_names()
             self.runner.note(f"{host.login}: {host.run(DESCRIBE)}")
             if traces := host.run("list_traces; [ ! -L $claim ] || echo $claim"):
                 raise StepError(
@@ -136,12 +179,7 @@ class ProjectTest:
                     f"delete; use a fresh host. Found:\n{traces}"
                 )
         for host in self.hosts:
-            paths = host.run(LIST_ABSENT_PATHS).splitlines()
-            self.runner.remove_later(
-                f"the project {NAME} and /run/stead-self-test on {host.login}",
-                partial(host.run, REMOVE, self.runner.id, *paths),
-            )
-            host.run(CLAIM, self.runner.id)
+            host.claim()
 
     def deploy(self) -> None:
         shutil.copytree(Path(__file__).with_name("application"), self.project)
@@ -187,6 +225,15 @@ class ProjectTest:
                 raise StepError(f"{host.login} serves {page}, not {expected}")
 
     def remove_images(self, label: str) -> None:
-        query = (self.engine, "images", "--quiet", f"--filter=label={label}")
-        if images := set(self.runner.run(*query).split()):
-            self.runner.run(self.engine, "rmi", "--force", *images)
+        query = (self.engine, "images", "--all", "--quiet", f"--filter=label={label}")
+        # Deleting an image also deletes its untagged parents, and a parent cannot be deleted first.
+        images = self.runner.run(*query).split()
+        while images:
+            try:
+                self.runner.run(self.engine, "rmi", "--force", *dict.fromkeys(images))
+            except StepError:
+                earlier_images, images = images, self.runner.run(*query).split()
+                if len(images) >= len(earlier_images):
+                    raise
+            else:
+                return

@@ -22,15 +22,14 @@ class Outcome(NamedTuple):
 
 
 def run_self_test(directory: Path, env, *arguments, stdin="", interrupt_when=None) -> Outcome:
-    """Run the self-test, and check that it leaves no temporary file.
+    """Run the self-test with `directory` as its home, and check that it leaves no temporary file.
 
     Once `interrupt_when` returns true, Ctrl-C is pressed repeatedly until the program exits.
     """
-    (temporary := directory / "t").mkdir()
     report = directory / "report.txt"
     with subprocess.Popen(
         [sys.executable, "-S", PROJECT / "examples/self-test", f"--report={report}", *arguments],
-        env={**env, "TMPDIR": str(temporary)},
+        env={**env, "HOME": str(directory)},
         stdin=subprocess.PIPE,
         text=True,
         # A shell's background job ignores SIGINT.
@@ -52,6 +51,6 @@ def run_self_test(directory: Path, env, *arguments, stdin="", interrupt_when=Non
             process.communicate(stdin)
         finally:
             process.kill()
-    assert not list(temporary.glob("stead-self-test-*"))
+    assert not list(directory.glob("stead-self-test-*"))
     text = report.read_text() if report.exists() else ""
     return Outcome(process.returncode, dict(re.findall(r"(?m)^(\w+) +(\w+) \(", text)), text)

@@ -43,8 +43,9 @@ def self_test(stack, ann, aws_cli, tmp_path):
     path = f"{Path(sys.executable).parent}:{aws_cli.parent}:{os.environ['PATH']}"
     env = os.environ | {"PATH": path, "STEAD_RELEASE": ann.env["STEAD_RELEASE"], "no_proxy": "*"}
 
-    def run(*arguments, account=ACCOUNT, **options):
+    def run(*arguments, account=ACCOUNT, prepare=lambda: None, **options):
         before = stack.take_inventory()
+        prepare()
         target = (f"--aws={account}", "--region=eu-west-1")
         outcome = run_self_test(tmp_path, env, *target, *arguments, **options)
         assert stack.take_inventory() == before
@@ -119,6 +120,16 @@ def test_ctrl_c_while_the_hosts_launch_cleans_up(self_test, aws):
 def test_a_rejected_template_leaves_nothing(self_test, stack):
     stack.CreateStack = lambda _: query_error("ValidationError")
     assert self_test("--yes").problems == {"stack": "FAILED"}
+
+
+def test_an_earlier_run_is_removed(self_test, stack):
+    def leave_resources():
+        stack.ssm.put_parameter(Name="/stead/selftest0123456789/key", Value="x", Type="String")
+        location = {"LocationConstraint": "eu-west-1"}
+        stack.s3.create_bucket(Bucket="selftest0123456789", CreateBucketConfiguration=location)
+
+    outcome = self_test("--remove=0123456789", prepare=leave_resources)
+    assert (outcome.code, list(outcome.steps)) == (0, ["account", "find", "remove"])
 
 
 @pytest.mark.parametrize("reply", ["", "n\n"])
