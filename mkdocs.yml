@@ -97,8 +97,10 @@ nav:
           - guides/zero-downtime.md
           - guides/logs-and-metrics.md
           - guides/alerts.md
-          - guides/point-in-time-restore.md
+          - guides/rollout-restore.md
           - guides/troubleshooting.md
+          - guides/troubleshooting-rollouts.md
+          - guides/troubleshooting-rings.md
       - Migrate:
           - guides/migrate-from-habitat.md
           - guides/migrate-from-other-tools.md

@@ -350,7 +350,7 @@ ROLLOUT_SUPERSEDED_MAX: Final = 8
 # The interval between a member's attempts to write a shared document.
 ROLLOUT_WRITE_RETRY_S: Final = 2.0
 ROLLOUT_QUARANTINE_MAX: Final = 16  # The number of bad releases remembered per group.
-# The window for point-in-time restores. A fault may take a week to be noticed.
+# The window for rollout restores. A fault may take a week to be noticed.
 HISTORY_RETENTION_S: Final = 7 * 86_400.0
 # The number of groups with a stored history, which is a quarter of RING_DOCUMENTS.
 HISTORY_GROUPS: Final = 500

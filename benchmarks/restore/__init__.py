@@ -1,1 +1,1 @@
-"""Benchmarks of point-in-time restore, on simulated and on real hosts."""
+"""Benchmarks of rollout restore, on simulated and on real hosts."""

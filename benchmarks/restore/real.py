@@ -1,4 +1,4 @@
-"""Measure a point-in-time restore on real hosts while their depot is stopped.
+"""Measure a rollout restore on real hosts while their depot is stopped.
 
     python benchmarks/restore/real.py --hosts 10
 

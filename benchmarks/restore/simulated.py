@@ -1,4 +1,4 @@
-"""Check point-in-time restores of random histories on a supervisor in virtual time.
+"""Check rollout restores of random histories on a supervisor in virtual time.
 
     python benchmarks/restore/simulated.py --moments 1000
 

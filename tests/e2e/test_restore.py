@@ -1,4 +1,4 @@
-"""End-to-end tests of point-in-time restore, which must work without the depot."""
+"""End-to-end tests of rollout restore, which must work without the depot."""
 
 from __future__ import annotations
 
@@ -96,7 +96,7 @@ async def test_web_ui_previews_and_runs_a_restore_without_javascript(tmp_path: P
                 host.send_command("sup token create", name="ann", role="operate")["token"]
             )
             await page.get_by_role("button", name="Sign in").click()
-            await page.get_by_role("link", name="Point-in-time restore").click()
+            await page.get_by_role("link", name="Rollout restore").click()
             await page.get_by_label("Time").fill(clock.format_timestamp(restore_time))
             await page.get_by_role("button", name="Preview changes").click()
             await expect(page.get_by_text("everything is frozen")).to_be_visible()

@@ -1,4 +1,4 @@
-"""Test point-in-time restore in a ring (cluster) where one host runs Stead's first release."""
+"""Test rollout restore in a ring (cluster) where one host runs Stead's first release."""
 
 from __future__ import annotations
 

@@ -1,1 +1,1 @@
-"""Point-in-time restore of service groups, including their history and the preview."""
+"""Rollout restore of service groups, including their history and the preview."""

@@ -1,4 +1,4 @@
-"""The `stead rollout restore` command, which performs a point-in-time restore of groups."""
+"""The `stead rollout restore` command, which returns groups to an earlier time."""
 
 from __future__ import annotations
 
@@ -28,7 +28,7 @@ NOT_RESTORED = "service data, group files and secret values are not restored"
 
 @declare.command(
     "rollout restore",
-    "Restore releases and configurations to an earlier point in time",
+    "Restore releases and configurations to an earlier time",
     scope="ring",
     affects_others=True,
     synonyms="rewind recover",
@@ -84,7 +84,7 @@ def restore(
     as_json: bool,
     **options: Any,
 ) -> None:
-    """Restore the releases, configurations and routes of groups to an earlier point in time.
+    """Restore the releases, configurations and routes of groups to an earlier time.
 
     All groups are restored unless you name specific groups. The command first shows the changes and
     asks for confirmation. It then rolls out the groups in the order of their binds, in

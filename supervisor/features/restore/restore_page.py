@@ -1,4 +1,4 @@
-"""The page that previews a point-in-time restore and shows the last restore.
+"""The page that previews a rollout restore and shows the last restore.
 
 A restore returns service groups to the releases and configurations that they ran at an earlier
 time. The query parameters are the fields of `PreviewRestore`.

@@ -91,7 +91,7 @@ ACTIONS: Final[Mapping[str, PageAction]] = {
     ),
 }
 # `for_s` is a duration in seconds. The flags, `at`, `digest` and `without` are the options of a
-# point-in-time restore (see `StartRestore`).
+# rollout restore (see `StartRestore`).
 NUMBER_FIELDS: Final = frozenset({"version", "for_s"})
 FLAG_FIELDS: Final = frozenset({"now", "despite", "undo"})
 OPTIONAL_FIELDS: Final = frozenset({"release", "groups", "without", *FLAG_FIELDS})

@@ -1,4 +1,4 @@
-"""Real supervisors with a history of rollouts, for tests of point-in-time restore."""
+"""Real supervisors with a history of rollouts, for tests of rollout restore."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Randomized testing of point-in-time restores on a simulated supervisor.
+"""Randomized testing of rollout restores on a simulated supervisor.
 
 The harness makes random changes with the production code and records every second what each service
 runs and which domains route to it. It then restores a random second and compares the result with

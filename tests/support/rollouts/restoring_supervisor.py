@@ -1,4 +1,4 @@
-"""A simulated supervisor for testing deployment history and point-in-time restores.
+"""A simulated supervisor for testing deployment history and rollout restores.
 
 Releases are identified by number. The test service has one observable setting, `word`.
 """

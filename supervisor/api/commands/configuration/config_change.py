@@ -45,7 +45,7 @@ class ConfigEdit(Struct, frozen=True, kw_only=True):
     expected_version: int | None = None
     by: str = ""  # The author.
     reason: str = ""  # The reason, for the history.
-    restore_id: str = ""  # The point-in-time restore that makes this change, if any.
+    restore_id: str = ""  # The rollout restore that makes this change, if any.
     privileged: bool = False  # Whether the change may add references to secrets.
     schema: Schema | None = None  # The schema of the group's package, if known.
     default_config: str = ""  # The default.toml of the group's package, if known.

@@ -1,4 +1,4 @@
-"""Tests of the order and progress of a point-in-time restore.
+"""Tests of the order and progress of a rollout restore.
 
 A restore has one step (a rollout) per service group, and runs these steps in numbered stages.
 """
