@@ -101,6 +101,7 @@ nav:
           - guides/troubleshooting.md
           - guides/troubleshooting-rollouts.md
           - guides/troubleshooting-rings.md
+          - guides/troubleshooting-projects.md
       - Migrate:
           - guides/migrate-from-habitat.md
           - guides/migrate-from-other-tools.md
