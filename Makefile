@@ -4,6 +4,7 @@ VENV   := .venv
 BIN    := $(VENV)/bin
 READY  := $(VENV)/.ready
 AWS    := $(VENV)/.aws-ready
+MUTMUT := $(VENV)/.mutmut-ready
 INSTALL = $(BIN)/python -m pip install --quiet --disable-pip-version-check --require-hashes --only-binary :all:
 
 # Some machines disable cached bytecode. With it, test and demo processes start a third faster.
@@ -24,7 +25,7 @@ ifneq ($(filter demo test check,$(MAKECMDGOALS)),)
   endif
 endif
 
-.PHONY: help docs screenshots demo test test-scrambled test-postgres plans check lint types kill-loops change-seeds fleet-seeds rollouts benchmarks fix lock release clean
+.PHONY: help docs screenshots demo test test-scrambled test-postgres plans check lint types kill-loops change-seeds fleet-seeds rollouts mutants benchmarks fix lock release clean
 
 help:
 	@echo "make demo            Roll back a bad release on three local hosts; FULL=1 runs the whole tour"
@@ -48,6 +49,7 @@ help:
 	@echo "make change-seeds    Simulate rollouts and leases with random faults: COUNT=5000"
 	@echo "make fleet-seeds     Simulate fleets of whole supervisors with random faults: SEEDS=2000"
 	@echo "make rollouts        Run rollouts of real processes with random faults: COUNT=100"
+	@echo "make mutants         Check that the tests notice faults in the decision logic: SEED=1 COUNT=200"
 
 $(READY): requirements/dev.lock pyproject.toml
 	@$(PYTHON) -c 'import sys; sys.exit(sys.version_info < (3, 11))' || { \
@@ -66,6 +68,10 @@ $(READY): requirements/dev.lock pyproject.toml
 $(AWS): $(READY) requirements/aws-test.lock
 	@$(INSTALL) --no-compile -r requirements/aws-test.lock
 	@touch $(AWS)
+
+$(MUTMUT): $(READY) requirements/mutants.lock
+	@$(INSTALL) --no-compile -r requirements/mutants.lock
+	@touch $(MUTMUT)
 
 demo: $(READY)
 	@$(BIN)/python examples/demo/demo.py $(if $(FULL),--full)
@@ -124,6 +130,10 @@ fleet-seeds: $(READY)
 rollouts: $(READY)
 	@$(BIN)/python benchmarks/rollouts.py --count $(COUNT)
 
+mutants: COUNT = 200
+mutants: $(AWS) $(MUTMUT)
+	@PYTHONHASHSEED=1 $(BIN)/python -m tests.support.mutants.run --seed $(SEED) --count $(COUNT) $(OPTIONS)
+
 benchmarks: $(READY)
 	@$(BIN)/python benchmarks/report/run.py $(NAMES)
 
@@ -141,6 +151,7 @@ lock:
 	$(COMPILE) --extra audit --extra aws --extra certificates --extra openid --extra postgres --extra s3 -c requirements/run.lock pyproject.toml -o requirements/package.lock
 	$(COMPILE) --extra dev pyproject.toml -o requirements/dev.lock
 	$(COMPILE) --extra dev --extra aws-test pyproject.toml -o requirements/aws-test.lock
+	echo mutmut | $(COMPILE) -c requirements/dev.lock - -o requirements/mutants.lock
 	echo pip | $(COMPILE) - -o requirements/pip.lock
 
 # ARCHITECTURES='x86_64 aarch64' builds both bundles. The default is this machine's architecture.

@@ -1,0 +1,56 @@
+"""The decision logic that `make mutants` changes, and the places of its tests."""
+
+from pathlib import Path
+
+PROJECT = Path(__file__).resolve().parents[3]
+
+SOURCES = (
+    # Rollouts, turns and leases
+    "supervisor/cluster/rollout/core/*.py",
+    "supervisor/model/groups/turns.py",
+    "supervisor/model/groups/capacity.py",
+    "supervisor/cluster/lease/core/*.py",
+    # Record merging
+    "supervisor/gossip/records/records.py",
+    "supervisor/gossip/concurrency/*.py",
+    # Fleet convergence
+    "supervisor/features/fleet/core/*.py",
+    # Signature checks
+    "hart/artifact.py",
+    "hart/evidence/bundle.py",
+    "depot/channel_state.py",
+    "supervisor/model/lock/ssh_keys.py",
+    "supervisor/ring/lock/core/authority.py",
+    "supervisor/ring/lock/core/proofs.py",
+    # The choice of a backup
+    "stead/project/backups/*_catalog.py",
+    "stead/project/backups/lineage.py",
+    "stead/project/restoring/choice.py",
+)
+
+TESTS = (
+    "tests/supervisor/cluster/rollout",
+    "tests/supervisor/cluster/lease",
+    "tests/sim/test_rollout_scenarios.py",
+    "tests/supervisor/model/groups/test_turns.py",
+    "tests/supervisor/model/groups/test_capacity.py",
+    "tests/supervisor/gossip/records",
+    "tests/supervisor/gossip/concurrency",
+    "tests/supervisor/ring/test_displaced_writes.py",
+    "tests/supervisor/features/fleet",
+    "tests/hart/test_artifact.py",
+    "tests/hart/evidence",
+    "tests/depot/test_channel_state.py",
+    "tests/supervisor/ring/lock",
+    "tests/stead/project/backups",
+    "tests/stead/project/restoring/test_choice.py",
+)
+
+
+def expand(patterns: tuple[str, ...]) -> list[Path]:
+    paths = []
+    for pattern in patterns:
+        matches = sorted(PROJECT.glob(pattern))
+        assert matches, f"{pattern} matches nothing. Update {__file__}."
+        paths += matches
+    return paths
