@@ -53,7 +53,7 @@ BLOCKING_SYSCTLS: Final = {
     "kernel.apparmor_restrict_unprivileged_userns": (
         "1",
         (
-            "allow user namespaces for bubblewrap (see docs/reference/building.md for Ubuntu), or "
+            "allow user namespaces for bubblewrap (see docs/guides/troubleshooting-builds.md), or "
             "for all programs: sysctl kernel.apparmor_restrict_unprivileged_userns=0"
         ),
     ),
