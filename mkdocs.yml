@@ -102,6 +102,7 @@ nav:
           - guides/troubleshooting-rollouts.md
           - guides/troubleshooting-rings.md
           - guides/troubleshooting-projects.md
+          - guides/troubleshooting-builds.md
       - Migrate:
           - guides/migrate-from-habitat.md
           - guides/migrate-from-other-tools.md
