@@ -103,6 +103,8 @@ nav:
           - guides/troubleshooting-rings.md
           - guides/troubleshooting-projects.md
           - guides/troubleshooting-builds.md
+          - guides/troubleshooting-aws.md
+          - guides/troubleshooting-depot.md
       - Migrate:
           - guides/migrate-from-habitat.md
           - guides/migrate-from-other-tools.md
@@ -162,6 +164,7 @@ nav:
           - reference/aws-template.md
           - reference/aws-stacks.md
           - reference/aws-integration.md
+          - reference/aws-permissions.md
   - Internals:
       - internals/architecture.md
       - internals/decisions.md

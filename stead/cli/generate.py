@@ -1,4 +1,4 @@
-"""Generate the command index and the references of commands and spec files from declarations.
+"""Generate the command index and the references of commands, spec files and IAM permissions.
 
 Commands are discovered in every directory or module named `cli`. Run this module with `make fix`.
 """
@@ -18,6 +18,7 @@ from stead.cli import index
 from stead.cli.groups import FORMER_NAMES, GROUPS
 from steadlib.about import PACKAGE_DIRS
 from steadlib.cli.declare import Command, IndexEntry, Section
+from supervisor.features.clouds.aws.permissions import load_permissions
 from supervisor.model.spec import setting
 from supervisor.model.spec.spec import SCHEDULE_SETTINGS, SETTINGS
 from supervisor.model.spec.update_policy import POLICY_SETTINGS
@@ -51,6 +52,17 @@ outside that table, and accepts them in both places.
 
 A `health_check_interval` or `run_timeout` of 0 has the effect of the default. Their options require
 at least 0.1 seconds.
+"""
+PERMISSIONS_INTRODUCTION: Final = """# AWS IAM permissions
+
+<!-- `make fix` generates this page from supervisor/features/clouds/aws/permissions.toml. -->
+
+`stead aws template` [grants hosts the permissions](aws-integration.md#permissions) for your
+options. For your own role, allow the actions of each feature that you use, and check them with
+`stead aws doctor --feature NAME`.
+
+| Feature | Permission | Purpose |
+|---|---|---|
 """
 SCOPES: Final = {
     "host": "Supports `--on HOST`.",
@@ -180,6 +192,14 @@ def describe_setting(item: setting.Setting[Any]) -> Iterator[str]:
     yield f"{escape(item.help)}.{in_project}"
 
 
+def render_permissions_reference() -> str:
+    return PERMISSIONS_INTRODUCTION + "".join(
+        f"| {feature} | `{action}` | {escape(purpose)} |\n"
+        for feature, actions in load_permissions().items()
+        for action, purpose in actions.items()
+    )
+
+
 def escape(text: str) -> str:
     """Escape Markdown's special characters outside of code spans."""
     # A code span is kept as it is, and any other `*` or `<` gets a backslash.
@@ -192,6 +212,7 @@ def render_files() -> dict[Path, str]:
         index.FILE: render_index(commands),
         CHECKOUT / "docs/reference/commands.md": render_reference(commands),
         CHECKOUT / "docs/reference/spec-file.md": render_spec_reference(),
+        CHECKOUT / "docs/reference/aws-permissions.md": render_permissions_reference(),
     }
 
 

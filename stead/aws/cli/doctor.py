@@ -32,7 +32,7 @@ from supervisor.features.doctor.cli import show_findings
     metavar="NAME",
     help=(
         "Check only the permissions of this feature. Can be repeated [default: "
-        "all features in docs/reference/aws-integration.md]."
+        "all features in docs/reference/aws-permissions.md]."
     ),
 )
 @click.option("-q", "--quiet", is_flag=True, help="Show problems only.")

@@ -1,6 +1,6 @@
 """Fill in the systemd unit templates in `supervisor/cli/systemd/` for a host.
 
-The same unit files are shown in docs/reference/installation.md and docs/reference/depot-server.md.
+Their main settings are shown in docs/reference/installation.md and docs/reference/depot-server.md.
 """
 
 from __future__ import annotations

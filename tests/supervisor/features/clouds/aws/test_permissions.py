@@ -101,7 +101,7 @@ def test_documentation_lists_every_permission() -> None:
         for feature, actions in load_permissions().items()
         for action, reason in actions.items()
     ]
-    page = (PROJECT / "docs/reference/aws-integration.md").read_text()
+    page = (PROJECT / "docs/reference/aws-permissions.md").read_text()
     assert "\n".join(rows) in page, (
-        "docs/reference/aws-integration.md needs these rows:\n" + "\n".join(rows)
+        "docs/reference/aws-permissions.md needs these rows:\n" + "\n".join(rows)
     )
