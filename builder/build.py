@@ -393,6 +393,7 @@ def choose_origin(origin: str | None, place: PlanPlace) -> str:
             str(place.file),
             "has no origin",
             next='use --origin, set STEAD_ORIGIN, or add origin = "…" to the [package] table',
+            reason="no_origin",
         )
     if not ORIGIN.fullmatch(origin):
         raise UsageError(f"origin {origin!r}", "is not valid (must match [a-z0-9][a-z0-9_-]*)")

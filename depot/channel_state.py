@@ -191,7 +191,12 @@ def read(data: bytes, origin: str, channel: str, trust: Trust) -> ChannelState:
     subject = f"state of channel {channel} of {origin}"
     unsealed = unseal(data, PAYLOAD_TYPE, origin, trust, thing=subject)
     if unsealed is None:
-        raise TrustError(subject, f"is not signed by {origin}", next="contact the depot's operator")
+        raise TrustError(
+            subject,
+            f"is not signed by {origin}",
+            next="contact the depot's operator",
+            reason="not_signed_by_origin",
+        )
     key, payload = unsealed
     try:
         state = _parse_state(json.loads(payload), origin, channel, key)
@@ -249,6 +254,7 @@ def stray(version: int, seen: ChannelState, url: str) -> TrustError:
         f"channel {seen.channel} of {seen.origin}",
         cause,
         next="contact the depot's operator; running services are not affected",
+        reason="forked_state",
     )
 
 
@@ -267,13 +273,19 @@ def check(found: ChannelState | None, seen: ChannelState | None, now_us: int, ur
             subject,
             f"{url} returned no signed state, although this host has accepted one before",
             next=f"contact the depot's operator; {reassurance}",
+            reason="unsigned",
         )
     if seen is not None and found.version < seen.version:
         cause = (
             f"{url} returned an older state (version {found.version}) than the last accepted state "
             f"(version {seen.version})"
         )
-        raise TrustError(subject, cause, next=f"contact the depot's operator; {reassurance}")
+        raise TrustError(
+            subject,
+            cause,
+            next=f"contact the depot's operator; {reassurance}",
+            reason="older_state",
+        )
     if seen is not None and not found.follows(seen):
         raise stray(found.version, seen, url)
     if now_us >= found.expires_us:

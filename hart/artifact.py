@@ -262,7 +262,9 @@ def _open_signature(header: Header, trust: Trust, thing: str) -> bytes:
     """Verify the header's signature with a trusted key, and return the signed message."""
     signer = trust(header.key)
     if signer.key != header.key:
-        raise TrustError(thing, f"is signed with key {header.key}, not with {signer.key}")
+        raise TrustError(
+            thing, f"is signed with key {header.key}, not with {signer.key}", reason="other_key"
+        )
     try:
         return signer.open(header.signature)
     except TrustError as error:
@@ -276,7 +278,7 @@ def _open_signature(header: Header, trust: Trust, thing: str) -> bytes:
 def _check_digest(signed_digest: bytes, actual_digest: str, header: Header, thing: str) -> None:
     """Raise TrustError unless the digest that was signed is that of the file's content."""
     if not _DIGEST.fullmatch(signed_digest):
-        raise TrustError(thing, "the signed message is not a digest")
+        raise TrustError(thing, "the signed message is not a digest", reason="not_a_digest")
     # Neither value is secret, so the comparison need not take constant time.
     if signed_digest.lower() != actual_digest.encode():
         raise TrustError(
@@ -303,6 +305,7 @@ def authorise_key(key: KeyName, ident: Ident) -> None:
             f"is signed with a key of origin {key.name}, which cannot sign packages of origin "
             f"{ident.origin}",
             next="do not install it; ask the origin's owner for a package with a valid signature",
+            reason="foreign_origin",
         )
 
 

@@ -109,7 +109,9 @@ def convert(
         verified = verify(stream, keys.public, thing=str(artifact))
         is_stead_format = verified.header.format == BLOCK_FORMAT
         if is_stead_format == (format_ is PackageFormat.STEAD):
-            raise UsageError(str(artifact), f"is already in the {format_} format")
+            raise UsageError(
+                str(artifact), f"is already in the {format_} format", reason="same_format"
+            )
         metadata = parse(read_metafiles(stream, thing=str(artifact), index=verified.index))
         # Without this check, a package signed by another origin could be passed off as ours and
         # receive our signature.

@@ -235,6 +235,7 @@ def read_tree(directory: Path, name: str) -> dict[str, bytes]:
                 str(path),
                 "is not a regular file, so it cannot be part of a package",
                 next=f"ls -l {path}",
+                reason="not_a_file",
             )
         with translate_os_errors(path), path.open("rb") as stream:
             data = stream.read(PLAN_TREE_MAX + 1)
@@ -277,6 +278,7 @@ def stay_inside(path: Path, directory: Path) -> None:
             str(path),
             "is a symlink to a file outside the plan directory",
             next="replace the symlink with a copy of the file",
+            reason="outside_directory",
         )
 
 

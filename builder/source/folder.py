@@ -378,6 +378,7 @@ def check_link_target(path: Path, root: Path, application: Path) -> None:
             str(path),
             "is a symlink that points outside the application directory",
             next="replace the symlink with a copy of its target, or remove it",
+            reason="outside_directory",
         )
     if not path.is_file():
         raise PlanError(

@@ -154,6 +154,7 @@ class Repository:
                 f"git {self.url}",
                 f"has no commit {self.commit} on a branch or tag",
                 next=f"git ls-remote {self.url}",
+                reason="unknown_commit",
             )
 
     @property
@@ -169,6 +170,7 @@ class Repository:
                 f"git {self.url}",
                 "is a local repository",
                 next="to allow this source, rerun with --allow-private-sources",
+                reason="local_repository",
             )
         parts = urlsplit(self.url)
         assert parts.hostname, self.url

@@ -186,7 +186,11 @@ def connect(url: str, *, plain_http: bool, allow_private: bool) -> http.client.H
         raise DeniedError(url, f"is not a valid URL: {error}") from error
     if parts.scheme != "https" and not (plain_http and parts.scheme == "http"):
         supported = "https and http" if plain_http else "https"
-        raise DeniedError(url, f"{parts.scheme or 'no scheme'} is not supported, only {supported}")
+        raise DeniedError(
+            url,
+            f"{parts.scheme or 'no scheme'} is not supported, only {supported}",
+            reason="not_https",
+        )
     has_invalid_character = any(
         not char.isascii() or char.isspace() or not char.isprintable() for char in url
     )
@@ -238,6 +242,7 @@ def resolve_and_validate(
                 url,
                 f"{host} resolves to {address}: {reason}",
                 next="to allow this source, rerun with --allow-private-sources",
+                reason="private_address",
             )
     return addresses
 

@@ -469,6 +469,7 @@ def check_size_limits(tree: Path, size: TreeSize, subject: str) -> None:
                 "put small files into archives, or build several packages: "
                 f"du --inodes -S {tree} | sort -n"
             ),
+            reason="too_many_files",
         )
     if size.content_bytes > INSTALL_LIMITS.output:
         cause = (
@@ -479,6 +480,7 @@ def check_size_limits(tree: Path, size: TreeSize, subject: str) -> None:
             subject,
             cause,
             next=f"remove files that are not needed at run time: du -ah {tree} | sort -h",
+            reason="too_large",
         )
 
 

@@ -304,6 +304,7 @@ class Depot:
                 f"the depot returned {record.ident} for {record.target}, which is not the "
                 "requested package",
                 next="do not install the package; contact the depot operator",
+                reason="other_package",
             )
         if self.trust is None:
             return record

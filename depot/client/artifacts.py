@@ -372,6 +372,7 @@ class Artifacts:
                 subject,
                 f"the depot sent a different key: {public_key.key}",
                 next="do not install the package; contact the depot operator",
+                reason="other_key",
             )
         return public_key
 

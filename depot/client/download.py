@@ -231,7 +231,9 @@ async def bounded(
         yield block
         if is_too_slow(received, clock() - started, rate_min=caps.rate_min, window_s=caps.window_s):
             raise UnavailableError(
-                thing, f"the download is slower than {caps.rate_min:g} bytes per second"
+                thing,
+                f"the download is slower than {caps.rate_min:g} bytes per second",
+                reason="too_slow",
             )
 
 
@@ -250,6 +252,7 @@ def _check_total_size(artifact: WantedArtifact, body: Body, limits: DownloadLimi
             f"size mismatch: the depot's record says {artifact.size} bytes, but the response has "
             f"{total}",
             next="do not install the package",
+            reason="wrong_size",
         )
     if total > limits.size:
         raise LimitError(

@@ -162,6 +162,7 @@ def _read_checked_metadata(
             description,
             f"the file contains a different package: {metadata.ident}",
             next="do not install the package; contact the depot operator",
+            reason="other_package",
         )
     authorise_key(verified.header.key, metadata.ident)
     if target is not None and str(metadata.target) != target:

@@ -349,6 +349,7 @@ class Transport:
                     subject,
                     f"the response is compressed with {encoding!r}, which was not requested",
                     next="check whether a proxy is modifying responses",
+                    reason="compressed",
                 )
             return
         if 300 <= response.status < 400:
@@ -460,6 +461,7 @@ def _check_name(response: aiohttp.ClientResponse, expected: download.WantedArtif
             expected.thing,
             f"the depot sent a different file: {filename[:300]!r}",
             next="do not install the package; contact the depot operator",
+            reason="other_file",
         )
 
 

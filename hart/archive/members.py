@@ -143,7 +143,9 @@ def inside(name: str, prefix: Parts, *, thing: str) -> Parts | None:
         return parts[len(prefix) :]
     if parts == prefix[: len(parts)]:
         return None
-    raise FormatError(thing, f"member {name!r} is outside {'/'.join(prefix)}")
+    raise FormatError(
+        thing, f"member {name!r} is outside {'/'.join(prefix)}", reason="outside_package"
+    )
 
 
 def link_target(

@@ -155,7 +155,10 @@ def unseal(
         except TrustError as error:
             cause = f"the signature of {key_name} is not valid: the file is damaged or was modified"
             raise TrustError(
-                thing, cause, next="do not use this file; download it again from a trusted source"
+                thing,
+                cause,
+                next="do not use this file; download it again from a trusted source",
+                reason="invalid_signature",
             ) from error
         return key_name, payload
     return None

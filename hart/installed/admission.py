@@ -24,6 +24,7 @@ def check_signer(key: KeyName, ident: Ident, expect: Ident | None) -> None:
             f"package {expect}",
             f"the file contains a different package: {ident}",
             next="do not install packages from this source",
+            reason="other_package",
         )
 
 
@@ -38,6 +39,7 @@ def check_host(metadata: Metadata, target: str, root: Root) -> None:
             next=(
                 f"stead pkg install {ident.family}, or build it: stead pkg build --target {target}"
             ),
+            reason="other_target",
         )
     build_root = os.path.normpath(metadata.build_root or DEFAULT_ROOT)
     if build_root != path and not metadata.relocatable:
@@ -46,6 +48,7 @@ def check_host(metadata: Metadata, target: str, root: Root) -> None:
             f"is not relocatable: it works only under the root {build_root}, but the current root "
             f"is {path}",
             next=f"install it with --root {build_root}, or build it again with --root {path}",
+            reason="other_root",
         )
 
 

@@ -96,5 +96,6 @@ def _extract_tar(
             f"package {ident}",
             "the package file changed after it was verified",
             next="find the process that writes to it: fuser -v FILE",
+            reason="file_changed",
         )
     return extracted

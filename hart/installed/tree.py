@@ -511,6 +511,7 @@ class InstalledTree:
             raise ConflictError(
                 f"package {ident}",
                 f"is installed for {package.metadata.target} under {self.root.path}",
+                reason="other_target",
             )
         return package
 

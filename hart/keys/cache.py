@@ -244,6 +244,7 @@ class KeyCache:
                 f"key {key}",
                 f"was revoked by {key.name}, so packages signed with it cannot be installed",
                 next=advice,
+                reason="revoked_key",
             )
 
     def public_ever(self, key: KeyName) -> PublicSigningKey:
@@ -368,12 +369,13 @@ def _read_key_file(path: Path, key_name: KeyName, *, secret: bool) -> Key:
                     str(path),
                     "a secret key must not be a symbolic link",
                     next=f"replace the symlink with the key file itself: {path}",
+                    reason="symlink",
                 ) from None
             raise
         with os.fdopen(fd, "rb") as file:
             status = os.fstat(fd)
             if not stat.S_ISREG(status.st_mode):
-                raise FormatError(str(path), "is not a regular file")
+                raise FormatError(str(path), "is not a regular file", reason="not_a_file")
             if secret and status.st_mode & 0o077:
                 raise TrustError(
                     str(path), "other users can read this secret key", next=f"chmod 0400 {path}"
@@ -385,5 +387,6 @@ def _read_key_file(path: Path, key_name: KeyName, *, secret: bool) -> Key:
             str(path),
             f"contains a different key: {loaded_key.key}",
             next="remove the file, or rename it to match the key's name",
+            reason="other_key",
         )
     return loaded_key

@@ -167,7 +167,11 @@ class SecretSigningKey:
         _require_length(self.key, self.raw64, 64)
         public, _ = crypto_sign_seed_keypair(self.raw64[:32])
         if public != self.raw64[32:]:
-            raise FormatError(f"key {self.key}", "its secret and public key do not match")
+            raise FormatError(
+                f"key {self.key}",
+                "its secret and public key do not match",
+                reason="mismatched_pair",
+            )
 
     @property
     def public(self) -> PublicSigningKey:

@@ -24,6 +24,7 @@ from hart.root import Root
 from steadlib.errors import BuildError, NotFoundError, PlanError, TrustError, UsageError
 from tests.support.builder.sample_projects import write_c_project
 from tests.support.builder.workshop import RELEASE, Workshop
+from tests.support.errors import raises_error
 
 TINY = """
     [package]
@@ -348,7 +349,7 @@ def test_missing_signing_key_fails_before_the_build_starts(workshop: Workshop) -
 
 
 def test_origin_is_required_and_can_come_from_the_environment(workshop: Workshop) -> None:
-    with pytest.raises(UsageError, match="has no origin"):
+    with raises_error("usage", reason="no_origin"):
         workshop.build(workshop.plan(TINY), origin=None)
     built = workshop.build(
         workshop.plan(TINY), origin=None, environ={"PATH": os.environ["PATH"], "HAB_ORIGIN": "acme"}

@@ -15,8 +15,9 @@ from click.testing import CliRunner, Result
 from builder.cli import package, plan, plan_check
 from hart.keys.cache import KeyCache, generate_signing_pair
 from hart.root import Root
-from steadlib.errors import ConflictError, SteadError, TemplateError, UsageError
+from steadlib.errors import ConflictError, SteadError, UsageError
 from tests.support.builder.shared_caches import share_downloads
+from tests.support.errors import raises_error
 
 
 @pytest.fixture(autouse=True)
@@ -198,7 +199,7 @@ def test_render_uses_the_plans_own_defaults(home: Path) -> None:
     assert result.stdout == "a:2 web\n"
     assert (home / "results/web.conf").read_text() == "a:2 web\n"
     # The plan is empty, so without mock data pkg.name is undefined.
-    with pytest.raises(TemplateError, match=r"pkg\.name is not defined"):
+    with raises_error("undefined_template_name", expression="pkg.name"):
         run("plan_render", "p/config/web.conf", "-n")
     assert run("plan_render", "p/config/web.conf", "-n", "-p", "--lenient").stdout == "a:1 \n"
 

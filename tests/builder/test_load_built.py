@@ -12,8 +12,9 @@ import pytest
 
 import stead
 from hart.root import Root
-from steadlib.errors import ConflictError, UsageError
+from steadlib.errors import ConflictError
 from tests.support.builder.workshop import Workshop
+from tests.support.errors import raises_error
 from tests.support.ports import free_port
 from tests.support.supervisor.real_supervisor import run_supervisor
 
@@ -72,7 +73,7 @@ def test_each_build_replaces_the_running_release(
 
 def test_load_cannot_be_combined_with_all(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setenv("STEAD_ROOT", str(tmp_path))
-    with pytest.raises(UsageError, match="a single package"):
+    with raises_error("usage", thing="--load"):
         stead.run(["pkg", "build", "--all", "--load"])
 
 

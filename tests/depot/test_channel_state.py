@@ -9,6 +9,7 @@ from hart.ident import Ident
 from hart.keys.format import KeyName, PublicSigningKey
 from steadlib.errors import FormatError, TrustError
 from tests.support.depot.artifacts import KEY, OTHER_ORIGIN_KEY, RELEASE, SECOND_KEY
+from tests.support.errors import raises_error
 
 NOW = 1_800_000_000_000_000
 TARGET = "x86_64-linux"
@@ -64,7 +65,7 @@ def test_tampered_state_is_rejected(change: bytes) -> None:
 def test_state_for_another_channel_or_from_another_origin_is_rejected() -> None:
     with pytest.raises(FormatError, match="not the requested channel"):
         read(sign(STATE, KEY), "acme", "nightly", get_public_key)
-    with pytest.raises(TrustError, match="is not signed by acme"):
+    with raises_error("trust", reason="not_signed_by_origin"):
         read(sign(STATE, OTHER_ORIGIN_KEY), "acme", "stable", get_public_key)
 
 

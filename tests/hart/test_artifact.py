@@ -13,6 +13,7 @@ import os
 import tracemalloc
 from pathlib import Path
 from typing import BinaryIO
+from unittest.mock import ANY
 
 import pytest
 from hypothesis import given
@@ -24,13 +25,13 @@ from hart.artifact import authorise_key, checksum, read_header, sign_bytes, sign
 from hart.ident import Ident
 from hart.keys.cache import KeyName, PublicSigningKey, SecretSigningKey, generate_signing_pair
 from steadlib.errors import (
-    ConflictError,
     FormatError,
     LimitError,
     NotFoundError,
     SteadError,
     TrustError,
 )
+from tests.support.errors import raises_error
 
 KEY = generate_signing_pair("acme", "20240102030405", bytes(32))
 NEWER_KEY = generate_signing_pair("acme", "20250102030405", bytes([1] * 32))
@@ -116,7 +117,7 @@ def test_a_payload_that_changes_while_it_is_signed_is_refused(
         return real_header_bytes(digest, key)
 
     monkeypatch.setattr(artifact, "header_bytes", modify_payload_first)
-    with pytest.raises(ConflictError, match="changed while"):
+    with raises_error("conflict", thing=f"{tmp_path}/payload"):
         sign_payload(payload, out, KEY)
     assert [path.name for path in tmp_path.iterdir()] == ["payload"]
 
@@ -124,7 +125,7 @@ def test_a_payload_that_changes_while_it_is_signed_is_refused(
 def test_signing_with_an_invalid_source_or_destination_is_an_error(tmp_path: Path) -> None:
     with pytest.raises(NotFoundError):
         sign_payload(tmp_path / "missing", tmp_path / "out", KEY)
-    with pytest.raises(SteadError, match="is not a regular file"):
+    with raises_error("format", thing=str(tmp_path)):
         sign_payload(tmp_path, tmp_path / "out", KEY)
     (tmp_path / "payload").write_bytes(b"x")
     with pytest.raises(NotFoundError):
@@ -246,14 +247,14 @@ def test_verify_refuses_a_header_that_names_another_key() -> None:
 
 def test_verify_refuses_a_signature_of_another_payload() -> None:
     other_signature = sign_bytes(b"another payload", KEY).split(b"\n", 5)[3]
-    with pytest.raises(TrustError, match="corrupt or was tampered with"):
+    with raises_error("trust", signed=ANY, found=ANY):
         open_signed(replace_header_line(4, other_signature))
 
 
 def test_verify_refuses_a_signed_message_that_is_not_a_digest() -> None:
     """A signature made for another protocol must not be usable for a package."""
     for message in (b"x" * 64, b"0" * 63 + b"\n", b"0" * 63 + b"g"):
-        with pytest.raises(TrustError, match="not a digest"):
+        with raises_error("trust", reason="not_a_digest"):
             open_signed(replace_header_line(4, base64.b64encode(KEY.sign(message))))
 
 
@@ -273,7 +274,7 @@ def test_verify_rejects_a_key_other_than_the_one_it_requested() -> None:
         requested_keys.append(key)
         return NEWER_KEY.public
 
-    with pytest.raises(TrustError, match="is signed with key"):
+    with raises_error("trust", reason="other_key"):
         verify(io.BytesIO(sign_bytes(b"payload", KEY)), return_wrong_key, thing="file")
     assert requested_keys == [KEY.key]
 
@@ -350,7 +351,7 @@ def test_a_key_signs_only_for_its_own_origin() -> None:
     """A valid signature by a trusted key of another origin is refused."""
     authorise_key(KEY.key, Ident.parse("acme/web/1.0/20240102030405"))
     for ident in ("evil/web", "acm/web", "acme2/web", "acme-2/web"):
-        with pytest.raises(TrustError, match="cannot sign packages of"):
+        with raises_error("trust", reason="foreign_origin"):
             authorise_key(KEY.key, Ident.parse(ident))
 
 

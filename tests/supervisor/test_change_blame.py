@@ -19,11 +19,11 @@ from supervisor.cli.backup import transfer
 from supervisor.cli.backup.entries import EntryId, EntryKind
 from supervisor.model.secrets import sealed
 from supervisor.service.quarantine import list_quarantines
+from tests.support.errors import assert_error
 from tests.support.ring.operator_keys import OperatorAccounts
 from tests.support.sim.fleet.change_outcomes import (
     GROUP,
     VALIDATING_HOOKS,
-    get_error_code,
     read_secret,
     set_secret,
     start_group,
@@ -222,7 +222,7 @@ def test_a_configuration_is_superseded_only_if_its_values_are_replaced(fleet, bo
 def test_a_concurrent_removal_replaces_an_upload(fleet):
     a, b = start_group(fleet, 2, "none")
     send_later(b, 5, "file remove", group=GROUP, name="x")
-    assert get_error_code(upload(a, "slow")) == "change_superseded"
+    assert_error(upload(a, "slow"), "change_superseded")
 
 
 def test_a_restore_continues_only_if_the_file_was_stored(monkeypatch):

@@ -14,11 +14,11 @@ from supervisor.cli.fleet import all_hosts
 from supervisor.features.metrics.prometheus import collect_services
 from supervisor.model.groups import secret_reports
 from supervisor.model.secrets import sealed
+from tests.support.errors import assert_error
 from tests.support.ring.operator_keys import OperatorAccounts
 from tests.support.sim.fleet.change_outcomes import (
     GROUP,
     VALIDATING_HOOKS,
-    get_error_code,
     read_secret,
     set_secret,
     start_group,
@@ -116,7 +116,7 @@ def test_a_wrong_secret_reaches_one_member_and_is_rolled_back(
         )
     for last_good in ("initial", "second"):
         processes = [host.process() for host in hosts]
-        assert get_error_code(set_secret(hosts[0], "wrong")) == "change_rolled_back"
+        assert_error(set_secret(hosts[0], "wrong"), "change_rolled_back")
         fleet.wait(30)
         assert all(
             host.serves(password=last_good) and read_secret(host) == last_good for host in hosts
@@ -129,7 +129,7 @@ def test_a_wrong_secret_reaches_one_member_and_is_rolled_back(
 
 def test_revoked_secret_is_never_restored(fleet):
     hosts = start_group(fleet)
-    assert get_error_code(set_secret(hosts[0], "wrong", "--revoke-old")) == "change_failed"
+    assert_error(set_secret(hosts[0], "wrong", "--revoke-old"), "change_failed")
     fleet.wait(60)
     assert read_secret(hosts[0]) == "wrong"
     # The first member stays broken, and the other one is not restarted.
@@ -169,7 +169,7 @@ def test_a_service_that_was_already_failing_keeps_the_new_secret(fleet):
     host.stub_hook("web", "run", fails(1))
     host.exit("web", code=1)
     fleet.wait(20)
-    assert get_error_code(set_secret(host, "second")) == "change_failed"
+    assert_error(set_secret(host, "second"), "change_failed")
     assert read_secret(host) == "second"
 
 
@@ -220,7 +220,7 @@ def test_a_host_that_returns_late_does_not_undo_a_rotation(fleet):
 def test_rejected_secret_is_rolled_back_without_leaking(fleet, files):
     a, b = start_group(fleet, files=files)
     result = set_secret(a, "swordfish")
-    assert get_error_code(result) == "change_rolled_back"
+    assert_error(result, "change_rolled_back")
     assert not any(
         b"swordfish" in (record.body or b"") for record in a.internals.records.iter_all()
     )
@@ -248,14 +248,14 @@ def test_removing_a_reader_drops_the_fallback_that_it_can_read(fleet):
 def test_a_member_that_cannot_report_is_neither_awaited_nor_counted(fleet, monkeypatch):
     monkeypatch.setattr(secret_reports, "to_wire", lambda _: {})
     a, _ = start_group(fleet)
-    assert get_error_code(set_secret(a, "second", "--wait", "3600")) == "change_unconfirmed"
+    assert_error(set_secret(a, "second", "--wait", "3600"), "change_unconfirmed")
     fleet.until_serving(password="second")
 
 
 def test_a_wrong_file_reaches_one_member_of_a_rolling_group(fleet):
     hosts = start_group(fleet, 3)
     assert upload(hosts[0], "right").returncode == 0
-    assert get_error_code(upload(hosts[0], "wrong")) == "change_rolled_back"
+    assert_error(upload(hosts[0], "wrong"), "change_rolled_back")
     fleet.wait(30)
     # All hosts ran the hook for the good file. One also ran it for the bad file and the revert.
     assert sorted(len(host.start_times("web", "file-updated")) for host in hosts) == [1, 1, 3]
@@ -264,7 +264,7 @@ def test_a_wrong_file_reaches_one_member_of_a_rolling_group(fleet):
 def test_a_file_that_crashes_the_service_is_rolled_back(fleet):
     (host,) = start_group(fleet, 1, "none")
     fleet.world.after(5, lambda: host.loops[-1].call_soon(lambda: host.exit("web", code=1)))
-    assert get_error_code(upload(host, "slow")) == "change_rolled_back"
+    assert_error(upload(host, "slow"), "change_rolled_back")
 
 
 def test_repeating_an_unconfirmed_upload_waits_again(fleet):

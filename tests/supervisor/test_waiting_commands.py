@@ -15,7 +15,8 @@ from supervisor.api.commands.handlers import HANDLERS
 from supervisor.cli.host import host_file
 from supervisor.features.certificates.keeper import CertificateKeeper
 from supervisor.model.messages.service_status import ServiceRow
-from tests.support.sim.fleet.change_outcomes import GROUP, VALIDATING_HOOKS, get_error_code
+from tests.support.errors import assert_error
+from tests.support.sim.fleet.change_outcomes import GROUP, VALIDATING_HOOKS
 from tests.support.sim.fleet.fleet import simulated_fleet
 from tests.support.sim.fleet.tls_ring import CA, Ring
 from tests.support.supervisor.simulated_programs import HANGS, Program, fails
@@ -238,10 +239,10 @@ def test_a_request_of_an_older_client_fails_on_a_timeout(fleet):
 def test_apply_reports_the_rollback_of_a_configuration(fleet, strategy, code):
     host = fleet.add_host()
     assert apply(host, "good", update_strategy=strategy).returncode == 0
-    assert get_error_code(apply(host, "wrong", update_strategy=strategy)) == code
+    assert_error(apply(host, "wrong", update_strategy=strategy), code)
     fleet.wait(20)
     fleet.world.after(7, lambda: host.exit("web", code=1))
-    assert get_error_code(apply(host, "late", update_strategy=strategy)) == code
+    assert_error(apply(host, "late", update_strategy=strategy), code)
     fleet.wait(20)
     assert apply(host, "good", wait_s=1, update_strategy=strategy).returncode == 0
 
@@ -252,7 +253,7 @@ def test_apply_reports_the_late_rollback_of_a_release(fleet):
     release = fleet.publish("t/web/3", VALIDATING_HOOKS)
     fleet.world.after(7, lambda: host.exit("web", code=1))
     result = apply(host, "good", update_strategy="none", ident=release)
-    assert get_error_code(result) == "change_rolled_back"
+    assert_error(result, "change_rolled_back")
     assert apply(host, "good", update_strategy="none").returncode == 0
 
 
@@ -328,6 +329,6 @@ def test_start_reports_the_rollback_of_a_stopped_services_configuration(fleet, i
     else:
         result = apply(host, "wrong", update_strategy="none")
     assert result.returncode == 11
-    assert get_error_code(result) == "config_rolled_back"
+    assert_error(result, "config_rolled_back")
     assert run(host, "svc stop web").returncode == 0
     assert apply(host, "good", update_strategy="none").returncode == 0

@@ -87,6 +87,7 @@ class ChannelSigner:
                 f"key {secret_key.key}",
                 "was revoked, so hosts reject everything signed with it",
                 next=advice,
+                reason="revoked_key",
             )
         return secret_key
 

@@ -107,6 +107,7 @@ def check_no_hidden_data(directory: Path, locations: StorageLocations) -> None:
             f"depot in {directory}",
             cause,
             next=_suggest_migration(directory, "--catalog", CATALOG_VARIABLE),
+            reason="local_catalog",
         )
     if locations.blobs and any(directory.glob("blobs/*/*")):
         cause = (

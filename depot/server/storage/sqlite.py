@@ -167,6 +167,7 @@ class SqliteCatalog:
                         str(self.path),
                         f"is damaged: {check_result}",
                         next="restore the catalog and the blobs from a backup",
+                        reason="damaged",
                     )
             self._create_tables(connection, is_stead_format)
 
@@ -182,6 +183,7 @@ class SqliteCatalog:
                     f"has schema version {version}, but this version of Stead supports version "
                     f"{schema.VERSION}",
                     next="upgrade Stead",
+                    reason="schema_version",
                 )
             _add_tables(connection, tables, is_stead_format)
             return
@@ -190,6 +192,7 @@ class SqliteCatalog:
                 str(self.path),
                 "is a database of another application",
                 next="choose another directory with --data DIR",
+                reason="foreign_database",
             )
         connection.execute("BEGIN IMMEDIATE")
         for statement in (schema.TABLES + "".join(schema.ADDED_TABLES.values())).split(";"):

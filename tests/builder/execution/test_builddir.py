@@ -18,6 +18,7 @@ from builder.execution.builddir import TRASH_DIR
 from hart.ident import Ident
 from steadlib.errors import ConflictError
 from tests.support.builder.workshop import RELEASE, Workshop
+from tests.support.errors import raises_error
 from tests.support.waiting import until
 
 TINY = """
@@ -57,7 +58,7 @@ def test_concurrent_build_of_a_release_is_rejected_until_the_lock_holder_dies(
     )
     assert holder.stdout is not None
     assert holder.stdout.readline() == b"held\n"
-    with pytest.raises(ConflictError, match="already running"):
+    with raises_error("conflict", thing="build of acme/tiny/1.0/20260102030405"):
         workshop.build(workshop.plan(TINY))
     holder.kill()
     holder.communicate()

@@ -14,8 +14,9 @@ import pytest
 
 from builder.execution.deps import resolve
 from hart.ident import Ident
-from steadlib.errors import ConflictError, PlanError, SteadError
+from steadlib.errors import PlanError, SteadError
 from tests.support.builder.workshop import Workshop
+from tests.support.errors import raises_error
 
 
 def test_conflicting_releases_are_rejected_in_runtime_dependencies_only(tmp_path: Path) -> None:
@@ -34,7 +35,7 @@ def test_conflicting_releases_are_rejected_in_runtime_dependencies_only(tmp_path
     build_and_install("a", "20260101000002", deps="'acme/lib'")
     build_and_install("lib", "20260101000003")
     build_and_install("b", "20260101000004", deps="'acme/lib'")
-    with pytest.raises(ConflictError, match="acme/lib: conflicting releases are required"):
+    with raises_error("conflict", thing="dependency acme/lib"):
         build_and_install("top", "20260101000005", deps="'acme/a', 'acme/b'")
     build_and_install("top", "20260101000006", deps="'acme/a'", build_deps="'acme/b'")
 

@@ -12,9 +12,9 @@ import pytest
 from builder.execution import process
 from builder.execution.orphan_reaper import list_children
 from builder.execution.process import Log, tail
-from steadlib.errors import BuildError
 from steadlib.linux.child_process import ExitStatus
 from tests.support import deadlines
+from tests.support.errors import raises_error
 from tests.support.waiting import until
 
 BIND = """
@@ -64,7 +64,7 @@ def test_exit_status_describes_the_code_or_signal(tmp_path: Path) -> None:
 
 def test_missing_program_raises_build_error(tmp_path: Path) -> None:
     log = Log(tmp_path / "log")
-    with pytest.raises(BuildError, match="cannot be run"):
+    with raises_error("build", thing="/nowhere/tool"):
         process.run(["/nowhere/tool"], cwd=tmp_path, environ={}, log=log)
     log.close()
 
@@ -175,7 +175,7 @@ def test_daemon_is_killed_when_the_command_exits(tmp_path: Path) -> None:
 def test_missing_working_directory_is_reported(tmp_path: Path) -> None:
     """The error must not blame the program, which does exist."""
     log = Log(tmp_path / "log")
-    with pytest.raises(BuildError, match="no longer exists"):
+    with raises_error("build", thing=f"{tmp_path}/gone"):
         process.run(["sh", "-c", "true"], cwd=tmp_path / "gone", environ={}, log=log)
     log.close()
 

@@ -12,8 +12,9 @@ from hart.archive.package_format import PackageFormat
 from hart.installed.tree import InstalledTree
 from hart.keys.cache import KeyCache
 from hart.root import Root
-from steadlib.errors import NotFoundError, TrustError, UsageError
+from steadlib.errors import UsageError
 from tests.support.builder.workshop import Workshop
+from tests.support.errors import raises_error
 from tests.support.packages.building import EVIL_KEY, KEY, ident, make_artifact, metadata
 
 LINKED = """
@@ -79,15 +80,15 @@ def test_direct_build_matches_converted_artifact(tmp_path, file_with_root_path):
 def test_conversion_requires_new_format_secret_key_and_existing_directory(tmp_path):
     workshop = Workshop(tmp_path)
     built = workshop.build(workshop.plan(LINKED), compression=0)
-    with pytest.raises(UsageError, match="is already in the habitat format"):
+    with raises_error("usage", reason="same_format"):
         convert(built.path, tmp_path / "x", PackageFormat.HABITAT, workshop.keys)
     public = KeyCache(tmp_path / "public")
     public.path.mkdir()
     public.store(workshop.keys.latest_public("acme"))
-    with pytest.raises(NotFoundError, match="secret"):
+    with raises_error("not_found", thing="secret signing key of acme"):
         convert(built.path, tmp_path / "x", PackageFormat.STEAD, public)
     assert not (tmp_path / "x").exists()
-    with pytest.raises(NotFoundError, match="/none: is not a directory"):
+    with raises_error("not_found", thing=f"{tmp_path}/none"):
         convert(built.path, tmp_path / "none/x", PackageFormat.STEAD, workshop.keys)
 
 
@@ -102,10 +103,7 @@ def keys(tmp_path):
 
 def test_a_package_that_another_origin_signed_is_not_signed_again(tmp_path, keys):
     """Re-signing would make an untrusted package appear to come from its claimed origin."""
-    with pytest.raises(
-        TrustError,
-        match="is signed with a key of origin evil, which cannot sign packages of origin acme",
-    ):
+    with raises_error("trust", reason="foreign_origin"):
         convert(
             make_artifact(tmp_path, metadata(ident()), key=EVIL_KEY),
             tmp_path / "x",

@@ -12,6 +12,7 @@ import pytest
 
 from builder.plan.folder import digest, locate, read_folder
 from steadlib.errors import NotFoundError, PlanError
+from tests.support.errors import raises_error
 
 TARGET = "x86_64-linux"
 
@@ -69,7 +70,7 @@ def test_duplicate_hook_is_an_error(tmp_path: Path) -> None:
     (tmp_path / "hooks").mkdir()
     (tmp_path / "hooks/run").write_bytes(b"a\n")
     (tmp_path / "hooks/run.sh").write_bytes(b"b\n")
-    with pytest.raises(PlanError, match="both define the run hook"):
+    with raises_error("plan", thing=f"{tmp_path}/hooks"):
         read_folder(tmp_path, schema_file="s")
 
 
@@ -92,7 +93,7 @@ def test_bom_and_crlf_are_normalized(tmp_path: Path) -> None:
 
 def test_utf16_file_is_rejected_with_conversion_advice(tmp_path: Path) -> None:
     (tmp_path / "default.toml").write_text("a = 1\n", encoding="utf-16")
-    with pytest.raises(PlanError, match="UTF-16") as caught:
+    with raises_error("format", encoding="UTF-16") as caught:
         read_folder(tmp_path, schema_file="s")
     assert "iconv" in caught.value.next
 
@@ -125,7 +126,7 @@ def test_symlink_to_outside_the_plan_directory_is_rejected(tmp_path: Path) -> No
     (plan / "config").mkdir(parents=True)
     (tmp_path / "secret").write_text("x")
     (plan / "config/a").symlink_to(tmp_path / "secret")
-    with pytest.raises(PlanError, match="outside the plan directory"):
+    with raises_error("plan", reason="outside_directory"):
         read_folder(plan, schema_file="s")
 
 
@@ -189,5 +190,5 @@ def test_fifo_is_rejected(tmp_path: Path, relative_path: str) -> None:
     """Reading a FIFO would block forever."""
     (tmp_path / relative_path).parent.mkdir()
     os.mkfifo(tmp_path / relative_path)
-    with pytest.raises(PlanError, match="not a regular file"):
+    with raises_error("plan", reason="not_a_file"):
         read_folder(tmp_path, schema_file="s")

@@ -14,7 +14,7 @@ import pytest
 
 from builder.plan.data_links import link_data
 from builder.plan.initial_data import INITIAL_DATA_DIR, find_overlapping_path, prepend_data_setup
-from steadlib.errors import BuildError, PlanError
+from tests.support.errors import raises_error
 
 DATA = ("app/data/", "app/notes.db", "app/src/state.json", "app/empty/", "lib/cache/new/")
 
@@ -97,12 +97,12 @@ def test_existing_symlink_at_a_data_path_is_rejected(tmp_path: Path) -> None:
     """The plan created the symlink deliberately, so it must not be overwritten."""
     (tmp_path / "app").mkdir()
     (tmp_path / "app/data").symlink_to("/elsewhere")
-    with pytest.raises(BuildError, match="symlink to /elsewhere"):
+    with raises_error("build", thing="app/data/ in the package"):
         link_data(tmp_path, ["app/data/"], tmp_path / "svc")
 
 
 def test_run_hook_must_be_a_shell_script_if_data_paths_are_declared() -> None:
-    with pytest.raises(PlanError, match="must be a shell script"):
+    with raises_error("plan", thing="hooks/run"):
         prepend_data_setup("run", "#!/usr/bin/env python3\n", DATA)
     assert (
         prepend_data_setup("post-run", "#!/usr/bin/env python3\n", DATA)

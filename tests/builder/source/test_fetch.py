@@ -13,6 +13,7 @@ import shutil
 from collections.abc import Callable, Mapping
 from dataclasses import replace
 from pathlib import Path
+from unittest.mock import ANY
 
 import pytest
 
@@ -28,6 +29,7 @@ from steadlib.errors import (
     TrustError,
     UnavailableError,
 )
+from tests.support.errors import raises_error
 
 GOOD_HASH = hashlib.sha256(b"good").hexdigest()
 EVIL_HASH = hashlib.sha256(b"evil").hexdigest()
@@ -146,7 +148,7 @@ def test_hash_is_suggested_even_if_the_fetcher_returns_no_file(tmp_path: Path) -
     def fetch_hash_only(_pin: Pin, _into: Path, _context: FetchContext, /) -> FetchedFile:
         return FetchedFile(path=None, filename="x.whl", sha256=GOOD_HASH)
 
-    with pytest.raises(PlanError, match=r"has no sha256") as caught:
+    with raises_error("plan", thing="pypi x==1", sha256=ANY) as caught:
         fetch_source(
             Source(pins=(pin("x==1", None, Scheme.PYPI),)),
             make_context(tmp_path),
@@ -168,7 +170,7 @@ def test_local_files_need_no_checksum_but_must_be_in_the_plan_directory(tmp_path
     )
     with pytest.raises(TrustError):
         fetch_source(Source(pins=(pin("app.py", EVIL_HASH, Scheme.FILE),)), context, [].append)
-    with pytest.raises(SteadError, match="outside the plan directory"):
+    with raises_error("denied", thing="file out"):
         fetch_source(Source(pins=(pin("out", None, Scheme.FILE),)), context, [].append)
     with pytest.raises(NotFoundError):
         fetch_source(Source(pins=(pin("nothing", None, Scheme.FILE),)), context, [].append)

@@ -21,8 +21,9 @@ from builder.source.folder import (
     select_files,
 )
 from hart.target import Target
-from steadlib.errors import NotFoundError, PlanError
+from steadlib.errors import NotFoundError
 from tests.support.builder.workshop import Workshop
+from tests.support.errors import raises_error
 
 
 @pytest.fixture
@@ -175,7 +176,7 @@ def test_include_overrides_exclusions(application: Path, tmp_path: Path) -> None
     copied_paths = {str(path.relative_to(tmp_path / "to")) for path in (tmp_path / "to").rglob("*")}
     assert copied_paths >= {".env", "build.log", "certs/server.key", "link.txt"}
     assert ".npmrc" not in copied_paths
-    with pytest.raises(NotFoundError, match="included path"):
+    with raises_error("not_found", thing="included path typo.pem"):
         select_files(FolderSource(path=".", include=("typo.pem",)), application)
 
 
@@ -221,7 +222,7 @@ def test_symlinks_are_kept_unless_they_point_outside_the_application(
     assert (tmp_path / "to/same.py").readlink() == Path("main.py")
     (tmp_path / "secret").write_text("key")
     (application / "key").symlink_to(tmp_path / "secret")
-    with pytest.raises(PlanError, match="a symlink that points outside the application"):
+    with raises_error("plan", reason="outside_directory"):
         copy_and_list(application, tmp_path / "again")
     with pytest.raises(NotFoundError):
         copy_folder_source(FolderSource(path="web"), application, tmp_path / "again")

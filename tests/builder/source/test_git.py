@@ -12,8 +12,9 @@ from builder.plan.source import Pin, Scheme, Source
 from builder.source.fetch import fetch_source
 from builder.source.scheme import FetchContext
 from builder.source.unpack import unpack
-from steadlib.errors import DeniedError, NotFoundError, PlanError, SteadError, UnavailableError
+from steadlib.errors import PlanError, SteadError, UnavailableError
 from tests.support.builder.workshop import Workshop
+from tests.support.errors import raises_error
 from tests.support.forward_proxy import forward_proxy
 
 AUTHOR = {
@@ -118,13 +119,13 @@ def test_local_repository_without_permission_and_unknown_commit_are_rejected(
     tmp_path: Path,
 ) -> None:
     commit = commit_files(tmp_path / "web", x="1")
-    with pytest.raises(DeniedError, match="is a local repository"):
+    with raises_error("denied", reason="local_repository"):
         fetch_source(
             make_source(tmp_path / "web", commit),
             make_context(tmp_path, allow_private=False),
             [].append,
         )
-    with pytest.raises(NotFoundError, match="has no commit"):
+    with raises_error("not_found", reason="unknown_commit"):
         fetch_source(make_source(tmp_path / "web", "1" * 40), make_context(tmp_path), [].append)
 
 

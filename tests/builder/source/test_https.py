@@ -15,6 +15,7 @@ import pytest
 from builder.plan.source import filename_of
 from builder.source.https import download
 from steadlib.errors import DeniedError, NotFoundError, SteadError, UnavailableError
+from tests.support.errors import raises_error
 from tests.support.forward_proxy import forward_proxy
 
 RESUMABLE_BODY = bytes(range(60))
@@ -149,7 +150,7 @@ def test_loopback_is_refused_before_a_connection(server: str, tmp_path: Path) ->
         server.replace("127.0.0.1", "localhost"),
         server.replace("127.0.0.1", "[::ffff:127.0.0.1]"),
     ):
-        with pytest.raises(DeniedError, match="not a public address"):
+        with raises_error("denied", reason="private_address"):
             get(f"{host}/file.tgz", tmp_path, allow_private=False)
     assert Handler.requests == []
 
@@ -220,7 +221,7 @@ def test_permanent_errors_are_not_retried(
 
 def test_plain_http_is_rejected_unless_allowed(server: str, tmp_path: Path) -> None:
     """A plan.toml never allows plain HTTP."""
-    with pytest.raises(DeniedError, match="only https"):
+    with raises_error("denied", reason="not_https"):
         get(f"{server}/file.tgz", tmp_path, plain_http=False)
     assert Handler.requests == []
 
@@ -316,7 +317,7 @@ def test_a_private_address_is_refused_behind_a_proxy_too(
     with forward_proxy() as proxy:
         monkeypatch.setenv("https_proxy", proxy.url)
         for url in ("https://intranet.invalid/x", "https://10.1.2.3/x"):
-            with pytest.raises(DeniedError, match=r"10\.1\.2\.3 is not a public address"):
+            with raises_error("denied", reason="private_address"):
                 get(url, tmp_path, allow_private=False)
     assert proxy.asked == []
 

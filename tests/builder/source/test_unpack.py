@@ -13,8 +13,9 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from builder.source.unpack import unpack
-from steadlib.errors import BuildError, FormatError, InputError, LimitError
+from steadlib.errors import FormatError, InputError, LimitError
 from tests.support.builder.tar_files import member, write_tar
+from tests.support.errors import raises_error
 
 
 @pytest.mark.parametrize(
@@ -81,7 +82,7 @@ def test_sources_share_a_directory_but_not_a_file(tmp_path: Path) -> None:
         strip=0,
     )
     assert sorted(entry.name for entry in (tmp_path / "lib/p").iterdir()) == ["a.py", "b.py"]
-    with pytest.raises(BuildError, match="another source"):
+    with raises_error("build", thing="c.tgz"):
         unpack(
             write_tar(tmp_path / "c.tgz", [(member("p/b.py"), b"other")]),
             tmp_path / "lib",
@@ -289,7 +290,7 @@ def test_a_header_that_would_fill_the_memory_is_refused(tmp_path: Path, kind: by
             out.write(bytes(2**20))
     tracemalloc.start()
     try:
-        with pytest.raises(LimitError, match="header is larger than"):
+        with raises_error("limit", thing="p"):
             unpack(tmp_path / "a.tgz", tmp_path / "src", name="a.tgz")
         # The peak memory use stays far below the header's 64 MiB.
         assert tracemalloc.get_traced_memory()[1] < 16 * 2**20

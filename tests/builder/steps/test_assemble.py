@@ -23,9 +23,10 @@ from builder.steps.assemble import link_into_results, make_accessible, remove_bu
 from hart.archive.members import ArchiveCaps
 from hart.archive.package_format import PackageFormat
 from hart.installed.tree import InstalledTree
-from steadlib.errors import BuildError, ConflictError, FormatError, LimitError, StorageError
+from steadlib.errors import BuildError, ConflictError, FormatError, StorageError
 from tests.support.builder.workshop import Workshop
 from tests.support.disks import small_disk
+from tests.support.errors import raises_error
 
 PLAN = """
     [package]
@@ -121,7 +122,7 @@ def test_symlink_left_at_the_prefix_is_removed(workshop: Workshop, canary: Path)
 
 
 def test_directory_at_a_hook_path_is_rejected(workshop: Workshop) -> None:
-    with pytest.raises(BuildError, match="hooks/run in the package: is a directory"):
+    with raises_error("build", thing="hooks/run in the package"):
         workshop.build(workshop.plan(PLAN.format(install='mkdir -p "$out/hooks/run"')))
 
 
@@ -260,7 +261,7 @@ def test_package_over_the_install_limits_is_rejected_before_packing(
 
     monkeypatch.setattr("builder.steps.assemble.write_package", fail_if_called)
     # A 9 GiB file exceeds the default size limit.
-    with pytest.raises(LimitError, match="9663676416 bytes"):
+    with raises_error("limit", reason="too_large"):
         workshop.build(
             workshop.plan(PLAN.format(install='mkdir -p "$out"; truncate -s 9G "$out/zeros"'))
         )
@@ -276,7 +277,7 @@ def test_package_over_the_install_limits_is_rejected_before_packing(
         )
     # The number of files is limited too.
     monkeypatch.setattr("builder.steps.assemble.INSTALL_LIMITS", ArchiveCaps(members=20))
-    with pytest.raises(LimitError, match="more than 20 files and directories"):
+    with raises_error("limit", reason="too_many_files"):
         workshop.build(
             workshop.plan(PLAN.format(install='mkdir -p "$out/a"; touch "$out/a/"{1..20}'))
         )

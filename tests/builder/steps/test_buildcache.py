@@ -9,6 +9,7 @@ from __future__ import annotations
 
 from dataclasses import replace
 from pathlib import Path
+from unittest.mock import ANY
 
 import pytest
 
@@ -19,6 +20,7 @@ from hart.archive.package_format import PackageFormat
 from hart.root import Root
 from steadlib.errors import ConflictError
 from tests.support.builder.workshop import Workshop
+from tests.support.errors import raises_error
 
 TINY = """
     [package]
@@ -107,7 +109,7 @@ def test_modified_artifact_is_not_reused(workshop: Workshop) -> None:
     assert workshop.build(plan_dir, if_changed=True).reused
     built.path.unlink()
     built.path.write_bytes(b"something else")
-    with pytest.raises(ConflictError, match="with different content"):
+    with raises_error("conflict", before=ANY, now=ANY):
         workshop.build(plan_dir, if_changed=True)
     built.path.unlink()
     assert not workshop.build(plan_dir, if_changed=True).reused

@@ -16,8 +16,9 @@ from builder.plan.source import Pin, Scheme, Source
 from builder.source.fetch import CachedSource
 from builder.source.tool import extract_error
 from builder.steps.plan_sources import verify
-from steadlib.errors import BuildError, TrustError
+from steadlib.errors import BuildError
 from tests.support.builder.workshop import Workshop
+from tests.support.errors import raises_error
 
 
 def test_a_source_that_changed_in_the_cache_since_it_was_fetched_is_refused(tmp_path: Path) -> None:
@@ -30,7 +31,7 @@ def test_a_source_that_changed_in_the_cache_since_it_was_fetched_is_refused(tmp_
     file.write_bytes(b"right")
     verify([source], Reporter().tee(log))
     file.write_bytes(b"wrong")
-    with pytest.raises(TrustError, match="checksum mismatch in the source cache"):
+    with raises_error("trust", thing="npm a@1.0.0"):
         verify([source], Reporter().tee(log))
     log.close()
 

@@ -6,6 +6,7 @@ import pytest
 
 from builder.workspace.cluster_address import require_worker_tls, scheduler_address
 from steadlib.errors import UsageError
+from tests.support.errors import raises_error
 
 
 @pytest.mark.parametrize(
@@ -50,5 +51,5 @@ def test_insecure_or_malformed_address_is_rejected(argument: str, has_certificat
 def test_workers_on_other_hosts_need_tls_too() -> None:
     """A local scheduler can have remote workers."""
     require_worker_tls(["tcp://127.0.0.1:4000", "tls://10.0.0.1:4000"])
-    with pytest.raises(UsageError, match=r"worker tcp://10\.0\.0\.1:4000"):
+    with raises_error("usage", thing="worker tcp://10.0.0.1:4000"):
         require_worker_tls(["tcp://127.0.0.1:4000", "tcp://10.0.0.1:4000"])

@@ -14,10 +14,11 @@ from hypothesis import strategies as st
 
 from depot.client import responses
 from hart.ident import Ident
-from steadlib.errors import FormatError, TrustError, UsageError
+from steadlib.errors import FormatError, UsageError
 from tests.support.depot.client_factory import APP, ClientFactory, build_artifact
 from tests.support.depot.install_host import simulator
 from tests.support.depot.simulator import TARGET, Simulator, ident
+from tests.support.errors import raises_error
 
 __all__ = ["simulator"]  # Fixtures.
 
@@ -53,7 +54,7 @@ async def test_record_for_a_different_package_is_rejected(
     simulator.add(build_artifact(tmp_path))
     simulator.faults.reported_ident = "evil/app/1.0/20260101000000"
     async with ClientFactory(simulator).client() as depot:
-        with pytest.raises(TrustError, match="evil/app"):
+        with raises_error("trust", reason="other_package"):
             await depot.latest(Ident.parse("acme/app"), channel="stable", target=TARGET)
 
 
@@ -62,7 +63,7 @@ async def test_response_for_a_different_origin_is_rejected(simulator: Simulator)
     simulator.channels["acme"] = set()
     simulator.faults.body = b'{"name": "evil", "owner_account": "eve"}'
     async with ClientFactory(simulator).client() as depot:
-        with pytest.raises(TrustError, match="evil"):
+        with raises_error("trust", thing="origin acme"):
             await depot.origin("acme")
 
 
@@ -99,7 +100,7 @@ async def test_pagination_that_does_not_advance_is_an_error(simulator: Simulator
         simulator.add_bytes(b"x", ident(f"acme/tool{number:03}/1.0"), needs=())
     simulator.faults.circular_pages = True
     async with ClientFactory(simulator).client() as depot:
-        with pytest.raises(FormatError, match="does not advance"):
+        with raises_error("format", thing="search for 'tool'"):
             await depot.search("tool")
 
 

@@ -10,6 +10,7 @@ import hashlib
 import random
 from dataclasses import replace
 from pathlib import Path
+from unittest.mock import ANY
 
 import pytest
 
@@ -19,16 +20,15 @@ from depot.client.requests import ClientSettings
 from depot.client.retry import is_too_slow
 from hart.ident import Ident
 from steadlib.errors import (
-    FormatError,
     LimitError,
     NotFoundError,
     StorageError,
-    TrustError,
     UnavailableError,
 )
 from tests.support.depot.client_factory import APP, FAST_SETTINGS, ClientFactory, build_artifact
 from tests.support.depot.install_host import simulator
 from tests.support.depot.simulator import TARGET, Simulator
+from tests.support.errors import raises_error
 from tests.support.packages.building import list_entry_names
 
 __all__ = ["simulator"]  # Fixtures.
@@ -105,7 +105,7 @@ async def test_missing_record_or_file_raises_not_found_error(
     simulator: Simulator, tmp_path: Path
 ) -> None:
     async with ClientFactory(simulator).client() as depot:
-        with pytest.raises(NotFoundError, match="no such release"):
+        with raises_error("not_found", thing="acme/app/1.0/20260101000000"):
             await fetch(depot, tmp_path / "cache")
         simulator.add(build_artifact(tmp_path / "made"))
         # The release now has a record, but its download returns 404.
@@ -238,7 +238,7 @@ async def test_download_with_a_wrong_checksum_is_rejected_and_deleted(
     simulator.add(build_artifact(tmp_path / "made"))
     simulator.faults.flip_bit = True
     async with ClientFactory(simulator).client() as depot:
-        with pytest.raises(TrustError, match="checksum"):
+        with raises_error("trust", expected=ANY, got=ANY):
             await fetch(depot, tmp_path / "cache")
     assert list_entry_names(tmp_path / "cache") == []
 
@@ -277,7 +277,7 @@ async def test_content_length_that_differs_from_the_record_is_rejected(
     # The record claims this size, but the response has the file's real length.
     simulator.faults.size = 10**6
     async with ClientFactory(simulator).client() as depot:
-        with pytest.raises(TrustError, match="1000000"):
+        with raises_error("trust", reason="wrong_size"):
             await fetch(depot, tmp_path / "cache")
 
 
@@ -301,7 +301,7 @@ async def test_path_traversal_in_the_filename_header_is_rejected(
     simulator.add(build_artifact(tmp_path / "made"))
     simulator.faults.file_name = "../../etc/passwd"
     async with ClientFactory(simulator).client() as depot:
-        with pytest.raises(TrustError, match="a different file"):
+        with raises_error("trust", reason="other_file"):
             await fetch(depot, tmp_path / "cache")
     assert list_entry_names(tmp_path / "cache") == []
 
@@ -314,7 +314,7 @@ async def test_compressed_download_is_rejected(simulator: Simulator, tmp_path: P
         record = await depot.package(APP, target=TARGET)
         assert record is not None
         simulator.faults.encoding = "br"
-        with pytest.raises(FormatError, match="compressed"):
+        with raises_error("format", reason="compressed"):
             await depot.download_record(record, into=tmp_path / "cache")
 
 
@@ -335,7 +335,7 @@ async def test_download_below_the_minimum_rate_is_aborted(
     simulator.add(build_artifact(tmp_path / "made"))
     simulator.faults.trickle = True
     async with ClientFactory(simulator).client() as depot:
-        with pytest.raises(UnavailableError, match="slower"):
+        with raises_error("unavailable", reason="too_slow"):
             await fetch(depot, tmp_path / "cache")
 
 

@@ -29,6 +29,7 @@ from steadlib.errors import (
 from tests.support.depot.client_factory import APP, FAST_SETTINGS, ClientFactory
 from tests.support.depot.install_host import simulator
 from tests.support.depot.simulator import TARGET, Simulator
+from tests.support.errors import raises_error
 
 __all__ = ["simulator"]  # Fixtures.
 
@@ -148,7 +149,7 @@ async def test_a_redirect_is_not_followed(simulator: Simulator) -> None:
     """
     simulator.faults.location = f"{simulator.url}/elsewhere"
     async with ClientFactory(simulator).client(token="t") as depot:
-        with pytest.raises(FormatError, match="redirects"):
+        with raises_error("format", status=302):
             await depot.origin("acme")
     assert len(simulator.requests) == 1
 
@@ -159,7 +160,7 @@ async def test_compressed_response_is_rejected(simulator: Simulator) -> None:
     simulator.channels["acme"] = set()
     simulator.faults.encoding = "gzip"
     async with ClientFactory(simulator).client() as depot:
-        with pytest.raises(FormatError, match="compressed"):
+        with raises_error("format", reason="compressed"):
             await depot.origin("acme")
 
 
@@ -267,6 +268,6 @@ async def test_configured_proxy_is_used_and_named_when_unreachable(
     async with Depot(
         simulator.url, proxy=f"{scheme}127.0.0.1:{unused_tcp_port}", pace=FAST_SETTINGS
     ) as depot:
-        with pytest.raises(UnavailableError, match="STEAD_PROXY"):
+        with raises_error("unavailable", thing="proxy in STEAD_PROXY", nobody_there=True):
             await depot.origin("acme")
     assert simulator.requests == []

@@ -8,6 +8,7 @@ it to a channel, which is a named set of releases.
 import asyncio
 import random
 from pathlib import Path
+from unittest.mock import ANY
 
 import pytest
 
@@ -15,10 +16,11 @@ from depot import routes
 from depot.client.requests import ClientSettings, DepotRequest
 from depot.client.transport import Transport
 from hart.keys.cache import KeyName
-from steadlib.errors import ConflictError, LimitError, UnavailableError, UsageError
+from steadlib.errors import LimitError, UnavailableError, UsageError
 from tests.support.depot.client_factory import APP, ClientFactory, build_artifact
 from tests.support.depot.install_host import simulator
 from tests.support.depot.simulator import RELEASE, TARGET, Simulator, key_of
+from tests.support.errors import raises_error
 
 __all__ = ["simulator"]  # Fixtures.
 
@@ -67,7 +69,7 @@ async def test_upload_of_different_content_for_a_release_is_a_conflict(
 ) -> None:
     simulator.add_bytes(b"other", APP, needs=())
     async with ClientFactory(simulator).client() as depot:
-        with pytest.raises(ConflictError, match="releases are immutable"):
+        with raises_error("conflict", depot=ANY, ours=ANY):
             await depot.upload(build_artifact(tmp_path))
 
 
@@ -152,7 +154,7 @@ async def test_public_key_round_trip(simulator: Simulator) -> None:
         assert not await depot.upload_public_key(key.public.text())
         assert await depot.public_keys("acme") == [KeyName("acme", RELEASE)]
         assert await depot.public_key(KeyName("acme", RELEASE)) == key.public.text()
-        with pytest.raises(ConflictError, match="a different key"):
+        with raises_error("conflict", thing="public key acme-20260101000000"):
             await depot.upload_public_key(key_of("acme", seed=1).public.text())
 
 

@@ -16,6 +16,7 @@ from hart.keys.cache import KeyCache
 from steadlib.errors import FormatError, NotFoundError, TrustError
 from tests.support.depot.artifacts import KEY, RELEASE, SECOND_KEY, artifact
 from tests.support.depot.running_depot import ident_params, running_depot
+from tests.support.errors import raises_error
 
 TARGET = "x86_64-linux"
 WEB, LIB = (Ident("acme", name, "1.0", RELEASE) for name in ("web", "lib"))
@@ -58,7 +59,7 @@ async def test_an_origin_is_copied_with_dependencies_in_both_formats_and_only_on
             )
             await copying.publish(target, transfer, tmp_path / "folder", ignore_event)
             assert await copying.find_missing(target, releases, "stable", TARGET) == []
-            with pytest.raises(NotFoundError, match="is not in channel nightly"):
+            with raises_error("not_found", thing="package acme/web"):
                 await copying.select_releases(source, ["acme/web"], "nightly", TARGET)
         for query, expected in (({}, web_formats[0]), (routes.READS_STEAD, web_formats[1])):
             assert (

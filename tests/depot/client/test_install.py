@@ -42,6 +42,7 @@ from tests.support.depot.simulator import (
     key_of,
     make_package,
 )
+from tests.support.errors import raises_error
 
 __all__ = ["simulator"]  # Fixtures.
 
@@ -99,7 +100,7 @@ def test_dependencies_are_sorted_before_their_dependents(
 
 
 def test_sorting_rejects_a_dependency_cycle() -> None:
-    with pytest.raises(FormatError, match="circular dependency"):
+    with raises_error("format", thing="the packages to install"):
         sort_for_install({APP: [LIB], LIB: [APP]})
 
 
@@ -181,8 +182,10 @@ async def test_a_fully_qualified_ident_needs_no_channel(host: Host) -> None:
 @pytest.mark.asyncio
 async def test_package_missing_from_a_channel_reports_its_other_channels(host: Host) -> None:
     host.publish("acme/app", "next")
-    with pytest.raises(
-        NotFoundError, match=r"is not in channel stable; available in next"
+    with raises_error(
+        "not_found",
+        package="acme/app",
+        channels={"next": "acme/app/1.0/20260101000000", "unstable": "acme/app/1.0/20260101000000"},
     ) as caught:
         await host.install("acme/app")
     assert caught.value.next == "stead pkg install acme/app --channel next"
@@ -222,7 +225,7 @@ async def test_package_with_many_dependencies_is_installed(host: Host) -> None:
 async def test_missing_dependency_prevents_installation(host: Host) -> None:
     host.publish("base/libc")
     host.publish("acme/app", needs=(LIB, BASE))
-    with pytest.raises(NotFoundError, match="acme/lib"):
+    with raises_error("not_found", package="acme/lib/1.0/20260101000000"):
         await host.install("acme/app")
     assert str(APP) not in host.installed
 
@@ -258,7 +261,7 @@ async def test_unknown_key_is_not_fetched_by_default(simulator: Simulator, tmp_p
     host = Host(tmp_path, simulator)
     host.publish("acme/app")
     simulator.add_key(key_of("acme"))
-    with pytest.raises(TrustError, match="public key acme-") as caught:
+    with raises_error("key_not_fetched", key="acme-20260101000000") as caught:
         await host.install("acme/app")
     assert "stead origin key download acme" in caught.value.next
     assert "--fetch-keys" not in caught.value.next, "not every command has this option"
@@ -308,7 +311,7 @@ async def test_fetched_key_with_a_different_name_is_rejected(
     host = Host(tmp_path, simulator)
     host.publish("acme/app")
     simulator.faults.key_text = key_of("evil").public.text()
-    with pytest.raises(TrustError, match="the depot sent a different key: evil"):
+    with raises_error("trust", reason="other_key"):
         await host.install("acme/app", trust_depot_keys=True)
     assert host.keys.list() == []
 
@@ -316,7 +319,7 @@ async def test_fetched_key_with_a_different_name_is_rejected(
 def test_open_artifact_rejects_a_signature_from_another_origin(tmp_path: Path) -> None:
     """The check also applies when no particular package is expected, as before an upload."""
     path = make_package(tmp_path, "acme/app", key=key_of("evil"))
-    with pytest.raises(TrustError, match="evil"):
+    with raises_error("trust", reason="foreign_origin"):
         open_artifact(path, expected=None, key=key_of("evil").public, target=None)
 
 
@@ -336,7 +339,7 @@ async def test_depot_cannot_replace_a_trusted_key(host: Host) -> None:
 async def test_trusted_key_cannot_sign_for_another_origin(host: Host) -> None:
     data = make_package(host.build_dir, "acme/app", key=key_of("base")).read_bytes()
     host.simulator.add_bytes(data, APP, (), "stable")
-    with pytest.raises(TrustError, match="cannot sign packages of origin acme"):
+    with raises_error("trust", reason="foreign_origin"):
         await host.install("acme/app")
     assert host.installed == set()
 
@@ -361,7 +364,7 @@ async def test_validly_signed_substitute_package_is_rejected(host: Host) -> None
     host.simulator.add_bytes(
         make_package(host.build_dir, "acme/lib").read_bytes(), APP, (), "stable"
     )
-    with pytest.raises(TrustError, match="a different package: acme/lib"):
+    with raises_error("trust", reason="other_package"):
         await host.install("acme/app")
     assert host.installed == set()
     assert not host.cache_path(APP).exists()
@@ -376,7 +379,7 @@ async def test_older_release_served_as_a_newer_one_is_rejected(host: Host) -> No
         (),
         "stable",
     )
-    with pytest.raises(TrustError, match=r"acme/app/1\.0"):
+    with raises_error("trust", reason="other_package"):
         await host.install("acme/app")
     assert host.installed == set()
 
@@ -456,7 +459,7 @@ async def test_offline_install_chooses_the_newest_cached_or_installed_release(ho
     assert host.cache_path(ident("acme/app/3.0")).exists()
     second_report = await host.install("acme/app", offline=True)
     assert (second_report.new, second_report.choice.source) == ([], ReleaseSource.INSTALLED)
-    with pytest.raises(NotFoundError, match="neither installed nor"):
+    with raises_error("not_found", package="acme/other"):
         await host.install("acme/other", offline=True)
     assert host.simulator.requests == []
 
@@ -477,7 +480,7 @@ async def test_local_file_is_installed_with_dependencies_from_the_depot(host: Ho
 
 @pytest.mark.asyncio
 async def test_a_file_signed_by_another_origin_is_refused(host: Host) -> None:
-    with pytest.raises(TrustError, match="cannot sign"):
+    with raises_error("trust", reason="foreign_origin"):
         await host.install_file(make_package(host.build_dir, "acme/app", key=key_of("base")))
     assert host.installed == set()
 
@@ -539,7 +542,7 @@ async def test_full_disk_raises_storage_error_and_leaves_no_partial_file(
 async def test_circular_dependency_installs_nothing(host: Host) -> None:
     host.publish("acme/lib", needs=(APP,))
     host.publish("acme/app", needs=(LIB,))
-    with pytest.raises(FormatError, match="circular dependency"):
+    with raises_error("format", thing="the packages to install"):
         await host.install("acme/app")
     assert host.installed == set()
 
@@ -551,7 +554,7 @@ async def test_number_of_transitive_dependencies_is_limited(
     monkeypatch.setattr(artifacts, "CLOSURE_MAX", 5)
     for number in range(8):
         host.publish(f"acme/p{number}", needs=(ident(f"acme/p{number + 1}"),))
-    with pytest.raises(InputError, match="more than 5"):
+    with raises_error("limit", thing="package acme/p0/1.0/20260101000000"):
         await host.install("acme/p0")
     assert host.installed == set()
 
@@ -564,7 +567,7 @@ async def test_a_missing_key_is_reported_before_a_large_download(
     host.publish("acme/app")
     # The depot reports a size at which the client checks the key first.
     simulator.faults.size = KEY_PRECHECK_MIN_SIZE
-    with pytest.raises(artifacts.KeyMissingError, match="public key acme-") as caught:
+    with raises_error("key_not_fetched", key="acme-20260101000000") as caught:
         await host.install("acme/app")
     assert "stead origin key download acme" in caught.value.next
     assert host.events_of_type(artifacts.Downloading) == []

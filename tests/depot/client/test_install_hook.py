@@ -17,6 +17,7 @@ from steadlib.errors import ConfigError, InputError, ServiceError, StorageError
 from steadlib.linux import procfs
 from tests.support import deadlines
 from tests.support.depot.simulator import ident, key_of, make_package
+from tests.support.errors import raises_error
 from tests.support.temporary_files import make_world_accessible
 from tests.support.waiting import until
 
@@ -234,7 +235,7 @@ def test_background_process_survives_and_does_not_block_the_installer(host: Host
 
 def test_hook_killed_by_a_signal_reports_the_signal(host: Host) -> None:
     package = host.install("#!/bin/sh\nkill -TERM $$\n")
-    with pytest.raises(ServiceError, match="SIGTERM") as caught:
+    with raises_error("service", code=-15) as caught:
         run_install_hook(package, host.tree, switch_user=False, environ=CLEAN_ENV)
     assert caught.value.data["code"] == -signal.SIGTERM
 

@@ -12,13 +12,13 @@ import pytest
 
 from depot.client.local_install import check_downloaded_revocations
 from hart.keys.cache import KeyCache
-from steadlib.errors import TrustError
+from tests.support.errors import raises_error
 from tests.support.packages.building import KEY, unprivileged
 
 
 def test_key_revoked_in_the_download_directory_is_rejected(tmp_path: Path) -> None:
     KeyCache(tmp_path / "keys").revoke(KEY.key)
-    with pytest.raises(TrustError, match="was revoked by acme"):
+    with raises_error("trust", reason="revoked_key"):
         check_downloaded_revocations(tmp_path / "artifacts" / "web.hart", KEY.key)
 
 

@@ -7,6 +7,7 @@ from contextlib import asynccontextmanager
 from dataclasses import replace
 from pathlib import Path
 from typing import Any
+from unittest.mock import ANY
 
 import pytest
 from aiohttp import web
@@ -15,8 +16,8 @@ from depot.client.api import Depot
 from depot.client.requests import ClientSettings
 from depot.client.retry import Backoff
 from depot.client.transport import store_url
-from steadlib.errors import TrustError
 from tests.support.depot.simulator import TARGET, Simulator, StoredPackage, make_package
+from tests.support.errors import raises_error
 
 PRESIGNED_PATH = "/packages/blobs/aa?X-Amz-Credential=key%2F20260102%2Fs3&X-Amz-Signature=0a1b"
 
@@ -163,6 +164,6 @@ async def test_corrupt_download_from_the_object_store_is_rejected(tmp_path: Path
             create_client(simulator.url) as depot,
         ):
             simulator.faults.store = url
-            with pytest.raises(TrustError, match="checksum does not match"):
+            with raises_error("trust", expected=ANY, got=ANY):
                 await depot.download(stored.ident, target=TARGET, into=tmp_path / "cache")
         assert list((tmp_path / "cache").iterdir()) == []

@@ -14,10 +14,12 @@ from pathlib import Path
 import pytest
 
 from depot.client import artifacts, install
+from depot.client.artifacts import KeyMissingError
 from depot.client.early_install import GrowingFile
-from steadlib.errors import TrustError, UnavailableError
+from steadlib.errors import TrustError
 from tests.support.depot.install_host import APP, Host, simulator
 from tests.support.depot.simulator import Simulator
+from tests.support.errors import raises_error
 
 __all__ = ["simulator"]
 
@@ -49,7 +51,7 @@ def test_reader_raises_if_the_download_fails(tmp_path: Path) -> None:
     growing = GrowingFile(path)
     growing.grow(4)
     growing.end(failed=True)
-    with pytest.raises(UnavailableError, match="was interrupted before"):
+    with raises_error("unavailable", thing="download"):
         io.BufferedReader(growing).read()
 
 
@@ -80,10 +82,9 @@ async def test_missing_key_is_reported_and_nothing_is_installed(
 ) -> None:
     host = Host(tmp_path, simulator)
     host.publish("acme/app", blocks=True)
-    with pytest.raises(
-        TrustError, match=r"is not in .* so packages signed with it cannot be installed"
-    ):
+    with raises_error("key_not_fetched", key="acme-20260101000000") as caught:
         await host.install("acme/app")
+    assert isinstance(caught.value, KeyMissingError)
     assert host.tree.list() == []
 
 

@@ -25,6 +25,7 @@ from steadlib.recovery import Recovery, classify_error
 from tests.support.depot.artifacts import artifact
 from tests.support.depot.running_depot import running_depot
 from tests.support.depot.simulator import TARGET, Simulator, make_package
+from tests.support.errors import raises_error
 from tests.support.forward_proxy import forward_proxy
 
 pytestmark = pytest.mark.asyncio
@@ -242,7 +243,7 @@ async def test_size_limit_error_from_the_depot_keeps_its_message(tmp_path: Path)
         running_depot(tmp_path / "depot", max_upload=100) as depot,
         ClientFactory().client(depot.url, token=await depot.create_acme_origin()) as client,
     ):
-        with pytest.raises(LimitError, match="is larger than 100 bytes"):
+        with raises_error("limit", status=413):
             await client.upload(file)
 
 

@@ -19,6 +19,7 @@ from hart.evidence.envelope import PAYLOAD_TYPE, Kind, Subject, sign, signed_byt
 from hart.ident import Ident
 from hart.keys.format import KeyName, PublicSigningKey, generate_signing_pair
 from steadlib.errors import LimitError, SteadError, TrustError
+from tests.support.errors import raises_error
 
 KEY = generate_signing_pair("acme", "20260102030405", seed=bytes(32))
 OTHER_ORIGIN_KEY = generate_signing_pair("evil", "20260102030405", seed=bytes([1]) * 32)
@@ -67,7 +68,7 @@ def test_tampered_or_unrelated_attestation_is_rejected() -> None:
     forged["payload"] = base64.b64encode(
         base64.b64decode(forged["payload"]).replace(b"CycloneDX", b"CycloneDY")
     ).decode()
-    with pytest.raises(TrustError, match="not valid"):
+    with raises_error("trust", reason="invalid_signature"):
         verify_bundle(json.dumps(forged).encode())
     with pytest.raises(TrustError, match="a different package"):
         verify_bundle(

@@ -13,6 +13,7 @@ from hart.installed.c_library import (
     require_glibcxx,
 )
 from steadlib.errors import UsageError
+from tests.support.errors import raises_error
 
 SHOP = Ident("acme", "shop", "1", "20260102030405")
 
@@ -33,7 +34,7 @@ def test_versions_are_compared_as_numbers() -> None:
     require_glibc(SHOP, needed="2.4", host_version="2.34")
     require_glibc(SHOP, needed=None, host_version="2.34")
     require_glibc(SHOP, needed="2.34", host_version=None)
-    with pytest.raises(UsageError, match=r"requires glibc 2\.34, but this host has 2\.4"):
+    with raises_error("usage", needed="2.34", here="2.4"):
         require_glibc(SHOP, needed="2.34", host_version="2.4")
 
 

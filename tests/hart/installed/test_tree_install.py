@@ -30,13 +30,12 @@ from hart.metafiles import Metadata
 from hart.root import Root
 from hart.target import Target, host_target
 from steadlib.errors import (
-    ConflictError,
     FormatError,
     NotFoundError,
     SteadError,
     TrustError,
-    UsageError,
 )
+from tests.support.errors import raises_error
 from tests.support.packages import hostile_archives
 from tests.support.packages.building import (
     EVIL_KEY,
@@ -185,7 +184,7 @@ def test_a_payload_is_not_decompressed_before_it_is_verified(
 def test_a_key_of_another_origin_is_refused(tree: InstalledTree, tmp_path: Path) -> None:
     """The signature is valid and the key is known, but it belongs to another publisher."""
     artifact = make_artifact(tmp_path, metadata(WEB), key=EVIL_KEY)
-    with pytest.raises(TrustError, match="cannot sign packages of origin acme"):
+    with raises_error("trust", reason="foreign_origin"):
         tree.install(artifact, trust)
     assert is_empty(tree)
 
@@ -204,7 +203,7 @@ def test_unexpected_package_is_refused(tree: InstalledTree, tmp_path: Path) -> N
     """A depot must not be able to substitute another package, even from the same origin."""
     artifact = make_artifact(tmp_path, metadata(WEB))
     for wanted in (LIB.family, ident(version="2.0"), ident(release="20260102030406")):
-        with pytest.raises(TrustError, match="a different package"):
+        with raises_error("trust", reason="other_package"):
             tree.install(artifact, trust, expect=wanted)
     assert is_empty(tree)
 
@@ -221,14 +220,14 @@ def test_archive_with_files_of_another_release_is_refused(
         hostile_archives.file("hab/pkgs/core/glibc/2/20200101000000/lib/libc.so", b"evil"),
     )
     (tmp_path / "a.hart").write_bytes(sign_bytes(payload, KEY))
-    with pytest.raises(FormatError, match="is outside"):
+    with raises_error("format", reason="outside_package"):
         tree.install(tmp_path / "a.hart", trust)
     assert is_empty(tree)
 
 
 def test_package_for_another_platform_is_refused(tree: InstalledTree, tmp_path: Path) -> None:
     other = next(target for target in Target if target != host_target())
-    with pytest.raises(UsageError, match=f"is for {other}"):
+    with raises_error("usage", reason="other_target"):
         install(tree, tmp_path, metadata(WEB, target=other))
 
 
@@ -237,7 +236,7 @@ def test_non_relocatable_package_installs_only_under_its_build_root(
 ) -> None:
     """Its files contain absolute paths under that root."""
     artifact = make_artifact(tmp_path, metadata(WEB, relocatable=False))
-    with pytest.raises(UsageError, match="works only under the root /hab") as caught:
+    with raises_error("usage", reason="other_root") as caught:
         tree.install(artifact, trust)
     assert "--root /hab" in caught.value.next
     built_for_root = make_artifact(
@@ -257,7 +256,7 @@ def test_missing_dependencies_are_named(tree: InstalledTree, tmp_path: Path) -> 
     """All missing dependencies are reported before anything is extracted."""
     dependencies = [LIB, ident("db")]
     artifact = make_artifact(tmp_path, metadata(WEB, dependencies))
-    with pytest.raises(NotFoundError, match=f"{dependencies[0]}, {dependencies[1]}") as caught:
+    with raises_error("not_found", missing=[str(ident) for ident in dependencies]) as caught:
         tree.install(artifact, trust)
     assert caught.value.data["missing"] == [str(dependency) for dependency in dependencies]
     assert is_empty(tree)
@@ -332,7 +331,7 @@ def test_same_release_for_another_platform_is_a_conflict(
     write_tree(release, {}, metadata(WEB, target=other))
     assert tree.list() == []
     assert tree.find(WEB) is None
-    with pytest.raises(ConflictError, match="is installed for"):
+    with raises_error("conflict", reason="other_target"):
         install(tree, tmp_path, metadata(WEB))
 
 
@@ -357,7 +356,7 @@ def test_a_refused_install_leaves_no_empty_parents(tree: InstalledTree, tmp_path
         hostile_archives.file("hab/pkgs/x"),
     )
     (tmp_path / "x.hart").write_bytes(sign_bytes(payload, KEY))
-    with pytest.raises(FormatError, match="is outside"):
+    with raises_error("format", reason="outside_package"):
         tree.install(tmp_path / "x.hart", trust)
     assert list_entry_names(tree.root.pkgs) == []
 
@@ -396,7 +395,7 @@ def test_a_file_rewritten_after_verification_is_refused(tmp_path: Path) -> None:
             out.truncate()
 
     tree = TreeWithCallback(Root(tmp_path / "root"), rewrite)
-    with pytest.raises(TrustError, match="changed after it was verified"):
+    with raises_error("trust", reason="file_changed"):
         tree.install(good, trust)
     assert is_empty(tree)
 
@@ -414,7 +413,7 @@ def test_a_dependency_removed_while_unpacking_is_noticed(tmp_path: Path) -> None
             tree.uninstall(LIB)
             return super()._commit_staging(staging, metadata, reinstall=reinstall)
 
-    with pytest.raises(NotFoundError, match="has missing dependencies"):
+    with raises_error("not_found", missing=["acme/lib/1.0/20260102030405"]):
         RacingTree(tree.root).install(artifact, trust)
     assert is_empty(tree)
 

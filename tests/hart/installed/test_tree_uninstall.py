@@ -13,7 +13,8 @@ import pytest
 
 from hart.installed.added_files import find_added_files
 from hart.installed.tree import InstalledTree
-from steadlib.errors import ConflictError, NotFoundError
+from steadlib.errors import ConflictError
+from tests.support.errors import raises_error
 from tests.support.packages.building import ident, list_entry_names, metadata
 from tests.support.packages.installed_tree import LIB, WEB, install, tree
 
@@ -35,7 +36,7 @@ def test_a_needed_package_is_not_uninstalled(tree: InstalledTree, tmp_path: Path
     """The error lists the dependent packages."""
     install(tree, tmp_path, metadata(LIB))
     install(tree, tmp_path, metadata(WEB, tdeps=[LIB]))
-    with pytest.raises(ConflictError, match=f"is needed by {WEB}"):
+    with raises_error("conflict", needed_by=[str(WEB)]):
         tree.uninstall(LIB.family)
     assert [package.ident for package in tree.dependants(LIB)] == [WEB]
     assert len(tree.list()) == 2
@@ -72,9 +73,7 @@ def test_release_with_added_or_modified_files_is_not_uninstalled(
         install(tree, tmp_path, metadata(package_ident, [LIB]), {"app/run": b"x"})
     (tree.root.package(old) / "app/orders.db").write_text("orders")
     (tree.root.package(new) / "app/run.pyc").write_text("byte code")
-    with pytest.raises(
-        ConflictError, match=r"were added after installation: app/orders\.db"
-    ) as caught:
+    with raises_error("conflict", files=["app/orders.db"]) as caught:
         tree.uninstall(old)
     assert "--delete-added" in caught.value.next
     # Cleanup removes the release that only gained bytecode, and keeps the one with a database.
@@ -124,6 +123,6 @@ def test_a_service_that_the_supervisor_runs_is_not_uninstalled(
 
 def test_uninstalling_a_missing_package_is_an_error(tree: InstalledTree) -> None:
     """The usual cause is a typo."""
-    with pytest.raises(NotFoundError, match="is not installed"):
+    with raises_error("not_found", package="acme/web"):
         tree.uninstall(WEB.family)
     assert not tree.root.path.exists()

@@ -44,6 +44,7 @@ from steadlib.errors import (
     SteadError,
     TrustError,
 )
+from tests.support.errors import raises_error
 
 REVISION = "20240102030405"
 SIGNING = generate_signing_pair("acme", REVISION, bytes(32))
@@ -184,7 +185,7 @@ def test_arbitrary_input_raises_input_error(data: bytes | str) -> None:
 def test_a_secret_key_with_another_public_half_is_refused() -> None:
     """Signing with mismatched halves discloses the secret key."""
     other = generate_signing_pair("acme", REVISION, bytes([1] * 32))
-    with pytest.raises(FormatError, match="do not match"):
+    with raises_error("format", reason="mismatched_pair"):
         SecretSigningKey(SIGNING.key, SIGNING.raw64[:32] + other.raw64[32:])
 
 
@@ -234,7 +235,7 @@ def test_open_refuses_corrupted_or_truncated_messages() -> None:
 
 def test_open_refuses_a_different_key_with_the_same_name() -> None:
     other = generate_signing_pair("acme", REVISION, bytes([1] * 32))
-    with pytest.raises(TrustError, match="not valid"):
+    with raises_error("trust", thing="signature by acme-20240102030405"):
         other.public.open(SIGNING.sign(b"message"))
 
 
@@ -401,7 +402,7 @@ def test_a_secret_key_that_is_a_symbolic_link_is_refused(cache: KeyCache, tmp_pa
     path = cache.store(SIGNING)
     path.rename(tmp_path / "elsewhere")
     path.symlink_to(tmp_path / "elsewhere")
-    with pytest.raises(TrustError, match="symbolic link"):
+    with raises_error("trust", reason="symlink"):
         cache.latest_secret("acme")
 
 
@@ -409,7 +410,7 @@ def test_a_key_file_that_contains_another_key_is_refused(cache: KeyCache) -> Non
     """Otherwise a renamed key file would be trusted for another origin."""
     cache.store(SIGNING.public)
     (cache.path / f"acme-{REVISION}.pub").rename(cache.path / f"victim-{REVISION}.pub")
-    with pytest.raises(TrustError, match="contains a different key"):
+    with raises_error("trust", reason="other_key"):
         cache.public(KeyName("victim", REVISION))
 
 
@@ -417,7 +418,7 @@ def test_hint_does_not_suggest_chmod_for_a_shared_directory(cache: KeyCache) -> 
     """`chmod 0700 /tmp` would break the host, so the hint suggests another directory."""
     cache.store(SIGNING.public)
     cache.path.chmod(0o1777)
-    with pytest.raises(TrustError, match="other users can write") as caught:
+    with raises_error("trust", thing=f"key cache {cache.path}") as caught:
         cache.latest_public("acme")
     assert "chmod" not in caught.value.next
     assert "--cache-key-path" in caught.value.next
@@ -428,9 +429,9 @@ def test_a_cache_that_others_can_write_to_is_refused(cache: KeyCache) -> None:
     cache.store_pair(SIGNING)
     cache.path.chmod(0o777)
     for read in (cache.latest_secret, cache.latest_public):
-        with pytest.raises(TrustError, match="other users can write"):
+        with raises_error("trust", thing=f"key cache {cache.path}"):
             read("acme")
-    with pytest.raises(TrustError, match="other users can write"):
+    with raises_error("trust", thing=f"key cache {cache.path}"):
         cache.public(SIGNING.key)
 
 
@@ -440,7 +441,7 @@ def test_a_pipe_or_directory_in_place_of_a_key_is_refused(cache: KeyCache) -> No
     cache.store(RING)
     os.mkfifo(cache.path / f"acme-{REVISION}.pub")
     (cache.path / f"acme-{REVISION}.sig.key").mkdir()
-    with pytest.raises(FormatError, match="regular file"):
+    with raises_error("format", reason="not_a_file"):
         cache.latest_public("acme")
     with pytest.raises(SteadError):
         cache.latest_secret("acme")

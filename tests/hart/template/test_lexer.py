@@ -2,13 +2,12 @@
 
 from __future__ import annotations
 
-from contextlib import suppress
-
 import pytest
 
 from hart.template.lexer import Tag, TagKind, pieces
 from hart.template.source import TemplateSource
 from steadlib.errors import LimitError, TemplateError
+from tests.support.errors import raises_error
 
 
 def lex_literals(text: str) -> list[str]:
@@ -140,17 +139,12 @@ def test_token_count_is_limited() -> None:
         pieces(TemplateSource("t", "{{a}}" * 60_000))
 
 
-@pytest.mark.parametrize(
-    "text",
-    [
-        "{{!--" * 100_000,
-        "{{!}}" * 100_000,
-        " " * 500_000 + "{{#x}}",
-        "{{" + " " * 500_000,
-        "\\{{" * 100_000,
-    ],
-)
-def test_pathological_input_is_lexed_in_linear_time(text: str) -> None:
-    """Quadratic behaviour would show as a test timeout."""
-    with suppress(TemplateError):
-        pieces(TemplateSource("t", text))
+# Quadratic behavior shows as a timeout.
+@pytest.mark.timeout(60)
+def test_pathological_input_is_lexed_in_linear_time() -> None:
+    assert lex_literals("{{!}}" * 100_000) == []
+    assert lex_tag_kinds(" " * 500_000 + "{{#x}}") == [TagKind.OPEN]
+    assert lex_literals("\\{{" * 100_000) == ["{{" * 100_000]
+    for unclosed in ("{{!--" * 100_000, "{{" + " " * 500_000):
+        with raises_error("template", line=1, column=1):
+            lex_literals(unclosed)

@@ -7,10 +7,12 @@ from random import Random
 import pytest
 
 from stead.fleet.ring import Ring
+from steadlib.errors import ConfigError, ConflictError
 from supervisor.api.commands.handlers import HANDLERS
 from supervisor.features.fleet.planning_messages import StoreFleetSecret
 from supervisor.features.notifications.stored_webhook import StoredWebhook
 from supervisor.model.secrets import sealed
+from tests.support.errors import assert_error
 from tests.support.sim.fleet.commands import GROUP, list_readers, run, set_password
 from tests.support.sim.fleet.fleet import simulated_fleet
 from tests.support.sim.fleet.fleet_files import (
@@ -80,21 +82,27 @@ def test_a_file_is_planned_applied_and_exported(fleet):
 
 def test_a_mistake_names_its_place_and_publishes_nothing(fleet):
     noise = Random(1).randbytes(300_000).hex()
-    for old, new, code, place in [
-        ('"fleet"', '"other"', 6, "[fleet]"),
-        ("db:db.default", "db:bd.default", 3, "[service.web]"),
-        ('topology = "leader"', 'binds = ["db:web.default"]', 3, "[service.db]"),
-        ("binds =", 'requires_ready = ["db"]\nbinds =', 3, "[service.web]"),
-        ("port = 5432", "", 3, "[service.web]"),
-        ("port = 5432", 'port = "many"', 3, '[config."db.default"]'),
-        ('config."web.', 'config."wbe.', 3, '[config."wbe.default"]'),
-        ("good", "x" * 70_000, 3, '[config."web.default"]'),
-        ("binds =", f'channel = "{noise}"\nbinds =', 3, "standard input"),
-        ("generate = true", "", 2, "STEAD_SECRET_SHARED"),
+    for old, new, error, place in [
+        ('"fleet"', '"other"', ConflictError, "[fleet]"),
+        ("db:db.default", "db:bd.default", ConfigError, "[service.web]"),
+        ('topology = "leader"', 'binds = ["db:web.default"]', ConfigError, "[service.db]"),
+        ("binds =", 'requires_ready = ["db"]\nbinds =', ConfigError, "[service.web]"),
+        ("port = 5432", "", ConfigError, "[service.web]"),
+        ("port = 5432", 'port = "many"', ConfigError, '[service.db] with [config."db.default"]'),
+        ('config."web.', 'config."wbe.', ConfigError, '[config."wbe.default"]'),
+        ("good", "x" * 70_000, ConfigError, '[service.web] with [config."web.default"]'),
     ]:
-        assert place in refuse(fleet, FILE.replace(old, new), code, "--yes")
+        result = refuse(fleet, FILE.replace(old, new), error.exit_code, "--yes", "--json")
+        assert_error(result, error.error_code, thing=f"standard input {place}")
+    result = refuse(
+        fleet, FILE.replace("binds =", f'channel = "{noise}"\nbinds ='), 3, "--yes", "--json"
+    )
+    assert_error(result, "limit", thing="service web of standard input")
+    result = refuse(fleet, FILE.replace("generate = true", ""), 2, "--yes")
+    assert "STEAD_SECRET_SHARED" in result.stderr
     fleet.depot.is_reachable = False
-    assert "[service.web]" in refuse(fleet, FILE.replace('word = "good"', "port = 5432"), 3)
+    result = refuse(fleet, FILE.replace('word = "good"', "port = 5432"), 3, "--json")
+    assert_error(result, "config", thing="standard input [service.web]")
 
 
 def test_an_old_supervisor_is_refused(fleet, monkeypatch):

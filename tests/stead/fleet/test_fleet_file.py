@@ -7,6 +7,7 @@ import pytest
 from hart.keys.format import generate_signing_pair
 from stead.fleet.fleet_file import is_fleet_file, parse_fleet_file, read_document
 from steadlib.errors import InputError
+from tests.support.errors import raises_error
 
 MANUAL = Path(__file__).parents[3] / "docs/reference/fleet-file.md"
 EXAMPLE = MANUAL.read_text().split("```toml\n")[1].split("```")[0]
@@ -38,11 +39,9 @@ def test_a_file_without_roles_is_a_host_file():
         ('roles = ["web"]', 'roles = "web"', "[service.api]"),
         ('roles = ["web"]', "", "[service.api]"),
         ('roles = ["web"]', 'roles = ["web"]\nelectors = ["db"]', "[service.api]"),
-        ('roles = ["web"]', 'roles = ["web"]\nafter = ["api"]', "api"),
         ('h3 = ["db"]', 'h3 = ["bd"]', "[hosts] h3"),
         ("h3 =", "h3.example.org =", "[hosts]"),
         ("h3 =", '"-oProxyCommand=x@h" =', "[hosts]"),
-        ("[hosts]", "[host]", "host"),
         ("users =", "user =", "[fleet]"),
         ("users =", "origin_keys =", "[fleet]"),
         ('"shop"', '""', "[fleet]"),
@@ -54,9 +53,21 @@ def test_a_file_without_roles_is_a_host_file():
     ],
 )
 def test_an_error_names_its_place(tmp_path, old, new, place):
-    with pytest.raises(InputError) as raised:
+    with raises_error("format", thing=f"{tmp_path}/fleet.toml {place}"):
         parse(tmp_path, EXAMPLE.replace(old, new, 1))
-    assert place in str(raised.value).partition("fleet.toml")[2]
+
+
+@pytest.mark.parametrize(
+    ("old", "new", "code", "name"),
+    [
+        ('roles = ["web"]', 'roles = ["web"]\nafter = ["api"]', "config", "api"),
+        ("[hosts]", "[host]", "format", "'host'"),
+    ],
+)
+def test_an_error_of_the_whole_file_names_the_table(tmp_path, old, new, code, name):
+    with raises_error(code, thing=f"{tmp_path}/fleet.toml") as caught:
+        parse(tmp_path, EXAMPLE.replace(old, new, 1))
+    assert name in caught.value.cause
 
 
 @pytest.mark.parametrize("encoding", ["utf-8", "utf-8-sig"])
@@ -70,7 +81,7 @@ def test_files_from_windows_give_the_same_result(tmp_path, encoding):
 
 def test_a_secret_key_is_never_published(tmp_path):
     (tmp_path / "acme.pub").write_text(KEY.text())
-    with pytest.raises(InputError):
+    with raises_error("format", thing=f"{tmp_path}/fleet.toml [fleet]"):
         parse(tmp_path, EXAMPLE.replace("users", 'origin_keys = ["acme.pub"]\nusers'))
 
 

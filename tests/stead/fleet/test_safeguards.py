@@ -6,6 +6,7 @@ import pytest
 
 from stead.fleet.apply import run_steps
 from supervisor.model.secrets import sealed
+from tests.support.errors import assert_error
 from tests.support.sim.fleet.commands import list_readers, run, set_password
 from tests.support.sim.fleet.fleet_files import (
     add_host,
@@ -104,8 +105,10 @@ def test_dropping_a_secret_needs_confirmation(fleet, password, text):
 
 
 def test_a_table_of_the_former_group_is_rejected(fleet, password):
-    assert '[config."web.default"]' in refuse(fleet, IN_PROD + CONFIG, 3)
-    assert "[secret.login]" in refuse(fleet, IN_PROD + SECRET + 'roles = ["web"]', 3)
+    result = refuse(fleet, IN_PROD + CONFIG, 3, "--json")
+    assert_error(result, "config", thing='standard input [config."web.default"]')
+    result = refuse(fleet, IN_PROD + SECRET + 'roles = ["web"]', 3, "--json")
+    assert_error(result, "config", thing="standard input [secret.login]")
 
 
 @pytest.mark.parametrize("is_locked", [False, True])

@@ -10,7 +10,7 @@ from msgspec.structs import replace
 from stead.project import data_rules, desired_state, preflight
 from stead.project.agent_protocol.replies import Package
 from stead.project.configuration.project_file import Login, Project
-from stead.project.stored_options import format_options, read_options
+from stead.project.stored_options import read_options
 from steadlib.errors import ConflictError, SteadError
 from supervisor.model.messages.service import LoadOptions
 from tests.support.project_options import build_options, change_spec
@@ -216,28 +216,8 @@ def test_only_changes_to_existing_installation_need_confirmation() -> None:
     )
 
 
-def test_stored_options_are_parsed_into_load_options() -> None:
-    project = Project(
-        name="s",
-        domains=("s.org",),
-        limits={"cpu": "2"},
-        service_settings={"instances": {"worker": 3}},
-    )
-    stored = [
-        "--max-unavailable=9",  # A later option overrides this one.
-        *format_options(build_options(project)),
-        "--limit=memory=",
-        "--bind=",
-        "--name=s",
-    ]
-    policy = {"min_healthy_time": "10s", "max_unavailable": "1", "traffic_check": "errors"}
-    assert read_options(stored) == LoadOptions(
-        name="s",
-        jobs="once",
-        strategy="rolling",
-        policy=policy,
-        warm_up_s=7,
-        binds=[""],
-        limits=["cpu=2", "memory="],
-        instances=["worker=3"],
+def test_the_last_stored_value_wins_and_lists_keep_every_value() -> None:
+    stored = ["--max-unavailable=9", "--limit=cpu=2", "--max-unavailable=1", "--limit=memory="]
+    assert read_options([*stored, "--bind=", "--name=s"]) == LoadOptions(
+        name="s", policy={"max_unavailable": "1"}, binds=[""], limits=["cpu=2", "memory="]
     )

@@ -109,6 +109,14 @@ def generate_tables():
     return st.fixed_dictionaries({}, optional=optional)
 
 
+@given(st.deferred(generate_tables))
+def test_every_stored_option_reaches_the_spec(table):
+    options = build_options(read_project(table), isolate=True)
+    restored = read_options(format_options(options))
+    spec = send_options(desired_state.BLANK_SPEC, desired_state.add_deadlines(restored))
+    assert spec == build_spec(table)
+
+
 @given(st.lists(st.deferred(generate_tables), min_size=1, max_size=3))
 def test_the_host_has_the_projects_spec_after_any_edits(tables):
     host, options = DeployedHost(), build_options(read_project(tables[0]), isolate=True)

@@ -13,7 +13,7 @@ import pytest
 
 from hart.keys.cache import KeyCache, generate_ring_key, generate_signing_pair
 from hart.root import Root
-from steadlib.errors import NotFoundError, TrustError, UsageError
+from steadlib.errors import UsageError
 from supervisor.cli.host.sup_options import (
     RUN_OPTION_NAMES,
     build_http_settings,
@@ -31,6 +31,7 @@ from supervisor.model.settings import (
 )
 from supervisor.ring.key_choice import choose_ring
 from supervisor.ring.keyfiles import load_initial_keyring
+from tests.support.errors import raises_error
 
 NO_OPTIONS = dict.fromkeys(RUN_OPTION_NAMES) | {"peers": (), "sources": ()}
 
@@ -113,11 +114,11 @@ def test_ring_must_be_named_if_several_keys_exist(root: Root) -> None:
     for name in ("prod", "test"):
         add_key(root, name)
     cache = KeyCache(root.keys)
-    with pytest.raises(UsageError, match="prod, test"):
+    with raises_error("usage", thing="ring"):
         choose_ring(cache, None, {})
     assert choose_ring(cache, "test", {}) == "test"
     assert choose_ring(cache, None, {"HAB_RING": "prod"}) == "prod"
-    with pytest.raises(NotFoundError, match="key of ring live"):
+    with raises_error("not_found", thing="key of ring live"):
         choose_ring(cache, "live", {})
 
 
@@ -128,7 +129,7 @@ def test_a_key_from_the_environment_is_kept_in_the_cache(root: Root) -> None:
     assert choose_ring(cache, None, {"HAB_RING_KEY": key.text()}) == "prod"
     assert load_keys(cache) == (key.raw,)
     secret = generate_signing_pair("prod", "20260101000000")
-    with pytest.raises(TrustError, match="not a ring key"):
+    with raises_error("trust", thing="STEAD_RING_KEY"):
         choose_ring(cache, None, {"STEAD_RING_KEY": secret.text()})
 
 

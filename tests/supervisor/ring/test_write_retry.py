@@ -32,6 +32,7 @@ from supervisor.model.groups import config
 from supervisor.model.secrets import sealed
 from supervisor.model.spec.spec import ServiceGroup
 from supervisor.ring.write_retry import RING_WRITE_TRIES, retry_on_stale_write
+from tests.support.errors import raises_error
 from tests.support.rollouts.restoring_supervisor import (
     install_numbered_release,
     make_release_ident,
@@ -165,7 +166,7 @@ def test_rollout_start_is_retried_but_does_not_replace_an_unseen_rollout(
     )
     with (
         competing_write(harness.host, ROLLOUT_KEY, lambda _: other.body()),
-        pytest.raises(ConflictError, match="by another command"),
+        raises_error("conflict", thing="rollout of api.default", stale=False),
     ):
         harness.deploy("api", 4)
     assert harness.running("api").release == 3

@@ -13,8 +13,9 @@ import pytest
 
 from hart.ident import Ident
 from hart.root import Root
-from steadlib.errors import NotFoundError, TrustError
+from steadlib.errors import TrustError
 from supervisor.model.storage.record import read_record
+from tests.support.errors import raises_error
 from tests.support.supervisor.real_depot import depot
 from tests.support.supervisor.real_supervisor import RUN, SERVICE_TOML, run_supervisor
 from tests.support.supervisor.simulated_depot import SimulatedDepot
@@ -107,7 +108,7 @@ def test_broken_release_is_rolled_back_and_quarantined(
             V2,
             V2,
         )
-        with pytest.raises(NotFoundError, match="no rollout has been started") as caught:
+        with raises_error("not_found", thing="rollout of web.default") as caught:
             host.send_command("deploy history", group="web.default")
         assert "stead why web" in (caught.value.next or ""), "a single-host update is not a rollout"
         store.publish(V3)

@@ -18,6 +18,7 @@ from steadlib.errors import ConfigError, ServiceError
 from supervisor.model.storage.record import read_record, write_record
 from supervisor.service.jobs import job
 from supervisor.service.workers.process import RECORDS_DIR
+from tests.support.errors import raises_error
 from tests.support.supervisor.real_supervisor import (
     DEFAULT_TOML,
     RECONFIGURE,
@@ -160,7 +161,9 @@ def test_output_of_worker_that_crashes_after_readiness_is_saved_on_rollback(
 def test_load_fails_if_worker_cannot_start(root: Root) -> None:
     with simulated(root) as host:
         host.stub_hook("app.worker", "run", fails(7))
-        with pytest.raises(ServiceError, match="process worker of service app") as caught:
+        with raises_error(
+            "service", thing="process worker of service app", process="worker"
+        ) as caught:
             host.load("t/app")
         assert caught.value.next == "stead svc logs app --process worker"
 

@@ -15,6 +15,7 @@ from builder.workspace.core.graph import (
 )
 from hart.ident import Ident
 from steadlib.errors import PlanError
+from tests.support.errors import raises_error
 
 
 def make_plan(name: str, *dependencies: str, text: str = "") -> WorkspacePlan:
@@ -73,7 +74,7 @@ def test_a_version_that_is_computed_satisfies_every_dependency() -> None:
 
 
 def test_two_plans_of_one_package_are_refused() -> None:
-    with pytest.raises(PlanError, match=r"acme/a/1: has two plans: a/plan\.toml and a/plan\.toml"):
+    with raises_error("plan", thing="package acme/a/1"):
         build_dependency_graph([make_plan("a"), make_plan("a")])
 
 

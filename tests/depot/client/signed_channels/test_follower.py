@@ -20,9 +20,9 @@ from hart.ident import Ident
 from hart.installed.tree import InstalledTree
 from hart.keys.cache import KeyCache
 from hart.root import Root
-from steadlib.errors import NotFoundError, TrustError
 from tests.support.depot.artifacts import KEY, SECOND_KEY, artifact, ident
 from tests.support.depot.running_depot import RunningDepot, running_depot
+from tests.support.errors import raises_error
 
 pytestmark = pytest.mark.asyncio
 WEB, TARGET = Ident("acme", "web"), "x86_64-linux"
@@ -128,10 +128,10 @@ async def test_older_or_missing_state_is_rejected(tmp_path: Path) -> None:
         host.tamper(
             f"UPDATE channel_states SET body = '{(old_state or b'').decode()}', version = 1"
         )
-        with pytest.raises(TrustError, match="returned an older state"):
+        with raises_error("trust", reason="older_state"):
             await host.fetch_latest_version()
         host.tamper("DELETE FROM channel_states")
-        with pytest.raises(TrustError, match="returned no signed state"):
+        with raises_error("trust", reason="unsigned"):
             await host.fetch_latest_version()
 
 
@@ -149,7 +149,7 @@ async def test_polling_host_detects_an_expired_state(tmp_path: Path) -> None:
         host.depot.trust = ChannelTrust(
             tmp_path / "channels", host.keys, lambda: wall_us() + 40 * DAY_US
         )
-        with pytest.raises(TrustError, match="expired 10 days ago"):
+        with raises_error("channel_state_expired", thing="channel stable of acme"):
             await host.depot.latest(WEB, channel="stable", target=TARGET, known=release)
 
 
@@ -203,7 +203,7 @@ async def test_a_revoked_key_is_not_trusted_any_more(tmp_path: Path) -> None:
         )
         assert await host.fetch_latest_version() == "1.0"
         host.keys.store(SECOND_KEY.public)
-        with pytest.raises(TrustError, match="was revoked by acme"):
+        with raises_error("trust", reason="revoked_key"):
             host.keys.public(SECOND_KEY.key)
         assert host.keys.public(KEY.key) == KEY.public
 
@@ -217,7 +217,7 @@ async def test_key_fetched_from_the_depot_also_verifies_the_channel(tmp_path: Pa
         await host.sign()
         tree = InstalledTree(Root(tmp_path / "new"))
         keys = KeyCache(tree.root.path / "keys")
-        with pytest.raises(NotFoundError, match="public key acme"):
+        with raises_error("not_found", thing="public key acme-20260102030405"):
             await install(host.depot, tree, keys, WEB, channel="stable", target=TARGET)
         report = await install(
             host.depot, tree, keys, WEB, channel="stable", target=TARGET, trust_depot_keys=True

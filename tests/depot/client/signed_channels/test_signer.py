@@ -19,6 +19,7 @@ from hart.keys.cache import KeyCache
 from steadlib.errors import TrustError
 from tests.support.depot.artifacts import KEY, SECOND_KEY, ident
 from tests.support.disks import fill_disk, small_disk
+from tests.support.errors import raises_error
 
 pytestmark = pytest.mark.asyncio
 WEB, TARGET = Ident("acme", "web"), "x86_64-linux"
@@ -74,10 +75,7 @@ async def test_signer_rejects_a_state_older_than_its_own(tmp_path: Path) -> None
 
     await renew(depot, keys, "acme", "stable", demote_bad_release)  # type: ignore[arg-type]
     depot.data = old_data
-    with pytest.raises(
-        TrustError,
-        match=r"returned an older state \(version 8\) than the last accepted state \(version 9\)",
-    ):
+    with raises_error("trust", reason="older_state"):
         await promote(depot, keys, "other")
     assert depot.data == old_data
 
@@ -97,7 +95,7 @@ async def test_host_rejects_states_that_descend_from_an_outdated_state(tmp_path:
         assert accepted is not None
         assert accepted.newest(WEB, TARGET) == GOOD
         # An update check by a host that runs GOOD reports the fork.
-        with pytest.raises(TrustError, match="does not descend from the last accepted state"):
+        with raises_error("trust", reason="forked_state"):
             await host.confirmed(
                 depot, None, WEB, channel="stable", target=TARGET, known=GOOD, wait_s=0
             )  # type: ignore[arg-type]
@@ -117,7 +115,7 @@ async def test_two_signers_can_alternate_and_detect_a_forked_history(tmp_path: P
     # The depot hides Ada's last state. Ben never saw it, so he forks the history unknowingly.
     depot.data = old_data
     await promote(depot, ben, "four")
-    with pytest.raises(TrustError, match="does not descend from the last accepted state") as caught:
+    with raises_error("trust", reason="forked_state") as caught:
         await promote(depot, ada, "five")
     # An error's `next` is the suggested next step.
     assert "--after-restore" in caught.value.next
@@ -148,8 +146,9 @@ async def test_expired_state_is_extended_only_by_a_machine_that_has_accepted_it(
         create_key_cache(tmp_path / "new"),
     )
     depot = FakeDepot(expired)
-    with pytest.raises(TrustError, match="expired") as caught:
+    with raises_error("channel_state_expired", thing="channel stable of acme") as caught:
         await promote(depot, new_keys, "one")
+    assert isinstance(caught.value, TrustError)
     assert caught.value.next == "stead origin sign acme stable"
     # Fetching with `allow_expired` makes a machine accept the state, so it can then extend it.
     assert (
@@ -168,7 +167,7 @@ async def test_revoked_key_cannot_sign(tmp_path: Path) -> None:
     depot, keys = FakeDepot(state()), create_key_cache(tmp_path)
     keys.store_pair(SECOND_KEY)
     keys.revoke(SECOND_KEY.key)
-    with pytest.raises(TrustError, match="was revoked, so hosts reject everything signed with it"):
+    with raises_error("trust", reason="revoked_key"):
         await promote(depot, keys, "one")
 
 

@@ -14,7 +14,7 @@ from depot.server import access
 from depot.server.accounts_and_login import admin
 from depot.server.accounts_and_login.openid_routes import resolve_account
 from depot.server.accounts_and_login.sign_in import create_session
-from steadlib.errors import ConflictError, DeniedError, NotFoundError, UsageError
+from steadlib.errors import NotFoundError, UsageError
 from steadlib.messages import to_plain
 from tests.support.depot.artifacts import artifact
 from tests.support.depot.running_depot import RunningDepot, running_depot
@@ -25,6 +25,7 @@ from tests.support.depot.web_sessions import (
     sign_in_with_password,
     start_web_session,
 )
+from tests.support.errors import raises_error
 
 pytestmark = [pytest.mark.asyncio, pytest.mark.usefixtures("storage")]
 ISSUER, CLAIMS = "https://login.example.org", {"sub": "17", "preferred_username": "carla"}
@@ -73,7 +74,7 @@ async def test_disabling_an_account_blocks_every_sign_in_method(tmp_path: Path) 
         with pytest.raises(NotFoundError):
             await team.poll_login(client, login)
         # Sign-ins through OpenID and AWS roles are denied too.
-        with pytest.raises(DeniedError, match="carla: is disabled") as caught:
+        with raises_error("denied", thing="account carla", status=403) as caught:
             await create_session(
                 depot.store,
                 await depot.store.write(
@@ -88,7 +89,7 @@ async def test_disabling_an_account_blocks_every_sign_in_method(tmp_path: Path) 
             depot.token(account),
             run_admin_command(depot, "password", account=account, password=PASSWORD),
         ):
-            with pytest.raises(DeniedError, match="is disabled"):
+            with raises_error("denied", thing="account carla", status=403):
                 await attempt
 
         # Enabling the account restores neither the old token nor the password.
@@ -177,7 +178,7 @@ async def test_disabling_an_owner_reports_or_transfers_its_origins(tmp_path: Pat
         await depot.create_acme_origin("carla")
         ben = await depot.token("ben")
         assert (await disable(depot))["owns"] == ["acme"]
-        with pytest.raises(DeniedError, match="carla: is disabled"):
+        with raises_error("denied", thing="account carla", status=403):
             await disable(depot, new_owner="carla")
         with pytest.raises(NotFoundError):
             await disable(depot, new_owner="nobody")
@@ -250,7 +251,7 @@ async def test_operator_can_link_an_openid_identity_to_an_account(tmp_path: Path
             ({"sub": "ana@example.org"}, "ADDRESS"),
             ({"sub": "1", "email": "ana@example.org"}, "1"),
         ):
-            with pytest.raises(ConflictError, match="already exists") as refused:
+            with raises_error("conflict", thing="account ana") as refused:
                 await sign_in(depot, preferred_username="ana", **stranger)
             assert f"stead depot account connect ana --openid {person}" in refused.value.next
         # A verified address matches. From then on, the subject alone is enough.

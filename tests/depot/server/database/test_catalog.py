@@ -32,8 +32,9 @@ from depot.server.storage.interfaces import Catalog
 from depot.server.storage.sqlite import open_catalog
 from hart.ident import VERSION, Ident
 from hart.version import compare_versions
-from steadlib.errors import ConflictError, StorageError, UnavailableError
+from steadlib.errors import ConflictError, StorageError
 from tests.support.depot.catalog import ARM, LINUX, CatalogDriver, make_metadata, open_postgres
+from tests.support.errors import raises_error
 
 pytestmark = pytest.mark.usefixtures("storage")
 ONLY_SQLITE = pytest.mark.parametrize("storage", ["sqlite"], indirect=True)
@@ -570,7 +571,7 @@ async def test_a_damaged_catalog_is_refused_after_a_crash(tmp_path: Path) -> Non
         file.write(b"\xff" * 4096)
     assert offset > 4096
     (tmp_path / "depot.sqlite-wal").touch()
-    with pytest.raises(StorageError, match="is damaged"):
+    with raises_error("storage", reason="damaged"):
         await asyncio.to_thread(open_catalog, path)
 
 
@@ -582,7 +583,7 @@ async def test_a_newer_schema_is_refused(tmp_path: Path) -> None:
     with sqlite3.connect(tmp_path / "depot.sqlite") as connection:
         connection.execute("UPDATE schema_version SET version = 99")
     connection.close()
-    with pytest.raises(StorageError, match="schema version 99"):
+    with raises_error("storage", reason="schema_version"):
         await asyncio.to_thread(open_catalog, tmp_path / "depot.sqlite")
 
 
@@ -604,7 +605,7 @@ def test_a_database_of_another_program_is_refused(tmp_path: Path) -> None:
     with sqlite3.connect(tmp_path / "depot.sqlite") as connection:
         connection.execute("CREATE TABLE theirs (x)")
     connection.close()
-    with pytest.raises(StorageError, match="another application"):
+    with raises_error("storage", reason="foreign_database"):
         open_catalog(tmp_path / "depot.sqlite")
 
 
@@ -682,6 +683,6 @@ async def test_disk_failure_makes_the_catalog_read_only(tmp_path: Path) -> None:
         with pytest.raises(StorageError) as caught:
             await driver.change(fail)
         assert caught.value.data["disk_failed"] is True
-        with pytest.raises(UnavailableError, match="read-only"):
+        with raises_error("unavailable", thing="this depot"):
             await driver.publish("acme/web/1.0/20260101000000")
         assert await driver.catalog.read(lambda reader: reader.get_origin("acme")) is not None

@@ -7,37 +7,45 @@ from pathlib import Path
 import pytest
 
 from depot import routes
-from depot.server.lifecycle.approval import ChannelRules, describe_unmet_rules
+from depot.server.lifecycle.approval import (
+    ChannelRules,
+    UnmetRequirements,
+    describe_unmet_rules,
+    raise_if_unapproved,
+)
 from hart.evidence.bundle import BLAKE2B
 from hart.evidence.envelope import Kind, Subject, sign
 from tests.support.depot.artifacts import KEY, Artifact, artifact, ident
 from tests.support.depot.running_depot import ident_params, running_depot
+from tests.support.errors import raises_error
 
 STABLE = {"origin": "acme", "channel": "stable"}
 
 
-def test_unmet_rules_are_described() -> None:
-    # The second argument is the set of approvers. An empty description means that the rules are
-    # met.
-    assert describe_unmet_rules(ChannelRules(), {"ann"}, tested=False) == ""
-    assert (
-        describe_unmet_rules(ChannelRules(required_approvals=2), {"ann", "bob"}, tested=False) == ""
+@pytest.mark.parametrize(
+    ("approvers", "is_tested", "code", "fields"),
+    [
+        (("ann",), True, "needs_approvals", {"approval": {"approved": 1, "needed": 2}}),
+        (("ann",), False, "needs_approvals_and_tests", {}),
+        (("ann", "bob"), False, "needs_tests", {}),
+    ],
+)
+def test_each_unmet_rule_has_its_error_code(approvers, is_tested, code, fields) -> None:
+    rules = ChannelRules(required_approvals=2, requires_tests=True)
+    assert describe_unmet_rules(rules, approvers, tested=is_tested)
+    unmet = UnmetRequirements(
+        rules=rules, approvers=approvers, are_tests_met=is_tested, has_new_approval=True
     )
-    assert describe_unmet_rules(
-        ChannelRules(required_approvals=2), {"ann"}, tested=False
-    ).startswith("has 1 of 2 approvals (ann)")
-    assert (
-        describe_unmet_rules(
-            ChannelRules(required_approvals=1, requires_tests=True), {"ann"}, tested=False
-        )
-        == "has no passing tests in its attestations"
+    with raises_error(code, **fields):
+        raise_if_unapproved("is not promoted", {ident("web"): unmet})
+
+
+def test_rules_that_are_met_leave_nothing_to_describe() -> None:
+    assert not describe_unmet_rules(ChannelRules(), {"ann"}, tested=False)
+    assert not describe_unmet_rules(
+        ChannelRules(required_approvals=2), {"ann", "bob"}, tested=False
     )
-    assert (
-        describe_unmet_rules(
-            ChannelRules(required_approvals=1, requires_tests=True), {"ann"}, tested=True
-        )
-        == ""
-    )
+    assert not describe_unmet_rules(ChannelRules(requires_tests=True), {"ann"}, tested=True)
 
 
 @pytest.mark.asyncio

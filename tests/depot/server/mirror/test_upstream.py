@@ -19,10 +19,10 @@ from depot.server.database.sqlite_writer import SqliteWriter
 from depot.server.mirror import upstream
 from hart.ident import Ident
 from hart.target import Target
-from steadlib.errors import FormatError
 from tests.support.depot.artifacts import KEY, RELEASE, SECOND_KEY, artifact, ident
 from tests.support.depot.mirrors import get_latest_version, publish, upstream_and_mirror
 from tests.support.depot.running_depot import ident_params, running_depot
+from tests.support.errors import raises_error
 
 pytestmark = pytest.mark.asyncio
 
@@ -335,7 +335,7 @@ async def test_user_cannot_claim_the_account_that_owns_mirrored_origins(tmp_path
         )
         # The account is named after the `sub` claim instead.
         assert name == "17"
-        with pytest.raises(FormatError, match="a name reserved by the depot"):
+        with raises_error("format", thing="account upstream"):
             await mirror.token("upstream")
         assert await get_latest_version(mirror) == "1.0"
         params = {"origin": "acme", "revision": SECOND_KEY.key.revision}

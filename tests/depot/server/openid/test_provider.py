@@ -10,8 +10,9 @@ pytest.importorskip("joserfc")
 
 from depot.server.openid.claims import get_verified_email, merge_claims
 from depot.server.openid.provider import OpenIdProvider, SignInAttempt
-from steadlib.errors import DeniedError, SteadError, UnavailableError
+from steadlib.errors import DeniedError, UnavailableError
 from tests.support.depot.openid_provider import SECRET, SUBJECT, LoopbackProvider, running_provider
+from tests.support.errors import raises_error
 
 pytestmark = pytest.mark.asyncio
 ADA: dict[str, Any] = {
@@ -123,7 +124,7 @@ async def test_unsupported_keys_in_the_key_set_are_ignored() -> None:
 async def test_id_token_is_rejected_without_a_usable_key() -> None:
     client = OpenIdProvider(issuer="https://login.example", client_id="stead", client_secret="s")
     for keys in ({}, {"keys": None}, {"keys": []}, {"keys": {"kty": "RSA"}}):
-        with pytest.raises(SteadError, match="is invalid"):
+        with raises_error("denied", status=401):
             client.verify_id_token("a.b.c", keys, SignInAttempt("state", "nonce", "verifier"))
 
 

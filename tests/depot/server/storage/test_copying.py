@@ -17,10 +17,11 @@ from depot.server.storage.interfaces import get_attestation_path
 from depot.server.storage.locations import StorageLocations
 from depot.server.store import Store, open_store
 from depot.server.verify import check_store
-from steadlib.errors import ConflictError, StorageError
+from steadlib.errors import StorageError
 from tests.support.depot.artifacts import artifact, ident
 from tests.support.depot.postgres import Database
 from tests.support.depot.uploader import Uploader, open_uploader
+from tests.support.errors import raises_error
 
 pytestmark = pytest.mark.asyncio
 TABLES = list(dialect.table_names(schema.TABLES + "".join(schema.ADDED_TABLES.values())))
@@ -76,7 +77,7 @@ async def test_copy_is_complete_incremental_and_rejects_a_diverged_target(tmp_pa
             assert (await copy(uploader.store, target)).copied == 1
             assert await dump_tables(target) == await dump_tables(uploader.store)
             await target.write(lambda writer: writer.ensure_account("bob"), by="bob")
-            with pytest.raises(ConflictError, match="has changes that the source does not have"):
+            with raises_error("conflict", thing="the destination depot"):
                 await copy(uploader.store, target)
         finally:
             await target.close()

@@ -11,7 +11,7 @@ import pytest
 
 from depot.server.storage import data_files
 from depot.server.storage.data_files import choose_owner, copy_extra_files, list_extra_files
-from steadlib.errors import ConflictError
+from tests.support.errors import raises_error
 from tests.support.packages.building import unprivileged
 
 KEY = "secrets/depot-20260102030405.box.key"
@@ -85,7 +85,7 @@ def test_encryption_key_is_never_overwritten(tmp_path: Path) -> None:
     (target / KEY).chmod(0o400)  # mounted read-only
     copy_extra_files(source, target)
     (source / KEY).write_text("two")
-    with pytest.raises(ConflictError, match="a different key with the same name"):
+    with raises_error("conflict", thing=f"{tmp_path}/b/secrets/depot-20260102030405.box.key"):
         copy_extra_files(source, target)
     assert (target / KEY).read_text() == "one"
 

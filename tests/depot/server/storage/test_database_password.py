@@ -17,10 +17,11 @@ from depot.server.storage.database_password import DatabasePassword, split_secre
 from depot.server.storage.locations import strip_passwords
 from depot.server.storage.postgres import open_postgres
 from steadlib.clouds.aws.client import with_aws
-from steadlib.errors import UnavailableError, UsageError
+from steadlib.errors import UnavailableError
 from tests.support.aws.fake_aws import AwsProxy
 from tests.support.aws.fixtures import aws, aws_proxy  # noqa: F401  fixtures
 from tests.support.depot.postgres import Database
+from tests.support.errors import raises_error
 
 ARN = "arn:aws:secretsmanager:eu-west-1:123456789012:secret:rds!db-0a1b-AbCdEf"
 
@@ -47,7 +48,7 @@ def test_secret_reference_is_split_from_the_url(url: str, expected: tuple[str, s
 
 
 def test_unsupported_secret_provider_is_rejected() -> None:
-    with pytest.raises(UsageError, match="is not an AWS Secrets Manager reference"):
+    with raises_error("usage", thing="the secret in the catalog's URL"):
         DatabasePassword("vault:db")
 
 

@@ -22,6 +22,7 @@ from depot.server.storage.sqlite import open_catalog
 from steadlib.errors import StorageError, UnavailableError
 from steadlib.files import translate_os_errors
 from tests.support.disks import fill_disk, small_disk
+from tests.support.errors import raises_error
 
 ProbeErrorSetter = Callable[[int | None], None]
 
@@ -105,7 +106,7 @@ async def test_write_error_is_classified_by_a_probe(
         await catalog.write(make_failing_write(sqlite3.SQLITE_IOERR_WRITE), by="x", at_us=1)
     assert not catalog.has_disk_failed
     set_probe_error(errno.EIO)
-    with pytest.raises(StorageError, match="the disk failed"):
+    with raises_error("storage", disk_failed=True):
         await catalog.write(make_failing_write(sqlite3.SQLITE_IOERR_WRITE), by="x", at_us=1)
     assert catalog.has_disk_failed
     await catalog.close()

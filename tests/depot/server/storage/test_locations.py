@@ -8,7 +8,8 @@ import pytest
 
 from depot.server.storage import locations
 from depot.server.storage.locations import CATALOG_VARIABLE, StorageLocations
-from steadlib.errors import ConflictError, StorageError, UsageError
+from steadlib.errors import UsageError
+from tests.support.errors import raises_error
 
 
 def test_option_overrides_environment_which_overrides_saved_location(tmp_path: Path) -> None:
@@ -61,7 +62,7 @@ def test_password_is_never_saved_or_accepted_on_the_command_line(
     locations.save_locations(tmp_path, StorageLocations(url))
     assert "secret" not in (tmp_path / locations.LOCATIONS_FILE).read_text()
     if url != public:
-        with pytest.raises(UsageError, match="every user of this host can see") as caught:
+        with raises_error("usage", thing="--catalog") as caught:
             locations.choose_locations(tmp_path, environ={}, catalog=url)
         # Neither the message nor the suggested next step may show the password.
         assert "secret" not in f"{caught.value} {caught.value.next}"
@@ -78,11 +79,11 @@ def test_remote_catalog_is_rejected_if_a_local_one_exists(tmp_path: Path) -> Non
     """A variable that was set by accident would make a depot look empty."""
     (tmp_path / locations.CATALOG_FILE).touch()
     locations.check_no_hidden_data(tmp_path, StorageLocations())
-    with pytest.raises(ConflictError, match="already has a local catalog"):
+    with raises_error("conflict", reason="local_catalog"):
         locations.check_no_hidden_data(tmp_path, StorageLocations("postgresql://db/depot"))
 
 
 def test_corrupt_locations_file_is_reported(tmp_path: Path) -> None:
     (tmp_path / locations.LOCATIONS_FILE).write_text("[]")
-    with pytest.raises(StorageError, match=r"storage\.json"):
+    with raises_error("storage", thing=f"{tmp_path}/storage.json"):
         locations.load_locations(tmp_path)

@@ -19,6 +19,7 @@ from steadlib.errors import NotFoundError, TrustError, UnavailableError, UsageEr
 from tests.support.aws.fake_aws import MetadataService, serving
 from tests.support.depot.artifacts import artifact
 from tests.support.depot.running_depot import ident_params, running_depot
+from tests.support.errors import raises_error
 
 objects_module = pytest.importorskip(
     "depot.server.storage.objects", reason="obstore is not installed", exc_type=ImportError
@@ -51,7 +52,7 @@ def test_url_specifies_bucket_prefix_endpoint_and_region() -> None:
 
 def test_instance_credentials_require_an_explicit_opt_in() -> None:
     """By default, obstore would fall back to the instance metadata service."""
-    with pytest.raises(UsageError, match="needs credentials"):
+    with raises_error("usage", thing="object store s3://packages"):
         build_store_options("s3://packages", {})
     assert "access_key_id" not in build_store_options("s3://packages?credentials=instance", {})
 

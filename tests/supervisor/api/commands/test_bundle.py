@@ -7,7 +7,8 @@ from pathlib import Path
 import pytest
 
 from hart.root import Root
-from steadlib.errors import ConflictError, FormatError, NotFoundError, ServiceError, UsageError
+from steadlib.errors import ConflictError, FormatError, NotFoundError, ServiceError
+from tests.support.errors import raises_error
 from tests.support.supervisor.real_supervisor import install_package
 from tests.support.supervisor.simulated_supervisor import SimulatedSupervisor, simulated
 
@@ -61,11 +62,11 @@ def test_a_bundle_is_loaded_stopped_started_and_unloaded_as_one(root: Root) -> N
         ) == ("shop", running_states)
         assert get_states(host) == running_states
         # A second load and per-service options are rejected.
-        with pytest.raises(ConflictError, match="bundle t/shop: is already loaded"):
+        with raises_error("conflict", thing="bundle t/shop"):
             host.load("t/shop")
         with pytest.raises(ServiceError, match="is a bundle, not a service"):
             host.load("t/shop", name="other")
-        with pytest.raises(UsageError, match="does not accept binds"):
+        with raises_error("usage", thing="bundle t/shop/1.0/20260101000000"):
             host.load("t/shop", force=True, binds=["a:b.c"])
         result = host.stead("svc", "status", "shop")
         assert result.returncode == 0

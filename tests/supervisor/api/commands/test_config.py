@@ -11,7 +11,7 @@ from typing import Any
 import pytest
 
 from hart.config.layers import key_path, redact
-from steadlib.errors import ConflictError, DeniedError, FormatError, InputError, NotFoundError
+from steadlib.errors import DeniedError, FormatError, InputError, NotFoundError
 from supervisor.api.commands.configuration.config_change import (
     ConfigEdit,
     compose_document,
@@ -20,6 +20,7 @@ from supervisor.api.commands.configuration.config_change import (
 )
 from supervisor.api.commands.configuration.config_view import list_layer_values
 from supervisor.model.groups.config import ConfigDocument
+from tests.support.errors import raises_error
 from tests.support.ring.records import WEB
 
 STORED = ConfigDocument(version=4, text='port = 1 # ours\n[http]\nhost = "a"\n')
@@ -103,16 +104,14 @@ def test_changing_the_type_of_a_value_creates_a_new_version(raw: str) -> None:
 
 def test_explicit_version_must_be_newer_than_the_current_one() -> None:
     assert apply_edit("port = 1", version=9).version == 9
-    with pytest.raises(ConflictError, match="not newer than the current version 4") as caught:
+    with raises_error("conflict", thing="configuration 4 of web.default", current=4):
         apply_edit("port = 2", version=4)
-    assert caught.value.data == {"current": 4}
 
 
 def test_wrong_expected_version_is_rejected_and_reports_the_current_one() -> None:
     assert apply_edit("port = 2", expected_version=4).version == 5
-    with pytest.raises(ConflictError, match="the current version is 4") as caught:
+    with raises_error("conflict", thing="configuration of web.default", current=4):
         apply_edit("port = 2", expected_version=3)
-    assert caught.value.data == {"current": 4}
 
 
 def test_unreadable_configuration_can_be_replaced_but_not_merged() -> None:
@@ -176,7 +175,7 @@ def test_only_administrators_can_add_or_move_a_secret_reference(
 ) -> None:
     """Otherwise, an operator could move a secret to a key that the service logs."""
     assert apply_edit(raw, WITH_REFERENCES, privileged=True, **options).version == 5
-    with pytest.raises(DeniedError, match="requires the administer role"):
+    with raises_error("denied", thing="configuration of web.default", status=403):
         apply_edit(raw, WITH_REFERENCES, **options)
     with pytest.raises(DeniedError):
         apply_edit(raw, before=None, current=0)

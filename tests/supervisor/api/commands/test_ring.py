@@ -15,7 +15,7 @@ import pytest_asyncio
 from click.testing import CliRunner
 
 from steadlib import wire
-from steadlib.errors import ConflictError, LimitError, NotFoundError, UnavailableError, UsageError
+from steadlib.errors import LimitError, NotFoundError, UnavailableError, UsageError
 from steadlib.wire import encode
 from supervisor.api.commands.handlers import HANDLERS
 from supervisor.api.commands.table import run_handler
@@ -28,6 +28,7 @@ from supervisor.gossip.messages import MemberHealth
 from supervisor.gossip.record_types import departed_key
 from supervisor.model.messages.ring import DiscoveryStatus, GetRingStatus
 from supervisor.ring.status import MAX_BODY_BYTES
+from tests.support.errors import raises_error
 from tests.support.gateway.fake_host import KEYS, FakeHost, fake_host
 from tests.support.ring.large_ring import add_fake_members
 
@@ -399,7 +400,7 @@ async def test_ambiguous_name_removes_no_member_and_lists_the_matches(host: Fake
         host.ring.add_member(2, "web"),
         host.ring.add_member(3, "web", health=MemberHealth.DEAD),
     )
-    with pytest.raises(ConflictError, match="is ambiguous: it matches 2") as refused:
+    with raises_error("conflict", thing="member web") as refused:
         await run_ring_command(host, "depart", member="web")
     assert f"{first.id.hex()} (alive)" in refused.value.cause
     assert f"{second.id.hex()} (dead)" in refused.value.cause

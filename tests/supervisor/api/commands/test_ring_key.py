@@ -15,7 +15,7 @@ import pytest_asyncio
 
 from hart.keys.cache import KeyCache, KeyName, RingKey
 from steadlib import wire
-from steadlib.errors import ConflictError, FormatError, LimitError, NotFoundError
+from steadlib.errors import ConflictError, FormatError, NotFoundError
 from steadlib.wire import encode
 from supervisor.api.commands.handlers import HANDLERS
 from supervisor.api.commands.table import run_handler
@@ -26,6 +26,7 @@ from supervisor.gossip.keys.key_rotation import DOCUMENT_KEY, IssuedKey, build_s
 from supervisor.gossip.keys.keyring import Keyring, key_id
 from supervisor.gossip.messages import MemberHealth, Record, RecordAccepted, RecordVersion
 from supervisor.gossip.record_types import fact_prefix
+from tests.support.errors import raises_error
 from tests.support.gateway.fake_host import KEYS, RING, FakeHost, fake_host
 
 FIRST_ID, OTHER_ID = (key_id(raw) for raw in KEYS)
@@ -250,7 +251,7 @@ async def test_removing_the_primary_key_or_using_an_unknown_key_fails(host: Fake
 async def test_ring_holds_at_most_five_keys(host: FakeHost) -> None:
     for _ in range(3):  # The ring starts with two keys.
         await run_key_command(host, "add")
-    with pytest.raises(LimitError, match="the limit of 5") as caught:
+    with raises_error("limit", thing="ring keys") as caught:
         await run_key_command(host, "add")
     assert "stead ring key remove" in caught.value.next
 
@@ -278,6 +279,6 @@ async def test_unencrypted_ring_has_no_keys_to_list_or_rotate(tmp_path: Path) ->
             "keys": [],
             "removed": [],
         }
-        with pytest.raises(ConflictError, match="has no key") as caught:
+        with raises_error("conflict", thing="ring") as caught:
             await run_key_command(fake, "add")
         assert "stead ring key generate" in caught.value.next

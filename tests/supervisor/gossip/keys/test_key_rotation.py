@@ -28,6 +28,7 @@ from supervisor.gossip.keys.key_rotation import (
 )
 from supervisor.gossip.keys.keyring import UDP, Keyring, Reason, Refused, key_id
 from supervisor.gossip.messages import Record, RecordVersion
+from tests.support.errors import raises_error
 
 A, B, C = b"a" * 16, b"b" * 16, b"c" * 16
 OLD, NEW, IMPORTED = (
@@ -241,10 +242,10 @@ def test_added_key_must_be_unique_newer_and_within_the_limit() -> None:
         key_rotation.add(keys, IssuedKey(NEW.revision, OLD.raw))
     with pytest.raises(ConflictError, match="was removed"):
         key_rotation.add(keys, IMPORTED)
-    with pytest.raises(ConflictError, match="is not newer"):
+    with raises_error("conflict", thing="key 20260101000000"):
         key_rotation.add(keys, IssuedKey(OLD.revision, NEW.raw))
     full = make_keys(*range(1, RING_KEYS_MAX + 1))
-    with pytest.raises(LimitError, match="the limit of 5"):
+    with raises_error("limit", thing="ring keys"):
         key_rotation.add(RingKeys(full[0].id, full), NEW)
 
 
@@ -293,7 +294,7 @@ def test_key_is_found_by_name_revision_or_id_prefix() -> None:
             RingKeys(NEW.id, (NEW,), removed=(OLD.id,)), OLD.id.hex()[:8], ring="prod"
         )
     same_revision = RingKeys(OLD.id, (IssuedKey(NEW.revision, IMPORTED.raw), NEW, OLD))
-    with pytest.raises(ConflictError, match="is ambiguous: it matches"):
+    with raises_error("conflict", thing="key 20260102000000"):
         key_rotation.find(same_revision, NEW.revision, ring="prod")
 
 
@@ -325,7 +326,7 @@ def test_first_document_is_built_from_the_members_keyring() -> None:
         Keyring("ring", NEW.raw, (OLD.raw,)), {NEW.raw: NEW.revision}
     )
     assert document == RingKeys(NEW.id, (NEW, IssuedKey("0" * 14, OLD.raw)))
-    with pytest.raises(ConflictError, match="has no key"):
+    with raises_error("conflict", thing="ring"):
         key_rotation.build_first_document(Keyring("ring"), {})
 
 

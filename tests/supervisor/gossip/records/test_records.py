@@ -27,6 +27,7 @@ from supervisor.gossip.records.records import (
     StoredVersion,
     content_hash,
 )
+from tests.support.errors import raises_error
 
 RING = b"the ring"
 KEYS = [MemberKey(bytes([number]) * 32) for number in range(3)]
@@ -529,10 +530,10 @@ def test_a_draft_against_another_revision_is_a_conflict() -> None:
     """Compare-and-set: of two concurrent changes of a document one fails, so none is lost."""
     records = merge_all([document(KEYS[0], CONFIG, 4)])
     for expect in (0, 3, 5):
-        with pytest.raises(ConflictError, match="the current revision is 4") as error:
+        with raises_error("conflict", current=4, stale=True) as error:
             records.draft_document(CONFIG, b"", expect=expect, author=KEYS[0])
         assert error.value.data == {"current": 4, "stale": True}
-    with pytest.raises(ConflictError, match="does not exist"):
+    with raises_error("conflict", current=0, stale=True):
         records.draft_document(FILE, b"", expect=1, author=KEYS[0])
 
 

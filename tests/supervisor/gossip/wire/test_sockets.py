@@ -11,7 +11,7 @@ import socket
 
 import pytest
 
-from steadlib.errors import UnavailableError, UsageError
+from steadlib.errors import UnavailableError
 from steadlib.limits import RING_STREAMS_MAX
 from supervisor.gossip.discovery.follow import JOIN_BACKOFF_S
 from supervisor.gossip.wire.receive_budget import (
@@ -24,6 +24,7 @@ from supervisor.gossip.wire.receive_budget import (
     StreamSlots,
 )
 from supervisor.gossip.wire.sockets import normalize_address, open_sockets
+from tests.support.errors import raises_error
 from tests.support.waiting import DEADLINE_S
 
 MEMBER, STRANGER = ("192.0.2.1", 9638), ("192.0.2.2", 9638)
@@ -49,7 +50,7 @@ def test_port_in_use_error_suggests_the_listen_option() -> None:
 
 
 def test_plain_text_is_for_loopback_only() -> None:
-    with pytest.raises(UsageError, match="loopback"):
+    with raises_error("usage", thing="ring at 0.0.0.0"):
         open_sockets(("0.0.0.0", 0), is_encrypted=False)
 
 

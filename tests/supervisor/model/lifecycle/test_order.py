@@ -22,6 +22,7 @@ from supervisor.model.lifecycle.order import (
     stop_order,
 )
 from supervisor.model.spec.spec import ServiceSpec
+from tests.support.errors import raises_error
 from tests.support.supervisor.start_order import make_dependency_state, make_spec
 
 
@@ -107,7 +108,7 @@ def test_dependency_cycle_is_rejected_with_its_path() -> None:
         ConflictError, match=r"service a: would wait for itself: a after (b after|x after) "
     ):
         check_no_cycle(specs, "a")
-    with pytest.raises(ConflictError, match="itself: own after own"):
+    with raises_error("conflict", thing="service own"):
         check_no_cycle({"own": make_spec("own", after=("own",))}, "own")
     assert find_dependency_cycle({"d": make_spec("d", after=("a",)), **specs}, "d") == [], (
         "d depends on a cycle but is not part of it"

@@ -8,6 +8,7 @@ import pytest
 
 from steadlib.errors import FormatError
 from supervisor.model.spec.update_policy import AbsentPolicy, Amount, Policy, read, validate_policy
+from tests.support.errors import raises_error
 
 
 @pytest.mark.parametrize(
@@ -97,7 +98,7 @@ def test_unknown_time_zone_is_rejected_from_users_but_not_peers() -> None:
     """A host without time zone data must still read the policies of other hosts."""
     table = {"windows": ["daily 01:00-02:00 Mars/Olympus"]}
     assert Policy.from_wire(table, "change").windows
-    with pytest.raises(FormatError, match="Mars/Olympus"):
+    with raises_error("format", thing="time zone 'Mars/Olympus'"):
         validate_policy(read(table, "policy"), "policy")
 
 
@@ -109,7 +110,7 @@ def test_skip_after_must_be_at_least_twice_the_deadline() -> None:
         ).absent.after_s
         == 600
     )
-    with pytest.raises(FormatError, match="twice the deadline") as caught:
+    with raises_error("format", thing="policy: absent skip-after 10m up to 10%") as caught:
         validate_policy(
             read({"deadline": "6m", "absent": "skip-after 10m up to 10%"}, "policy"), "policy"
         )

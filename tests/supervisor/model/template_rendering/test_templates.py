@@ -11,6 +11,7 @@ from hart.runtime.service_dir import make_directories, write_rendered_files
 from steadlib.errors import LimitError, StorageError, TemplateError
 from steadlib.linux.account import get_current_account
 from supervisor.model.template_rendering.templates import TEMPLATE_FILE_MAX, load_templates
+from tests.support.errors import raises_error
 
 CONTEXT = {"cfg": {"word": "x"}}
 
@@ -57,7 +58,7 @@ def test_symlink_out_of_the_package_is_ignored(tmp_path: Path) -> None:
 
 def test_undefined_value_fails_only_in_strict_mode(tmp_path: Path) -> None:
     source = write_package(tmp_path / "p", hooks__run="x", config__a="{{cfg.nothing}}")
-    with pytest.raises(TemplateError, match="nothing"):
+    with raises_error("undefined_template_name", expression="cfg.nothing"):
         load_templates(source, config_from=None, strict=True).render(CONTEXT)
     assert load_templates(source, config_from=None, strict=False).render(CONTEXT)["config/a"] == b""
 
@@ -79,7 +80,7 @@ def test_package_needs_a_run_hook_or_a_plain_run_file(tmp_path: Path) -> None:
     assert load_templates(
         write_package(tmp_path / "a", run="#!/bin/sh"), config_from=None, strict=True
     ).render(CONTEXT) == {"run": b"#!/bin/sh"}
-    with pytest.raises(TemplateError, match="neither a run hook"):
+    with raises_error("template", thing="service"):
         load_templates(
             write_package(tmp_path / "b", config__a=""), config_from=None, strict=True
         ).render(CONTEXT)

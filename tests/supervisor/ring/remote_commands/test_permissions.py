@@ -4,12 +4,13 @@ from __future__ import annotations
 
 import pytest
 
-from steadlib.errors import DeniedError, UsageError
+from steadlib.errors import DeniedError
 from supervisor.api.commands.handlers import HANDLERS
 from supervisor.api.commands.table import REQUIRED_ROLES
 from supervisor.base.control.messages import OperatorRole
 from supervisor.ring.remote_commands import permissions
 from supervisor.ring.remote_commands.operators import OperatorToken
+from tests.support.errors import raises_error
 
 
 def make_token(role: OperatorRole) -> OperatorToken:
@@ -74,7 +75,7 @@ def test_command_requires_its_role_or_a_higher_one(
 def test_local_only_and_unknown_commands_are_refused_for_administrators(
     command: str | None,
 ) -> None:
-    with pytest.raises(UsageError, match="cannot be run remotely"):
+    with raises_error("unknown_command"):
         permissions.require_role(
             make_token(OperatorRole.ADMINISTER), {"command": command}, REQUIRED_ROLES
         )

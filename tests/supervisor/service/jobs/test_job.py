@@ -12,9 +12,10 @@ from typing import Any
 import pytest
 
 from hart.root import Root
-from steadlib.errors import ConflictError, LimitError, UsageError
+from steadlib.errors import ConflictError, LimitError
 from supervisor.model.lifecycle.job_runs import JobHistory, Run
 from supervisor.service.jobs import job
+from tests.support.errors import raises_error
 from tests.support.supervisor.real_supervisor import install_package
 from tests.support.supervisor.simulated_programs import RUNS_FOREVER, Program, fails
 from tests.support.supervisor.simulated_supervisor import SimulatedSupervisor, simulated
@@ -56,9 +57,7 @@ def test_scheduled_job_runs_repeatedly_and_reports_its_status(root: Root) -> Non
         assert host.send_command("run once", id="0123456789", ident="job")["exit_code"] == 6
         assert host.service_status("job")["runs"][-1]["code"] == 6
         assert "next run at" in host.service_status("job")["because"]
-        with pytest.raises(
-            UsageError, match="is already loaded, so this run cannot override channel"
-        ):
+        with raises_error("usage", thing="job job"):
             host.send_command("run once", id="0123456780", ident="job", options={"channel": "x"})
         # A stopped job no longer runs.
         runs = len(host.start_times("job"))
@@ -103,7 +102,7 @@ def test_service_can_be_converted_to_job_and_back(root: Root) -> None:
     install_package(root, "t/web/1.0/20260101000000")
     with simulated(root) as host:
         host.load("t/web")
-        with pytest.raises(ConflictError, match="is a long-running service, not a job"):
+        with raises_error("conflict", thing="service web"):
             host.send_command("run once", id="0123456789", ident="t/web")
         host.load("t/web", force=True, cron="0 3 * * *", time_zone="Europe/Berlin")
         host.until_state("web", "scheduled")

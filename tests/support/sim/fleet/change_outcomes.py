@@ -6,8 +6,6 @@ make a change succeed, fail or take a long time.
 
 from __future__ import annotations
 
-import json
-
 from supervisor.model.secrets import sealed
 
 GROUP = "web.default"
@@ -45,10 +43,6 @@ def upload(host, value, *options):
     path = host.root.path / "x"
     path.write_text(value)
     return host.stead("file", "upload", GROUP, str(path), "--json", *options)
-
-
-def get_error_code(result):
-    return json.loads(result.stderr[result.stderr.index("{") :])["error_code"]
 
 
 def read_secret(host):

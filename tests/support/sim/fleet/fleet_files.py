@@ -2,6 +2,7 @@
 
 import json
 import os
+from unittest.mock import patch
 
 import pytest
 
@@ -52,11 +53,12 @@ def plan(fleet, text):
 
 
 def refuse(fleet, text, code, *arguments, **options):
-    """Assert that applying a file fails and publishes nothing, and return the error."""
+    """Assert that applying a file fails and publishes nothing, and return the result."""
     documents = list_documents(fleet.hosts[0])
-    result = apply(fleet, text, *arguments, code=code, **options)
+    with patch("sys.argv", ["stead", *arguments]):  # Errors look for --json there.
+        result = apply(fleet, text, *arguments, code=code, **options)
     assert list_documents(fleet.hosts[0]) == documents
-    return result.stderr
+    return result
 
 
 def get_password(fleet):

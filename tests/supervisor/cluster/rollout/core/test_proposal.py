@@ -13,7 +13,7 @@ import pytest
 from msgspec.structs import replace
 
 from hart.ident import Ident
-from steadlib.errors import ConflictError, LimitError, NotFoundError
+from steadlib.errors import LimitError
 from steadlib.limits import ROLLOUT_MEMBERS_MAX
 from supervisor.cluster.rollout.core.channel import (
     choose_polling_member,
@@ -42,6 +42,7 @@ from supervisor.gossip.messages import MemberHealth
 from supervisor.model.groups.facts import HostVersion
 from supervisor.model.spec.spec import Condition, ServiceGroup, ServiceSpec, Strategy
 from supervisor.model.spec.update_policy import Policy
+from tests.support.errors import raises_error
 from tests.support.ring import records
 
 WEB = ServiceGroup("web", "default")
@@ -164,7 +165,7 @@ def test_base_is_the_common_running_state_or_the_last_good_state() -> None:
 
 def test_invalid_proposals_are_refused() -> None:
     """The cases are an empty group, an oversized group, a duplicate and a quarantined release."""
-    with pytest.raises(NotFoundError, match="no members"):
+    with raises_error("not_found", thing="group web.default"):
         propose(
             WEB,
             RolloutTarget(TWO),
@@ -192,12 +193,12 @@ def test_invalid_proposals_are_refused() -> None:
             why="",
             at=0.0,
         )
-    with pytest.raises(ConflictError, match="already in progress"):
+    with raises_error("conflict", thing="rollout to t/web/1.0/20260101000002", current=0):
         propose_rollout(propose_rollout())
     failed = propose_rollout().with_result(
         Result.ROLLED_BACK, (), bad=QuarantinedRelease(TWO, "it crashed", quarantined_at=1.0)
     )
-    with pytest.raises(ConflictError, match="quarantine") as caught:
+    with raises_error("conflict", thing="release t/web/1.0/20260101000002") as caught:
         propose_rollout(failed)
     assert "--despite-quarantine" in str(caught.value.next)
     assert propose_rollout(failed, despite=True).quarantine == ()

@@ -4,14 +4,13 @@ from __future__ import annotations
 
 from dataclasses import replace
 
-import pytest
 from msgspec import structs
 
 from hart.template.engine import compile_template
-from steadlib.errors import TemplateError
 from supervisor.model.groups.census import build_census
 from supervisor.model.template_rendering.core.context import build_template_context, without_leader
 from supervisor.model.template_rendering.templates import compute_file_digests
+from tests.support.errors import raises_error
 from tests.support.ring.census import make_group_member, make_package_view
 
 GUARDED_TEMPLATE = "{{#if svc.leader}}replica of {{svc.leader.sys.ip}}{{else}}alone{{/if}}"
@@ -62,5 +61,5 @@ def test_strict_template_can_test_for_an_optional_bind() -> None:
         "bind.cache.members}}one{{/each}}"
     )
     assert compile_template(template, name="t", strict=True).render(context) == "none"
-    with pytest.raises(TemplateError, match="cache"):
+    with raises_error("undefined_template_name", expression="bind.cache.first.sys.ip"):
         compile_template("{{bind.cache.first.sys.ip}}", name="t", strict=True).render(context)

@@ -11,6 +11,7 @@ from steadlib.errors import FormatError, TrustError
 from supervisor.gossip.keys.identity import MemberKey
 from supervisor.gossip.keys.keyring import ring_id
 from supervisor.ring.admission.core import handshake
+from tests.support.errors import raises_error
 
 RING = MemberKey(b"r" * 32)
 PROD = ring_id("prod")
@@ -70,7 +71,7 @@ def test_request_for_another_ring_or_protocol_is_ignored():
 
 def test_low_order_public_key_is_refused():
     """An all-zero key would make the shared secret predictable."""
-    with pytest.raises(TrustError, match="not valid"):
+    with raises_error("trust", thing="join handshake"):
         handshake.build_offer(RING, PROD, bytes(32), PrivateKey.generate())
 
 
