@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import dataclasses
+
 import pytest
 
 from depot.channel_state import DAY_US, ChannelState, check, read, sign
@@ -95,3 +97,24 @@ def test_check_rejects_missing_older_and_expired_states(
         check(received, last_accepted, now_us, "the depot")
     # An error's `next` is its advice to the user.
     assert "running services are not affected" in caught.value.next
+
+
+def test_heads_are_the_newest_release_of_each_package() -> None:
+    api = Ident("acme", "api", "2", RELEASE)
+    state = STATE.with_release(NEWER, TARGET, NOW).with_release(api, TARGET, NOW)
+    assert state.heads(TARGET) == [api, NEWER]
+    assert state.heads("aarch64-linux") == []
+
+
+@pytest.mark.parametrize(("seen_id", "follows"), [("ours", True), ("fork", False), ("", True)])
+def test_a_state_follows_only_itself_and_its_ancestors(seen_id: str, follows: bool) -> None:
+    seen = dataclasses.replace(STATE, id=seen_id)
+    successor = dataclasses.replace(STATE, version=4, id="next", before={3: "ours"})
+    assert dataclasses.replace(STATE, id="ours").follows(seen) is follows
+    assert successor.follows(seen) is follows
+
+
+def test_the_last_promotion_decides_whether_a_release_is_private() -> None:
+    state = STATE.with_release(NEWER, TARGET, NOW, private=True)
+    assert state.private == {NEWER}
+    assert not state.with_release(NEWER, TARGET, NOW).private

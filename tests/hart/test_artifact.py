@@ -374,3 +374,19 @@ def test_index_of_a_block_archive_can_be_signed_separately(tmp_path: Path) -> No
     expected = artifact.signed_beginning(index, key, thing="app") + blocks.getvalue()
     artifact.sign_in_place(blocks, key, beginning=index, thing="app")
     assert blocks.getvalue() == expected
+
+
+def test_a_forged_signature_is_reported_with_its_file() -> None:
+    forged = replace_header_line(4, base64.b64encode(NEWER_KEY.sign(b"0" * 64)))
+    with pytest.raises(TrustError) as caught:
+        open_signed(forged)
+    assert caught.value.thing == "file"
+
+
+def test_checksum_names_a_file_that_is_too_large(tmp_path, monkeypatch) -> None:
+    path = tmp_path / "large"
+    path.write_bytes(b"1234")
+    monkeypatch.setattr(artifact, "PAYLOAD_MAX", 3)
+    with pytest.raises(LimitError) as caught:
+        checksum(path)
+    assert caught.value.thing == str(path)

@@ -157,3 +157,10 @@ def test_the_last_dump_before_an_upgrade_is_kept_for_a_month(days, is_kept) -> N
         for day in range(days)
     ]
     assert (last not in choose_expired([last, *later], NOW + days * DAY_S)) is is_kept
+
+
+@pytest.mark.parametrize(("days_ago", "is_kept"), [(6, True), (7, False)])
+def test_the_last_backup_of_a_replaced_generation_is_kept_for_a_week(days_ago, is_kept) -> None:
+    replaced = Snapshot(id="old", at=NOW - days_ago * DAY_S, needs_log=True, is_scheduled=True)
+    current = [Snapshot(id=str(number), at=NOW, generation=1) for number in range(5)]
+    assert choose_expired([replaced, *current], NOW) == ([] if is_kept else [replaced])

@@ -5,6 +5,8 @@ a record (the stored project state) of an older generation, which must never be 
 holds what a command knows about the current generation.
 """
 
+import time
+
 import pytest
 from msgspec.structs import replace
 
@@ -18,6 +20,7 @@ from stead.project.backups.lineage import (
     choose_restore_action,
     describe_lineage,
     find_newer_data,
+    format_generation,
     list_hosts_to_consult,
 )
 from steadlib.errors import ConflictError, NotFoundError
@@ -181,3 +184,12 @@ def test_only_an_unfinished_restore_without_newer_backups_is_resumed(changes, ex
         "is_older_checkout": False,
     }
     assert choose_restore_action(**arguments | changes) is expected
+
+
+def test_generations_do_not_depend_on_the_time_zone() -> None:
+    with pytest.MonkeyPatch.context() as patch:
+        patch.setenv("TZ", "EST5")
+        time.tzset()
+        generation = format_generation(0)
+    time.tzset()
+    assert generation == 19700101000000

@@ -11,6 +11,7 @@ import pytest
 
 from stead.project.backups.log_catalog import (
     RETENTION_S,
+    SUPERSEDED_GRACE_S,
     LogEntry,
     LogRange,
     choose_expired,
@@ -130,3 +131,10 @@ def test_large_recent_archive_is_kept_while_disk_has_space():
     assert not is_too_large(size=30 * GIB, disk_size=100 * GIB, usable=50 * GIB, remaining_s=60)
     assert is_too_large(size=30 * GIB, disk_size=100 * GIB, usable=50 * GIB, remaining_s=DAY_S)
     assert is_too_large(size=30 * GIB, disk_size=100 * GIB, usable=GIB, remaining_s=60)
+
+
+def test_a_piece_that_has_grown_is_kept_for_running_restores():
+    short = make_piece(1, 2, at=20)
+    entries = [make_base_backup(1, at=10), short, make_piece(1, 3, at=30)]
+    assert choose_expired(entries, 30 + SUPERSEDED_GRACE_S, generation=0) == []
+    assert choose_expired(entries, 31 + SUPERSEDED_GRACE_S, generation=0) == [short]

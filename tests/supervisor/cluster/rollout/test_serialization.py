@@ -6,6 +6,7 @@ Valid data must round-trip, and invalid data may only raise InputError.
 from __future__ import annotations
 
 import contextlib
+import dataclasses
 from pathlib import Path
 
 import pytest
@@ -215,3 +216,46 @@ def test_mark_withdrawn_affects_only_a_participating_member() -> None:
         is RolloutStep.WITHDRAWN
     )
     assert mark_withdrawn(LocalState(), "it was away") == LocalState()
+
+
+@pytest.mark.parametrize("base_proven", [True, False])
+def test_a_document_keeps_whether_its_base_is_proven(base_proven: bool) -> None:
+    record = make_rollout_record(dataclasses.replace(ROLLOUT, base_proven=base_proven).body())
+    assert document.read(record, ROLLOUT.group).base_proven is base_proven
+
+
+@pytest.mark.parametrize(
+    "damage",
+    [
+        {"target": []},
+        {"base": [None, -1]},
+        {"target": [1, 0]},
+        {"roster": [[]]},
+        {"roster": [[b"short", "h1"]]},
+        {"roster": [[IDS[0], "h1"]] * 2},
+        {"skipped": 1},
+        {"outcomes": 1},
+        {"attempt": 0},
+        {"mode": "unknown"},
+        {"by": 1},
+    ],
+    ids=str,
+)
+def test_a_malformed_document_is_refused_with_the_name_of_its_group(damage) -> None:
+    record = make_rollout_record(encode(decode(ROLLOUT.body(), thing="rollout") | damage))
+    with pytest.raises(InputError) as caught:
+        document.read(record, ROLLOUT.group)
+    assert str(ROLLOUT.group) in caught.value.thing
+
+
+def test_a_new_revision_of_an_attempt_keeps_the_members_progress() -> None:
+    member = local_member(RolloutStep.FAILED, failed=True)
+    progress = replace(
+        member.local_state.report,
+        reason="it crashed",
+        turn_began_at=3.0,
+        is_failure_inherited=True,
+        earlier_failure=(str(OTHER.release), "it hung"),
+    )
+    earlier = replace(member.local_state, report=replace(progress, revision_id=RevisionId(4, b"")))
+    assert acknowledge_revision(earlier, ROLLOUT, member).report == progress

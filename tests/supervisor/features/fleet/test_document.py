@@ -9,7 +9,10 @@ from steadlib.errors import InputError, LimitError
 from supervisor.features.fleet.core import document
 from supervisor.features.fleet.core.declaration import Declaration, DeclaredHost, DeclaredService
 from supervisor.features.fleet.core.document import NO_DOCUMENT, Document, revise
+from supervisor.features.fleet.core.state import FleetRevision
 from supervisor.features.fleet.core.validation import validate
+from supervisor.model.lock.scopes import FLEET_KEY
+from tests.support.ring.records import make_record_store, put
 from tests.support.sim.fleet.declarations import declare_service
 
 
@@ -67,3 +70,18 @@ def test_the_fallback_is_the_last_spec_that_worked(is_rejected, proven, drain):
     third = revise(Document(2, second), declare(drain=3), 3, rejections, proven)
     assert third.changes["web"].fallback == declare(drain=drain).services["web"].spec
     assert third.ancestry == (third.id, second.id, first.id)
+
+
+def test_the_history_names_the_services_that_each_revision_has_changed():
+    records = make_record_store()
+    hosts = {name: DeclaredHost(("web",), name * 32) for name in "ab"}
+    for revision, names in enumerate((["web", "db"], ["web", "cache"]), start=1):
+        declaration = Declaration(
+            services={name: declare_service(name) for name in names}, hosts=hosts
+        )
+        content = revise(document.read_document(records), declaration, revision, {}, ())
+        put(records, FLEET_KEY, document.encode_document(content, by="ann", at=1.0, summary="why"))
+    assert document.read_document(records).history == (
+        FleetRevision(revision=1, by="ann", at=1.0, summary="why", services=["db", "web"]),
+        FleetRevision(revision=2, by="ann", at=1.0, summary="why", services=["cache", "db"]),
+    )

@@ -22,7 +22,9 @@ from supervisor.gossip.concurrency.lineage import (
     combine,
     parse_version,
 )
+from supervisor.gossip.concurrency.reconciler import DERIVED_AUTHOR
 from supervisor.gossip.keys import expulsion, key_rotation
+from supervisor.gossip.keys.identity import verify_record
 from supervisor.gossip.keys.key_rotation import DOCUMENT_KEY, IssuedKey, RingKeys
 from tests.support.ring.replica import Replica, converge
 
@@ -327,3 +329,17 @@ def test_a_full_lineage_causes_no_needless_conflict():
     converge(a, b, witness)
     # Only b's write is displaced. The earlier write of a is covered by its later ones.
     assert [conflict.author for conflict in witness.conflicts] == [b.key.public_key]
+
+
+def test_derived_records_are_signed_for_their_ring():
+    replicas = make_replicas(FILE, {"text": "original"})
+    for number, replica in enumerate(replicas):
+        replica.write(FILE, {"text": str(number)})
+    converge(*replicas)
+    store = replicas[0].records
+    (conflict,) = (
+        record
+        for record in map(store.get, store.keys(""))
+        if record.author == DERIVED_AUTHOR.public_key
+    )
+    assert verify_record(conflict, store.ring)

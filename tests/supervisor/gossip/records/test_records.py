@@ -622,3 +622,19 @@ def test_document_of_an_unknown_type_is_stored_but_cannot_be_drafted() -> None:
     assert (records.get(unknown.key), records.refusal_counts) == (unknown, {})
     with pytest.raises(FormatError):
         records.draft_document(unknown.key, b"", expect=None, author=KEYS[0])
+
+
+def test_an_unknown_key_has_no_history() -> None:
+    assert Records(bytes(8)).history("ring/freeze") == []
+
+
+def test_the_content_hash_never_changes() -> None:
+    """Hosts with different versions of Stead must break ties in the same way."""
+    record = sign_record(
+        MemberKey(bytes(32)),
+        ring=bytes(8),
+        record_key="ring/freeze",
+        version=RecordVersion(1, 2),
+        body=b"body",
+    )
+    assert content_hash(record).hex() == "715f82007a9df41180ea1eb2f1950185"

@@ -260,3 +260,33 @@ def test_a_healthy_member_keeps_a_reserved_turn_beyond_the_deadline() -> None:
     inputs = {"now": 2 * POLICY.deadline_s, "wants_turn": True, "is_reserved": True}
     assert decide(active, peer("h1"), **inputs).report.step is TurnStep.ACTIVE
     assert decide(active, peer("h1"), **inputs, is_healthy=False).report.step is TurnStep.FAILED
+
+
+@pytest.mark.parametrize(
+    ("serving_count", "step"), [(1, TurnStep.WAITING), (2, TurnStep.WAITING), (3, TurnStep.ACTIVE)]
+)
+def test_an_operators_restart_leaves_a_cluster_its_majority(serving_count, step) -> None:
+    members = [peer(f"h{number}") for number in range(serving_count)]
+    state = decide(
+        WAITING,
+        *members,
+        peer(ME),
+        peer("h9", **DEAD),
+        wants_turn=True,
+        is_cluster=True,
+        is_reserved=True,
+    )
+    assert state.report.step is step
+
+
+@pytest.mark.parametrize(
+    ("other", "is_down"),
+    [
+        (peer("h2"), False),
+        (peer("h2", **DEAD), True),
+        (peer("h2", **UNHEALTHY), True),
+        (peer("h2", TurnStep.ACTIVE, serving=False), False),
+    ],
+)
+def test_a_restarting_member_does_not_count_as_down(other, is_down) -> None:
+    assert turns.are_most_others_down([peer(ME), peer("h1", **DEAD), other], ME) is is_down

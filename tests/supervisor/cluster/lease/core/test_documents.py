@@ -11,8 +11,21 @@ import pytest
 
 from steadlib.limits import LEASE_S
 from steadlib.wire import decode, encode
-from supervisor.cluster.lease.core.documents import encode_electorate, read_electorate
-from supervisor.cluster.lease.core.lease import Electorate, next_lease_s
+from supervisor.cluster.lease.core.documents import (
+    encode_electorate,
+    encode_orders,
+    encode_snapshot,
+    read_electorate,
+    read_orders,
+    read_snapshot,
+)
+from supervisor.cluster.lease.core.lease import (
+    Electorate,
+    LeaseOrders,
+    Phase,
+    Snapshot,
+    next_lease_s,
+)
 from supervisor.gossip.keys.identity import MemberKey, sign_record
 from supervisor.gossip.messages import Record, RecordVersion
 from supervisor.gossip.presets import LAN, LOCAL, PRESETS, WAN
@@ -77,3 +90,46 @@ def test_a_later_electorate_keeps_the_duration() -> None:
         assert {next_lease_s(before, preset.lease_s) for preset in PRESETS.values()} == {
             first.lease_s
         }
+
+
+VOTE = Snapshot(
+    electorate=1,
+    phase=Phase.HOLD,
+    round=2,
+    token=3,
+    promised=4,
+    promised_to=IDS[0],
+    accepted=5,
+    holder=IDS[1],
+    holder_token=6,
+    suits=7,
+    is_empty=True,
+)
+
+
+@pytest.mark.parametrize("vote", [VOTE, Snapshot()])
+def test_a_vote_round_trips(vote: Snapshot) -> None:
+    assert read_snapshot(make_record(encode_snapshot(vote))) == vote
+
+
+@pytest.mark.parametrize(
+    "damage", [{"round": -1}, {"token": True}, {"holder": b"short"}, {"phase": "unknown"}]
+)
+def test_a_vote_with_an_invalid_field_does_not_count(damage: dict[str, object]) -> None:
+    fields = decode(encode_snapshot(VOTE), thing="vote")
+    assert read_snapshot(make_record(encode(fields | damage))) is None
+
+
+def test_orders_round_trip() -> None:
+    orders = LeaseOrders(pinned=IDS[0], preferred_successor=IDS[1], step_down_token=3)
+    assert read_orders(make_record(encode_orders(orders))) == orders
+
+
+@pytest.mark.parametrize(
+    "body", [None, b"\xc1", encode([]), encode({"down": -1}), encode({"down": 0, "pin": b"short"})]
+)
+def test_missing_and_malformed_records_have_no_effect(body: bytes | None) -> None:
+    record = body and make_record(body)
+    assert read_snapshot(record) is None
+    assert read_electorate(record) is None
+    assert read_orders(record) == LeaseOrders()

@@ -18,7 +18,9 @@ from msgspec.structs import replace
 from steadlib.limits import LEASE_S
 from supervisor.cluster.lease.core.leader_view import find_lease_holder
 from supervisor.cluster.lease.core.lease import (
+    JITTER_FRACTION,
     LEASE_DRIFT,
+    ROUND_TIMEOUT_FRACTION,
     Electorate,
     Lease,
     LeaseOrders,
@@ -233,3 +235,35 @@ def test_leader_releases_immediately_when_its_service_is_stopped() -> None:
         release_now=True,
     )
     assert first.state.phase is Phase.RELEASE
+
+
+def test_an_expired_lease_is_dropped_by_its_holder_and_its_acceptors() -> None:
+    election = ElectorGroup()
+    election.grant(IDS[0], now=10.0)
+    state = election.update_elector(IDS[0], 10.0 + FULL_ELECTORATE.holder_duration_s)
+    assert (state.phase, state.token) == (Phase.IDLE, 0)
+    assert election.leases[IDS[0]].status_reason
+    assert not election.update_elector(IDS[1], 10.0 + FULL_ELECTORATE.acceptor_duration_s).accepted
+
+
+@pytest.mark.parametrize("seed", range(3))
+def test_an_unanswered_proposal_gives_up_its_token_and_is_retried_soon(seed: int) -> None:
+    election = ElectorGroup()
+    lease = election.leases[IDS[2]]
+    lease.random_source = Random(seed)
+    for elector in (IDS[2], IDS[0], IDS[2]):
+        election.update_elector(elector, 0.0)
+    assert (lease.state.phase, lease.state.token) == (Phase.PROPOSE, 1)
+
+    timeout_s = LEASE_S * ROUND_TIMEOUT_FRACTION
+    election.update_elector(IDS[2], timeout_s, reachable=())
+    assert (lease.state.phase, lease.state.token) == (Phase.IDLE, 0)
+    assert 0.5 <= lease.next_request_at - timeout_s <= 0.5 + LEASE_S * JITTER_FRACTION
+
+
+def test_a_waiting_elector_names_the_holder() -> None:
+    election = ElectorGroup()
+    election.grant(IDS[0], now=10.0)
+    election.leases[IDS[1]].next_request_at = -60
+    assert election.update_elector(IDS[1], 11.0).phase is Phase.IDLE
+    assert IDS[0].hex()[:8] in election.leases[IDS[1]].status_reason.split()

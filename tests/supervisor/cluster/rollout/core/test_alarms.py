@@ -12,6 +12,7 @@ import dataclasses
 import pytest
 from msgspec.structs import replace
 
+from steadlib.limits import ROLLOUT_ALARMS_MAX
 from supervisor.cluster.rollout.core.alarms import (
     Alarm,
     AlarmState,
@@ -223,3 +224,9 @@ def test_budget_and_auto_rollback_apply_to_alarms_too() -> None:
         == assess_rollout(without_auto_rollback, reports, stalled_s=0.0).reason
         == "alarm errors is in ALARM; auto-rollback is off"
     )
+
+
+def test_a_reading_with_the_most_alarms_round_trips() -> None:
+    reading = make_reading(AlarmState.ALARM, read_error="throttled")
+    full = replace(reading, alarms=reading.alarms * ROLLOUT_ALARMS_MAX)
+    assert RolloutAlarmReading.parse(full.body()) == full

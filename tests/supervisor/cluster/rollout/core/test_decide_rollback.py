@@ -351,3 +351,10 @@ def test_superseding_rollout_inherits_a_failure_if_it_contains_the_failed_change
         member.local_state, dataclasses.replace(newer, replaced_ids=("other",)), member
     ).report
     assert (unrelated_report.failed, unrelated_report.earlier_failure) == (False, None)
+
+
+def test_a_traffic_check_is_cut_short_when_another_member_fails() -> None:
+    member = local_member(RolloutStep.SWITCHING, number=H2, is_checking_traffic=True)
+    failed = report(RolloutStep.FAILED, failed=True)
+    assert decide_for(member, view(DONE, None, PREPARED)).action is RolloutAction.WAIT
+    assert decide_for(member, view(failed, None, PREPARED)).action is RolloutAction.REVERT

@@ -28,6 +28,7 @@ from supervisor.cluster.rollout.core.proposal import (
     RolloutCandidate,
     build_roster,
     build_undo_rollout,
+    check_members_can_roll_out,
     choose_base,
     explain_opt_out,
     explain_spec_mismatch,
@@ -516,3 +517,28 @@ def test_quarantine_entry_is_found_by_release() -> None:
     )
     assert failed.find_quarantine_entry(TWO).reason == "it crashed"
     assert failed.find_quarantine_entry(ONE) is failed.find_quarantine_entry(None) is None
+
+
+def test_the_advice_about_an_older_member_names_the_group() -> None:
+    older = replace(make_candidate(1), version=HostVersion("0.1.0", frozenset()))
+    with pytest.raises(OlderMemberError) as caught:
+        check_members_can_roll_out(WEB, Policy(alarms=("errors",)), [older])
+    assert str(WEB) in caught.value.next.split()
+
+
+def test_an_undo_lifts_only_the_quarantine_of_the_release_that_it_restores() -> None:
+    quarantine = tuple(QuarantinedRelease(release, "crashed", 1.0) for release in (ONE, THREE))
+    previous = dataclasses.replace(
+        propose_rollout(), result=Result.DONE, quarantine=quarantine, channel_head=TWO
+    )
+    undo = build_undo_rollout(
+        previous,
+        RolloutTarget(ONE),
+        candidates=[make_candidate(1)],
+        change_id="y",
+        by="bob",
+        why="slow",
+        proposed_at=2.0,
+    )
+    assert (undo.quarantine, undo.channel_head) == (quarantine[1:], TWO)
+    assert (undo.author, undo.proposal_reason, undo.proposed_at) == ("bob", "slow", 2.0)

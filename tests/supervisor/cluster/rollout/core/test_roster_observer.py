@@ -15,6 +15,7 @@ from hart.root import Root
 from steadlib.errors import ConflictError
 from steadlib.wire import decode, encode
 from supervisor.base import clock
+from supervisor.cluster.rollout.core.alarms import RolloutAlarmReading
 from supervisor.cluster.rollout.core.roster_observer import RosterObserver
 from supervisor.cluster.rollout.core.steps import MemberReport, RolloutStep, RunningState
 from supervisor.cluster.rollout.observed import REPORT_FACT_PREFIX
@@ -26,6 +27,7 @@ from supervisor.gossip.records.fact_authors import FactAuthors
 from supervisor.model.groups import at_risk
 from supervisor.model.spec.spec import ServiceGroup
 from tests.support.ring.large_ring import add_fake_members
+from tests.support.rollouts.decision_inputs import IDS, ROLLOUT
 from tests.support.rollouts.large_group import key_of, publish_peer_facts, without_gossip
 from tests.support.supervisor.real_supervisor import install_package
 from tests.support.supervisor.simulated_supervisor import SimulatedSupervisor
@@ -148,3 +150,10 @@ def test_older_member_in_a_large_group_causes_a_warning_a_refusal_and_a_pause(
     status = host.send_command("deploy status", group=str(GROUP))
     assert status["result"] == "paused"
     assert status["because"].startswith("web-0 runs Stead 0.1.0, ")
+
+
+def test_the_view_includes_the_latest_alarm_reading(host: SimulatedSupervisor) -> None:
+    observer = RosterObserver(ROLLOUT, IDS[0], 0.0, lambda _: None, lambda _: None)
+    reading = RolloutAlarmReading(rollout_id=ROLLOUT.id, read_at=1.0, alarms=())
+    view = observer.view(host.internals.records, host.internals.ring.members, reading, 1.0)
+    assert view.alarm_reading == reading

@@ -7,7 +7,7 @@ import dataclasses
 import pytest
 from msgspec.structs import replace
 
-from supervisor.base.control.progress import RolloutEvent
+from supervisor.base.control.progress import RolloutEvent, TrafficSummary
 from supervisor.cluster.rollout import freeze
 from supervisor.cluster.rollout.core.document import (
     Mode,
@@ -17,11 +17,28 @@ from supervisor.cluster.rollout.core.document import (
     key_of,
     read,
 )
-from supervisor.cluster.rollout.core.status import assess_rollout, build_event, build_member_rows
+from supervisor.cluster.rollout.core.status import (
+    assess_rollout,
+    build_event,
+    build_history,
+    build_member_rows,
+    summarize_traffic,
+)
 from supervisor.cluster.rollout.core.steps import MemberReport, RevisionId, RolloutStep
+from supervisor.cluster.rollout.core.transitions import refresh_report
 from supervisor.gossip.keys.identity import MemberKey, sign_record
 from supervisor.gossip.messages import MemberHealth, Record, RecordVersion
-from tests.support.rollouts.decision_inputs import DONE, PREPARED, ROLLOUT, report, view
+from supervisor.model.messages.deploy import HostOutcome, PastRollout, RolloutState
+from supervisor.model.traffic.tally import Responses, Tally
+from supervisor.model.verdict import Level
+from tests.support.rollouts.decision_inputs import (
+    DONE,
+    PREPARED,
+    ROLLOUT,
+    local_member,
+    report,
+    view,
+)
 
 KEY = MemberKey(bytes(32))
 
@@ -182,3 +199,91 @@ def test_quarantine_by_a_restore_is_read_from_new_and_old_documents(
         KEY, ring=bytes(8), record_key=key_of(ROLLOUT.group), version=RecordVersion(1, 0), body=body
     )
     assert read(record, ROLLOUT.group).quarantine[0].by_restore is expected
+
+
+@pytest.mark.parametrize(
+    ("first", "state"), [(PREPARED, RolloutState.PREPARING), (DONE, RolloutState.ROLLING)]
+)
+def test_an_unreachable_host_blocks_the_phase_that_the_rollout_has_reached(first, state) -> None:
+    group_view = view(first, PREPARED, PREPARED, health={2: MemberHealth.DEAD})
+    status = assess_rollout(ROLLOUT, group_view, stalled_s=0.0)
+    assert (status.state, status.blocking_host) == (state, "h3")
+    stalled = assess_rollout(ROLLOUT, group_view, stalled_s=ROLLOUT.policy.progress_s)
+    assert (stalled.state, stalled.blocking_host) == (RolloutState.HALTED, "h3")
+
+
+@pytest.mark.parametrize("excuse", ["serving", "failed", "never_served", "fails_with_base"])
+def test_a_rollback_halts_only_if_it_has_taken_a_host_down(excuse) -> None:
+    rollback = dataclasses.replace(ROLLOUT, alarm_reason="errors")
+    down = report(RolloutStep.REVERTED, serving=False)
+    status = assess_rollout(rollback, view(DONE, DONE, down), 0.0)
+    assert (status.state, status.blocking_host) == (RolloutState.HALTED, "h3")
+    excused = view(DONE, DONE, replace(down, **{excuse: True}))
+    assert assess_rollout(rollback, excused, 0.0).state is RolloutState.ROLLING_BACK
+
+
+def test_a_row_shows_the_members_own_reason() -> None:
+    row, *_ = build_member_rows(ROLLOUT, view(report(RolloutStep.PREPARING, reason="no space")))
+    assert (row.position, row.host, row.step, row.reason) == (1, "h1", "preparing", "no space")
+
+
+def test_history_has_one_row_for_each_rollout() -> None:
+    done = dataclasses.replace(
+        ROLLOUT,
+        result=Result.DONE,
+        outcomes=(RolloutOutcome(bytes(16), "h1", RolloutStep.DONE, ""),),
+        author="ann",
+        proposal_reason="a fix",
+        proposed_at=1.0,
+        ended_at=2.0,
+        replaced_steps_summary="3 prepared",
+    )
+    newer, older = (dataclasses.replace(ROLLOUT, id=name) for name in "yw")
+    current, finished, replaced = build_history([newer, done, ROLLOUT, older], str)
+    assert (current.result, current.at, current.ended) == ("open", "", "")
+    assert (replaced.result, replaced.members) == (Result.SUPERSEDED, "3 prepared")
+    assert finished == PastRollout(
+        rollout_id="x",
+        revision=5,
+        result="done",
+        to=str(ROLLOUT.target),
+        from_=str(ROLLOUT.base),
+        by="ann",
+        operator_reason="a fix",
+        at="1.0",
+        ended="2.0",
+        reason="",
+        members="1 done",
+        hosts=[HostOutcome(host="h1", step="done", reason="")],
+    )
+
+
+def test_traffic_is_added_up_and_judged_by_the_reachable_members() -> None:
+    tally = Tally(
+        baseline=Responses((100,), (1,)),
+        control=Responses((20,), (2,)),
+        candidate=Responses((10,), (4,)),
+    )
+    reports = [
+        replace(DONE, traffic=replace(tally, level=level)) for level in (Level.PASSED, Level.FAILED)
+    ]
+    assert summarize_traffic(ROLLOUT, view(*reports)) == TrafficSummary(
+        level=Level.FAILED, requests=20, errors=8, old_requests=240, old_errors=6
+    )
+    assert summarize_traffic(ROLLOUT, view(*reports, health={1: MemberHealth.DEAD})) is None
+
+
+@pytest.mark.parametrize(
+    ("step", "obstacle"),
+    [
+        (RolloutStep.PREPARING, "wait_reason"),
+        (RolloutStep.PREPARED, "turn_blocked_reason"),
+        (RolloutStep.PREPARED, "disk_error"),
+        (RolloutStep.SWITCHING, "disk_error"),
+    ],
+)
+def test_a_member_reports_its_obstacle(step, obstacle) -> None:
+    member = local_member(step, **{obstacle: "blocked"})
+    assert refresh_report(member.local_state, member, ROLLOUT).report == report(
+        step, reason="blocked"
+    )

@@ -1,0 +1,95 @@
+"""How the states of all hosts add up to the outcome of a revision."""
+
+import pytest
+from msgspec.structs import replace
+
+from supervisor.features.fleet.core.declaration import Declaration, DeclaredHost
+from supervisor.features.fleet.core.group_status import build_group_status
+from supervisor.features.fleet.core.outcome import (
+    NOT_SERVING,
+    PATIENCE_S,
+    judge,
+    list_findings,
+    require_serving,
+)
+from supervisor.features.fleet.core.state import Convergence, FleetHost, FleetService, GroupStatus
+from supervisor.model.groups.census import Census
+from supervisor.model.groups.change_outcome import ChangeState
+from tests.support.ring.records import PEER, WEB, member
+from tests.support.sim.fleet.declarations import declare_service
+
+DECLARATION = Declaration(services={"web": declare_service("web")})
+
+
+def make_host(state="converged", **fields):
+    return FleetHost(
+        name="h1",
+        member_id=PEER.id.hex(),
+        is_reachable=True,
+        is_supported=True,
+        roles=["web"],
+        services={"web": FleetService(state=Convergence(state), **fields)},
+    )
+
+
+@pytest.mark.parametrize(
+    ("host", "kind", "state"),
+    [
+        (replace(make_host(), is_reachable=False), "unreachable", ChangeState.UNCONFIRMED),
+        (replace(make_host(), is_supported=False), "too_old", ChangeState.UNCONFIRMED),
+        (replace(make_host(), problem="no space"), "failed", ChangeState.FAILED),
+        (replace(make_host(), is_current=False), "pending", ChangeState.PENDING),
+        (make_host("failed"), "failed", ChangeState.FAILED),
+        (make_host("failed", is_undone=True), "undone", ChangeState.ROLLED_BACK),
+        (make_host("pending"), "pending", ChangeState.PENDING),
+        (make_host("pending", is_undone=True), "undoing", ChangeState.FAILING),
+        (make_host("pending", is_blocked=True), "blocked", ChangeState.UNCONFIRMED),
+        (make_host("manual"), "manual", ChangeState.UNCONFIRMED),
+    ],
+)
+def test_a_lasting_obstacle_decides_the_outcome_and_names_its_host(host, kind, state):
+    outcome = judge("fleet", list_findings(DECLARATION, [host]), PATIENCE_S)
+    assert (outcome.subject, outcome.state, outcome.data) == ("fleet", state, {kind: ["h1"]})
+    assert "h1" in outcome.reason
+    assert outcome.next_step
+
+
+def test_a_new_failure_is_not_final():
+    findings = list_findings(DECLARATION, [make_host("failed")])
+    assert judge("fleet", findings, PATIENCE_S - 1).state is ChangeState.FAILING
+
+
+@pytest.mark.parametrize(
+    "trouble", [{}, {"is_reachable": False}, {"is_supported": False}, {"problem": "no space"}]
+)
+def test_a_host_without_roles_does_not_hold_up_a_revision(trouble):
+    bystander = replace(make_host(), roles=[], services={}, **trouble)
+    findings = list_findings(DECLARATION, [make_host(), bystander])
+    assert judge("fleet", findings, 0).state is ChangeState.APPLIED
+
+
+def test_a_service_has_converged_only_while_it_serves():
+    serving, silent = make_host(), replace(make_host(), member_id="other")
+    require_serving(DECLARATION, [serving, silent], {WEB: [serving.member_id]}.get)
+    assert serving == make_host()
+    assert silent.services == {"web": NOT_SERVING}
+
+
+def test_a_group_matches_if_all_declared_hosts_serve():
+    host, running, group = make_host(), member(state="ready"), str(WEB)
+    census = Census(groups={group: (running,)}, leaders={group: (host.member_id, 1)})
+    assert build_group_status("web", DECLARATION, [host], census, {}) == GroupStatus(
+        group=group,
+        declared=1,
+        running=1,
+        healthy=1,
+        releases=[str(running.pkg)],
+        held_back="",
+        leader="h1",
+        drift=[],
+        matches=True,
+    )
+    assert not build_group_status("web", DECLARATION, [host], Census(), {}).matches
+    larger = replace(DECLARATION, hosts={"h2": DeclaredHost(("web",))})
+    status = build_group_status("web", larger, [host], census, {group: "edited"})
+    assert (status.declared, len(status.drift), status.matches) == (2, 2, False)

@@ -1,0 +1,56 @@
+"""Which spec a host gives a declared service, and when it leaves the service alone."""
+
+from msgspec.structs import replace
+
+from hart.ident import Ident
+from supervisor.features.fleet.core.declaration import Declaration
+from supervisor.features.fleet.core.document import Content, SpecChange
+from supervisor.features.fleet.core.ownership import (
+    Failure,
+    Managed,
+    Target,
+    Trial,
+    choose_target,
+    find_release_to_restore,
+    is_untouched,
+    may_unload,
+)
+from tests.support.sim.fleet.declarations import declare_service
+
+OLD, NEW, EDITED = (declare_service("web", ident=f"t/web/{version}") for version in (1, 2, 3))
+CONTENT = Content(
+    declaration=Declaration(services={"web": NEW}),
+    ancestry=(b"new", b"old"),
+    changes={"web": SpecChange("change", OLD.spec)},
+)
+MANAGED = Managed(NEW.spec, b"old", former_release="t/web/1/20260101000000")
+
+
+def test_a_service_is_unloaded_only_by_an_author_who_knew_of_it():
+    assert may_unload(MANAGED, CONTENT)
+    assert not may_unload(replace(MANAGED, assigned_in=b"concurrent"), CONTENT)
+    assert not may_unload(MANAGED, replace(CONTENT, declaration=Declaration()))
+
+
+def test_a_rejected_change_returns_to_the_former_spec_and_release():
+    target, reason = choose_target("web", CONTENT, {"change": "crash"}, None)
+    assert (target.spec, reason) == (OLD.spec, "crash")
+    assert find_release_to_restore(target, MANAGED) == Ident.parse(MANAGED.former_release)
+    assert find_release_to_restore(replace(target, is_rollback=False), MANAGED) is None
+    assert find_release_to_restore(replace(target, spec=EDITED.spec), MANAGED) is None
+
+
+def test_a_local_failure_counts_only_against_its_own_change():
+    failure = Failure("change", "crash", OLD.spec)
+    rollback = Target("", OLD.spec, is_rollback=True)
+    assert choose_target("web", CONTENT, {}, failure) == (rollback, "crash")
+    earlier = replace(failure, target_id="earlier")
+    assert choose_target("web", CONTENT, {}, earlier) == (Target("change", NEW.spec), "")
+
+
+def test_the_previous_spec_is_a_manual_change_except_during_a_trial():
+    on_trial = replace(MANAGED, trial=Trial("change", OLD.spec))
+    assert is_untouched(MANAGED, NEW.parse())
+    assert not is_untouched(MANAGED, OLD.parse())
+    assert is_untouched(on_trial, OLD.parse())
+    assert not is_untouched(on_trial, EDITED.parse())

@@ -1,0 +1,97 @@
+"""What the hosts' reports say about a declaration, and whose reports count."""
+
+import pytest
+from msgspec.structs import replace
+
+from supervisor.features.fleet.core.declaration import Declaration
+from supervisor.features.fleet.core.document import Content, SpecChange, pack
+from supervisor.features.fleet.core.reports import (
+    NO_PERMIT,
+    NOT_RECEIVED,
+    REJECTIONS_FACT,
+    REJECTIONS_KEY,
+    REPORT_FACT,
+    Report,
+    iter_hosts,
+    read_rejections,
+)
+from supervisor.features.fleet.core.state import Convergence, FleetHost, FleetService
+from supervisor.gossip.keys.identity import announce
+from supervisor.gossip.membership.members import RingMember
+from supervisor.gossip.messages import MemberHealth
+from tests.support.ring.records import ME, PEER, RING, fact, make_record_store, put
+from tests.support.sim.fleet.declarations import declare_service
+
+WEB = declare_service("web")
+CONTENT = Content(
+    declaration=Declaration(services={"web": WEB}),
+    ancestry=(b"new", b"old"),
+    changes={"web": SpecChange("web@new", fallback=WEB.spec)},
+)
+CONVERGED = FleetService(state=Convergence.CONVERGED)
+REPORT = Report(revision=2, revision_id=b"new", claimed_roles=("web",), services={"web": CONVERGED})
+
+
+class RingLock:
+    """A lock that permits only the host ME to run the service."""
+
+    is_locked = True
+
+    def may_run(self, public_key, group):
+        return (public_key, group) == (ME.public_key, "web.default")
+
+
+def list_hosts(key, report, health=MemberHealth.SUSPECT):
+    records = make_record_store([fact(key, REPORT_FACT, pack(report))])
+    records.set_guard(RingLock())
+    announcement = announce(
+        key,
+        ring=RING,
+        generation=1,
+        incarnation=0,
+        session=bytes(8),
+        host="127.0.0.1",
+        port=9638,
+        name="h1",
+    )
+    return list(iter_hosts(records, [RingMember(key.id, announcement, health, 0)], CONTENT))
+
+
+@pytest.mark.parametrize(("key", "service"), [(ME, CONVERGED), (PEER, NO_PERMIT)])
+def test_only_a_permitted_host_counts_as_converged(key, service):
+    assert list_hosts(key, REPORT) == [
+        FleetHost(
+            name="h1",
+            member_id=key.id.hex(),
+            is_reachable=True,
+            is_supported=True,
+            roles=["web"],
+            claimed_roles=["web"],
+            revision=2,
+            services={"web": service},
+        )
+    ]
+
+
+def test_a_host_with_an_earlier_revision_has_services_to_load_and_unload():
+    (host,) = list_hosts(ME, replace(REPORT, revision_id=b"old", services={"db": CONVERGED}))
+    assert not host.is_current
+    assert host.services == {"web": NOT_RECEIVED, "db": NOT_RECEIVED}
+
+
+def test_a_departed_host_that_is_not_listed_is_omitted():
+    assert list_hosts(ME, REPORT, MemberHealth.DEPARTED) == []
+
+
+@pytest.mark.parametrize(("key", "rejections"), [(ME, {"web@new": "crash"}), (PEER, {})])
+def test_only_a_permitted_host_undoes_the_current_change(key, rejections):
+    body = pack({"web@new": "crash", "web@old": "hang"})
+    records = make_record_store([fact(key, REJECTIONS_FACT, body)])
+    records.set_guard(RingLock())
+    assert read_rejections(records, CONTENT) == rejections
+
+
+def test_a_rejection_outlives_its_host_and_an_unreadable_report():
+    records = make_record_store([fact(PEER, REJECTIONS_FACT, b"damaged")])
+    put(records, REJECTIONS_KEY, pack({"web@new": "crash"}))
+    assert read_rejections(records, CONTENT) == {"web@new": "crash"}
