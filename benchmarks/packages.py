@@ -39,11 +39,11 @@ ROWS = ("build", "default", "changed", "install", "install-habitat", "small")
 PACK_TOOLS = "`tar`, `zstd -3 -T2` and `b2sum`"
 TIME_GOALS = {  # Maps a row to its label on the results page and its maximum ratio.
     "build": (
-        f"Time to build in Stead's format relative to {PACK_TOOLS}",
+        f"Time to build a new plan, in Stead's format, relative to {PACK_TOOLS}",
         2.0,
     ),
     "default": (
-        f"Time for a first build in both formats (the default) relative to {PACK_TOOLS}",
+        f"Time for a first build in both formats relative to {PACK_TOOLS}",
         9.0,
     ),
     "changed": (
@@ -68,6 +68,7 @@ version = "1.0"
 
 [build]
 network = false
+format = "stead"
 
 [steps]
 install = 'cp -r "{tree}" "$out/lib"'
@@ -146,7 +147,7 @@ class Bench:
 
         def build() -> None:
             shutil.rmtree(self.home / "root/cache/builds", ignore_errors=True)
-            self.build_action(name)()
+            self.build_action(name, "--format=both")()
 
         return build
 
@@ -156,7 +157,7 @@ class Bench:
 
         def build() -> None:
             file.write_bytes(file.read_bytes() + b"\n")
-            self.build_action(name)()
+            self.build_action(name, "--format=both")()
 
         return build
 
@@ -327,7 +328,7 @@ def measure(
         tree = shlex.quote(str(bench.tree))
         pack = shell(f"tar cf - -C {tree} . | zstd -3 -T2 -qf -o tree.zst; b2sum tree.zst")
         if "build" in rows:
-            yield compare("build", "build", bench.build_action("large", "--format=stead"), pack)
+            yield compare("build", "build", bench.build_action("large"), pack)
             ours, theirs = Path(bench.newest_artifact("large")), bench.home / "tree.zst"
             yield SizeComparison(
                 "build", "size relative to zstd -3", ours.stat().st_size, theirs.stat().st_size
@@ -345,7 +346,7 @@ def measure(
                 theirs.stat().st_size,
             )
         if "changed" in rows:
-            bench.build_action("large")()
+            bench.build_action("large", "--format=both")()
             yield compare(
                 "changed",
                 "rebuild after changing one file",
@@ -362,7 +363,7 @@ def measure(
                 shell("zstd -dqc tree.zst | tar xf - -C unpacked"),
             )
         if "install-habitat" in rows:
-            bench.build_action("large", "--compression=0")()
+            bench.build_action("large", "--compression=0", "--format=both")()
             shell(f"tar cf - -C {tree} . | xz -0 -T2 >tree.xz")()
             unpack = shell("xz -dc -T2 tree.xz | tar xf - -C unpacked")
             yield compare(

@@ -26,7 +26,7 @@ from builder.execution.builddir import claimed
 from builder.execution.deps import ResolvedDependencies
 from builder.execution.environment import epoch_to_release, release_to_epoch
 from builder.execution.host_tools.host_packages import HostPackage
-from builder.execution.options import Options
+from builder.execution.options import Options, apply_plan_format
 from builder.execution.process import interruptible
 from builder.execution.reporter import Reporter
 from builder.execution.sandbox.isolation import Isolation
@@ -238,6 +238,7 @@ def build_place(place: PlanPlace, options: Options, target: Target, reporter: Re
     assert plan.origin is not None
     signing_key = options.keys.latest_secret(plan.origin)
     resolved = resolve_deps(plan, options, target, reporter, place=place)
+    options = apply_plan_format(options, plan.build.format)
     inputs = BuildInputs(place, plan, resolved, replace(options, target=target))
     for warning in describe_missing_files(inputs.scope):
         reporter.warning(warning)
@@ -296,7 +297,7 @@ def _select_stead_format(options: Options) -> Options:
     """Skip Habitat's format, which is slow to compress, for a package that Habitat cannot run."""
     if PackageFormat.STEAD not in options.formats:
         raise UsageError("--format habitat", "cannot hold an image", next="use --format stead")
-    return replace(options, formats=(PackageFormat.STEAD,))
+    return replace(options, formats=(PackageFormat.STEAD,), uses_plan_format=False)
 
 
 def _load_validated(

@@ -37,13 +37,12 @@ def build() -> str:
     if not digests:
         for package in PACKAGE_DIRS:
             # Follow symlinks to reach the plans in builder/runtimes/included.
-            for directory, _, names in os.walk(root / package, followlinks=True):
-                if directory.endswith("__pycache__"):
-                    continue
+            for directory, children, names in os.walk(root / package, followlinks=True):
+                children[:] = set(children) - {"__pycache__"}
+                relative = os.path.relpath(directory, root)  # A Path for each file would be slow.
                 for name in names:
-                    path = Path(directory, name)
-                    with suppress(OSError):
-                        digests[str(path.relative_to(root))] = sha256(path.read_bytes()).digest()
+                    with suppress(OSError), open(f"{directory}/{name}", "rb", buffering=0) as file:
+                        digests[f"{relative}/{name}"] = sha256(file.read()).digest()
     manifest = b"".join(name.encode() + digest for name, digest in sorted(digests.items()))
     return sha256(manifest).hexdigest()[:7]
 

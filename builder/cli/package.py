@@ -22,7 +22,7 @@ from msgspec import Struct
 from builder.build import Built
 from builder.build import build as build_package
 from builder.cli.options import DEFAULT_CHANNEL, format_path, get_first_env
-from builder.execution.options import Options
+from builder.execution.options import Options, parse_formats
 from builder.execution.reporter import Reporter
 from builder.outputs.archive import convert as convert_package
 from hart import bundle
@@ -138,12 +138,10 @@ READY_TIMEOUT_S = 150
     "--format",
     "format_",
     type=click.Choice(["habitat", "stead", "both"]),
-    default="both",
     envvar="STEAD_PACKAGE_FORMAT",
-    show_default=True,
     help=(
-        "Package format. The stead format is much faster to create, but Habitat and older Stead "
-        "versions cannot install it."
+        "Package format. The stead format is much faster to create, but Habitat cannot install it "
+        "[default: the plan's format, or both]."
     ),
 )
 @click.option(
@@ -274,16 +272,10 @@ def make_build_options(
         allow_private=params["allow_private_sources"],
         sandbox=not params["no_sandbox"],
         pass_env=params["pass_env"],
-        formats=parse_formats(params["format_"]),
+        formats=parse_formats(params["format_"] or "both"),
+        uses_plan_format=not params["format_"],
         **overrides,
     )
-
-
-def parse_formats(choice: str) -> tuple[PackageFormat, ...]:
-    """Return the package formats that a value of `--format` selects."""
-    if choice == "both":
-        return tuple(PackageFormat)
-    return (PackageFormat(choice),)
 
 
 def show_build_result(built: Built, options: Options, reporter: Reporter) -> None:

@@ -725,4 +725,4 @@ def render_build_table(detected: Detected) -> list[str]:
         lines.append("host_libraries = true  # bundle the required shared libraries in the package")
     if detected.tool_caches:
         lines.append(f"cache = [{', '.join(map(quote_string, detected.tool_caches))}]")
-    return lines
+    return [*lines, 'format = "stead"']

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Mapping
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 from pathlib import Path
 from typing import Final
 
@@ -60,8 +60,24 @@ class Options:
     received_image: tuple[str, str] | None = None
     compression: int | None = None  # None selects each format's default.
     formats: tuple[PackageFormat, ...] = (PackageFormat.HABITAT, PackageFormat.STEAD)
+    uses_plan_format: bool = False  # Whether the plan's `format` replaces `formats`.
 
     @property
     def output_dirs(self) -> tuple[Path, Path]:
         """The directories that builds write to, which are never treated as build inputs."""
         return self.root.path, self.results
+
+
+def parse_formats(choice: str) -> tuple[PackageFormat, ...]:
+    """Return the package formats that a value of `--format` selects."""
+    if choice == "both":
+        return tuple(PackageFormat)
+    return (PackageFormat(choice),)
+
+
+def apply_plan_format(options: Options, choice: str) -> Options:
+    """Return the options for a plan's own package.
+
+    Its dependencies do not follow its choice, because other plans share them.
+    """
+    return replace(options, formats=parse_formats(choice)) if options.uses_plan_format else options

@@ -36,10 +36,12 @@ class BuildSettings:
     - `cache`: the tool caches, and the paths under $src, that are kept between builds.
     - `pass_env`: the caller's environment variables that are passed to the steps.
     - `host_libraries`: whether to bundle the host's shared libraries that the programs need.
+    - `format`: the package format, unless the command line chooses one.
     """
 
     network: bool | None = None
     cache: tuple[str, ...] = ()
     pass_env: tuple[str, ...] = ()
     host_libraries: bool = False
+    format: str = "both"
     limits: BuildLimits = field(default_factory=BuildLimits)

@@ -20,6 +20,7 @@ PIDS_MAX: Final = 4_194_304  # The highest process limit that Linux supports.
 # Matches an entry of `cache`: a relative path without "." or ".." components, spaces, colons or
 # control characters.
 CACHED: Final = re.compile(r"(?!/)(?!(?:.*/)?\.{1,2}(?:/|\Z))[^\s\x00-\x1f\x7f:]{1,255}")
+FORMAT: Final = re.compile("stead|habitat|both")
 VARIABLE: Final = re.compile(r"[A-Za-z_][A-Za-z0-9_]*")
 
 
@@ -39,6 +40,7 @@ def read_build(table: TableReader) -> BuildSettings:
         cache=cache or (),
         pass_env=pass_env or (),
         host_libraries=table.take("host_libraries", bool, default=False),
+        format=table.take_text("format", pattern=FORMAT, what="stead, habitat or both") or "both",
         limits=read_limits(table.take_table("limits")),
     )
     table.finish()

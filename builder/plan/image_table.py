@@ -138,6 +138,7 @@ def find_conflicts(plan: Plan) -> Iterator[Problem]:
         ("environment", "push"): (plan.environment_push, "use [environment.set]"),
         ("build", "network"): (plan.build.network is False, "the image builder uses the network"),
         ("build", "cache"): (plan.build.cache, "the image builder has its own cache"),
+        ("build", "format"): (plan.build.format == "habitat", "Habitat cannot run an image"),
         ("build", "pass_env"): (plan.build.pass_env, "use args_from_env or secrets in [image]"),
         ("service", "user"): (service.user == "root", 'set user = "root" in [image]'),
         ("service", "listen"): (service.listen, "use ports in [image]"),

@@ -13,7 +13,10 @@ name = "{name}"
 description = "A first service"
 license = ["Apache-2.0"]
 {more_package}
-{sources}[steps]
+{sources}[build]
+format = "stead"
+
+[steps]
 {explain_steps}install = '''
 mkdir -p "$out/bin"
 cp "$plan_dir/{name}.sh" "$out/bin/{name}"

@@ -24,7 +24,7 @@ from msgspec import structs
 
 from builder.build import Built, choose_release, load, resolve_deps
 from builder.execution.deps import ResolvedDependencies
-from builder.execution.options import Options
+from builder.execution.options import Options, apply_plan_format
 from builder.execution.reporter import Reporter
 from builder.inputs.describe import PROXY_VARIABLES, BuildInputs
 from builder.plan.folder import locate
@@ -226,6 +226,7 @@ class ClusterWorkers:
         resolved = resolve_deps(plan, options, target, CollectingReporter(output), place=location)
         if options.depot_url is not None:
             publish_provided(plan, resolved, options)
+        options = apply_plan_format(options, plan.build.format)
         inputs = BuildInputs(location, plan, resolved, options, purpose="cluster")
         for name in (*plan.build.pass_env, *options.pass_env):
             if name.upper() not in PROXY_VARIABLES:
