@@ -29,7 +29,7 @@ from steadlib.polling import poll_until
 from supervisor.base import clock
 from supervisor.cli.systemd.host_setup import SYSTEM, add_user, run_system_command, write_if_changed
 from supervisor.cli.systemd.systemd_unit import adapt_to_selinux, render_unit
-from supervisor.features.pipeline.report_token import read_report_token, write_report_token
+from supervisor.features.pipeline.release_reporter import read_report_token, write_report_token
 
 DATA_DIR: Final = "/var/lib/stead-depot"
 TLS_FILE: Final = Path("/etc/stead-depot/tls.pem")

@@ -8,12 +8,15 @@ sender (`SenderReport`) to the ring. That state is not part of the report to the
 from __future__ import annotations
 
 import asyncio
+from contextlib import suppress
 from hashlib import blake2b
 from typing import TYPE_CHECKING, Final
 
 from msgspec.structs import replace
 
+from hart.root import Root
 from steadlib.errors import SteadError, with_next
+from steadlib.files import write_atomic
 from supervisor.base import clock
 from supervisor.base.journal.writer import Level
 from supervisor.base.part import HostPart
@@ -25,7 +28,6 @@ from supervisor.features.notifications.core.event_sender import (
 )
 from supervisor.features.pipeline.core import release_report
 from supervisor.features.pipeline.core.release_report import Hosts, Releases
-from supervisor.features.pipeline.report_token import read_report_token
 from supervisor.model.groups.census import Census
 from supervisor.service.error_isolation import LoopErrorBoundary
 
@@ -34,6 +36,7 @@ if TYPE_CHECKING:
 
 RELEASES_POLL_S: Final = 5.0  # The interval between checks for changes to the running releases.
 RELEASES_RETRY_S: Final = 60.0  # The retry interval after a failed report.
+TOKEN_FILE: Final = "report-token"  # It holds the depot's URL, a space and the token.
 SYNC_TIMEOUT_S: Final = 60.0  # The maximum wait for the ring's state before the first check.
 
 
@@ -141,3 +144,16 @@ class ReleaseReporter(HostPart):
         if message != self._last_message:
             self._last_message = message
             self._host.journal.write("supervisor", "running releases", message, level=level)
+
+
+def read_report_token(root: Root, depot_url: str) -> str:
+    """Return the token for this depot, or an empty string. No other depot may receive it."""
+    with suppress(OSError, ValueError):
+        url, token = (root.sup / TOKEN_FILE).read_text("utf-8-sig").split()
+        if url.rstrip("/") == depot_url.rstrip("/"):
+            return token
+    return ""
+
+
+def write_report_token(root: Root, depot_url: str, token: str) -> None:
+    write_atomic(root.sup / TOKEN_FILE, f"{depot_url} {token}\n".encode(), mode=0o600)

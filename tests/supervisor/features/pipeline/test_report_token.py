@@ -1,8 +1,8 @@
 """Test the token file that enables release reports."""
 
 from hart.root import Root
-from supervisor.features.pipeline.report_token import (
-    FILE_NAME,
+from supervisor.features.pipeline.release_reporter import (
+    TOKEN_FILE,
     read_report_token,
     write_report_token,
 )
@@ -14,4 +14,4 @@ def test_only_the_named_depot_gets_the_token(tmp_path):
     write_report_token(root, "https://a.test/", "token")
     assert read_report_token(root, "https://a.test") == "token"
     assert read_report_token(root, "https://b.test") == ""
-    assert (root.sup / FILE_NAME).stat().st_mode & 0o077 == 0
+    assert (root.sup / TOKEN_FILE).stat().st_mode & 0o077 == 0
