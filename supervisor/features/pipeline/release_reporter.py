@@ -36,7 +36,7 @@ if TYPE_CHECKING:
 
 RELEASES_POLL_S: Final = 5.0  # The interval between checks for changes to the running releases.
 RELEASES_RETRY_S: Final = 60.0  # The retry interval after a failed report.
-TOKEN_FILE: Final = "report-token"  # It holds the depot's URL, a space and the token.
+TOKEN_FILE: Final = "report-token"  # noqa: S105  It holds the depot's URL and the token.
 SYNC_TIMEOUT_S: Final = 60.0  # The maximum wait for the ring's state before the first check.
 
 
