@@ -25,6 +25,8 @@ from tests.support.mutants.sample import Mutant, draw_sample
 from tests.support.mutants.scope import PROJECT, SOURCES, TESTS, expand
 from tests.support.mutants.trial import Outcome, collect_from_child, judge, restart_timers
 
+QUICK_TEST_S = 0.05  # Below this CPU time, the distance from the mutant decides the order.
+
 
 def walk_code(code: CodeType) -> Iterator[CodeType]:
     for constant in code.co_consts:
@@ -123,10 +125,10 @@ class MutationRun:
             print(f"ignoring {test}, which fails or is too slow under coverage")
 
     def find_covering_tests(self, mutant: Mutant) -> list[str]:
-        """Return the tests that reach the mutant, the nearest and then the fastest first."""
+        """Return the tests that reach the mutant, the fastest and then the nearest first."""
         mirror = "tests" / mutant.path.relative_to(PROJECT)
         ranking = sorted(
-            (-len(commonpath([mirror, test])), profile["cpu_s"], test)
+            (max(profile["cpu_s"], QUICK_TEST_S), -len(commonpath([mirror, test])), test)
             for test, profile in self.profiles.items()
             if not set(mutant.lines).isdisjoint(profile["lines"].get(str(mutant.path), ()))
         )

@@ -41,6 +41,7 @@ TESTS = (
     "tests/supervisor/ring/test_displaced_writes.py",
     "tests/supervisor/features/fleet",
     "tests/hart/test_artifact.py",
+    "tests/hart/archive/test_blocks.py",
     "tests/hart/evidence",
     "tests/depot/test_channel_state.py",
     "tests/depot/client/signed_channels",

@@ -186,3 +186,9 @@ def test_only_postgresql_returns_to_the_major_version_of_the_backup(kind, saved,
         kind, loaded=release("18.2"), recorded="", saved=release(saved)
     )
     assert candidates[0] == release(expected)
+
+
+def test_a_leftover_is_not_outdated_if_every_source_is_readable():
+    sources = [Source(name="a", is_maintained=True), Source(name="b", snapshots=[DUMP])]
+    goal = Goal(service="shop")
+    assert not choice.may_be_outdated(sources, goal, choice.choose(sources, goal), [])

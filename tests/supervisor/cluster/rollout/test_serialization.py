@@ -16,6 +16,7 @@ from msgspec.structs import replace
 
 from hart.ident import Ident
 from steadlib.errors import InputError
+from steadlib.limits import ROLLOUT_REASON_MAX
 from steadlib.wire import decode, encode
 from supervisor.cluster.rollout import member_store
 from supervisor.cluster.rollout.core import document
@@ -259,3 +260,27 @@ def test_a_new_revision_of_an_attempt_keeps_the_members_progress() -> None:
     )
     earlier = replace(member.local_state, report=replace(progress, revision_id=RevisionId(4, b"")))
     assert acknowledge_revision(earlier, ROLLOUT, member).report == progress
+
+
+def test_closing_a_rollout_keeps_the_quarantine_of_other_releases() -> None:
+    earlier, bad = (QuarantinedRelease(state.release, "crash", 1.0) for state in (OTHER, NEW))
+    rollout = dataclasses.replace(ROLLOUT, quarantine=(earlier,))
+    assert rollout.with_result(Result.ROLLED_BACK, (), bad=bad).quarantine == (earlier, bad)
+
+
+def test_harmless_damage_to_a_document_is_tolerated() -> None:
+    damage = {"replaced": 1, "why": "x" * (ROLLOUT_REASON_MAX + 1)}
+    record = make_rollout_record(encode(decode(ROLLOUT.body(), thing="rollout") | damage))
+    parsed = document.read(record, ROLLOUT.group)
+    assert (parsed.replaced_ids, len(parsed.proposal_reason)) == ((), ROLLOUT_REASON_MAX)
+
+
+def test_a_reordered_document_keeps_its_reason() -> None:
+    record = make_rollout_record(ROLLOUT.with_member_first(IDS[2], [], "it is down").body())
+    assert document.read(record, ROLLOUT.group).command_reason == "it is down"
+
+
+def test_serving_with_the_target_does_not_prove_the_base() -> None:
+    member = local_member(RolloutStep.DONE)
+    state = replace(member.local_state, report=replace(report(RolloutStep.DONE), never_served=True))
+    assert acknowledge_revision(state, ROLLOUT, member).report.never_served

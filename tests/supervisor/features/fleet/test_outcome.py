@@ -1,5 +1,7 @@
 """How the states of all hosts add up to the outcome of a revision."""
 
+from types import SimpleNamespace
+
 import pytest
 from msgspec.structs import replace
 
@@ -8,6 +10,7 @@ from supervisor.features.fleet.core.group_status import build_group_status
 from supervisor.features.fleet.core.outcome import (
     NOT_SERVING,
     PATIENCE_S,
+    explain_failures,
     judge,
     list_findings,
     require_serving,
@@ -93,3 +96,10 @@ def test_a_group_matches_if_all_declared_hosts_serve():
     larger = replace(DECLARATION, hosts={"h2": DeclaredHost(("web",))})
     status = build_group_status("web", larger, [host], census, {group: "edited"})
     assert (status.declared, len(status.drift), status.matches) == (2, 2, False)
+
+
+def test_a_service_that_does_not_serve_is_explained_by_its_failure():
+    host = replace(make_host(), services={"web": NOT_SERVING})
+    crashed = member(failure=SimpleNamespace(reason="it crashed"))
+    explain_failures(DECLARATION, [host], Census(groups={str(WEB): (crashed,)}))
+    assert host.services == {"web": replace(NOT_SERVING, reason="it crashed")}

@@ -1,5 +1,7 @@
 """Which spec a host gives a declared service, and when it leaves the service alone."""
 
+import dataclasses
+
 from msgspec.structs import replace
 
 from hart.ident import Ident
@@ -10,7 +12,9 @@ from supervisor.features.fleet.core.ownership import (
     Managed,
     Target,
     Trial,
+    build_spec,
     choose_target,
+    expects_hosts,
     find_release_to_restore,
     is_untouched,
     may_unload,
@@ -54,3 +58,15 @@ def test_the_previous_spec_is_a_manual_change_except_during_a_trial():
     assert not is_untouched(MANAGED, OLD.parse())
     assert is_untouched(on_trial, OLD.parse())
     assert not is_untouched(on_trial, EDITED.parse())
+
+
+def test_a_service_expects_hosts_only_if_its_role_is_declared():
+    with_role = replace(CONTENT.declaration, roles={"web": {}})
+    assert expects_hosts("web", replace(CONTENT, declaration=with_role))
+    assert not expects_hosts("web", CONTENT)
+
+
+def test_a_new_spec_keeps_sharing_the_services_data():
+    current = dataclasses.replace(NEW.parse(), share_data=True)
+    spec = build_spec(Target("next", EDITED.spec), MANAGED, current)
+    assert spec == dataclasses.replace(EDITED.parse(), share_data=True)

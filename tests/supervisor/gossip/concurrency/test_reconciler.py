@@ -343,3 +343,7 @@ def test_derived_records_are_signed_for_their_ring():
         if record.author == DERIVED_AUTHOR.public_key
     )
     assert verify_record(conflict, store.ring)
+
+
+def test_a_lineage_has_not_seen_the_first_write_of_an_unknown_writer():
+    assert not Lineage({b"a": 1}, 0).has_seen((b"b", 1))

@@ -638,3 +638,26 @@ def test_the_content_hash_never_changes() -> None:
         body=b"body",
     )
     assert content_hash(record).hex() == "715f82007a9df41180ea1eb2f1950185"
+
+
+def test_a_document_can_be_written_after_a_version_was_discarded() -> None:
+    store, key = Records(bytes(8)), "group/web.default/config"
+    first, second, third = (
+        sign_record(
+            MemberKey(bytes(32)),
+            ring=store.ring,
+            record_key=key,
+            version=RecordVersion(revision, 0),
+            body=b"body",
+        )
+        for revision in (1, 2, 3)
+    )
+    store.merge(first)
+    store.merge(second)
+    store.discard(second)
+    store.merge(third)
+    assert store.history(key) == [third, first]
+
+
+def test_a_malformed_member_prefix_matches_no_key() -> None:
+    assert Records(bytes(8)).keys(f"member/{'z' * 32}/") == []

@@ -290,3 +290,10 @@ def test_an_operators_restart_leaves_a_cluster_its_majority(serving_count, step)
 )
 def test_a_restarting_member_does_not_count_as_down(other, is_down) -> None:
     assert turns.are_most_others_down([peer(ME), peer("h1", **DEAD), other], ME) is is_down
+
+
+def test_an_excluded_member_acknowledges_others_but_leaves_the_queue() -> None:
+    state = decide(
+        WAITING, peer("h1", TurnStep.WAITING, 3), wants_turn=True, exclusion_reason="no permit"
+    )
+    assert (state.report, state.wait_reason) == (TurnReport(3, TurnStep.IDLE), "no permit")

@@ -39,3 +39,10 @@ def test_an_ssh_signature_names_its_signer_only_for_its_message() -> None:
     """)
     assert find_signer(b"deploy", signature) == key
     assert find_signer(b"destroy", signature) == ""
+
+
+def test_the_signed_bytes_never_change() -> None:
+    """Stored approvals and seals must stay valid after an upgrade."""
+    assert PROOF.approval.intent.digest.hex() == "be37c4c0d22ba5efc3235524c3c48371"
+    seal = parse_canonical(PROOF.sealed(b"subject", ME), Proof).seal
+    assert seal.hex().startswith("e2a4143ca3063f9d768440e70b7f39fe")

@@ -267,3 +267,16 @@ def test_a_waiting_elector_names_the_holder() -> None:
     election.leases[IDS[1]].next_request_at = -60
     assert election.update_elector(IDS[1], 11.0).phase is Phase.IDLE
     assert IDS[0].hex()[:8] in election.leases[IDS[1]].status_reason.split()
+
+
+@pytest.mark.parametrize(
+    ("proposer", "round_number", "accepted"), [(1, 5, 5), (1, 4, 0), (2, 5, 0), (2, 6, 6)]
+)
+def test_an_acceptor_keeps_its_promise(proposer: int, round_number: int, accepted: int) -> None:
+    election = ElectorGroup()
+    election.leases[IDS[0]].next_request_at = 60
+    election.leases[IDS[0]].state = Snapshot(electorate=1, promised=5, promised_to=IDS[1])
+    election.leases[IDS[proposer]].state = Snapshot(
+        electorate=1, phase=Phase.PROPOSE, round=round_number, token=round_number
+    )
+    assert election.update_elector(IDS[0], 1.0).accepted == accepted

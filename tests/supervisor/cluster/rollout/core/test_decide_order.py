@@ -74,3 +74,8 @@ def test_members_switch_together_only_if_the_whole_group_is_down(is_down) -> Non
     member = build_failing_member(RolloutStep.PREPARED)
     group_view = view(BROKEN, member.local_state.report, replace(PREPARED, serving=not is_down))
     assert (decide_for(member, group_view).action is RolloutAction.BEGIN) is is_down
+
+
+def test_members_of_a_group_that_is_down_still_begin_in_order() -> None:
+    member = build_failing_member(RolloutStep.PREPARED)
+    assert decide_for(member, view(*[member.local_state.report] * 3)).action is RolloutAction.WAIT

@@ -19,7 +19,7 @@ import pytest
 from msgspec.structs import replace
 
 from supervisor.cluster.rollout.core.closing import predict_rollback_result
-from supervisor.cluster.rollout.core.decision import RolloutAction
+from supervisor.cluster.rollout.core.decision import RolloutAction, RolloutDecision
 from supervisor.cluster.rollout.core.document import Mode, Result
 from supervisor.cluster.rollout.core.progress import RolloutProgress, View
 from supervisor.cluster.rollout.core.steps import (
@@ -358,3 +358,18 @@ def test_a_traffic_check_is_cut_short_when_another_member_fails() -> None:
     failed = report(RolloutStep.FAILED, failed=True)
     assert decide_for(member, view(DONE, None, PREPARED)).action is RolloutAction.WAIT
     assert decide_for(member, view(failed, None, PREPARED)).action is RolloutAction.REVERT
+
+
+def test_a_formerly_healthy_base_may_crash_until_the_deadline() -> None:
+    member = local_member(RolloutStep.REVERTING, serving=False, failure_reason="it crashed")
+    assert decide_for(member).action is RolloutAction.WAIT
+
+
+@pytest.mark.parametrize(("failed", "reason"), [(True, "own"), (False, "group")])
+def test_only_a_failed_member_keeps_its_reason_when_it_reverts(failed, reason) -> None:
+    member = local_member(RolloutStep.DONE)
+    state = replace(member.local_state, report=replace(DONE, failed=failed, reason="own"))
+    decision = RolloutDecision(RolloutAction.REVERT, "group")
+    assert (
+        apply_decision(decision, None, replace(member, local_state=state)).report.reason == reason
+    )

@@ -287,3 +287,15 @@ def test_a_member_reports_its_obstacle(step, obstacle) -> None:
     assert refresh_report(member.local_state, member, ROLLOUT).report == report(
         step, reason="blocked"
     )
+
+
+def test_an_alarm_is_reported_once_for_the_group_and_in_each_row() -> None:
+    outcomes = tuple(
+        RolloutOutcome(entry.id, entry.name, RolloutStep.REVERTED, "errors")
+        for entry in ROLLOUT.roster
+    )
+    closed = dataclasses.replace(
+        ROLLOUT, result=Result.ROLLED_BACK, alarm_reason="errors", outcomes=outcomes
+    )
+    assert assess_rollout(closed, view(), 0.0).reason == "errors"
+    assert [row.reason for row in build_member_rows(closed, view())] == ["errors"] * 3
