@@ -105,7 +105,10 @@ def refused(kept: Kept) -> ConflictError:
         )
     if not kept.needed_by:  # The package is kept for its own sake, usually as a loaded service.
         return ConflictError(
-            f"package {kept.ident}", reason, next=f"stead svc unload {kept.ident.family}"
+            f"package {kept.ident}",
+            reason,
+            next=f"stead svc unload {kept.ident.family}; "
+            "if the supervisor is stopped, start it first: stead sup run",
         )
     return ConflictError(
         f"package {kept.ident}",

@@ -7,10 +7,11 @@ names. The list contains an error entry for each name that failed.
 
 from __future__ import annotations
 
+import time
 from collections.abc import Callable, Sequence
 from contextlib import nullcontext
 from functools import partial
-from typing import Any
+from typing import Any, Final
 
 import click
 from msgspec import structs
@@ -45,6 +46,11 @@ from supervisor.model.messages.service import (
     UnloadService,
 )
 from supervisor.model.messages.service_status import ServiceRow
+from supervisor.model.messages.supervisor import GetSupervisorStatus
+
+# After `stead sup run &`, the supervisor appears to be stopped until its holder has taken the lock.
+LAUNCH_GRACE_S: Final = 3.0
+POLL_INTERVAL_S: Final = 0.1
 
 names_argument = click.argument("name", nargs=-1, required=True, metavar="NAME...")
 wait_option = seconds_option(
@@ -137,6 +143,8 @@ def load(
         wait_s=0 if no_wait else wait_s or 0,
         awaits_outcome=True,
     )
+    if request.wait_s and not get_remote_host():
+        request = structs.replace(request, wait_s=wait_for_supervisor(root, request.wait_s))
     if request.options.isolate or request.options.publish or request.options.aws_role:
         require_isolation_support(root)
     with nullcontext() if get_remote_host() else suggest_local_install(ident, choose_root(root)):
@@ -147,6 +155,29 @@ def load(
     if isinstance(row, ServiceRow) and row.data and not as_json:
         # `row.data` is a notice about the service's data directory.
         warn(f"{row.service} {row.data}")
+
+
+def wait_for_supervisor(root: str | None, wait_s: float) -> float:
+    """Wait for a supervisor that is starting, and return the remainder of `wait_s`.
+
+    The remainder is never 0, which would report success without waiting for the service.
+    """
+    timeouts_s: dict[str, float] = {
+        ErrorCode.SUPERVISOR_RESTARTING: wait_s,
+        ErrorCode.SUPERVISOR_NOT_RUNNING: min(wait_s, LAUNCH_GRACE_S),
+    }
+    began = time.monotonic()
+    elapsed_s = 0.0
+    while True:
+        try:
+            send(root, GetSupervisorStatus())
+        except UnavailableError as error:
+            if elapsed_s >= timeouts_s.get(error.error_code, 0):
+                raise
+        else:
+            return max(round(wait_s - elapsed_s, 1), POLL_INTERVAL_S)
+        time.sleep(POLL_INTERVAL_S)
+        elapsed_s = time.monotonic() - began
 
 
 def load_service(

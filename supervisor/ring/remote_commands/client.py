@@ -132,10 +132,11 @@ def run_on_host(
     try:
         return send_signed(request, transmit, sign)
     except (DeniedError, UnavailableError) as error:
-        if token or is_challenged:
+        if token or is_challenged or error.error_code == ErrorCode.SUPERVISOR_RESTARTING:
             raise
-        is_unknown = isinstance(error, UnavailableError)
-        note = f" unless the ring is locked, which is unknown: {error}" if is_unknown else ""
+        note = ""
+        if isinstance(error, UnavailableError):
+            note = f" unless the ring is locked. The ring is also unreachable ({error})"
         raise DeniedError(
             TOKEN_VARIABLE,
             f"is not set, but remote commands require an operator token{note}",
@@ -151,13 +152,13 @@ def _send_call(
     try:
         return client.send_raw(control_socket, to_plain(ForwardCall(call)), say, on_part)
     except UnavailableError as error:
-        if error.error_code in (ErrorCode.SUPERVISOR_NOT_RUNNING, ErrorCode.SUPERVISOR_RESTARTING):
+        if error.error_code == ErrorCode.SUPERVISOR_NOT_RUNNING:
             advice = (
                 f"export {URL_VARIABLE}=https://HOST:{HTTP_PORT}, where HOST is any member of the "
                 "ring"
             )
             raise UnavailableError(
-                f"host {call.on}",
+                f"host {call.on}" if call.on else "--on all",
                 "no local supervisor is running to forward the command",
                 next=advice,
             ) from None

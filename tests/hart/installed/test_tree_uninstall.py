@@ -116,7 +116,10 @@ def test_a_service_that_the_supervisor_runs_is_not_uninstalled(
     (specs / "web.spec").write_text('ident = "acme/web"\n')
     with pytest.raises(ConflictError, match="used by the supervisor") as caught:
         tree.uninstall(WEB)
-    assert caught.value.next == "stead svc unload acme/web"
+    # `stead svc unload` fails without a running supervisor.
+    assert caught.value.next == (
+        "stead svc unload acme/web; if the supervisor is stopped, start it first: stead sup run"
+    )
     (specs / "web.spec").unlink()
     assert tree.uninstall(WEB, exclude=[LIB.family]).packages == (WEB,)
 
