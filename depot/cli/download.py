@@ -77,7 +77,7 @@ from steadlib.limits import TOML_MAX
     show_default=True,
     help=(
         "Package format to download if the depot has both. The stead format installs faster, but "
-        "Habitat and older versions of Stead cannot read it."
+        "Habitat cannot read it."
     ),
 )
 @click.option(

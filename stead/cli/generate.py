@@ -1,4 +1,4 @@
-"""Generate the command index and the references of commands, spec files and IAM permissions.
+"""Generate the command index and the references of commands, settings and IAM permissions.
 
 Commands are discovered in every directory or module named `cli`. Run this module with `make fix`.
 """
@@ -64,6 +64,10 @@ options. For your own role, allow the actions of each feature that you use, and 
 | Feature | Permission | Purpose |
 |---|---|---|
 """
+PROJECT_REFERENCE: Final = CHECKOUT / "docs/reference/projects.md"
+PROJECT_TABLE_MARKER: Final = (
+    "<!-- `make fix` generates this table from supervisor/model/spec/spec.py. -->"
+)
 SCOPES: Final = {
     "host": "Supports `--on HOST`.",
     "ring": "Applies to the whole ring. Supports `--on HOST`.",
@@ -185,11 +189,28 @@ def describe_setting(item: setting.Setting[Any]) -> Iterator[str]:
     """Yield the table cells that follow a setting's key."""
     usage = f"{item.option_names[-1]} {item.type.metavar or ''}".strip()
     yield f"`{usage.replace('|', '` or `')}`" if item.section else "none"
+    yield from describe_value(item)
+    in_project = f" `stead.toml` accepts it as `{item.dashed_key}`." if item.in_project else ""
+    yield f"{escape(item.help)}.{in_project}"
+
+
+def describe_value(item: setting.Setting[Any]) -> Iterator[str]:
+    """Yield the table cells for a setting's type, default and restart rule."""
     yield ", ".join(f'`"{choice}"`' for choice in item.type.choices) or item.type.description
     yield f"`{json.dumps(item.default)}`" if type(item.default) is bool else item.describe_default()
     yield "yes" if item.on_change is setting.RESTART else "no"
-    in_project = f" `stead.toml` accepts it as `{item.dashed_key}`." if item.in_project else ""
-    yield f"{escape(item.help)}.{in_project}"
+
+
+def render_project_reference(page: str) -> str:
+    """Return the handwritten page with a current table of service settings after its marker."""
+    rows = ["| Key | Type | Default | Restart | Description |", "|---" * 5 + "|"]
+    for item in SETTINGS.values():
+        if item.in_project:
+            cells = " | ".join(describe_value(item))
+            rows.append(f"| `{item.dashed_key}` | {cells} | {escape(item.help)}. |")
+    blocks = page.split("\n\n")
+    blocks[blocks.index(PROJECT_TABLE_MARKER) + 1] = "\n".join(rows)
+    return "\n\n".join(blocks)
 
 
 def render_permissions_reference() -> str:
@@ -213,6 +234,7 @@ def render_files() -> dict[Path, str]:
         CHECKOUT / "docs/reference/commands.md": render_reference(commands),
         CHECKOUT / "docs/reference/spec-file.md": render_spec_reference(),
         CHECKOUT / "docs/reference/aws-permissions.md": render_permissions_reference(),
+        PROJECT_REFERENCE: render_project_reference(PROJECT_REFERENCE.read_text("utf-8")),
     }
 
 

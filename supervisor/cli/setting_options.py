@@ -9,6 +9,7 @@ from collections.abc import Mapping
 from typing import TYPE_CHECKING, Any
 
 import click
+from msgspec import structs
 
 from supervisor.cli.sections import RequestSeconds, option_spec, with_options
 from supervisor.model.spec.setting import Section, Setting, Settings
@@ -48,7 +49,12 @@ def build_option_table(settings: Settings) -> dict[str, list[OptionSpec]]:
     }
 
 
-policy_options = with_options(build_option_table(POLICY_BY_KEY))
+_APPROVE = structs.replace(
+    POLICY_BY_KEY["approve"],
+    help="Has no effect on this rollout. To hold new releases for approval, use "
+    "`stead svc load --approve`",
+)
+policy_options = with_options(build_option_table(POLICY_BY_KEY | {"approve": _APPROVE}))
 
 
 def build_request_fields(parameters: Mapping[str, object]) -> dict[str, Any]:

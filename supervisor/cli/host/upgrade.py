@@ -233,7 +233,7 @@ def upgrade(root: str | None, python: str | None, wait_s: float | None, as_json:
 
     \b
     Install the new version first, as described under Upgrade in docs/reference/installation.md.
-    To roll back, run this command from the older version.
+    To roll back, see Downgrade on the same page.
     """
     # Do not resolve symlinks, because the interpreter of a virtual environment is a symlink.
     program = os.path.abspath(python or sys.executable)  # noqa: PTH100

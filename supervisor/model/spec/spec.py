@@ -17,7 +17,7 @@ from dataclasses import dataclass, field, fields, replace
 from enum import StrEnum
 from typing import Any, Final
 
-from msgspec import Struct
+from msgspec import Struct, structs
 
 from hart.ident import NAME, Ident
 from hart.runtime.backing_services import BACKING_SERVICES
@@ -183,7 +183,7 @@ SERVICES: Final = list_of("SERVICE", validate_service_name)
 CHANNEL: Final = text_of("CHANNEL", str)
 DIRECTORY: Final = optional_text("DIRECTORY")
 DURATION: Final = text_of("DURATION", str)
-ROLE: Final = text_of("ARN", validate_role_arn)
+ROLE: Final = structs.replace(text_of("ARN", validate_role_arn), option_hint="; '' to clear")
 STRATEGY: Final = one_of(Strategy)
 CONDITION: Final = one_of(Condition)
 BINDS: Final = list_of("NAME:SERVICE.GROUP", Bind.parse)
@@ -347,7 +347,7 @@ class ServiceSpec:
     aws_role: str = Setting(
         "aws_role", ROLE, "", RESTART, Section.ISOLATION, in_status=True, in_project=True
     ).with_help(
-        "IAM role whose credentials only this service receives. Requires --isolate; '' to clear"
+        "ARN of an IAM role whose credentials only this service receives. Requires isolation"
     )
     instances: Mapping[str, int] = Setting(
         "instances", COUNTS, {}, LIVE, Section.PROCESSES, in_project=True
