@@ -37,6 +37,7 @@ STANDALONE_COMMANDS = {
     "pkg build": "pkg build web",
     "pkg install": "pkg install DATA",  # DATA is replaced with the path of a 1 MB artifact.
     "--help": "--help",
+    "--version": "--version",
     "completion": "",
     "pkg list": "pkg list",
 }
@@ -186,7 +187,7 @@ def main() -> None:
     )
     parser.add_argument("--runs", type=int, default=15)
     args = parse_arguments(parser, runs=1)
-    names = ["--help" if name == "help" else name for name in args.commands or COMMANDS]
+    names = [f"--{name}" if f"--{name}" in COMMANDS else name for name in args.commands or COMMANDS]
     if unknown := set(names) - COMMANDS.keys():
         parser.error(f"unknown commands: {', '.join(sorted(unknown))}")
     print_report(measure(names, args.runs))

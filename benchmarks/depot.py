@@ -44,7 +44,7 @@ from urllib.request import urlopen
 sys.path.insert(0, str(Path(__file__).resolve().parent.parent))
 
 from benchmarks.quick import parse_arguments
-from benchmarks.report.figure import RATIO, record
+from benchmarks.report.figure import RATIO, format_sides, record
 from depot import routes
 from depot.server.database.sqlite_writer import SqliteWriter
 from depot.server.store import open_store
@@ -269,6 +269,7 @@ def compare(
         ratios,
         RATIO,
         at_least=MIN_RATIOS[case_name],
+        sides=format_sides(pairs, "requests/s"),
     )
     return {
         "what": case_name,

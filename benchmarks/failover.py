@@ -41,7 +41,7 @@ import psycopg
 sys.path.insert(0, str(Path(__file__).resolve().parents[1]))
 
 from benchmarks.quick import parse_arguments
-from benchmarks.report.figure import RATIO, record
+from benchmarks.report.figure import RATIO, format_sides, record
 from hart.keys.cache import KeyCache, generate_ring_key
 from hart.root import Root
 from tests.support.builder.workshop import Workshop
@@ -374,7 +374,8 @@ def main() -> None:
             ratio = statistics.median(samples) / statistics.median(gaps["patroni"][event])
             label = f"write gap in a {event}, Stead relative to Patroni"
             print(f"{label}: {ratio:.2f}")
-            record(label, [ratio], RATIO, at_most=GOALS[event])
+            sides = format_sides(zip(samples, gaps["patroni"][event], strict=True), "s")
+            record(label, [ratio], RATIO, at_most=GOALS[event], sides=sides)
 
 
 if __name__ == "__main__":

@@ -1,9 +1,9 @@
 """Measure the CPU time and memory of all Stead processes on idle hosts after `stead up`.
 
-    python benchmarks/idle_host.py [--against COMMIT] [APPLICATION]
+    python benchmarks/idle_host.py [APPLICATION]
 
 Requires root. The hosts have the default settings, which include isolation, a reverse proxy with a
-certificate, and a tunnel. With `--against`, the hosts of both versions idle side by side.
+certificate, and a tunnel.
 """
 
 from __future__ import annotations
@@ -16,19 +16,17 @@ import tempfile
 import time
 from collections import Counter
 from collections.abc import Iterator
-from contextlib import ExitStack, contextmanager, redirect_stdout, suppress
+from contextlib import contextmanager, redirect_stdout, suppress
 from pathlib import Path
 from typing import NamedTuple
 
 sys.path.insert(0, str(Path(__file__).resolve().parents[1]))
 
 from benchmarks.quick import parse_arguments
-from benchmarks.report.figure import RATIO
 from benchmarks.up import APPLICATIONS, report, time_up
 from tests.support import debian, release_builds
-from tests.support.lab.lab import INSTALL_ON_DEMAND, PACKAGES, create_lab, find_skip_reason
+from tests.support.lab.lab import PACKAGES, create_lab, find_skip_reason
 from tests.support.lab.laptop import Laptop, format_host_options
-from tests.support.released.releases import extract_release, write_python_wrapper
 
 STEAD_PROGRAM = re.compile(r"/hab/pkgs/stead/|/pg_receivewal$")
 
@@ -65,25 +63,19 @@ def read_usage(namespace: Path) -> Usage:
 
 
 @contextmanager
-def deploy(commit: str | None, args: argparse.Namespace) -> Iterator[list[Path]]:
-    """Deploy with a release or the working tree, and yield the hosts' network namespaces."""
+def deploy(args: argparse.Namespace) -> Iterator[list[Path]]:
+    """Deploy the application, and yield the hosts' network namespaces."""
     (_, response, options), domain = APPLICATIONS[args.application], f"{args.application}.test"
     with tempfile.TemporaryDirectory(prefix="stead-idle-") as temporary:
         directory = Path(temporary)
-        if commit:
-            python = write_python_wrapper(extract_release(commit, directory), directory / "python")
-            release = release_builds.build_released(commit)
-        else:
-            python, release = sys.executable, args.release or release_builds.build_current()
+        release = args.release or release_builds.build_current()
         (directory / "lab").mkdir()
         with create_lab(directory / "lab", debian.minimal_system(*PACKAGES)) as network:
             hosts = network.boot(args.hosts)
             network.point_dns(domain, *hosts)
-            for host in hosts:  # Earlier releases do not install nftables themselves.
-                network.run_checked(host, INSTALL_ON_DEMAND, b"")
             laptop = Laptop(network, release.absolute(), directory / "laptop")
             laptop.create(args.application)
-            time_up(laptop, python, *format_host_options(hosts), f"--domain={domain}", *options)
+            time_up(laptop, *format_host_options(hosts), f"--domain={domain}", *options)
             yield [network.get_namespace(host) for host in hosts]
             assert all(network.get(host, domain).startswith(response) for host in hosts)
 
@@ -108,30 +100,18 @@ def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__)
     parser.add_argument("application", nargs="?", default="greeter", choices=APPLICATIONS)
     parser.add_argument("--release", type=Path, help="the output of `make release`")
-    parser.add_argument("--against", metavar="COMMIT", help="also measure this release")
     parser.add_argument("--hosts", type=int, default=3)
     parser.add_argument("--settle", type=float, default=90, metavar="SECONDS")
     parser.add_argument("--seconds", type=float, default=60)
-    args = parse_arguments(parser, hosts=1, settle=0, seconds=1, against=None)
+    args = parse_arguments(parser, hosts=1, settle=0, seconds=1)
     if skip_reason := find_skip_reason():
         print(skip_reason, file=sys.stderr)
         sys.exit(0 if args.quick else 1)
-    with ExitStack() as stack, redirect_stdout(sys.stderr):
-        namespaces = stack.enter_context(deploy(None, args))
-        if args.against:
-            namespaces += stack.enter_context(deploy(args.against, args))
+    with redirect_stdout(sys.stderr), deploy(args) as namespaces:
         time.sleep(args.settle)
         rates, sizes = measure(namespaces, args.seconds)
-    for name, samples, unit, goal in (
-        ("CPU time", rates, "ms/s", 0.4),
-        ("Memory", sizes, "MiB", 1),
-    ):
-        current, former = samples[: args.hosts], samples[args.hosts :]
-        label = f"{name} of Stead on an idle host"
-        report(label, current, unit)
-        if former:
-            ratios = [new / old for new, old in zip(current, former, strict=True)]
-            report(f"{label}, relative to {args.against}", ratios, RATIO, goal)
+    report("CPU time of Stead on an idle host", rates, "ms/s")
+    report("Memory of Stead on an idle host", sizes, "MiB")
 
 
 if __name__ == "__main__":

@@ -28,7 +28,7 @@ from typing import NamedTuple
 sys.path.insert(0, str(Path(__file__).resolve().parent.parent))
 
 from benchmarks.quick import parse_arguments
-from benchmarks.report.figure import RATIO, record
+from benchmarks.report.figure import RATIO, format_sides, record
 
 STEAD = str(Path(sys.executable).with_name("stead"))
 MB = 1_000_000
@@ -259,6 +259,7 @@ class TimeComparison(NamedTuple):
             RATIO,
             at_most=goal if with_goal else None,
             processor=f"{ours_s:.2f} s vs. {theirs_s:.2f} s",
+            sides=format_sides(([side.elapsed_s for side in pair] for pair in self.pairs), "s"),
         )
 
 

@@ -42,7 +42,7 @@ from typing import Any, Protocol
 sys.path.insert(0, str(Path(__file__).resolve().parent.parent))
 
 from benchmarks.quick import parse_arguments
-from benchmarks.report.figure import record
+from benchmarks.report.figure import RATIO, format_sides, record
 from hart.root import Root
 from hart.target import host_target
 from steadlib.errors import UnavailableError
@@ -98,6 +98,8 @@ def measure_restart_s(path: Path) -> float:
 class Stead:
     """A Stead supervisor with its own root and the services `s0`, `s1`, and so on."""
 
+    run_script = RUN_SCRIPT
+
     def __init__(self, directory: Path, services: int) -> None:
         self.root = Root(directory / "root")
         self.settings = Settings(root=self.root)
@@ -135,7 +137,7 @@ class Stead:
         (package / "IDENT").write_text(f"{ident}\n")
         (package / "TARGET").write_text(f"{host_target()}\n")
         (package / "BUILD_ROOT").write_text(f"{self.root.path}\n")
-        (package / "hooks" / "run").write_text(RUN_SCRIPT.format(file=self.pid_file(number)))
+        (package / "hooks" / "run").write_text(self.run_script.format(file=self.pid_file(number)))
 
     def pid_file(self, number: int) -> Path:
         return self.root.service(f"s{number}") / "data" / "up"
@@ -316,6 +318,14 @@ def measure_restarts(kills: int, services: int, uptime_s: float) -> dict[str, An
             at_most=25 if name == "stead" else None,
         )
     runit = statistics.median(times_ms["runit"]) if "runit" in times_ms else None
+    if runit:
+        pairs = list(zip(times_ms["stead"], times_ms["runit"], strict=True))
+        record(
+            f"Restart time with {services} services relative to runit",
+            (ours / theirs for ours, theirs in pairs),
+            RATIO,
+            sides=format_sides(pairs, "ms"),
+        )
     return {
         name: {
             "median_ms": round(statistics.median(times), 1),

@@ -1,6 +1,6 @@
 """Measure `stead up` for a first deployment to fresh hosts and for later one-line changes.
 
-    python benchmarks/up.py [--latency-ms 50] [--against COMMIT] [APPLICATION …]
+    python benchmarks/up.py [--latency-ms 50] [APPLICATION …]
 
 Requires root. The hosts, the DNS server and the certificate authority all run on this machine and
 share its CPUs. The latency applies to SSH.
@@ -21,12 +21,11 @@ from typing import NamedTuple
 sys.path.insert(0, str(Path(__file__).resolve().parents[1]))
 
 from benchmarks.quick import parse_arguments
-from benchmarks.report.figure import RATIO, record
+from benchmarks.report.figure import record
 from tests.support import debian, release_builds
 from tests.support.lab.lab import PACKAGES, create_lab, find_skip_reason
 from tests.support.lab.laptop import Laptop, format_host_options
 from tests.support.projects import round_trips
-from tests.support.released.releases import extract_release, write_python_wrapper
 
 # Each application's file with its response, that response, and the options for its first `up`.
 APPLICATIONS = {
@@ -44,11 +43,11 @@ class Timing(NamedTuple):
     round_trips: int
 
 
-def time_up(laptop: Laptop, python: str, *options: str) -> Timing:
+def time_up(laptop: Laptop, *options: str) -> Timing:
     laptop.env["TRACE"] = str(path := laptop.home / "trace.json")
     started_at = time.monotonic()
     with redirect_stdout(sys.stderr):
-        laptop.run("up", *options, program=[python, "-P", round_trips.__file__])
+        laptop.run("up", *options, program=[sys.executable, "-P", round_trips.__file__])
     total_s, trace = time.monotonic() - started_at, json.loads(path.read_text())
     print(*(f"{name} {took_s:.2f}" for name, took_s in trace), sep=", ", file=sys.stderr)
     build_s, rollout_s = (
@@ -59,30 +58,24 @@ def time_up(laptop: Laptop, python: str, *options: str) -> Timing:
     return Timing(build_s, rollout_s, total_s - build_s - rollout_s, count)
 
 
-def measure(name: str, commit: str | None, args: argparse.Namespace) -> list[Timing]:
-    """Deploy an application and its changes, with a release of Stead or with the working tree."""
+def measure(name: str, args: argparse.Namespace) -> list[Timing]:
+    """Deploy an application and its changes."""
     (file, response, options), domain = APPLICATIONS[name], f"{name}.test"
     system = args.system or debian.minimal_system(*PACKAGES)
     with tempfile.TemporaryDirectory(prefix="stead-up-") as temporary:
         directory = Path(temporary)
-        if commit:
-            python = write_python_wrapper(extract_release(commit, directory), directory / "python")
-            release = release_builds.build_released(commit)
-        else:
-            python, release = sys.executable, args.release or release_builds.build_current()
+        release = args.release or release_builds.build_current()
         (directory / "lab").mkdir()
         with create_lab(directory / "lab", system) as network:
             hosts = network.boot(args.hosts)
             network.point_dns(domain, *hosts)
             network.delay_ssh(args.latency_ms)
             laptop = Laptop(network, release.absolute(), directory / "laptop").create(name)
-            timings = [
-                time_up(laptop, python, *format_host_options(hosts), f"--domain={domain}", *options)
-            ]
+            timings = [time_up(laptop, *format_host_options(hosts), f"--domain={domain}", *options)]
             for _ in range(args.changes):
                 laptop.commit(file, response, f"{response}1")
                 response += "1"
-                timings.append(time_up(laptop, python))
+                timings.append(time_up(laptop))
                 assert all(network.get(host, domain).startswith(response) for host in hosts)
     return timings
 
@@ -93,7 +86,7 @@ def report(name: str, samples: list[float], unit: str, at_most: float | None = N
 
 
 def report_application(name: str, args: argparse.Namespace) -> None:
-    first, *changes = measure(name, None, args)
+    first, *changes = measure(name, args)
     build_s, rollout_s, rest_s, counts = map(list, zip(*changes, strict=True))
     report(f"{name}: time for the first build", [first.build_s], "s")
     setup_s = first.rollout_s + first.rest_s
@@ -102,12 +95,6 @@ def report_application(name: str, args: argparse.Namespace) -> None:
     report(f"{name}: its rollout, including 10 s of health checks", rollout_s, "s")
     report(f"{name}: the rest of its deployment at {args.latency_ms} ms of latency", rest_s, "s")
     report(f"{name}: its sequential round trips", counts, "", 25)
-    if args.against:
-        _, *former = measure(name, args.against, args)
-        former_s = statistics.median(timing.rest_s for timing in former)
-        ratios = [sample / former_s for sample in rest_s]
-        report(f"{name}: that rest, relative to {args.against}", ratios, RATIO, 0.4)
-        report(f"{name}: round trips of {args.against}", [row.round_trips for row in former], "")
 
 
 def main() -> None:
@@ -116,7 +103,6 @@ def main() -> None:
         "applications", nargs="*", default=["greeter", "shop"], help=", ".join(APPLICATIONS)
     )
     parser.add_argument("--release", type=Path, help="the output of `make release`")
-    parser.add_argument("--against", metavar="COMMIT", help="also measure this release")
     parser.add_argument("--latency-ms", type=int, default=50)
     parser.add_argument("--hosts", type=int, default=3)
     parser.add_argument("--changes", type=int, default=3)

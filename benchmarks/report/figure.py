@@ -5,7 +5,7 @@ from __future__ import annotations
 import json
 import os
 import statistics
-from collections.abc import Iterable
+from collections.abc import Iterable, Sequence
 from dataclasses import asdict, dataclass
 from typing import Final
 
@@ -23,6 +23,7 @@ class Measurement:
 
     `processor` is the median CPU time of a sample, formatted with its unit. It is empty if the CPU
     time is unknown or is itself the measured quantity. `load` is the one-minute load average.
+    `sides` holds the formatted medians of Stead and of its peer, if the measurement is their ratio.
     """
 
     name: str
@@ -35,6 +36,7 @@ class Measurement:
     at_least: float | None = None  # If this is set, higher values are better.
     processor: str = ""
     load: float = 0.0
+    sides: list[str] | None = None
 
     @property
     def range(self) -> float:
@@ -60,6 +62,15 @@ class Measurement:
         return regression > max(self.range, previous.range, previous.median / 100)
 
 
+def format_number(value: float) -> str:
+    return f"{value:,.0f}" if value >= 100 else f"{value:.3g}"
+
+
+def format_sides(pairs: Iterable[Sequence[float]], unit: str) -> list[str]:
+    """Return the medians of pairs of samples, which have Stead's first and the peer's second."""
+    return [f"{format_number(statistics.median(side))} {unit}" for side in zip(*pairs, strict=True)]
+
+
 def record(
     name: str,
     samples: Iterable[float],
@@ -68,6 +79,7 @@ def record(
     at_most: float | None = None,
     at_least: float | None = None,
     processor: str = "",
+    sides: list[str] | None = None,
 ) -> None:
     """Report a measurement to `make benchmarks`. Do nothing if the benchmark was run directly."""
     sorted_samples = sorted(samples)
@@ -88,6 +100,7 @@ def record(
         at_least=at_least,
         processor=processor,
         load=round(os.getloadavg()[0], 1),
+        sides=sides,
     )
     with open(path, "a") as file:
         print(json.dumps(asdict(measurement)), file=file)

@@ -6,13 +6,16 @@ This module does no I/O.
 from __future__ import annotations
 
 import json
+import re
 from collections.abc import Iterator, Mapping
 from dataclasses import asdict, dataclass
 from typing import Final
 
-from benchmarks.report.figure import Measurement
+from benchmarks.report.figure import Measurement, format_number
+from benchmarks.report.headlines import HEADLINES
 
 GENERATED_MARKER: Final = "<!-- `make benchmarks` writes all that follows -->\n"
+SUMMARY: Final = re.compile(r"(?<=<!-- summary -->\n).*(?=<!-- end of summary -->)", re.DOTALL)
 TABLE_HEADER: Final = (
     "| Measurement | Median | Range | Samples | Goal | CPU time | Load |\n"
     "|---|---|---|---|---|---|---|"
@@ -34,6 +37,7 @@ class Result:
     elapsed_s: int
     processor_s: int
     stolen_s: int = 0
+    commit: str = ""
     figures: tuple[Measurement, ...]
 
 
@@ -74,10 +78,6 @@ def describe_regressions(previous: Result | None, current: Result) -> Iterator[s
             )
 
 
-def format_number(value: float) -> str:
-    return f"{value:,.0f}" if value >= 100 else f"{value:.3g}"
-
-
 def format_amount(value: float, figure: Measurement) -> str:
     return f"{format_number(value)} {figure.unit}".strip()
 
@@ -105,10 +105,9 @@ def format_row(figure: Measurement) -> str:
 
 
 def format_section(result: Result) -> str:
-    source = (
-        f"Measured with `{result.command}` on {result.day}, using {result.machine}. "
-        f"The run took {result.elapsed_s} s and used {result.processor_s} s of CPU time."
-    )
+    source = f"Measured with `{result.command}` on {result.day}, using {result.machine}."
+    if result.elapsed_s:
+        source += f" The run took {result.elapsed_s} s and used {result.processor_s} s of CPU time."
     if result.stolen_s:
         source += f" CPU steal time was {result.stolen_s} s."
     return "\n".join(
@@ -116,8 +115,25 @@ def format_section(result: Result) -> str:
     )
 
 
+def format_summary(results: Results) -> str:
+    """Return the table of headlines, and a sentence that says where they were measured."""
+    rows, sources = [], set[str]()
+    for headline in HEADLINES:
+        if (result := results.get(headline.program)) is None:
+            continue
+        sources.add(f"commit {result.commit} on {result.machine}")
+        for figure in result.figures:
+            if figure.sides and figure.name.startswith(headline.prefix):
+                (ours, theirs), ratio = figure.sides, format_amount(figure.median, figure)
+                rows.append(f"| {headline.label} | {ours} | {headline.peer}: {theirs} | {ratio} |")
+    header = "| Measurement | Stead | Peer | Ratio |\n|---|---|---|---|"
+    source = f"These are medians of {', and '.join(sorted(sources))}."
+    return "\n".join(["", header, *rows, "", source, "", ""])
+
+
 def render_page(page: str, results: Results) -> str:
-    """Return the page with everything after its introduction regenerated from `results`."""
+    """Return the page with its summary and its sections regenerated from `results`."""
+    page = SUMMARY.sub(lambda _: format_summary(results), page)
     return "\n".join(
         [
             page[: page.index(GENERATED_MARKER)] + GENERATED_MARKER,

@@ -45,9 +45,9 @@ PROGRAMS: Final = {
     "component-search": Program("Search for a component", "benchmarks/large/component_search.py"),
     "change": Program("Time from a code change to the new response", "benchmarks/change.py"),
     "workspace": Program("Parallel workspace builds", "benchmarks/workspace.py --plans 40"),
-    "start-up": Program("Start-up", "benchmarks/start_up.py --instructions", long=True),
     "template": Program("Templates", "benchmarks/template.py"),
     "supervisors": Program("Supervision", "benchmarks/supervisors.py --periods 3"),
+    "nomad": Program("One service under Stead and Nomad", "benchmarks/nomad.py", long=True),
     "promotions": Program(
         "Rollout of a promoted release to three hosts", "benchmarks/rollouts.py --promotions 3"
     ),
@@ -73,12 +73,10 @@ PROGRAMS: Final = {
         "Isolation and the private network", "benchmarks/isolation/cost.py", long=True
     ),
     "image": Program("Running an image", "benchmarks/isolation/image.py", long=True),
-    "up": Program("`stead up`", "benchmarks/up.py greeter --against 89ebd8b4", long=True),
-    "idle-host": Program("An idle host", "benchmarks/idle_host.py --against 89ebd8b4", long=True),
+    "up": Program("`stead up`", "benchmarks/up.py greeter", long=True),
+    "idle-host": Program("An idle host", "benchmarks/idle_host.py", long=True),
     "set": Program("`stead set --from`", "benchmarks/set_variables.py", long=True),
-    "bundle": Program(
-        "Host bundle with cold caches", "benchmarks/bundle.py --baseline 89ebd8b4", long=True
-    ),
+    "bundle": Program("Host bundle with cold caches", "benchmarks/bundle.py", long=True),
     "log-archive": Program(
         "Log archive of PostgreSQL", "benchmarks/restore/log_archive.py", long=True
     ),

@@ -41,6 +41,12 @@ def describe_machine() -> str:
     )
 
 
+def read_commit() -> str:
+    command = ["git", "rev-parse", "--short=8", "HEAD"]
+    result = subprocess.run(command, cwd=PROJECT, capture_output=True, text=True, check=False)
+    return result.stdout.strip()
+
+
 def children_cpu_s() -> float:
     return sum(resource.getrusage(resource.RUSAGE_CHILDREN)[:2])
 
@@ -78,6 +84,7 @@ def measure(
         elapsed_s=round(time.monotonic() - started_at),
         processor_s=round(children_cpu_s() - cpu_before_s),
         stolen_s=round(stolen_s() - steal_before_s),
+        commit=read_commit(),
         figures=figures,
     )
 

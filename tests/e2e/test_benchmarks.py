@@ -25,12 +25,13 @@ FETCHING_COMMANDS = (
 # These commands only import their modules and parse their options.
 PARSE_ONLY_COMMANDS = (
     # Even with --quick, these build a release or deploy one. `make benchmarks NAMES=...` runs them.
-    "benchmarks/bundle.py --baseline 89ebd8b4",
+    "benchmarks/bundle.py",
     "benchmarks/failover.py",
     "benchmarks/idle_host.py",
     "benchmarks/large/environment_update.py",
     "benchmarks/large/image_conversion.py",
     "benchmarks/set_variables.py",
+    "benchmarks/nomad.py",  # This requires Nomad.
     # With --quick, these do the same as another documented command.
     "benchmarks/ring_sim.py lifeguard --hours 0.7",
     "make kill-loops LOOPS='--supervisor 0 --holder 0 --services 0'",
