@@ -1,7 +1,7 @@
 """Compare the depot's request rate with nginx, and measure its memory use for a 300 MB package.
 
     apt-get install nginx-light wrk
-    python benchmarks/depot.py [--json] [--seconds S] [--rounds N] [--packages N] [--new]
+    python benchmarks/depot.py [--json] [--seconds S] [--rounds N] [--packages N]
         [--postgres] [--megabytes M]
 
 The depot runs with its default settings and N extra packages in its catalog. The requests cycle
@@ -21,7 +21,6 @@ from __future__ import annotations
 
 import argparse
 import asyncio
-import itertools
 import json
 import os
 import random
@@ -69,19 +68,14 @@ MIN_RATIOS = {
     "1 MB download": 0.75,
 }
 REQUESTED_PACKAGES = 1000
-WRK_RUN_COUNTER = (
-    itertools.count()
-)  # With --new, this keeps separate wrk runs from repeating a request.
 WRK_SCRIPT = """\
-local paths, requests, at = {}, {}, tonumber(os.getenv("FROM"))
+local paths, requests, at = {}, {}, 0
 init = function()
     for path in io.lines(os.getenv("PATHS")) do paths[#paths + 1] = path; requests[#paths] = wrk.format("GET", path) end
 end
 request = function()
     at = at + 1
-    if not os.getenv("NEW") then return requests[at % #paths + 1] end
-    wrk.headers["Accept"] = "*/*;q=" .. at
-    return wrk.format("GET", paths[at % #paths + 1])
+    return requests[at % #paths + 1]
 end
 """  # noqa: E501
 
@@ -201,11 +195,7 @@ def measure_request_rate(
         str(script),
         url,
     ]
-    environ = (
-        os.environ
-        | {"PATHS": str(list_of_paths), "FROM": str(next(WRK_RUN_COUNTER) * 1_000_003)}
-        | ({"NEW": "1"} if options.new else {})
-    )
+    environ = os.environ | {"PATHS": str(list_of_paths)}
     output = subprocess.run(command, env=environ, capture_output=True, text=True, check=True).stdout
     match = re.search(r"Requests/sec:\s+([0-9.]+)", output)
     if match is None or "Non-2xx" in output or "Socket errors" in output:
@@ -474,11 +464,6 @@ def main() -> int:
         type=int,
         default=0,
         help="number of extra packages to add to the catalog (default 0)",
-    )
-    parser.add_argument(
-        "--new",
-        action="store_true",
-        help="never repeat a request, so that the depot cannot use its response cache",
     )
     parser.add_argument(
         "--postgres", action="store_true", help="compare a catalog in PostgreSQL with one in SQLite"

@@ -62,7 +62,7 @@ from hart.keys.cache import KeyCache, SecretSigningKey, generate_signing_pair
 
 P99_LIMIT_MS = 100
 # The allowed growth from the second to the last quarter of the run, which is less than one upload.
-# The first quarter is ignored because the response cache fills during it.
+# The first quarter is ignored because caches fill during it.
 MAX_GROWTH_MIB = 16
 CONTROL_KIND = "other server"
 RESPONSE_TIMEOUT_S = 30.0

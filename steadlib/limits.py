@@ -424,10 +424,6 @@ DOWNLOAD_URL_S: Final = 60.0
 VERIFIED_BLOBS_MAX: Final = 10_000
 # The time until a blob is hashed again, which limits how long bit rot goes undetected.
 BLOB_REVERIFY_S: Final = 3600.0
-# The size of the response cache, which is enough for about 100,000 packages.
-RESPONSE_CACHE_BYTES: Final = 128 * MIB
-# The size of one cached response. The manifest and configuration of nearly every package fit.
-CACHED_RESPONSE_MAX: Final = 64 * KIB
 # Downloads up to this size are read and sent in one piece, because they fit in the socket buffer.
 SMALL_FILE_MAX: Final = 64 * KIB
 # The long-poll timeout for channel changes. Most proxies abort longer requests.

@@ -51,7 +51,7 @@ PROGRAMS: Final = {
     "promotions": Program(
         "Rollout of a promoted release to three hosts", "benchmarks/rollouts.py --promotions 3"
     ),
-    "depot": Program("Depot throughput with cached responses", "benchmarks/depot.py --seconds 1"),
+    "depot": Program("Depot throughput", "benchmarks/depot.py --seconds 1"),
     "ring": Program(
         "Ring of real supervisors",
         "benchmarks/ring_real.py spread crash idle --crashes 3 --seconds 20",
@@ -64,8 +64,8 @@ PROGRAMS: Final = {
         "A declaration of 50 services on 1,000 simulated hosts", "benchmarks/large/declaration.py"
     ),
     "large-depot": Program(
-        "Depot throughput with uncached responses",
-        "benchmarks/depot.py --new --packages 100000",
+        "Depot throughput with 100,000 packages",
+        "benchmarks/depot.py --packages 100000",
         long=True,
     ),
     "web-servers": Program("Reverse proxy", "benchmarks/web_servers.py", long=True),

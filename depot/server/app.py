@@ -38,7 +38,6 @@ from depot.server.accounts_and_login import (
 )
 from depot.server.accounts_and_login.sign_in import AUTHENTICATOR, get_client_address
 from depot.server.api import channel_routes, channel_state_routes, origins, packages
-from depot.server.connections.connection import Connection
 from depot.server.connections.descriptors import get_descriptor_limit
 from depot.server.connections.listener import listen
 from depot.server.connections.refused_connections import RefusedConnections
@@ -64,17 +63,13 @@ from depot.server.lifecycle.collection import run_garbage_collector
 from depot.server.log import log
 from depot.server.metrics import REQUEST_COUNTS, RequestCounts, report_readiness, serve_metrics
 from depot.server.request import (
-    CACHEABLE,
     LARGE_BODY_SEMAPHORE,
-    Cacheable,
     DepotServer,
     RequestContext,
     UpstreamQuery,
 )
-from depot.server.response_cache import ResponseCache
-from depot.server.responses import empty_response, error_response, json_response, serialize_head
+from depot.server.responses import empty_response, error_response, json_response
 from depot.server.secrets import secret_routes
-from depot.server.simple_requests import FastPathRouter, SimpleHandler
 from depot.server.storage.disk_space import build_no_space_error
 from depot.server.storage.failure import build_log_fields, sanitize_error
 from depot.server.store import now_us
@@ -90,6 +85,7 @@ from steadlib.errors import (
     UsageError,
 )
 from steadlib.files import is_out_of_space
+from steadlib.server.connection import HttpConnection
 from steadlib.server.connection_slots import ConnectionSlots
 from steadlib.server.idle_connections import closing_idle_connections
 from steadlib.server.listener import Listener, ProtocolFactory
@@ -202,16 +198,6 @@ HANDLERS: Final[dict[Route, Handler]] = {
     routes.SETTINGS_UPDATE: settings.update_settings,
     routes.SETTINGS_DELETE: settings.delete_settings,
 }
-# The routes that can be served without aiohttp's request objects (see simple_requests.py).
-FAST_PATH_HANDLERS: Final[dict[Route, SimpleHandler]] = {
-    routes.LATEST: packages.get_latest_release,
-    routes.LATEST_OF_VERSION: packages.get_latest_release,
-    routes.PACKAGE: packages.get_release,
-    routes.DOWNLOAD: downloads.prepare_fast_download,
-    routes.CHANNEL_LATEST: channel_routes.get_latest_release,
-    routes.CHANNEL_LATEST_OF_VERSION: channel_routes.get_latest_release,
-    routes.CHANNEL_PACKAGE: channel_routes.get_release,
-}
 # The routes for which a mirror first syncs the requested item from its upstream depot.
 MIRRORED_ROUTES: Final = frozenset({
     routes.ORIGIN_SHOW, routes.KEY_LIST, routes.KEY_LATEST, routes.KEY_DOWNLOAD, routes.LATEST,
@@ -225,7 +211,6 @@ HEAD_ROUTES: Final = (routes.STATUS, routes.DOWNLOAD)
 TOKEN: Final = web.RequestKey("token", StoredToken)  # Not set for anonymous requests.
 TRAFFIC: Final = web.AppKey("traffic", Traffic)
 DEPOT: Final = web.AppKey("depot", DepotServer)
-RESPONSE_CACHE: Final = web.AppKey("responses", ResponseCache)
 
 
 def create_application(depot: DepotServer) -> web.Application:
@@ -241,13 +226,10 @@ def create_application(depot: DepotServer) -> web.Application:
     app[LARGE_BODY_SEMAPHORE] = asyncio.Semaphore(limits.CONCURRENT_LARGE_BODIES_MAX)
     app[DEPOT] = depot
     depot.store.watch_changes()
-    app[RESPONSE_CACHE] = ResponseCache(lambda: depot.store.catalog.change_count, now_us)
     # The index is wrapped in a list so that it can be replaced after the application is frozen.
     app[DESCRIPTIONS] = [DescriptionIndex({})]
     session_routes.set_up_app(app)
-    app[REQUEST_COUNTS] = RequestCounts(
-        app[RESPONSE_CACHE], RefusedConnections(asyncio.get_running_loop().time, log)
-    )
+    app[REQUEST_COUNTS] = RequestCounts(RefusedConnections(asyncio.get_running_loop().time, log))
     app.on_response_prepare.append(_on_response_prepare)
     for resource in _build_resources(routes.ROUTES, depot.prefix, depot.upstream is not None):
         app.router.register_resource(resource)
@@ -490,38 +472,12 @@ async def _check_expect_header(request: web.Request) -> None:
 
 
 async def _on_response_prepare(request: web.Request, response: web.StreamResponse) -> None:
-    """Add default headers just before a response is sent, and cache it if possible."""
+    """Add default headers just before a response is sent."""
     response.headers["Server"] = "stead"
     # Listings can change at any time, so clients must not cache them.
     api_prefix = f"{request.app[DEPOT].prefix}/"
     if "Authorization" in request.headers or request.path.startswith(api_prefix):
         response.headers.setdefault("Cache-Control", routes.NO_CACHE)
-    cacheable = response.get(CACHEABLE)
-    if cacheable is not None and isinstance(response, web.Response):
-        _cache_response(request, response, cacheable)
-
-
-def _cache_response(request: web.Request, response: web.Response, cacheable: Cacheable) -> None:
-    """Cache the response to an anonymous GET request under its raw request line and headers."""
-    connection = request.protocol
-    if not isinstance(connection, Connection) or connection.head is None:
-        return
-    if (
-        request.method == "GET"
-        and "Authorization" not in request.headers
-        and not request.body_exists
-        and response.keep_alive
-    ):
-        response_head = serialize_head(response, f"{request.version.major}.{request.version.minor}")
-        # With `read_body`, the body is read from its file for each request and is not cached.
-        body = b"" if cacheable.read_body else response.body
-        assert isinstance(body, bytes), body
-        request.app[RESPONSE_CACHE].add(
-            connection.head,
-            response_head + body,
-            catalog_version=cacheable.catalog_version,
-            read_body=cacheable.read_body,
-        )
 
 
 @asynccontextmanager
@@ -551,7 +507,7 @@ async def run_server(
     assert server is not None, "made by setup"
     try:
         sockets = await listen(host, port)
-        make_connection = _build_connection_factory(app, server)
+        make_connection = _build_connection_factory(server)
 
         async def connect() -> ProtocolFactory:
             return make_connection
@@ -581,19 +537,14 @@ async def run_server(
         await runner.cleanup()
 
 
-def _build_connection_factory(app: web.Application, server: web.Server) -> ProtocolFactory:
-    """Return a factory for connections that try the fast path before aiohttp's handlers."""
-    depot = app[DEPOT]
-    router = FastPathRouter(app, depot, app[RESPONSE_CACHE], FAST_PATH_HANDLERS)
-    # A mirror cannot use the fast path, because its upstream may have a newer release.
-    fast_path = router.respond if depot.upstream is None else lambda _head: None
+def _build_connection_factory(server: web.Server) -> ProtocolFactory:
     options: dict[str, Any] = {
         "logger": _get_http_logger(),
         "keepalive_timeout": limits.KEEPALIVE_S,
         "lingering_time": limits.REFUSED_BODY_S,
     }
     loop = asyncio.get_running_loop()
-    return partial(Connection, server, fast_path, app[TRAFFIC].track_request, loop=loop, **options)
+    return partial(HttpConnection, server, loop=loop, **options)
 
 
 def _get_http_logger() -> logging.Logger:

@@ -22,7 +22,6 @@ from msgspec import Struct
 
 from depot.server.connections.refused_connections import RefusedConnections
 from depot.server.request import RequestContext
-from depot.server.response_cache import ResponseCache
 from depot.server.responses import json_response
 from depot.server.storage.disk_space import check_free_space
 from depot.server.storage.failure import sanitize_error
@@ -46,10 +45,8 @@ BOOLEAN_GAUGES: Final = {  # Boolean gauges (1 or 0) and their help texts.
 class RequestCounts:
     """Counts of completed requests by method and status, with a duration histogram."""
 
-    def __init__(self, response_cache: ResponseCache, refused: RefusedConnections) -> None:
+    def __init__(self, refused: RefusedConnections) -> None:
         self.refused_connections = refused
-        # The response cache. Its hits are not included in these counts.
-        self.response_cache = response_cache
         self.by_status = Counter[tuple[str, int]]()
         self.durations = [0] * len(BUCKETS_S)
         self.total_seconds = 0.0
@@ -188,7 +185,7 @@ def build_metric_families(
         yield GaugeMetricFamily(f"stead_depot_{name}", text, value=value)
     requests = CounterMetricFamily(
         "stead_depot_requests",
-        "Requests handled, excluding those served from the in-memory cache.",
+        "Requests handled.",
         labels=["method", "status"],
     )
     for (method, status), count in sorted(counts.by_status.items()):
@@ -196,8 +193,8 @@ def build_metric_families(
     yield requests
     yield CounterMetricFamily(
         "stead_depot_requests_at_once",
-        "Read requests served from the in-memory cache.",
-        value=counts.response_cache.hits,
+        "Always 0. It remains for queries that add it to stead_depot_requests.",
+        value=0,
     )
     refused_help = "Connections refused because of a limit or a failed TLS handshake."
     yield CounterMetricFamily(

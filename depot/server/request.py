@@ -33,7 +33,6 @@ from depot.server.database.sqlite_reader import SqliteReader
 from depot.server.database.sqlite_writer import SqliteWriter
 from depot.server.openid.provider import OpenIdProvider
 from depot.server.publish import UploadReceiver
-from depot.server.response_cache import ReadBody
 from depot.server.store import Store
 from hart.artifact import BLOCK_FORMAT, FORMAT
 from hart.ident import Ident
@@ -52,23 +51,11 @@ UNSUPPORTED_FORMAT_ADVICE: Final = (
 )
 
 
-class Cacheable(Struct, frozen=True):
-    """A marker for a response that may be cached until the catalog changes.
-
-    `catalog_version` is the catalog's change count from before the response's data was read. If
-    `read_body` is set, only the headers are cached, and it supplies the body for each request.
-    """
-
-    catalog_version: int
-    read_body: ReadBody | None = None
-
-
 LARGE_BODY_SEMAPHORE: Final = web.AppKey("large_texts", asyncio.Semaphore)
 _TARGETS: Final = frozenset(Target)
 # A path on this server, such as `/pkgs/acme?page=2`. It may contain any printable ASCII character
 # except spaces and backslashes, and must not start with `//`, which names another host.
 _LOCAL_PATH: Final = re.compile(r"/(?![/\\])[\x21-\x5b\x5d-\x7e]*")
-CACHEABLE: Final = web.ResponseKey("storable", Cacheable)
 
 
 class UpstreamQuery(Struct, frozen=True, kw_only=True):

@@ -71,12 +71,6 @@ def empty_response(status: int = 200, headers: Mapping[str, str] | None = None) 
     return response
 
 
-def serialize_head(response: web.StreamResponse, version: str = "1.1") -> bytes:
-    """Serialize a response's status line and headers."""
-    lines = "".join(f"{name}: {value}\r\n" for name, value in response.headers.items())
-    return f"HTTP/{version} {response.status} {response.reason}\r\n{lines}\r\n".encode()
-
-
 def error_response(error: SteadError, *, as_problem_document: bool) -> web.Response:
     """Build an error response, as a problem document if `as_problem_document` is true."""
     status = routes.status_of(error)

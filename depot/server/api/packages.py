@@ -20,7 +20,7 @@ from depot.server.database.catalog import PUBLIC, Package, PackageQuery
 from depot.server.database.sqlite_reader import SqliteReader
 from depot.server.lifecycle import notices
 from depot.server.publish import UploadParameters
-from depot.server.request import CACHEABLE, Cacheable, RequestContext
+from depot.server.request import RequestContext
 from depot.server.responses import json_response
 from steadlib import limits
 from steadlib.errors import FormatError, NotFoundError, UsageError
@@ -126,10 +126,8 @@ async def respond_with_package(
 
     `brief` leaves out the manifest and configuration. If `cacheable` is true, HTTP caches may store
     the response for a public package. They must revalidate it, because the package's channels and
-    notices can change. The server's own response cache is independent of `cacheable`.
+    notices can change.
     """
-    # Read this before the lookup, so that a concurrent write invalidates the cached response.
-    catalog_version = context.depot.store.catalog.change_count
     release = context.select_file(await context.read_inline(find_package))
     response = json_response(
         responses.serialize_package(release, brief=brief) | notices.serialize_notices(release),
@@ -143,9 +141,6 @@ async def respond_with_package(
         client_tags = context.request.if_none_match or ()
         if any(client_tag.value in (tag, "*") for client_tag in client_tags):
             return web.Response(status=304, headers=response.headers)
-    # A long-poll request must wait every time, so its response cannot be cached.
-    if "wait" not in context.request.query:
-        response[CACHEABLE] = Cacheable(catalog_version)
     return response
 
 

@@ -18,30 +18,23 @@ import re
 from collections import OrderedDict
 from collections.abc import Callable
 from contextlib import aclosing
-from functools import partial
-from typing import TYPE_CHECKING, BinaryIO, Final
+from typing import TYPE_CHECKING, BinaryIO
 
 from aiohttp import web
 
 from depot import routes
-from depot.server.connections.connection import send_without_blocking
 from depot.server.database.catalog import Package
 from depot.server.delivery import direct_downloads
 from depot.server.log import log
-from depot.server.request import CACHEABLE, Cacheable, RequestContext
-from depot.server.response_cache import ReadBody
+from depot.server.request import RequestContext
 from depot.server.storage.interfaces import Blobs
 from depot.threads import run_to_completion
 from steadlib import limits
 from steadlib.errors import NotFoundError, SteadError
-from steadlib.limits import MIB
 
 if TYPE_CHECKING:
     from depot.server.storage.objects import ObjectBlobs
 
-# The largest download served on the fast path, which bypasses aiohttp (see simple_requests.py).
-# Even the slowest permitted client receives this much within KEEPALIVE_S.
-FAST_PATH_MAX_BYTES: Final = 2 * MIB
 # `bytes=0-499`, `bytes=500-` (from an offset to the end) or `bytes=-500` (the last 500 bytes).
 _RANGE = re.compile(r"bytes=(?P<first>[0-9]{0,18})-(?P<last>[0-9]{0,18})")
 
@@ -98,7 +91,7 @@ VERIFIED_BLOBS = web.AppKey("proven", VerifiedBlobs)
 
 async def download(context: RequestContext) -> web.StreamResponse:
     """Download a release's package file, or a byte range of it."""
-    package, catalog_version = await _find_package(context)
+    package = await _find_package(context)
     client_tags = context.request.if_none_match or ()
     if any(tag.value in (package.artifact.checksum, "*") for tag in client_tags):
         return web.Response(status=304, headers=_build_headers(context, package))
@@ -106,7 +99,7 @@ async def download(context: RequestContext) -> web.StreamResponse:
         redirect = await direct_downloads.redirect(context, package, object_store)
         return redirect or await _send_from_object_store(context, package, object_store)
     if context.request.method == "GET" and "Range" not in context.request.headers:
-        small_response = _build_small_response(context, package, catalog_version)
+        small_response = _build_small_response(context, package)
         if small_response is not None:
             return small_response
     blob = context.depot.store.blobs.open(package.artifact.checksum)
@@ -123,70 +116,29 @@ async def download(context: RequestContext) -> web.StreamResponse:
         blob.close()
 
 
-async def prepare_fast_download(context: RequestContext) -> web.Response | None:
-    """Prepare the fast-path response to a download without conditions or a range.
-
-    The response has only headers, and its `read_body` function supplies the body. Return None if
-    the file is too large or is in an object store.
-
-    A file larger than SMALL_FILE_MAX is not hashed on the fast path. If it has not been verified
-    recently, `read_body` returns None, and the request falls back to the regular handler.
-    """
-    if context.depot.store.object_blobs is not None:
-        return None
-    package, catalog_version = await _find_package(context)
-    blobs = context.depot.store.blobs
-    verified = context.request.app[VERIFIED_BLOBS]
-    checksum, size = package.artifact.checksum, package.artifact.size
-    if size > FAST_PATH_MAX_BYTES:
-        return None
-    read_body: ReadBody = partial(
-        _read_small if size <= limits.SMALL_FILE_MAX else _open_verified,
-        blobs,
-        verified,
-        checksum,
-        size,
-    )
-    headers = {
-        **_build_headers(context, package),
-        "Content-Type": routes.OCTET_STREAM,
-        "Content-Length": str(size),
-    }
-    response = web.Response(headers=headers)
-    response[CACHEABLE] = Cacheable(catalog_version, read_body)
-    return response
-
-
-async def _find_package(context: RequestContext) -> tuple[Package, int]:
-    """Return the package and the catalog's change count from before the lookup."""
+async def _find_package(context: RequestContext) -> Package:
     ident, target = context.ident(), context.target()
-    catalog_version = context.depot.store.catalog.change_count
     package = await context.read_inline(
         lambda reader: reader.include_hidden().get_package(ident, target)
     )
-    return context.select_file(package), catalog_version
+    return context.select_file(package)
 
 
-def _build_small_response(
-    context: RequestContext, package: Package, catalog_version: int
-) -> web.Response | None:
+def _build_small_response(context: RequestContext, package: Package) -> web.Response | None:
     """Return an in-memory response for a small, intact file, or None otherwise."""
     if package.artifact.size > limits.SMALL_FILE_MAX:
         return None
-    read_body = partial(
-        _read_small,
+    data = _read_small(
         context.depot.store.blobs,
         context.request.app[VERIFIED_BLOBS],
         package.artifact.checksum,
         package.artifact.size,
     )
-    if (data := read_body()) is None:
+    if data is None:
         return None
-    response = web.Response(
+    return web.Response(
         body=data, content_type=routes.OCTET_STREAM, headers=_build_headers(context, package)
     )
-    response[CACHEABLE] = Cacheable(catalog_version, read_body)
-    return response
 
 
 def _read_small(
@@ -210,21 +162,6 @@ def _read_small(
             return None
         verified_blobs.add(checksum, file_stat)
     return data
-
-
-def _open_verified(
-    blobs: Blobs, verified_blobs: VerifiedBlobs, checksum: str, size: int
-) -> BinaryIO | None:
-    """Open a blob if its hash was recently verified, or return None."""
-    try:
-        blob = blobs.open(checksum)
-    except SteadError:
-        return None
-    file_stat = os.fstat(blob.fileno())
-    if file_stat.st_size == size and verified_blobs.is_verified(checksum, file_stat):
-        return blob
-    blob.close()
-    return None
 
 
 def _build_headers(context: RequestContext, package: Package) -> dict[str, str]:
@@ -348,10 +285,29 @@ async def _send_range(request: web.Request, blob: BinaryIO, byte_range: range) -
     transport = request.transport
     if transport is None or transport.is_closing():
         raise ConnectionResetError("the client has disconnected")
-    if (sent := send_without_blocking(transport, blob, byte_range)) < len(byte_range):
+    if (sent := _send_without_blocking(transport, blob, byte_range)) < len(byte_range):
         await asyncio.get_running_loop().sendfile(
             transport, blob, byte_range.start + sent, len(byte_range) - sent
         )
+
+
+def _send_without_blocking(transport: asyncio.Transport, file: BinaryIO, byte_range: range) -> int:
+    """Send as much as the socket accepts without blocking, and return the byte count.
+
+    The event loop's `sendfile` cannot do this, because it always waits for the client.
+    """
+    # Buffered data must be sent first, and `os.sendfile` cannot encrypt data for TLS.
+    if transport.get_write_buffer_size() or transport.get_extra_info("sslcontext"):
+        return 0
+    try:
+        return os.sendfile(
+            transport.get_extra_info("socket").fileno(),
+            file.fileno(),
+            byte_range.start,
+            len(byte_range),
+        )
+    except BlockingIOError:
+        return 0
 
 
 async def _send_and_verify(response: web.StreamResponse, blob: BinaryIO, checksum: str) -> bool:

@@ -1,8 +1,8 @@
 """Detection of catalog changes made by other servers, using PostgreSQL's LISTEN/NOTIFY.
 
 Each server sends a notification from within its write transaction. While the listener is
-disconnected, the server must assume that anything may have changed. channel_watch.py and
-response_cache.py react to the changes.
+disconnected, the server must assume that anything may have changed. channel_watch.py reacts to
+the changes.
 """
 
 from __future__ import annotations
@@ -56,7 +56,6 @@ class ChangeListener:
         self._connect = connect
         self._server_id = server_id
         self._on_change = on_change
-        self.is_listening = False
         # The number of times that listening has started. A standby server rejects LISTEN.
         self.connection_count = 0
         self._stopped = threading.Event()
@@ -77,13 +76,11 @@ class ChangeListener:
                 connection = self._connect()
                 try:
                     connection.execute(f"LISTEN {NOTIFY_CHANNEL}")
-                    self.is_listening = True
                     self.connection_count += 1
                     # Changes may have been missed while the listener was disconnected.
                     self._on_change(None)
                     self._receive_notifications(connection)
                 finally:
-                    self.is_listening = False
                     connection.close()
             except psycopg.Error:  # The error is not logged here, because requests will report it.
                 self._stopped.wait(RETRY_S)

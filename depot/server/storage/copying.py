@@ -226,5 +226,5 @@ def _replace_catalog(
 
     entries = source.catalog.read_blocking(copy)
     target.catalog.advance_id_sequences(writer)
-    writer.has_audit_entry = True  # This invalidates the response caches of other servers.
+    writer.has_audit_entry = True  # This notifies other servers.
     return entries

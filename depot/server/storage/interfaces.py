@@ -30,14 +30,10 @@ def get_attestation_path(checksum: str) -> str:
 class Catalog(Protocol):
     """A catalog database.
 
-    If `has_disk_failed` is true, the catalog is read-only until the depot restarts. `change_count`
-    is a counter that advances with every write, before the write is acknowledged.
+    If `has_disk_failed` is true, the catalog is read-only until the depot restarts.
     """
 
     has_disk_failed: bool
-
-    @property
-    def change_count(self) -> int: ...
 
     @property
     def shared(self) -> bool:

@@ -37,7 +37,6 @@ from depot.server.storage import dialect
 from depot.server.storage.change_listener import NOTIFY_CHANNEL, ChangeListener, encode_notification
 from depot.server.storage.database_password import DatabasePassword, split_secret_parameter
 from depot.server.storage.interfaces import Notify
-from depot.server.storage.pipeline import Pipeline, PipelineError
 from depot.server.storage.postgres_connection import PostgresConnection
 from depot.server.storage.postgres_errors import STANDBY, is_conflict, translate_error
 from steadlib.errors import StorageError, UnavailableError, UsageError
@@ -55,8 +54,6 @@ UNCERTAIN_COMMIT_RETRY_S: Final = 0.2
 SCHEMA_LOCK_ID: Final = 0x57EAD  # The advisory lock that serializes table creation across servers.
 # A server that hangs in the middle of a write must not block the others forever.
 SETTINGS: Final = "SET lock_timeout = '30s'; SET idle_in_transaction_session_timeout = '60s'"
-# Planning an index lookup takes longer than running it.
-LOOKUP_SETTINGS: Final = "; SET plan_cache_mode = force_generic_plan"
 BEGIN_WRITE: Final = "BEGIN ISOLATION LEVEL READ COMMITTED; SELECT seq FROM audit_head FOR UPDATE"
 BEGIN_READ: Final = "BEGIN ISOLATION LEVEL REPEATABLE READ, READ ONLY"
 
@@ -72,13 +69,8 @@ class PostgresCatalog:
         self._password = DatabasePassword(secret) if secret else None
         self.location = format_public_url(self._options)
         self.has_disk_failed = False  # Set after a failure of the local disk.
-        self._changes = 0
         self._server_id = secrets.token_hex(8)  # Identifies this server in its own notifications.
         self._listener: ChangeListener | None = None
-        # The connection that `read_inline` uses from the event loop (see pipeline.py).
-        self._pipeline: Pipeline | None = None
-        # The pipeline's pending connection attempt.
-        self._connecting: asyncio.Future[PostgresConnection] | None = None
         self._connections = set[PostgresConnection]()
         # The number of times that a connection turned out to point to a standby.
         self._standby_count = 0
@@ -87,17 +79,6 @@ class PostgresCatalog:
         self._read_executor = ThreadPoolExecutor(
             READER_THREADS, thread_name_prefix="catalog-reader"
         )
-
-    @property
-    def change_count(self) -> int:
-        """A counter that increases whenever the catalog changes, used to invalidate caches.
-
-        While the listener is disconnected, other servers' changes cannot be detected. Every access
-        then returns a new value, so that no cached response is reused.
-        """
-        if self._listener is None or not self._listener.is_listening:
-            self._changes += 1
-        return self._changes
 
     async def read(self, query: Callable[[SqliteReader], T]) -> T:
         """Run a query function in one transaction in a worker thread.
@@ -113,30 +94,10 @@ class PostgresCatalog:
 
         `query` may be called several times.
         """
-        # After a failover, the pipeline may be connected to the former primary.
-        if self._pipeline is not None and self._pipeline.generation != self._generation:
-            self._pipeline.close()
-        if self._pipeline is not None and not self._pipeline.closed:
-            with suppress(PipelineError):
-                return await self._pipeline.read_inline(query)
-        elif self._connecting is None:
-            # Open a pipeline for later lookups. This lookup does not wait for it.
-            self._connecting = asyncio.get_running_loop().run_in_executor(
-                None, self._connect, LOOKUP_SETTINGS
-            )
-            self._connecting.add_done_callback(self._on_pipeline_connected)
         no_transaction = ""
         return await asyncio.get_running_loop().run_in_executor(
             self._read_executor, self._read, query, no_transaction
         )
-
-    def _on_pipeline_connected(self, connecting: asyncio.Future[PostgresConnection]) -> None:
-        # Reset `_connecting` here instead of testing `done()` in `read_inline`. The future is done
-        # one event loop iteration before this callback runs, and a lookup in between would open a
-        # second connection.
-        self._connecting = None
-        with suppress(psycopg.Error):  # Requests will report the connection error.
-            self._pipeline = Pipeline(connecting.result())
 
     async def write(self, change: Callable[[SqliteWriter], T], *, by: str, at_us: int) -> T:
         """Run a write function for an account, and commit it with its audit entries.
@@ -168,7 +129,6 @@ class PostgresCatalog:
         loop = asyncio.get_running_loop()
 
         def on_change(changed: AbstractSet[ChannelPackage] | None) -> None:
-            self._changes += 1
             with suppress(RuntimeError):  # The event loop may already be closed.
                 loop.call_soon_threadsafe(notify, changed)
 
@@ -184,10 +144,6 @@ class PostgresCatalog:
             )
 
     async def close(self) -> None:
-        if self._connecting is not None:
-            await asyncio.wait({self._connecting})
-        if self._pipeline is not None:
-            self._pipeline.close()
         await asyncio.to_thread(self.close_blocking)
 
     def close_blocking(self) -> None:
@@ -267,14 +223,14 @@ class PostgresCatalog:
         listener_count = 0 if self._listener is None else self._listener.connection_count
         return self._standby_count, listener_count
 
-    def _connect(self, extra_settings: str = "") -> PostgresConnection:
+    def _connect(self) -> PostgresConnection:
         generation = self._generation
         connection = (
             self._password.connect(PostgresConnection, self._options)
             if self._password
             else PostgresConnection(self._options)
         )
-        connection.execute(SETTINGS + extra_settings)
+        connection.execute(SETTINGS)
         connection.generation = generation
         return connection
 
@@ -337,19 +293,15 @@ class PostgresCatalog:
                 return result
 
         deadline = time.monotonic() + UNCERTAIN_COMMIT_TIMEOUT_S
-        try:
-            while True:
-                try:
-                    return self._run_with_retries(attempt)
-                except UnavailableError as error:
-                    if pending_commit is None:
-                        raise
-                    if time.monotonic() > deadline:
-                        raise _build_uncertain_commit_error() from error
-                    time.sleep(UNCERTAIN_COMMIT_RETRY_S)
-        finally:  # Count the change even after an error, since the commit may have succeeded.
-            if pending_commit is not None:
-                self._changes += 1
+        while True:
+            try:
+                return self._run_with_retries(attempt)
+            except UnavailableError as error:
+                if pending_commit is None:
+                    raise
+                if time.monotonic() > deadline:
+                    raise _build_uncertain_commit_error() from error
+                time.sleep(UNCERTAIN_COMMIT_RETRY_S)
 
     def _notify_other_servers(self, connection: PostgresConnection, writer: SqliteWriter) -> bytes:
         """Queue a notification that COMMIT will send, and return the newest audit entry's hash."""

@@ -76,8 +76,6 @@ class SqliteCatalog:
         self.path = path
         # Set after a disk failure, which makes the catalog read-only until a restart.
         self.has_disk_failed = False
-        # Incremented before a write is acknowledged. Updating a token's last use does not count.
-        self.change_count = 0
         self._connections: list[sqlite3.Connection] = []
         self._thread_local = threading.local()
         self._write_executor = ThreadPoolExecutor(1, thread_name_prefix="catalog-writer")
@@ -251,9 +249,6 @@ class SqliteCatalog:
                 if connection.in_transaction:
                     connection.execute("ROLLBACK")
                 raise
-            finally:  # Count the change even after an error, since the commit may have succeeded.
-                if writer.has_audit_entry:
-                    self.change_count += 1
             return result
 
     def check_writable(self) -> None:

@@ -61,7 +61,7 @@ async def test_each_client_gets_the_format_that_it_supports(tmp_path: Path) -> N
     async with running_depot(tmp_path / "data") as depot:
         token = await depot.create_acme_origin()
         assert (await depot.upload(tar, token)).status == 201
-        # The repetition exercises the response cache.
+        # The second download finds the file verified.
         for _ in range(2):
             assert await download(depot, tar, LINUX) == tar.data
         fallback = await depot.request(

@@ -22,7 +22,7 @@ pytestmark = [pytest.mark.asyncio, needs_openssl]
 async def test_packages_are_served_over_tls(tmp_path: Path) -> None:
     """Small and large files take different code paths.
 
-    Repeated downloads use the response cache.
+    Repeated downloads skip the hashing.
     """
     tls = self_signed(tmp_path, "depot")
     async with running_depot(tmp_path / "data", tls=tls) as depot:

@@ -65,11 +65,11 @@ async def test_lists_omit_private_releases_for_non_members(tmp_path: Path) -> No
 
 
 async def test_private_responses_are_not_cached(tmp_path: Path) -> None:
-    """This applies to the depot's response cache and to HTTP proxies."""
+    """This also applies to HTTP proxies."""
     async with running_depot(tmp_path / "depot") as depot:
         owner, package = await depot.create_acme_origin(), artifact(tmp_path / "w")
         assert (await depot.upload(package, owner)).status == 201
-        # Fill the response cache while the package is still public.
+        # Read the package while it is still public.
         for _ in range(2):
             assert (await depot.request(routes.DOWNLOAD, **ident_params(package.ident))).headers[
                 "Cache-Control"

@@ -210,11 +210,8 @@ async def test_server_is_notified_of_changes_by_another_server(
         async with asyncio.timeout(20):
             # The first connection also produces None.
             assert await notifications.get() is None
-            before = other.catalog.change_count
-            assert other.catalog.change_count == before
             await one.publish("acme/web/1.0/20260101000000")
             assert await notifications.get() == {ChannelPackage("acme", "unstable", "web")}
-            assert other.catalog.change_count != before
             await asyncio.to_thread(postgres.disconnect)
             assert await notifications.get() is None
 
@@ -238,7 +235,7 @@ async def test_oversized_notification_invalidates_everything(catalog_url: str) -
             assert await notifications.get() is None
 
 
-async def test_change_on_another_server_invalidates_the_cache_and_wakes_long_polls(
+async def test_change_on_another_server_wakes_long_polls(
     catalog_url: str, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     from depot.server.storage import locations
@@ -256,8 +253,7 @@ async def test_change_on_another_server_invalidates_the_cache_and_wakes_long_pol
         path = "/depot/channels/acme/unstable/pkgs/web/latest"
         # This timeout expires before the long poll does, so only a notification passes the test.
         async with asyncio.timeout(CHANNEL_WAIT_MAX_S):
-            for _ in range(3):  # Warm the response cache.
-                assert (await other.request(path)).json["ident"]["version"] == "1.0"
+            assert (await other.request(path)).json["ident"]["version"] == "1.0"
             waiting = asyncio.ensure_future(
                 other.request(
                     path,

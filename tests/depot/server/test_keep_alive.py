@@ -1,4 +1,4 @@
-"""Tests for the in-memory HTTP response cache, which any change to the catalog invalidates."""
+"""Tests for successive and pipelined requests on one connection."""
 
 from __future__ import annotations
 
@@ -14,9 +14,7 @@ import pytest
 
 from depot import routes
 from depot.routes import Route
-from depot.server.response_cache import ENTRY_OVERHEAD_BYTES, ResponseCache
 from hart.ident import Ident
-from steadlib import limits
 from tests.support.depot.artifacts import Artifact, artifact
 from tests.support.depot.running_depot import (
     DepotResponse,
@@ -24,73 +22,6 @@ from tests.support.depot.running_depot import (
     ident_params,
     running_depot,
 )
-
-RESPONSE = b"HTTP/1.1 200 OK\r\nDate: Sun, 20 Dec 2026 12:00:00 GMT\r\nServer: stead\r\n\r\nbody"
-
-
-# --- Unit tests
-
-
-def test_response_is_cached_until_the_catalog_changes() -> None:
-    """A cached response gets a fresh Date header."""
-    changes = [0]
-    cache = ResponseCache(get_catalog_version=lambda: changes[0], now_us=lambda: 0)
-    cache.add(b"head", RESPONSE, catalog_version=0)
-    # The key is the request head. `find` returns the response and, for a large body, a file to
-    # send.
-    assert cache.find(b"head") == (
-        RESPONSE.replace(b"Sun, 20 Dec 2026 12:00:00", b"Thu, 01 Jan 1970 00:00:00"),
-        None,
-    )
-    assert cache.find(b"other") is None
-    changes[0] += 1
-    assert cache.find(b"head") is None
-    cache.add(b"head", RESPONSE, catalog_version=1)
-    assert cache.find(b"head") is not None
-
-
-def test_stale_response_is_not_cached() -> None:
-    """A slow request can finish after a change has invalidated the data that it read."""
-    changes = [1]
-    cache = ResponseCache(get_catalog_version=lambda: changes[0], now_us=lambda: 0)
-    cache.add(b"head", RESPONSE, catalog_version=0)
-    assert cache.find(b"head") is None
-
-
-def test_oldest_responses_are_evicted_and_oversized_ones_are_skipped(
-    monkeypatch: pytest.MonkeyPatch,
-) -> None:
-    monkeypatch.setattr(limits, "RESPONSE_CACHE_BYTES", 3 * (ENTRY_OVERHEAD_BYTES + len(RESPONSE)))
-    monkeypatch.setattr(limits, "CACHED_RESPONSE_MAX", ENTRY_OVERHEAD_BYTES + len(RESPONSE))
-    cache = ResponseCache(get_catalog_version=lambda: 0, now_us=lambda: 0)
-    for head in (b"1", b"2", b"3", b"4"):
-        cache.add(head, RESPONSE, catalog_version=0)
-    cache.add(b"5", RESPONSE * 2, catalog_version=0)
-    # The cache holds three entries, so 4 evicted 1. Response 5 was too large to store.
-    assert [cache.find(head) is not None for head in (b"1", b"2", b"3", b"4", b"5")] == [
-        False,
-        True,
-        True,
-        True,
-        False,
-    ]
-
-
-def test_unreadable_body_is_a_cache_miss() -> None:
-    """The regular handler then serves the request and reports the error."""
-    # The first read of the body succeeds, and the second fails.
-    data: list[bytes | None] = [b"one", None]
-    cache = ResponseCache(get_catalog_version=lambda: 0, now_us=lambda: 0)
-    cache.add(
-        b"head", RESPONSE.removesuffix(b"body"), catalog_version=0, read_body=lambda: data.pop(0)
-    )
-    cached = cache.find(b"head")
-    assert cached is not None
-    assert cached[0].endswith(b"\r\n\r\none")
-    assert cache.find(b"head") is None
-
-
-# --- over a connection
 
 
 class Client:
@@ -140,61 +71,8 @@ async def depot_with_client(
             writer.close()
 
 
-CACHED_ROUTES = [
-    routes.PACKAGE,
-    routes.LATEST,
-    routes.CHANNEL_LATEST,
-    routes.CHANNEL_PACKAGE,
-    routes.DOWNLOAD,
-]
-
-
 @pytest.mark.asyncio
-@pytest.mark.parametrize("route", CACHED_ROUTES, ids=lambda route: route.pattern)
-async def test_repeated_request_is_served_without_the_catalog(
-    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, route: Route
-) -> None:
-    """Only byte-identical requests hit the cache."""
-    async with depot_with_client(tmp_path) as (depot, client, package, token):
-        params = {**ident_params(package.ident), "channel": "unstable"}
-        request = client.build_request(route, params)
-        first = await client.send(request)
-        others = [
-            client.build_request(route, params, extra_headers=f"Authorization: Bearer {token}\r\n"),
-            client.build_request(route, params, extra_headers="Accept: text/plain\r\n"),
-            client.build_request(route, params, query="?target=x86_64-linux"),
-        ]
-        assert first.startswith(b"HTTP/1.1 200 OK\r\n")
-        # From now on, any request that reaches the catalog fails with 500.
-        monkeypatch.setattr(depot.store.catalog, "read_inline", lambda *_: 1 / 0)
-        assert await client.send(request) == first
-        for other in others:
-            assert (await client.send(other)).startswith(b"HTTP/1.1 500 ")
-        assert await client.send(request) == first
-
-
-@pytest.mark.asyncio
-async def test_fast_path_response_matches_the_aiohttp_response(tmp_path: Path) -> None:
-    """An unusual header forces a request through aiohttp."""
-    async with depot_with_client(tmp_path) as (_depot, client, package, _token):
-        params = {**ident_params(package.ident), "channel": "unstable"}
-        for route in (*CACHED_ROUTES, routes.LATEST_OF_VERSION, routes.CHANNEL_LATEST_OF_VERSION):
-            for query in (
-                "",
-                "?target=x86_64-linux&format=HART-2",
-                "?target=aarch64-linux",
-                "?target=other",
-                f"?checksum={package.checksum}",
-            ):
-                slow_path, fast_path = (
-                    client.build_request(route, params, query=query, extra_headers=extra_headers)
-                    for extra_headers in ("X-Other: 1\r\n", "")
-                )
-                assert await client.send(fast_path) == await client.send(slow_path), (route, query)
-
-
-@pytest.mark.asyncio
-async def test_every_committed_change_invalidates_the_cache(tmp_path: Path) -> None:
+async def test_every_committed_change_is_visible_at_once(tmp_path: Path) -> None:
     async with depot_with_client(tmp_path) as (depot, client, archive, token):
         newer = artifact(tmp_path, Ident("acme", "web", "1.1", archive.ident.release))
         latest = client.build_request(
@@ -205,8 +83,7 @@ async def test_every_committed_change_invalidates_the_cache(tmp_path: Path) -> N
 
         async def get_state() -> tuple[str, str]:
             """Return the latest version in the channel `test`, and the first release's channels."""
-            for _ in range(2):  # The second round is served from the cache.
-                responses = [await client.send(head) for head in (latest, package)]
+            responses = [await client.send(head) for head in (latest, package)]
             match = re.search(rb'"version":"([^"]+)"', responses[0])
             channels = re.search(rb'"channels":\[([^]]*)\]', responses[1])
             assert channels is not None
@@ -245,16 +122,7 @@ async def test_every_committed_change_invalidates_the_cache(tmp_path: Path) -> N
 
 
 @pytest.mark.asyncio
-async def test_recording_token_use_does_not_invalidate_the_cache(tmp_path: Path) -> None:
-    """Every authenticated client causes such a write once a minute."""
-    async with depot_with_client(tmp_path) as (depot, _client, _made, _token):
-        before = depot.store.catalog.change_count
-        await depot.store.write(lambda writer: writer.record_token_use("any"), by="alice")
-        assert depot.store.catalog.change_count == before
-
-
-@pytest.mark.asyncio
-async def test_cached_responses_preserve_request_order(tmp_path: Path) -> None:
+async def test_responses_preserve_request_order(tmp_path: Path) -> None:
     """Requests may be pipelined, fragmented, have a body, or queue behind a long poll."""
     async with depot_with_client(tmp_path) as (_depot, client, package, _token):
         request, status = (
@@ -296,8 +164,8 @@ async def test_cached_responses_preserve_request_order(tmp_path: Path) -> None:
 
 @pytest.mark.slow
 @pytest.mark.asyncio
-async def test_long_poll_is_never_cached(tmp_path: Path) -> None:
-    """A cached response would make the client poll in a tight loop."""
+async def test_repeated_long_poll_waits_each_time(tmp_path: Path) -> None:
+    """An immediate response would make the client poll in a tight loop."""
     async with depot_with_client(tmp_path) as (_depot, client, package, _token):
         params, clock = (
             {**ident_params(package.ident), "channel": "unstable"},
@@ -314,7 +182,7 @@ async def test_long_poll_is_never_cached(tmp_path: Path) -> None:
 
 
 @pytest.mark.asyncio
-async def test_change_to_a_cached_file_on_disk_is_detected(tmp_path: Path) -> None:
+async def test_change_to_a_verified_file_on_disk_is_detected(tmp_path: Path) -> None:
     """A corrupt file is never sent completely, and a missing file returns an error."""
     async with depot_with_client(tmp_path) as (depot, client, package, _token):
         download = client.build_request(routes.DOWNLOAD, ident_params(package.ident))
@@ -345,7 +213,7 @@ async def test_large_file_is_sent_completely_to_a_slow_client(tmp_path: Path) ->
             client.build_request(routes.DOWNLOAD, ident_params(large.ident)),
             client.build_request(routes.PACKAGE, ident_params(archive.ident)),
         )
-        for _ in range(2):  # the second time from the stored response
+        for _ in range(2):  # The second download uses sendfile.
             assert (await client.send(download)).endswith(b"\r\n\r\n" + large.data)
         expected = await client.send(package)
         sock = socket.socket()
