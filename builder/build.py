@@ -524,6 +524,7 @@ def key_of(
     place: PlanPlace, plan: Plan, resolved: ResolvedDependencies, options: Options, target: Target
 ) -> str | None:
     """Return the build cache key, a hash of all inputs, or None if they cannot be known."""
+    options = apply_plan_format(options, plan.build.format)
     return BuildInputs(place, plan, resolved, replace(options, target=target)).description.key
 
 

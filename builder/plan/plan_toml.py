@@ -106,7 +106,7 @@ PLACES = {
         for scheme, rules in SOURCE_TYPES.items()
         for key in rules.keys
     },
-    **dict.fromkeys(("network", "cache", "pass_env", "host_libraries"), "in [build]"),
+    **dict.fromkeys(("network", "cache", "pass_env", "host_libraries", "format"), "in [build]"),
     **dict.fromkeys(("python", "extras", "groups"), "in a [[source]] that sets lock"),
     **dict.fromkeys(("dockerfile", *PATH_KEYS), "in [image]"),
     "schema": "in [config]",

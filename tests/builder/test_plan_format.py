@@ -13,6 +13,7 @@ STEAD, BOTH = {PackageFormat.STEAD}, set(PackageFormat)
     [
         ('format = "stead"', [], STEAD),
         ('format = "stead"', ["--format=both"], BOTH),
+        ('format = "habitat"', [], {PackageFormat.HABITAT}),
         ("", [], BOTH),
     ],
 )
