@@ -25,8 +25,13 @@ theme:
       scheme: slate
 
 plugins:
-  - search
-  - meta  # .meta.yml files rank guides above reference pages in search results.
+  - search:  # docs/search_ranking.js ranks the results, and handles word forms and stop words.
+      # Split at HTML entities and all punctuation, except for the dots in 1.2.0.
+      separator: '&\w+;|[^A-Za-z0-9.]|\.(?!\d)'
+      pipeline: []
+      fields:
+        title:
+          boost: 4
   - offline
 
 hooks:
@@ -34,6 +39,7 @@ hooks:
 
 exclude_docs: |
   site_hooks.py
+  search_ranking.js
   __pycache__/
 
 extra:
@@ -72,6 +78,7 @@ nav:
           - guides/upgrade.md
       - Deploy an application:
           - guides/images.md
+          - guides/deployments.md
           - guides/variables.md
           - guides/databases.md
           - guides/domains.md

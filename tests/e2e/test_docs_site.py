@@ -1,6 +1,7 @@
 """The built manual works when it is opened from disk."""
 
 import asyncio
+import re
 import subprocess
 import sys
 from pathlib import Path
@@ -23,7 +24,8 @@ async def search(site: Path, query: str) -> str:
     async with browser_page(site.as_uri(), expected="blob:") as page:
         await page.goto((site / "guides/install.html").as_uri())
         await page.get_by_role("textbox", name="Search").press_sequentially(query)
-        result = page.locator(f".md-search-result a[href*='h={query}']").first
+        words = "+".join(re.findall(r"\w+", query))
+        result = page.locator(f".md-search-result a[href*='h={words}']").first
         return await result.get_attribute("href") or ""
 
 
@@ -33,3 +35,11 @@ def test_offline_search_finds_the_security_policy_and_the_changelog(site: Path) 
     assert "/SECURITY.html" in asyncio.run(search(site, "defend"))
     assert "/threat-model.html" in asyncio.run(search(site, "secrecy"))
     assert "/CHANGELOG.html" in asyncio.run(search(site, "changelog"))
+
+
+@pytest.mark.slow
+@needs_chromium
+def test_search_understands_word_forms_synonyms_and_options(site: Path) -> None:
+    assert "/domains.html" in asyncio.run(search(site, "redirecting www"))
+    assert "/workers.html" in asyncio.run(search(site, "sidecar"))
+    assert "/services.html" in asyncio.run(search(site, "--with-needs mongodb"))

@@ -1,2 +1,0 @@
-search:
-  boost: 0.3
