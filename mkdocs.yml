@@ -31,7 +31,7 @@ plugins:
       pipeline: []
       fields:
         title:
-          boost: 4
+          boost: 8
   - offline
 
 hooks:

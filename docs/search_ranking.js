@@ -41,6 +41,7 @@
     oom ram: memory
     postgres: postgresql
     prestart: init
+    redeploy rerun: retry again
     remove: delete
     replica: instance
     revert undo: rollback revert undo
@@ -56,10 +57,11 @@
   `;
   const SYNONYM_WEIGHT = 0.7;
   const PREFIX_WEIGHT = 0.3;
-  const SATURATION = 1.2; // k1 in BM25
+  const SATURATION = 2; // k1 in BM25
   const LENGTH_PENALTY = 0.4; // b in BM25
   const PAGE_TITLE_COUNT = 0.7; // A word in a page's title also counts for the page's sections.
   const PHRASE_BONUS = 0.3;
+  const LINK_LIST_WEIGHT = 0.5;
   const INTRODUCTION_WEIGHT = 0.4; // The theme multiplies the score of a page's first section by 2.5.
 
   const stem = (word) => lunr.stemmer(new lunr.Token(word)).toString();
@@ -139,6 +141,7 @@
     }
     score *= coverage / sum(keywords.map(({ rarity }) => rarity));
     score *= builder._documents[ref].boost ?? 1;
+    if (/#(next-steps|further-reading)$/.test(ref)) score *= LINK_LIST_WEIGHT;
     if (ref === page) score *= INTRODUCTION_WEIGHT;
     return { ref, score, matchData: { metadata } };
   }
@@ -149,7 +152,8 @@
     const keywords = (significantWords.length ? significantWords : words).map((word) => {
       const matches = findMatches(expandWord(word, stems), builder);
       const frequency = sum([...matches.values()].map(({ weight }) => weight ** 2));
-      return { word, matches, rarity: Math.log(1 + builder.documentCount / (frequency + 1)) };
+      const rarity = Math.log(1 + builder.documentCount / (frequency + 1));
+      return { word, matches, rarity };
     });
     const refs = new Set(keywords.flatMap(({ matches }) => [...matches.keys()]));
     return [...refs].map((ref) => scoreSection(ref, keywords, builder));
