@@ -15,7 +15,8 @@ TOP_LEVEL_PAGES = ("SECURITY.md", "CHANGELOG.md")
 
 # Factors for the scores of search results. The first prefix that matches a page's path applies.
 SEARCH_BOOSTS = {
-    "CHANGELOG.md": 0.5,
+    "CHANGELOG.md": 0.6,
+    "index.md": 0.6,
     "internals/": 0.5,
     "guides/upgrade.md": 0.8,
     "guides/aws": 0.8,

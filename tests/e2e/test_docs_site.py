@@ -42,4 +42,4 @@ def test_offline_search_finds_the_security_policy_and_the_changelog(site: Path) 
 def test_search_understands_word_forms_synonyms_and_options(site: Path) -> None:
     assert "/domains.html" in asyncio.run(search(site, "redirecting www"))
     assert "/workers.html" in asyncio.run(search(site, "sidecar"))
-    assert "/services.html" in asyncio.run(search(site, "--with-needs mongodb"))
+    assert "/services.html" in asyncio.run(search(site, "--keep-latest-packages"))
