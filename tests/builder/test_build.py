@@ -283,7 +283,7 @@ def test_dependencies_are_found_and_their_flags_reach_the_steps(workshop: Worksh
         """,  # noqa: E501
         name="top",
     )
-    with pytest.raises(NotFoundError, match="acme/base"):
+    with raises_error("not_found", thing="dependency acme/base"):
         workshop.build(middle)
     installed = workshop.install(workshop.build(base))
     workshop.install(workshop.build(middle))

@@ -15,7 +15,7 @@ from click.testing import CliRunner, Result
 from builder.cli import package, plan, plan_check
 from hart.keys.cache import KeyCache, generate_signing_pair
 from hart.root import Root
-from steadlib.errors import ConflictError, SteadError, UsageError
+from steadlib.errors import ConflictError, UsageError
 from tests.support.builder.shared_caches import share_downloads
 from tests.support.errors import raises_error
 
@@ -247,7 +247,7 @@ def test_render_with_n_option_writes_no_file(home: Path) -> None:
 def test_render_rejects_mock_data_that_is_not_a_json_object(home: Path, mock: str) -> None:
     (home / "t").write_text("x\n")
     (home / "m.json").write_text(mock)
-    with pytest.raises(SteadError, match=r"m\.json"):
+    with raises_error("format", thing="m.json"):
         run("plan_render", "t", "-m", "m.json")
 
 

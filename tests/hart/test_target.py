@@ -5,7 +5,8 @@ from __future__ import annotations
 import pytest
 
 from hart.target import Target, host_target, target_of
-from steadlib.errors import FormatError, UsageError
+from steadlib.errors import FormatError
+from tests.support.errors import raises_error
 
 
 @pytest.mark.parametrize("target", list(Target))
@@ -51,7 +52,7 @@ def test_architecture_aliases_are_recognised(machine: str, system: str, target: 
 
 
 def test_unsupported_architecture_is_an_error() -> None:
-    with pytest.raises(UsageError, match="riscv64 Linux"):
+    with raises_error("usage", thing="this machine (riscv64 Linux)"):
         target_of("riscv64", "Linux")
 
 

@@ -18,6 +18,7 @@ from hart import toml
 from hart.toml import TOML_DEPTH_MAX, TOML_DOTS_MAX, TOML_KEYS_MAX, TOML_NESTING_MAX, TOML_WORD_MAX
 from steadlib.errors import FormatError, InputError, LimitError, NotFoundError
 from steadlib.limits import TOML_MAX
+from tests.support.errors import raises_error
 
 SCALARS = st.one_of(
     st.booleans(),
@@ -160,7 +161,7 @@ def test_toml_bombs_are_refused_before_they_are_parsed(
 def test_limit_error_reports_the_line() -> None:
     """Comments and multi-line strings must not shift the line number."""
     text = "# c\na = \"\"\"\n\n\n\"\"\"\nb = '''\n'''\n" + "c." * 40 + "c = 1"
-    with pytest.raises(LimitError, match="line 8: ") as caught:
+    with raises_error("limit", line=8) as caught:
         toml.loads(text, thing="plan.toml")
     assert caught.value.data == {"line": 8, "problem": f"a key has more than {TOML_DOTS_MAX} parts"}
 
@@ -205,7 +206,7 @@ def test_an_integer_beyond_64_bits_is_refused(number: str) -> None:
 
 
 def test_a_date_that_does_not_exist_is_refused() -> None:
-    with pytest.raises(FormatError, match="document"):
+    with raises_error("format", thing="document"):
         toml.loads("a = 2023-02-30", thing="document")
 
 
@@ -218,7 +219,7 @@ def test_a_file_is_read_up_to_the_limit_only(tmp_path: Path) -> None:
         file.truncate(50 * 1024 * 1024)
     tracemalloc.start()
     try:
-        with pytest.raises(LimitError, match=r"user\.toml"):
+        with raises_error("limit", thing=str(path)):
             toml.load(path)
         assert tracemalloc.get_traced_memory()[1] < 4 * TOML_MAX
     finally:

@@ -13,6 +13,7 @@ import pytest
 
 from hart.root import Root
 from steadlib.errors import ServiceError
+from tests.support.errors import raises_error
 from tests.support.supervisor.real_supervisor import RECONFIGURE, RUN, install_package
 from tests.support.supervisor.simulated_supervisor import simulated
 
@@ -48,7 +49,7 @@ def test_failed_start_restores_last_working_configuration(
             )
             host.until("the service is ready again", lambda: host.service_status("web")["ready"])
         assert host.recorded_events("web")[-1] == "start good"
-        with pytest.raises(ServiceError, match="rolled back"):
+        with raises_error("config_rolled_back", version=6):
             host.apply(GROUP, 6, 'word = "other"\ncrash = true', wait_s=20)
         host.until("the service is ready again", lambda: host.service_status("web")["ready"])
         assert host.recorded_events("web")[-1] == "start good"

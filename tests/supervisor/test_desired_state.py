@@ -11,7 +11,8 @@ from pathlib import Path
 import pytest
 
 from hart.root import Root
-from steadlib.errors import ConfigError, ConflictError, FormatError, TemplateError
+from steadlib.errors import ConfigError, FormatError, TemplateError
+from tests.support.errors import raises_error
 from tests.support.supervisor.real_supervisor import RECONFIGURE, config_template, install_package
 from tests.support.supervisor.simulated_supervisor import simulated
 
@@ -76,7 +77,7 @@ def test_bad_configuration_is_refused_and_nothing_changes(root: Root) -> None:
             with pytest.raises(error) as caught:
                 host.apply("web.default", 6, text)
             assert expected_text.lower() in f"{caught.value} {caught.value.next}".lower()
-        with pytest.raises(ConflictError, match="is not newer than the current version 5"):
+        with raises_error("conflict", thing="configuration 5 of web.default", current=5):
             host.apply("web.default", 5, 'word = "no"\n')
         response = host.send_command("config show", target="web.default")
         assert (response["version"], response["config"]["word"]) == (5, "ok")

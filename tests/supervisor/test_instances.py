@@ -14,7 +14,8 @@ import pytest
 from hart.file_list import files_list
 from hart.ident import Ident
 from hart.root import Root
-from steadlib.errors import ConflictError, FormatError, NotFoundError
+from steadlib.errors import ConflictError, NotFoundError
+from tests.support.errors import raises_error
 from tests.support.supervisor.real_supervisor import SERVICE_TOML, config_template, install_package
 from tests.support.supervisor.simulated_supervisor import simulated
 
@@ -55,7 +56,7 @@ def test_instances_have_their_own_directories_configuration_and_group(root: Root
         assert not root.service("web").exists()
         with pytest.raises(ConflictError, match="web-a: is already loaded"):
             host.load("t/web", name="web-a")
-        with pytest.raises(FormatError, match="is not a valid name"):
+        with raises_error("format", thing="service name '../a'"):
             host.load("t/web", name="../a")
         with pytest.raises(NotFoundError, match="services that run this package: web-a, web-b"):
             host.send_command("stop", name="t/web")

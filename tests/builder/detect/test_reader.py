@@ -9,7 +9,7 @@ from msgspec.structs import replace
 
 from builder.detect.omissions import report_omitted_processes
 from builder.detect.reader import read_snapshot
-from steadlib.errors import FormatError
+from tests.support.errors import raises_error
 
 
 def test_scripts_without_a_suffix_are_read(tmp_path: Path) -> None:
@@ -57,7 +57,7 @@ def test_undecodable_requirements_file_raises_only_when_accessed(
     """A project may contain such a file on purpose, as test data."""
     (tmp_path / "requirements.txt").write_text("flask\n", "utf-16")
     application = read_snapshot(tmp_path)
-    with pytest.raises(FormatError, match=r"requirements\.txt: is UTF-16") as caught:
+    with raises_error("format", thing="requirements.txt", encoding="UTF-16") as caught:
         application.text("requirements.txt")
     assert f"iconv -f UTF-16 -t UTF-8 {tmp_path}/requirements.txt" in caught.value.next
 

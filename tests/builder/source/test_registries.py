@@ -15,8 +15,9 @@ from builder.source.cache import SourceCache
 from builder.source.fetch import fetch_source
 from builder.source.scheme import FetchContext
 from builder.source.tool import run_tool
-from steadlib.errors import NotFoundError, PlanError, SteadError, TrustError, UnavailableError
+from steadlib.errors import NotFoundError, PlanError, SteadError, UnavailableError
 from tests.support.builder.shared_caches import share_indexes
+from tests.support.errors import raises_error
 
 SIX_WHEEL = "8abb2f1d86890a2dfb989f9a77cfcfd3e47c2a354b01111771326f8aa26e0254"
 SIX_SDIST = "1e61c37477a1626458e36f7b1d82aa5c9b094fa4802892072e49de9c60c4c926"
@@ -78,7 +79,7 @@ def test_missing_or_wrong_pypi_checksum_reports_the_actual_hash(tmp_path: Path) 
             )
             == sha256
         )
-        with pytest.raises(TrustError, match=sha256):
+        with raises_error("trust", actual=sha256):
             fetch_source(
                 make_source(Scheme.PYPI, "six==1.16.0", "0" * 63 + "1", kind),
                 make_context(tmp_path),

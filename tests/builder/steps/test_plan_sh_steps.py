@@ -16,9 +16,10 @@ import pytest
 
 from builder.plan.folder import locate
 from builder.steps.plan_sh_steps import evaluate
-from steadlib.errors import BuildError, NotFoundError, PlanError, SteadError
+from steadlib.errors import BuildError, PlanError, SteadError
 from tests.support.builder.sample_projects import write_c_project
 from tests.support.builder.workshop import HOST_ENV, RELEASE, Workshop
+from tests.support.errors import raises_error
 from tests.support.waiting import until
 
 pytestmark = pytest.mark.slow
@@ -217,7 +218,7 @@ def test_dependencies_are_available_through_path_and_helper_functions(workshop: 
         """,
         name="top",
     )
-    with pytest.raises(NotFoundError, match="acme/base"):
+    with raises_error("not_found", thing="dependency acme/base"):
         workshop.build(top)
     installed = workshop.install(workshop.build(base))
     built = workshop.build(top)

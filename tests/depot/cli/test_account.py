@@ -11,8 +11,8 @@ from click.testing import CliRunner
 from depot.cli import account
 from depot.cli.tokens import token_create, token_list
 from depot.server.store import open_store
-from steadlib.errors import NotFoundError
 from tests.support.depot.server_commands import run
+from tests.support.errors import raises_error
 
 
 @pytest.fixture
@@ -88,7 +88,7 @@ def test_connect_links_an_openid_identity_to_a_new_or_existing_account(
 
 
 def test_unknown_account_name_is_reported(data_option: tuple[str, str]) -> None:
-    with pytest.raises(NotFoundError, match="account karla: does not exist"):
+    with raises_error("not_found", thing="account karla"):
         run(account.disable, "karla", *data_option)
     assert (
         "account karla has no tokens"

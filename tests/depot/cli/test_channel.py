@@ -11,6 +11,7 @@ from steadlib.errors import DeniedError, NotFoundError
 from tests.support.depot.artifacts import artifact
 from tests.support.depot.channel_commands import run
 from tests.support.depot.running_depot import running_depot
+from tests.support.errors import raises_error
 
 pytestmark = pytest.mark.asyncio
 
@@ -50,6 +51,6 @@ async def test_errors_suggest_the_next_command(tmp_path: Path) -> None:
         ) as builtin_channel:
             await run(depot.url, token, "channel delete", "acme", "stable")
         assert "stead pkg demote" in builtin_channel.value.next
-        with pytest.raises(NotFoundError, match="does not exist") as unknown_origin:
+        with raises_error("not_found", thing="origin nosuch") as unknown_origin:
             await run(depot.url, token, "channel list", "nosuch")
         assert "stead origin create nosuch" in unknown_origin.value.next

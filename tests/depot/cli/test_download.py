@@ -15,6 +15,7 @@ from depot.cli.install import install
 from hart.keys.cache import KeyCache
 from steadlib.errors import FormatError, NotFoundError, SteadError, TrustError, UsageError
 from tests.support.depot.simulator import RELEASE, TARGET, Simulator, ident, key_of, make_package
+from tests.support.errors import raises_error
 
 APP, LIB, BASE = ident("acme/app"), ident("acme/lib"), ident("base/libc")
 
@@ -106,7 +107,7 @@ def test_keys_enter_the_host_key_cache_only_with_fetch_keys(
     depot: Simulator, tmp_path: Path
 ) -> None:
     """Without --download-directory, keys go to the host's cache, where they become trusted."""
-    with pytest.raises(TrustError, match=r"public key .* is not in"):
+    with raises_error("key_not_fetched", thing="public key acme-20260101000000"):
         run("acme/app")
     assert run("acme/app", "--fetch-keys")[0]["path"].startswith(
         str(tmp_path / "root/cache/artifacts")

@@ -26,10 +26,8 @@ from depot.server.admin_messages import CreateToken, ListTokens, RevokeToken, To
 from depot.server.admin_socket import send_request, serve_admin_socket
 from depot.server.store import open_store
 from steadlib.errors import (
-    ConflictError,
     FormatError,
     NotFoundError,
-    SteadError,
     TrustError,
     UnavailableError,
     UsageError,
@@ -37,6 +35,7 @@ from steadlib.errors import (
 from tests.support.depot.artifacts import artifact, ident
 from tests.support.depot.running_depot import ident_params, running_depot
 from tests.support.depot.server_commands import run
+from tests.support.errors import raises_error
 
 
 @pytest.fixture
@@ -255,7 +254,7 @@ async def test_admin_socket_rejects_untrusted_users(
     store = await asyncio.to_thread(open_store, tmp_path)
     monkeypatch.setattr(admin_socket, "is_trusted_peer", lambda _: False)
     async with serve_admin_socket(store):
-        with pytest.raises(SteadError, match="the depot's user"):
+        with raises_error("denied", thing="the admin socket"):
             await asyncio.to_thread(send_request, tmp_path, ListTokens())
     await store.close()
 
@@ -268,7 +267,7 @@ def test_admin_request_without_a_server_raises_unavailable_error(tmp_path: Path)
 
 def test_data_directory_cannot_be_opened_twice(tmp_path: Path) -> None:
     store = open_store(tmp_path)
-    with pytest.raises(ConflictError, match="in use"):
+    with raises_error("conflict", lock=True):
         open_store(tmp_path)
     asyncio.run(store.close())
     asyncio.run(open_store(tmp_path).close())

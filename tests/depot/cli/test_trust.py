@@ -16,10 +16,11 @@ from depot.client.signed_channels.follower import wall_us
 from hart.ident import Ident
 from hart.keys.cache import generate_signing_pair
 from hart.target import host_target
-from steadlib.errors import NotFoundError, SteadError, TrustError
+from steadlib.errors import NotFoundError
 from tests.support.depot.artifacts import RELEASE, artifact, ident
 from tests.support.depot.running_depot import ident_params
 from tests.support.depot.trust import NEW_KEY, OLD_KEY, Computer, run_acme_origin
+from tests.support.errors import raises_error
 
 pytestmark = [pytest.mark.asyncio, pytest.mark.slow]
 
@@ -75,7 +76,7 @@ async def test_new_host_rejects_packages_signed_with_a_revoked_key(
             if command == "pkg download"
             else ["--fetch-keys"]
         )
-        with pytest.raises(TrustError, match=f"key {OLD_KEY.key}: was revoked by acme"):
+        with raises_error("trust", reason="revoked_key", thing=f"key {OLD_KEY.key}"):
             await host.run(command, *arguments, *options)
         assert (
             find_files(tmp_path, "*/artifacts/acme-web-*")
@@ -108,14 +109,14 @@ async def test_offline_host_learns_of_a_revocation_from_the_download_directory(
         )
         # These are web 1.0, signed with the revoked key, and web 2.0.
         first, second = find_files(download_dir, "artifacts/*.hart")
-        with pytest.raises(TrustError, match="was revoked by acme"):
+        with raises_error("trust", reason="revoked_key"):
             await offline.run("pkg install", "--offline", first)
         await offline.run("pkg install", "--offline", second)
         (tmp_path / "copied.hart").write_bytes(old.data)
         # The host has stored the revocation.
-        with pytest.raises(TrustError, match="was revoked by acme"):
+        with raises_error("trust", reason="revoked_key"):
             await offline.run("pkg install", "--offline", tmp_path / "copied.hart")
-        with pytest.raises(TrustError, match="was revoked by acme"):
+        with raises_error("trust", reason="revoked_key"):
             await offline.run("origin key import", stdin=OLD_KEY.public.text())
 
 
@@ -217,7 +218,7 @@ async def test_rolled_back_state_is_signed_only_with_after_restore(tmp_path: Pat
         assert (
             "returned an older state (version 1) than the last accepted state (version 2)" in output
         )
-        with pytest.raises(TrustError, match="returned an older state") as caught:
+        with raises_error("trust", reason="older_state") as caught:
             await laptop.run("origin sign", "acme", "stable")
         # An error's `next` is the suggested next step.
         assert "stead origin sign acme stable --after-restore" in caught.value.next
@@ -251,7 +252,7 @@ async def test_revoked_key_cannot_sign_and_its_packages_are_flagged(tmp_path: Pa
         thief = Computer(tmp_path / "thief", acme.depot.url, acme.token)
         thief.keys.store_pair(OLD_KEY)
         thief.keys.store(NEW_KEY.public)
-        with pytest.raises(SteadError, match="was revoked"):
+        with raises_error("trust", reason="revoked_key"):
             await thief.run("origin sign", "acme", "stable")
         record = await acme.depot.request(
             routes.PACKAGE,

@@ -13,6 +13,7 @@ from depot.cli.uninstall import uninstall
 from hart.installed.tree import InstalledTree
 from hart.root import Root
 from steadlib.errors import ConflictError, NotFoundError, ServiceError, SteadError
+from tests.support.errors import raises_error
 from tests.support.packages.building import ident, make_artifact, metadata, trust
 from tests.support.temporary_files import make_world_accessible
 
@@ -144,8 +145,8 @@ def test_failed_hook_keeps_the_package_and_suggests_a_fix(root: Path) -> None:
         root, {WEB: build_hook(root), LIB: build_hook(root, "echo no >&2; exit 7\n")}
     )
     run("acme/web/1.0")
-    with pytest.raises(
-        ServiceError, match="failed with exit code 7, so the package was not removed"
+    with raises_error(
+        "service", thing="uninstall hook of acme/lib/1.0/20260102030405", code=7
     ) as caught:
         run("acme/web")
     log = root / "svc/lib/logs/uninstall.stderr.log"

@@ -352,5 +352,5 @@ async def test_download_times_out_if_the_headers_never_complete(
         asyncio.timeout(20),
         ClientFactory(simulator).client(pace=replace(FAST_SETTINGS, request_s=0.3)) as depot,
     ):
-        with pytest.raises(UnavailableError, match="did not respond"):
+        with raises_error("unavailable", silent=True):
             await fetch(depot, tmp_path / "cache")

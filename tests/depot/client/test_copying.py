@@ -146,7 +146,7 @@ def test_transfer_file_from_an_unknown_signer_is_rejected(tmp_path: Path) -> Non
         out,
         SECOND_KEY,
     )
-    with pytest.raises(NotFoundError, match="is not here"):
+    with raises_error("not_found", thing="key acme-20260102030406"):
         transfer_file.read(
             io.BytesIO(out.getvalue()), tmp_path / "again", get_trusted_key, thing="it"
         )

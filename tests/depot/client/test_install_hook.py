@@ -135,7 +135,7 @@ def test_a_hook_that_hangs_is_killed_with_its_children(
     deadlines.expire_timeouts_when(
         monkeypatch, deadlines.has_complete_line(host.directory / "child")
     )
-    with pytest.raises(ServiceError, match=r"timed out after .* and was killed"):
+    with raises_error("service", thing="install hook of acme/app/1.0/20260101000000", code=None):
         run_install_hook(package, host.tree, switch_user=False, environ=CLEAN_ENV, timeout_s=50)
     monkeypatch.undo()
     # 137 is 128 + SIGKILL.

@@ -29,6 +29,7 @@ from steadlib.errors import (
     TrustError,
     UsageError,
 )
+from tests.support.errors import raises_error
 from tests.support.packages.building import EVIL_KEY, KEY, ident, make_artifact, metadata
 from tests.support.paths import VECTORS
 
@@ -65,7 +66,7 @@ def test_package_name_instead_of_a_file_suggests_pkg_path(command: str) -> None:
         caught.value.next
         == "specify a .hart file; to locate an installed package, run stead pkg path core/redis"
     )
-    with pytest.raises(NotFoundError, match="no such file") as caught:
+    with raises_error("not_found", thing="results/web.hart") as caught:
         run(command, "results/web.hart")
     assert not caught.value.next
 
@@ -161,7 +162,7 @@ def test_failed_sign_creates_no_output_file(tmp_path: Path) -> None:
 
 
 def test_verify_accepts_habitats_artifact(cache: KeyCache) -> None:
-    with pytest.raises(NotFoundError, match="happyhumans-20160424223347"):
+    with raises_error("not_found", thing="public key happyhumans-20160424223347"):
         run("verify", HABITAT_ARTIFACT)
     cache.store(parse_key((VECTORS / "keys" / "happyhumans-20160424223347.pub").read_bytes()))
     assert (
@@ -186,7 +187,9 @@ def test_verify_refuses_a_package_that_another_origin_signed(tmp_path: Path) -> 
         directory = tmp_path / f"d{name}"
         directory.mkdir()
         path = make_artifact(directory, metadata(ident()), key=EVIL_KEY, name=name)
-        with pytest.raises(TrustError, match="cannot sign packages of origin acme"):
+        with raises_error(
+            "trust", thing="package acme/web/1.0/20260102030405", reason="foreign_origin"
+        ):
             run("verify", path)
 
 

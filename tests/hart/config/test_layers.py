@@ -14,7 +14,8 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from hart.config.layers import dotted, environment_layer, layered, merge
-from steadlib.errors import ConfigError, LimitError
+from steadlib.errors import ConfigError
+from tests.support.errors import raises_error
 
 leaves = st.booleans() | st.integers() | st.text(max_size=3) | st.lists(st.integers(), max_size=2)
 layers = st.dictionaries(
@@ -98,7 +99,7 @@ def test_deeply_nested_layer_is_rejected_by_name(wrap: Any) -> None:
     deep: Any = 1
     for _ in range(3000):
         deep = wrap(deep)
-    with pytest.raises(LimitError, match="user"):
+    with raises_error("limit", thing="configuration, user"):
         layered([("default", {}), ("user", deep)])
 
 

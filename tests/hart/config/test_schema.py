@@ -18,6 +18,7 @@ from hypothesis import strategies as st
 from hart.config.layers import Problem, Schema, default_problems, redact
 from hart.config.schema import public_values, unmarked
 from steadlib.errors import ConfigError, LimitError
+from tests.support.errors import raises_error
 
 SCHEMA: dict[str, Any] = {
     "$schema": "https://json-schema.org/draft/2020-12/schema",
@@ -463,7 +464,7 @@ def test_invalid_or_unsupported_schema_is_rejected_with_a_reason(schema: Any, ca
 
 @pytest.mark.parametrize("text", ["", "{", '{"a": 1, "a": 2}', '{"minimum": NaN}', "[]", '"x"'])
 def test_invalid_json_document_is_rejected_with_the_file_name(text: str) -> None:
-    with pytest.raises(ConfigError, match=r"config\.schema\.json"):
+    with raises_error("config", thing="config.schema.json"):
         Schema.load(text, thing="config.schema.json")
 
 

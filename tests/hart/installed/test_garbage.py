@@ -18,6 +18,7 @@ from hart.installed.garbage import Needs, last_of_their_name, outdated, plan, re
 from hart.installed.pins import supervisor_pins
 from hart.root import Root
 from steadlib.errors import StorageError
+from tests.support.errors import raises_error
 from tests.support.packages.building import ident
 
 A, B, C, D, E = (ident(name) for name in "abcde")
@@ -131,7 +132,7 @@ def test_unlistable_spec_directory_is_an_error(
     with monkeypatch.context() as patched:
         patched.setattr("os.scandir", deny_access)
         patched.setattr("os.listdir", deny_access)
-        with pytest.raises(StorageError, match="specs"):
+        with raises_error("storage", thing=str(root.sup / "specs")):
             supervisor_pins(root, installed=[OLD])
 
 

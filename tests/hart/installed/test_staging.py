@@ -16,8 +16,8 @@ import pytest
 
 from hart.installed.rename import rename_directory, sync_tree
 from hart.installed.staging import STAGED, Staging, prune, remove_tree, sweep
-from steadlib.errors import NotFoundError
 from steadlib.files import fsync_dir
+from tests.support.errors import raises_error
 from tests.support.packages.building import list_entry_names, unprivileged
 
 
@@ -199,7 +199,7 @@ def test_parents_removed_by_another_install_are_created_again(
 
 def test_uncreatable_parent_is_reported() -> None:
     """A permanent failure must not be retried forever as if it were a race."""
-    with pytest.raises(NotFoundError, match=r"^/proc/nothing"):
+    with raises_error("not_found", thing="/proc/nothing"):
         Staging.beside(Path("/proc/nothing/acme/web/1.0/20260102030405"))
 
 

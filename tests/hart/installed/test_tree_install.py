@@ -195,7 +195,7 @@ def test_an_unknown_key_is_refused(tree: InstalledTree, tmp_path: Path) -> None:
     def without_keys(key: KeyName) -> object:
         raise NotFoundError(f"key {key}", "is not trusted")
 
-    with pytest.raises(NotFoundError, match="is not trusted"):
+    with raises_error("not_found", thing="key acme-20260102030405"):
         tree.install(make_artifact(tmp_path, metadata(WEB)), without_keys)  # type: ignore[arg-type]
 
 

@@ -13,6 +13,7 @@ import pytest
 
 from hart.template.engine import compile_template
 from steadlib.errors import LimitError, TemplateError
+from tests.support.errors import raises_error
 
 CONTEXT: dict[str, Any] = {
     "cfg": {
@@ -266,7 +267,7 @@ def test_context_accepts_any_mapping_and_tuples() -> None:
 
 def test_loops_are_capped() -> None:
     """Both the total number of iterations and the number of output fragments are limited."""
-    with pytest.raises(LimitError, match="template t"):
+    with raises_error("limit", thing="template t"):
         render_strict("{{#each l}}{{#each @root.l}}x{{/each}}{{/each}}", {"l": list(range(200))})
     with pytest.raises(LimitError, match="fragments"):
         render_strict("{{#each l}}" + "{{@index}}" * 300 + "{{/each}}", {"l": list(range(9000))})

@@ -9,6 +9,7 @@ import pytest
 from steadlib.errors import UsageError
 from supervisor.base.duration import normalize_time, parse_period, parse_time
 from supervisor.features.restore.core.moment import parse_moment
+from tests.support.errors import raises_error
 
 NOW = datetime(2026, 11, 27, 12, tzinfo=UTC)
 
@@ -64,7 +65,7 @@ def test_word_after_an_invalid_time_is_not_reported_as_a_time_zone(text: str) ->
 
 
 def test_unknown_time_zone_error_suggests_a_correction() -> None:
-    with pytest.raises(UsageError, match="europe/berlin") as caught:
+    with raises_error("usage", thing="--since 11:05 europe/berlin") as caught:
         parse_time("11:05 europe/berlin", NOW, option="--since")
     # `next` is the error's suggested next step.
     assert "Europe/Berlin" in caught.value.next

@@ -36,6 +36,7 @@ from supervisor.cli.host.host_plan import (
 )
 from supervisor.model.messages.service import LoadSpec
 from supervisor.model.spec.spec import Bind, DesiredState, ServiceGroup, ServiceSpec, Strategy
+from tests.support.errors import raises_error
 
 WEB, REDIS = ServiceGroup("web", "default"), ServiceGroup("redis", "default")
 WEB_SPEC = ServiceSpec(ident=Ident("t", "web"), binds=(Bind("redis", "redis.default"),))
@@ -380,7 +381,7 @@ def test_job_schedules_are_normalized_and_validated() -> None:
     desired = parse(text, thing="it")
     assert desired.services["sweep"].schedule is not None
     assert desired.services == parse(text.replace("90m", "1h30m"), thing="it").services
-    with pytest.raises(FormatError, match="is not a duration"):
+    with raises_error("format", thing="service sweep of it: every 'often'", key="every"):
         parse(text.replace("90m", "often"), thing="it")
     with pytest.raises(FormatError, match="run_once is not allowed"):
         parse('[service.once]\nident = "t/once"\nrun_once = "0123456789"\n', thing="it")

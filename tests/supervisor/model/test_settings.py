@@ -78,7 +78,7 @@ def test_invalid_listen_address_is_rejected(text: str) -> None:
 @pytest.mark.parametrize("ip", ["0.0.0.0", "::", "224.0.0.1", "ff02::1", "fe80::1%eth0", "db-1"])
 def test_unusable_advertised_address_is_rejected(root: Root, ip: str) -> None:
     """Other hosts would reject this host's records, with no error visible on this host."""
-    with pytest.raises(UsageError, match="address"):
+    with raises_error("usage", thing=f"address {ip}"):
         Settings(root=root, ip=ip)
 
 
@@ -209,7 +209,7 @@ def test_the_update_period_comes_from_the_network_preset_unless_it_is_given(
 def test_zone_and_hostname_must_be_plain_names(zone: str) -> None:
     with pytest.raises(UsageError, match="must consist of up to 64 letters"):
         Settings(root=Root(Path("/x")), zone=zone)
-    with pytest.raises(UsageError, match="host name"):
+    with raises_error("usage", thing=f"host name {zone!r}"):
         Settings(root=Root(Path("/x")), hostname=zone)
 
 

@@ -13,7 +13,6 @@ import pytest
 
 from hart.ident import Ident
 from hart.root import Root
-from steadlib.errors import TrustError
 from supervisor.model.storage.record import read_record
 from tests.support.errors import raises_error
 from tests.support.supervisor.real_depot import depot
@@ -45,7 +44,7 @@ def test_latest_release_is_installed_once_its_key_is_trusted(tmp_path: Path) -> 
         run_supervisor(Root(tmp_path / "root"), "--update-period=1", f"--url={store.url}") as host,
     ):
         store.publish(V1)
-        with pytest.raises(TrustError, match="is not in") as caught:
+        with raises_error("key_not_fetched") as caught:
             host.load("t/web")
         # An error's `next` is the suggested next step.
         assert "stead origin key download t" in caught.value.next

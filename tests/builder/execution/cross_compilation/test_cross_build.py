@@ -16,9 +16,10 @@ import pytest
 
 from builder.execution.cross_compilation import host
 from builder.execution.cross_compilation.core.toolchain import ARCHITECTURES
-from steadlib.errors import BuildError, ConflictError, UsageError
+from steadlib.errors import BuildError, ConflictError
 from tests.support.builder.targets import FOREIGN_TARGET, HOST_TARGET
 from tests.support.builder.workshop import HOST_ENV, RELEASE, Workshop
+from tests.support.errors import raises_error
 
 PLAN = """
     [package]
@@ -60,9 +61,7 @@ def test_cross_build_records_target_and_warns_about_host_binaries(
         f"bin/tool ({ARCHITECTURES[HOST_TARGET].python})" in stderr
     )
     assert f"check      skipped: this host cannot run programs for {FOREIGN_TARGET}" in stderr
-    with pytest.raises(
-        UsageError, match=f"is for {FOREIGN_TARGET}, but this host is {HOST_TARGET}"
-    ) as caught:
+    with raises_error("usage", reason="other_target") as caught:
         workshop.install(built)
     assert (
         caught.value.next

@@ -21,6 +21,7 @@ from hart.ident import Ident
 from steadlib.errors import NotFoundError
 from tests.support.builder.attestations import read_statements
 from tests.support.builder.workshop import HOST_ENV, Workshop
+from tests.support.errors import raises_error
 
 pytestmark = pytest.mark.slow
 
@@ -131,7 +132,7 @@ def test_missing_host_tool_is_reported(workshop: Workshop) -> None:
 
 def test_packages_of_other_origins_are_not_replaced(workshop: Workshop) -> None:
     """The name of a third-party package need not match the host program of the same name."""
-    with pytest.raises(NotFoundError, match="acme/make"):
+    with raises_error("not_found", thing="dependency acme/make"):
         resolve([Ident.parse("acme/make")], [], workshop.options, "x86_64-linux", print)
 
 

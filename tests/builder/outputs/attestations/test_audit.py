@@ -15,6 +15,7 @@ from hart.evidence.bundle import beside
 from steadlib.errors import FormatError, NotFoundError
 from tests.support import forked
 from tests.support.builder.workshop import Workshop
+from tests.support.errors import raises_error
 
 HIGH = "CVSS:3.1/AV:N/AC:L/PR:N/UI:N/S:U/C:H/I:N/A:N"  # This vector has a CVSS score of 7.5.
 
@@ -337,7 +338,7 @@ def test_corrupt_or_empty_database_is_an_error(tmp_path: Path) -> None:
     with pytest.raises(FormatError, match="not valid JSON"):
         find_vulnerabilities("pkg:pypi/a@1", damaged)
     (tmp_path / "half.zip").write_bytes(b"PK\x03\x04 and nothing else")
-    with pytest.raises(FormatError, match="zip"):
+    with raises_error("format", thing=str(tmp_path / "half.zip")):
         find_vulnerabilities("pkg:pypi/a@1", AdvisoryList(tmp_path / "half.zip"))
 
 

@@ -6,7 +6,7 @@ import pytest
 
 from builder.outputs.export.naming import build_template_variables, image_name, image_tags
 from hart.ident import Ident
-from steadlib.errors import UsageError
+from tests.support.errors import raises_error
 
 VARIABLES = build_template_variables(Ident.parse("acme/web/1.2+3/20260102030405"), "stable")
 
@@ -23,9 +23,9 @@ def test_package_name_is_sanitized_but_invalid_template_is_rejected() -> None:
     assert (
         image_name("{{pkg_origin}}/{{pkg_name}}", VARIABLES | {"pkg_name": "Web_X"}) == "acme/web-x"
     )
-    with pytest.raises(UsageError, match="not valid"):
+    with raises_error("usage", thing="image name 'Acme/Web'"):
         image_name("Acme/Web", VARIABLES)
-    with pytest.raises(UsageError, match="not a known template variable"):
+    with raises_error("usage", thing="{{name}}"):
         image_name("{{name}}", VARIABLES)
 
 
@@ -44,7 +44,7 @@ def test_each_tag_can_be_left_out(overrides: dict[str, object], tags: tuple[str,
 
 
 def test_an_image_needs_a_valid_tag() -> None:
-    with pytest.raises(UsageError, match="no tag"):
+    with raises_error("usage", thing="image"):
         image_tags(VARIABLES, version_release=False, version=False, latest=False, custom=None)
-    with pytest.raises(UsageError, match="not valid"):
+    with raises_error("usage", thing="tag 'a b'"):
         image_tags(VARIABLES, version_release=False, version=False, latest=False, custom="a b")

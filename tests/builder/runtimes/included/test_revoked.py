@@ -8,8 +8,8 @@ import pytest
 from builder.runtimes.included import provide
 from hart.installed.tree import InstalledTree
 from hart.keys.cache import generate_signing_pair
-from steadlib.errors import TrustError
 from tests.support.builder.workshop import Workshop
+from tests.support.errors import raises_error
 
 PLAN = "[package]\nname = '{}'\nversion = '1'\ndeps = {}\n"
 
@@ -49,5 +49,5 @@ def test_another_dependency_is_refused_even_if_it_is_indirect(tmp_path: Path) ->
     workshop.keys.store_pair(generate_signing_pair("acme", "20990101000000"))
     workshop.install(workshop.build(workshop.plan(PLAN.format("lib", ["acme/base"]), name="lib")))
     workshop.keys.revoke(old_key)
-    with pytest.raises(TrustError, match="acme/base"):
+    with raises_error("trust", thing="dependency acme/base/1/20260102030405"):
         workshop.build(workshop.plan(PLAN.format("app", ["acme/lib"])))

@@ -6,6 +6,7 @@ import pytest
 
 from hart.checks.core.check_file import GivenBind, read_checks
 from steadlib.errors import PlanError
+from tests.support.errors import raises_error
 
 
 def parse_single_check(text: str):
@@ -80,7 +81,7 @@ redis = 6379
 
 
 def test_toml_syntax_error_is_reported_with_its_line():
-    with pytest.raises(PlanError, match=r"checks.toml:2: .*"):
+    with raises_error("plan", thing="checks.toml:2"):
         read_checks("[http]\n/ = 200\n", thing="checks.toml")
 
 

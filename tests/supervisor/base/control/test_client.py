@@ -19,6 +19,7 @@ from supervisor.base.control import server
 from supervisor.base.control.client import encode_frame, error_from_wire, send_raw
 from supervisor.base.control.server import ControlServer
 from supervisor.holder.main import acquire_lock
+from tests.support.errors import raises_error
 from tests.support.waiting import until_async
 
 pytestmark = pytest.mark.asyncio
@@ -160,12 +161,12 @@ async def test_untrusted_peer_is_rejected(tmp_path: Path, monkeypatch: pytest.Mo
 
 async def test_without_a_supervisor_the_error_says_how_to_start_one(tmp_path: Path) -> None:
     path = socket_path(tmp_path)
-    with pytest.raises(UnavailableError, match="is not running") as caught:
+    with raises_error("supervisor_not_running") as caught:
         send_raw(path, {"command": "echo"}, print)
     assert caught.value.next == f"start it: stead sup run --root {tmp_path / 'root'}"
     async with run_server(path):
         pass
-    with pytest.raises(UnavailableError, match="is not running"):
+    with raises_error("supervisor_not_running"):
         send_raw(path, {"command": "echo"}, print)
 
 
@@ -179,11 +180,11 @@ async def test_error_suggests_waiting_while_the_holder_restarts_the_supervisor(
     path = socket_path(tmp_path)
     path.parent.mkdir(parents=True, exist_ok=True)
     lock = acquire_lock(str(path.parent))
-    with pytest.raises(UnavailableError, match="starting or stopping") as caught:
+    with raises_error("supervisor_restarting") as caught:
         send_raw(path, {"command": "echo"}, print)
     assert "in a few seconds" in caught.value.next
     os.close(lock)
-    with pytest.raises(UnavailableError, match="is not running"):
+    with raises_error("supervisor_not_running"):
         send_raw(path, {"command": "echo"}, print)
 
 

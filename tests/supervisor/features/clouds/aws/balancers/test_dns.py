@@ -11,7 +11,6 @@ import boto3
 import pytest
 
 from steadlib.clouds.aws.client import Aws
-from steadlib.errors import NotFoundError
 from supervisor.features.clouds.aws.balancers.cloud_map import (
     CloudMapEntry,
     build_attributes,
@@ -26,6 +25,7 @@ from supervisor.features.clouds.aws.balancers.dns_record import (
 from supervisor.model.spec.load_balancer import LoadBalancer
 from supervisor.service.balancers.registrar import Registrar
 from tests.support.aws.fake_aws import forward, json_response
+from tests.support.errors import raises_error
 from tests.support.waiting import until_async
 
 pytestmark = pytest.mark.slow
@@ -192,7 +192,7 @@ def test_wildcard_record_is_recognized_in_escaped_form(aws, zone):
 
 
 def test_missing_hosted_zone_raises_not_found(client):
-    with pytest.raises(NotFoundError, match="hosted zone Z0: does not exist"):
+    with raises_error("not_found", thing="hosted zone Z0"):
         run(
             lambda aws: DnsRecordEntry(
                 aws, LoadBalancer.parse("aws-route53:Z0/www.example.org"), TargetStore()
@@ -297,7 +297,7 @@ def test_pending_and_failed_cloud_map_operations_are_reported(aws, service):
 
 
 def test_missing_cloud_map_service_raises_not_found(client):
-    with pytest.raises(NotFoundError, match="Cloud Map service srv-0: does not exist"):
+    with raises_error("not_found", thing="Cloud Map service srv-0"):
         run(
             lambda aws: CloudMapEntry(
                 aws, LoadBalancer.parse("aws-cloud-map:srv-0"), lambda: 0, "web", TargetStore()

@@ -5,13 +5,14 @@ import asyncio
 import pytest
 
 from steadlib.clouds.aws.client import Aws
-from steadlib.errors import DeniedError, NotFoundError
+from steadlib.errors import DeniedError
 from supervisor.features.clouds.aws.balancers.target_groups import TargetGroupEntry, TargetGroups
 from supervisor.model.spec.load_balancer import LoadBalancer
 from supervisor.service.balancers.registrar import Registrar
 from tests.support.aws.fake_aws import query_error
 from tests.support.aws.target_groups import TargetGroups as FakeTargetGroups
 from tests.support.aws.target_groups import create_group
+from tests.support.errors import raises_error
 from tests.support.waiting import until_async
 
 pytestmark = pytest.mark.slow
@@ -198,7 +199,7 @@ def test_deleted_group_fails_registration_but_not_deregistration(aws, group):
     async def scenario(host):
         await register_until_healthy(host.make_registrar())
         group.deleted = True
-        with pytest.raises(NotFoundError, match="target group web: does not exist"):
+        with raises_error("not_found", thing="target group web"):
             await host.make_registrar().register()
         return await host.make_registrar().deregister()
 
