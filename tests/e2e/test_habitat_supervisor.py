@@ -26,9 +26,8 @@ def test_habitat_runs_packages_built_from_the_plan_init_template(tmp_path: Path)
     )
     with habitat_host(tmp_path) as host:
         host.run("stead origin key generate me")
-        host.run(
-            "for plan in hello odd; do stead pkg build $plan --origin me --format both || exit; done"
-        )
+        for plan in ("hello", "odd"):
+            host.run(f"stead pkg build {plan} --origin me --format both")
         host.run("for file in results/*.hart; do hab pkg install $file || exit; done")
         host.start_habitat()
         for name, expected_line in (
