@@ -3,15 +3,28 @@
 from __future__ import annotations
 
 import dataclasses
+import hashlib
+import json
 
 import pytest
 
-from depot.channel_state import DAY_US, ChannelState, check, read, sign
+from depot.channel_state import (
+    DAY_US,
+    KNOWN_BEFORE,
+    PAYLOAD_TYPE,
+    ChannelState,
+    check,
+    public_part,
+    read,
+    sign,
+)
+from hart.evidence.envelope import seal
 from hart.ident import Ident
 from hart.keys.format import KeyName, PublicSigningKey
 from steadlib.errors import FormatError, TrustError
 from tests.support.depot.artifacts import KEY, OTHER_ORIGIN_KEY, RELEASE, SECOND_KEY
 from tests.support.errors import raises_error
+from tests.support.explanations import raises_explained
 
 NOW = 1_800_000_000_000_000
 TARGET = "x86_64-linux"
@@ -118,3 +131,68 @@ def test_the_last_promotion_decides_whether_a_release_is_private() -> None:
     state = STATE.with_release(NEWER, TARGET, NOW, private=True)
     assert state.private == {NEWER}
     assert not state.with_release(NEWER, TARGET, NOW).private
+
+
+def read_stable(data: bytes) -> ChannelState:
+    return read(data, "acme", "stable", get_public_key)
+
+
+def test_the_public_part_is_the_same_state_without_private_releases() -> None:
+    first = read_stable(sign(STATE, KEY))
+    state = first.with_release(NEWER, "arm", NOW, private=True)
+    signed = sign(state, KEY)
+    full, public = read_stable(signed), read_stable(public_part(signed))
+    assert (full, full.before, len(full.id)) == (state, {3: first.id}, 32)
+    assert (public.idents, public.private, public.before) == ({WEB}, set(), full.before)
+    assert public.id == full.id != first.id
+    assert public_part(sign(state.without_release(NEWER, "arm", NOW), KEY)) is None
+    assert state.without_release(WEB, "unknown", NOW).idents == {WEB, NEWER}
+
+
+def test_a_state_without_an_id_is_identified_by_its_payload() -> None:
+    fields = {"origin": "acme", "channel": "stable", "version": 1, "expires_us": 2, "lasts_days": 3}
+    payload = json.dumps(fields | {"releases": {}, "revoked": [str(OTHER_ORIGIN_KEY.key)]}).encode()
+    state = read_stable(seal(PAYLOAD_TYPE, payload, KEY))
+    assert state.id == hashlib.blake2b(payload, digest_size=16).hexdigest()
+    assert not state.revoked, "an origin can revoke only its own keys"
+
+
+def test_a_state_records_only_its_latest_predecessors() -> None:
+    state = dataclasses.replace(STATE, version=99, id="id", before=dict.fromkeys(range(99), "id"))
+    assert list(state.following(NOW).before) == list(range(100 - KNOWN_BEFORE, 100))
+
+
+def test_a_release_that_is_newer_than_the_signature_needs_no_listing() -> None:
+    state = STATE.following(DAY_US * 10_957)  # This is 1 January 2000.
+    same_second, later = (Ident("acme", "web", "2", f"2000010100000{second}") for second in (0, 1))
+    assert state.offers(later, "arm")
+    assert not state.offers(same_second, TARGET)
+    assert state.with_release(same_second, TARGET, NOW).offers(same_second, TARGET)
+
+
+@pytest.mark.parametrize(
+    ("received", "code", "fields"),
+    [
+        (None, "trust", {"reason": "unsigned"}),
+        (dataclasses.replace(STATE, version=2), "trust", {"reason": "older_state"}),
+        (dataclasses.replace(STATE, id="fork"), "trust", {"reason": "forked_state"}),
+        (dataclasses.replace(STATE, expires_us=NOW), "channel_state_expired", {}),
+    ],
+)
+def test_a_refused_state_names_its_channel_and_depot(received, code, fields) -> None:
+    with raises_explained(code, "acme", "stable", "depot.test", **fields):
+        check(received, dataclasses.replace(STATE, id="ours"), NOW, "depot.test")
+
+
+@pytest.mark.parametrize(
+    ("changes", "key", "code"),
+    [
+        ({}, OTHER_ORIGIN_KEY, "trust"),
+        ({"channel": "nightly"}, KEY, "format"),
+        ({"releases": {TARGET: {WEB.family}}}, KEY, "format"),
+        ({"releases": {TARGET: {Ident("other", "web", "1", RELEASE)}}}, KEY, "format"),
+    ],
+)
+def test_a_state_with_foreign_content_is_explained(changes, key, code) -> None:
+    with raises_explained(code, "acme", "stable", has_advice=code == "trust"):
+        read_stable(sign(dataclasses.replace(STATE, **changes), key))

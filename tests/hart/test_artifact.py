@@ -13,7 +13,6 @@ import os
 import tracemalloc
 from pathlib import Path
 from typing import BinaryIO
-from unittest.mock import ANY
 
 import pytest
 from hypothesis import given
@@ -32,6 +31,7 @@ from steadlib.errors import (
     TrustError,
 )
 from tests.support.errors import raises_error
+from tests.support.explanations import raises_explained
 
 KEY = generate_signing_pair("acme", "20240102030405", bytes(32))
 NEWER_KEY = generate_signing_pair("acme", "20250102030405", bytes([1] * 32))
@@ -117,7 +117,7 @@ def test_a_payload_that_changes_while_it_is_signed_is_refused(
         return real_header_bytes(digest, key)
 
     monkeypatch.setattr(artifact, "header_bytes", modify_payload_first)
-    with raises_error("conflict", thing=f"{tmp_path}/payload"):
+    with raises_explained("conflict", thing=f"{tmp_path}/payload"):
         sign_payload(payload, out, KEY)
     assert [path.name for path in tmp_path.iterdir()] == ["payload"]
 
@@ -241,20 +241,24 @@ def test_verify_refuses_truncated_or_extended_files() -> None:
 def test_verify_refuses_a_header_that_names_another_key() -> None:
     """Both substituted keys are trusted, but neither made the signature."""
     for other in (NEWER_KEY, OTHER_ORIGIN_KEY):
-        with pytest.raises(TrustError, match=str(other.key)):
+        with raises_explained("trust", other.key):
             open_signed(replace_header_line(2, str(other.key).encode()))
 
 
 def test_verify_refuses_a_signature_of_another_payload() -> None:
     other_signature = sign_bytes(b"another payload", KEY).split(b"\n", 5)[3]
-    with raises_error("trust", signed=ANY, found=ANY):
+    signed, found = (
+        hashlib.blake2b(payload, digest_size=32).hexdigest()
+        for payload in (b"another payload", b"payload")
+    )
+    with raises_explained("trust", thing="file", signed=signed, found=found):
         open_signed(replace_header_line(4, other_signature))
 
 
 def test_verify_refuses_a_signed_message_that_is_not_a_digest() -> None:
     """A signature made for another protocol must not be usable for a package."""
     for message in (b"x" * 64, b"0" * 63 + b"\n", b"0" * 63 + b"g"):
-        with raises_error("trust", reason="not_a_digest"):
+        with raises_explained("trust", "file", reason="not_a_digest", has_advice=False):
             open_signed(replace_header_line(4, base64.b64encode(KEY.sign(message))))
 
 
@@ -274,7 +278,7 @@ def test_verify_rejects_a_key_other_than_the_one_it_requested() -> None:
         requested_keys.append(key)
         return NEWER_KEY.public
 
-    with raises_error("trust", reason="other_key"):
+    with raises_explained("trust", "file", reason="other_key", has_advice=False):
         verify(io.BytesIO(sign_bytes(b"payload", KEY)), return_wrong_key, thing="file")
     assert requested_keys == [KEY.key]
 
@@ -333,7 +337,8 @@ def test_verify_takes_constant_memory() -> None:
 
 def test_oversized_payload_is_refused(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(artifact, "PAYLOAD_MAX", 1000)
-    with pytest.raises(LimitError):
+    assert open_signed(sign_bytes(bytes(1000), KEY))
+    with raises_explained("limit", 1000, thing="file", has_advice=False):
         open_signed(sign_bytes(bytes(1001), KEY))
 
 
@@ -351,7 +356,7 @@ def test_a_key_signs_only_for_its_own_origin() -> None:
     """A valid signature by a trusted key of another origin is refused."""
     authorise_key(KEY.key, Ident.parse("acme/web/1.0/20240102030405"))
     for ident in ("evil/web", "acm/web", "acme2/web", "acme-2/web"):
-        with raises_error("trust", reason="foreign_origin"):
+        with raises_explained("trust", ident, reason="foreign_origin"):
             authorise_key(KEY.key, Ident.parse(ident))
 
 
@@ -390,3 +395,38 @@ def test_checksum_names_a_file_that_is_too_large(tmp_path, monkeypatch) -> None:
     with pytest.raises(LimitError) as caught:
         checksum(path)
     assert caught.value.thing == str(path)
+
+
+def test_an_open_file_is_signed_from_its_beginning() -> None:
+    file = io.BytesIO()
+    file.write(b"payload")
+    artifact.sign_in_place(file, KEY, thing="file")
+    assert file.getvalue() == sign_bytes(b"payload", KEY)
+    header = verify(file, trust, thing="file").header
+    assert (header.format, header.key, header.hash_type) == ("HART-1", KEY.key, "BLAKE2b")
+
+
+def test_a_block_archive_is_verified_through_its_index(tmp_path: Path) -> None:
+    tree, blocks, out = (tmp_path / name for name in ("tree", "blocks", "out"))
+    tree.mkdir()
+    (tree / "text").write_text("hello")
+    with blocks.open("w+b") as file:
+        index, _ = pack_blocks(tree, Ident.parse_full("acme/app/1/20240101000000"), file, mtime=0)
+    artifact.sign_blocks(index, blocks, out, KEY)
+    signed = out.read_bytes()
+    damaged = signed[:-1] + bytes([signed[-1] ^ 1])
+    verified = verify(io.BytesIO(damaged), trust, thing="file", whole=False)
+    offset = verified.header.payload_offset
+    assert (offset + verified.size, bool(verified.index.blocks)) == (len(signed), True)
+    other_purpose = KEY.sign(artifact.PURPOSE.upper() + verified.payload_blake2b.encode())
+    for data, code in (
+        (damaged, "trust"),
+        (replace_header_line(4, base64.b64encode(other_purpose), signed), "trust"),
+        (signed[:9], "format"),
+        (signed[:offset], "format"),
+        (signed[: offset + 20], "format"),
+    ):
+        with raises_explained(code, "file", has_advice=False):
+            open_signed(data)
+    with raises_explained("format", thing=str(out), has_advice=False):
+        artifact.sign_blocks(b"no index", blocks, out, KEY)

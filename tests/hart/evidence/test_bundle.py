@@ -7,6 +7,7 @@ package's origin (publisher) signed it.
 from __future__ import annotations
 
 import base64
+import hashlib
 import json
 from pathlib import Path
 
@@ -14,12 +15,14 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
+from hart.artifact import checksum
 from hart.evidence import bundle
 from hart.evidence.envelope import PAYLOAD_TYPE, Kind, Subject, sign, signed_bytes
 from hart.ident import Ident
 from hart.keys.format import KeyName, PublicSigningKey, generate_signing_pair
 from steadlib.errors import LimitError, SteadError, TrustError
 from tests.support.errors import raises_error
+from tests.support.explanations import raises_explained
 
 KEY = generate_signing_pair("acme", "20260102030405", seed=bytes(32))
 OTHER_ORIGIN_KEY = generate_signing_pair("evil", "20260102030405", seed=bytes([1]) * 32)
@@ -105,3 +108,28 @@ def test_bundle_of_a_stead_format_artifact_is_found_in_the_parent_directory(tmp_
     bundle.beside(tmp_path / "web.hart").write_bytes(SIGNED_SBOM)
     assert bundle.of_artifact(tmp_path / "stead/web.hart") == SIGNED_SBOM
     assert bundle.of_artifact(tmp_path / "other.hart") is None
+
+
+def test_an_attestation_is_bound_to_the_digests_of_a_file(tmp_path: Path) -> None:
+    path = tmp_path / "web.hart"
+    path.write_bytes(b"package")
+    digests = bundle.digests_of(path)
+    assert dict(digests) == {
+        "sha256": hashlib.sha256(b"package").hexdigest(),
+        "blake2b_256": checksum(path),
+    }
+    signed = sign(Kind.TESTS, (bundle.subject(path.name, digests),), {}, KEY)
+    evidence = bundle.verify(SIGNED_SBOM + signed, IDENT, digests, trust, thing="evidence")
+    assert (evidence.ident, evidence.of(Kind.SBOM), len(evidence.of(Kind.TESTS))) == (IDENT, (), 1)
+    with raises_explained("trust", IDENT, thing="evidence"):
+        verify_bundle(signed)
+
+
+def test_the_limit_applies_to_each_bundle_and_to_their_union() -> None:
+    full = b"".join(b"%d\n" % number for number in range(bundle.EVIDENCE_DOCUMENTS_MAX))
+    assert bundle.merge(full, full, thing="x") == full
+    for first, second in ((full, b"more"), (full * 2, b""), (b"", full * 2)):
+        with raises_explained("limit", thing="x", has_advice=False):
+            bundle.merge(first, second, thing="x")
+    with raises_explained("limit", thing="evidence", has_advice=False):
+        verify_bundle(full * 2)

@@ -14,6 +14,8 @@ from __future__ import annotations
 from dataclasses import replace
 from typing import Any
 
+from msgspec import structs
+
 from hart.ident import Ident
 from supervisor.cluster.rollout.core.decide import decide
 from supervisor.cluster.rollout.core.decision import MemberInputs, RolloutDecision
@@ -111,6 +113,18 @@ def local_member(
     )
 
 
+def with_report(member: MemberInputs, **changes: Any) -> MemberInputs:
+    """Return the member with changes to its own report."""
+    state = member.local_state
+    changed = structs.replace(state, report=structs.replace(state.report, **changes))
+    return structs.replace(member, local_state=changed)
+
+
+def with_policy(**changes: Any) -> Rollout:
+    """Return the sample rollout with changes to its policy."""
+    return replace(ROLLOUT, policy=replace(ROLLOUT.policy, **changes))
+
+
 def view(*reports: MemberReport | None, health: dict[int, MemberHealth] | None = None) -> View:
     """Return a view of the group from its members' reports, in roster order.
 
@@ -144,8 +158,10 @@ def decide_for(
     **overrides: Any,
 ) -> RolloutDecision:
     """Return the member's decision, after applying `overrides` to the rollout's fields."""
-    return decide(
+    decision = decide(
         replace(rollout, **overrides) if rollout is not None and overrides else rollout,
         member,
         group_view,
     )
+    assert "None" not in decision.reason, "users see the reason"
+    return decision

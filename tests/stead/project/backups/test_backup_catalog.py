@@ -10,11 +10,16 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from stead.project.backups.backup_catalog import (
+    MAINTENANCE_BATCH,
+    MAINTENANCE_EVERY_S,
+    ListedBackup,
     Snapshot,
     choose_expired,
     choose_missing,
+    describe_backup,
     find_last_passed,
     has_competing_writers,
+    is_maintenance_due,
     sort_snapshots,
 )
 from supervisor.features.projects.backup_state import DAY_S, BackupState
@@ -164,3 +169,39 @@ def test_the_last_backup_of_a_replaced_generation_is_kept_for_a_week(days_ago, i
     replaced = Snapshot(id="old", at=NOW - days_ago * DAY_S, needs_log=True, is_scheduled=True)
     current = [Snapshot(id=str(number), at=NOW, generation=1) for number in range(5)]
     assert choose_expired([replaced, *current], NOW) == ([] if is_kept else [replaced])
+
+
+def test_a_listing_has_what_is_known_about_a_backup() -> None:
+    fields = {"id": "a", "at": 1, "generation": 7, "needs_log": True, "stored_id": "b"}
+    copied, plain = Snapshot(writer="h1@5", is_complete=False, **fields), Snapshot(id="c", at=2)
+    assert describe_backup(copied, {"a": True}) == ListedBackup(
+        host="h1", complete=False, test_passed=True, **fields
+    )
+    assert describe_backup(plain, {}) == ListedBackup(id="c", at=2, host=None, complete=True)
+    assert (copied.restic_id, plain.restic_id) == ("b", "c")
+
+
+@pytest.mark.parametrize(
+    ("count", "elapsed_s", "is_due"),
+    [
+        (MAINTENANCE_BATCH - 1, MAINTENANCE_EVERY_S - 1, False),
+        (MAINTENANCE_BATCH, 0, True),
+        (0, MAINTENANCE_EVERY_S, True),
+        (0, -MAINTENANCE_EVERY_S, True),
+    ],
+)
+def test_maintenance_waits_for_a_batch_or_its_interval(count, elapsed_s, is_due) -> None:
+    assert is_maintenance_due(make_snapshots(*range(count)), NOW - elapsed_s, NOW) is is_due
+
+
+@pytest.mark.parametrize(
+    ("state", "expected"),
+    [({}, ""), ({"since": NOW}, "3"), ({"tested": NOW, "tests": {"1": True}}, "1")],
+)
+def test_a_recorded_test_result_precedes_the_estimate(state, expected) -> None:
+    assert find_last_passed(make_snapshots(2, 1, 0), BackupState(**state)) == expected
+
+
+def test_the_last_tested_backup_is_copied_however_old_it_is() -> None:
+    missing = choose_missing(make_snapshots(*[0] * 7), [], NOW, "1")
+    assert [snapshot.sequence for snapshot in missing] == [7, 6, 5, 4, 3, 1]

@@ -12,6 +12,7 @@ from msgspec.structs import replace
 
 from stead.project.backups.backup_catalog import Snapshot, choose_expired
 from stead.project.backups.lineage import (
+    LISTED_BACKUPS_MAX,
     LastDeployment,
     Lineage,
     RestoreAction,
@@ -21,9 +22,9 @@ from stead.project.backups.lineage import (
     describe_lineage,
     find_newer_data,
     format_generation,
+    format_listing,
     list_hosts_to_consult,
 )
-from steadlib.errors import ConflictError, NotFoundError
 from supervisor.features.projects.backup_state import DAY_S, BackupState
 from supervisor.features.projects.record import (
     Deployment,
@@ -32,6 +33,7 @@ from supervisor.features.projects.record import (
     Restore,
     pick_newest_record,
 )
+from tests.support.explanations import assert_mentions, raises_explained
 
 NOW = 20_000 * DAY_S
 RESTORE = Restore(id="shop-1", backup="1", release="shop/shop/1/1")
@@ -79,7 +81,7 @@ def test_the_default_is_the_newest_backup_of_the_current_generation(history, lin
     # An explicit ID is always accepted. An empty ID asks for the default.
     assert choose_backup("shop", snapshots, "1", lineage).id == "1"
     if expected is None:
-        with pytest.raises(ConflictError):
+        with raises_explained("conflict", "shop", snapshots[-1].id):
             choose_backup("shop", snapshots, "", lineage)
     else:
         assert choose_backup("shop", snapshots, "", lineage).id == expected
@@ -87,7 +89,7 @@ def test_the_default_is_the_newest_backup_of_the_current_generation(history, lin
 
 @pytest.mark.parametrize(("history", "backup_id"), [("", ""), ("a0", "f")])
 def test_a_missing_backup_is_not_found(history, backup_id):
-    with pytest.raises(NotFoundError):
+    with raises_explained("not_found", backup_id or "shop", has_advice=False):
         choose_backup("shop", make_snapshots(history), backup_id, Lineage())
 
 
@@ -193,3 +195,87 @@ def test_generations_do_not_depend_on_the_time_zone() -> None:
         generation = format_generation(0)
     time.tzset()
     assert generation == 19700101000000
+
+
+def test_the_users_machine_remembers_the_hosts_and_the_restored_backup():
+    assert LastDeployment.from_record(OLD_RECORD) == LastDeployment(["root@a"])
+    assert LastDeployment.from_record(replace(NEW_RECORD, restore=RESTORE)) == LastDeployment(
+        ["root@b"], 7, "1"
+    )
+
+
+@pytest.mark.parametrize(
+    ("record", "is_restore", "logins"),
+    [
+        (Record(), False, ["root@c"]),
+        (OLD_RECORD, False, ["root@a"]),
+        (NEW_RECORD, True, ["root@b"]),
+    ],
+)
+def test_remembered_hosts_are_consulted_only_if_they_may_know_more(record, is_restore, logins):
+    last = LastDeployment(["root@c"], generation=7)
+    assert (
+        list_hosts_to_consult(
+            record, connected_ids=(), previous_logins=(), last=last, is_restore=is_restore
+        )
+        == logins
+    )
+
+
+@pytest.mark.parametrize(
+    ("remembered", "state", "is_from_copy", "expected"),
+    [
+        (8, None, True, (8, "2", False)),
+        (8, None, False, (8, "", False)),
+        (7, None, True, (7, "1", False)),
+        (7, BackupState(saved=NOW, generation=7), True, (7, "", True)),
+        (7, BackupState(generation=7), False, (7, "1", False)),
+    ],
+)
+def test_the_lineage_has_the_newest_known_generation(remembered, state, is_from_copy, expected):
+    record, last = Record(generation=7, restore=RESTORE), LastDeployment([], remembered, "2")
+    lineage = describe_lineage(record, state, last, ["root@c"], is_from_copy=is_from_copy)
+    assert (lineage.generation, lineage.base_backup, lineage.is_in_use) == expected
+    assert not lineage.unreachable_hosts
+
+
+@pytest.mark.parametrize(
+    ("options", "expected"),
+    [
+        ({}, RestoreAction.RESUME),
+        ({"at": "noon"}, RestoreAction.RESUME),
+        ({"at": "latest"}, RestoreAction.START),
+        ({"from_environment": "staging"}, RestoreAction.START),
+    ],
+)
+def test_another_moment_or_source_starts_a_new_restore(options, expected):
+    record = replace(
+        NEW_RECORD, unfinished_restore="stead restore", restore=replace(RESTORE, target="noon")
+    )
+    assert (
+        choose_restore_action(
+            record,
+            LastDeployment(generation=7),
+            "",
+            target_id="b",
+            has_backup=False,
+            is_older_checkout=False,
+            **options,
+        )
+        is expected
+    )
+
+
+@pytest.mark.parametrize(
+    ("history", "expected"), [("a0 a0 a0", "3"), ("a0 b7 b0", "2"), ("b7 c5", "1")]
+)
+def test_known_writers_and_older_generations_raise_no_doubt(history, expected):
+    snapshots = make_snapshots(history)
+    lineage = Lineage(generation=max(item.generation for item in snapshots), is_in_use=True)
+    assert choose_backup("shop", snapshots, "", lineage).id == expected
+
+
+def test_an_error_lists_only_the_newest_backups():
+    listing = format_listing(make_snapshots("x0 " + "b0 " * LISTED_BACKUPS_MAX))
+    assert_mentions(listing, 2, "b", "2024-10-04T00:00:00Z")
+    assert "x" not in listing

@@ -138,3 +138,53 @@ def test_a_piece_that_has_grown_is_kept_for_running_restores():
     entries = [make_base_backup(1, at=10), short, make_piece(1, 3, at=30)]
     assert choose_expired(entries, 30 + SUPERSEDED_GRACE_S, generation=0) == []
     assert choose_expired(entries, 31 + SUPERSEDED_GRACE_S, generation=0) == [short]
+
+
+@pytest.mark.parametrize(
+    ("at", "first", "ends"),
+    [(10, 1, [50]), (50, 1, [50]), (51, 1, [50, 90]), (60, 6, [90]), (120, 6, [90, 120])],
+)
+def test_a_recovery_ends_with_the_first_piece_that_reaches_its_moment(at, first, ends):
+    pieces = [
+        make_piece(*extent, release=str(extent[2]))
+        for extent in ((9, 9, 120), (5, 9, 90), (1, 5, 50))
+    ]
+    recovery = choose_recovery(
+        [make_base_backup(6, at=60), make_base_backup(1, at=10), *pieces], at
+    )
+    assert (recovery.base.first, [piece.at for piece in recovery.pieces]) == (first, ends)
+    assert (recovery.until, recovery.release) == (at, str(ends[-1]))
+
+
+def test_ranges_merge_if_they_touch_within_a_generation():
+    entries = []
+    for chain, generation, since, until in (
+        ("a", 0, 1, 2),
+        ("b", 0, 3, 4),
+        ("c", 0, 5, 6),
+        ("d", 0, 6, 9),
+        ("e", 0, 7, 8),
+        ("f", 1, 9, 9),
+    ):
+        entries += [
+            make_base_backup(1, since, chain, generation=generation),
+            make_piece(1, 1, until, chain, generation=generation),
+        ]
+    assert list_ranges(entries) == [
+        LogRange(0, 1, 2),
+        LogRange(0, 3, 4),
+        LogRange(0, 5, 9),
+        LogRange(1, 9, 9),
+    ]
+
+
+@pytest.mark.parametrize(
+    ("start_s", "needs_space", "count"),
+    [(19, False, 0), (20, False, 1), (999, False, 3), (0, True, 1)],
+)
+def test_base_backups_expire_from_the_oldest(start_s, needs_space, count):
+    bases = [make_base_backup(number, at=10 * number) for number in range(1, 6)]
+    entries = [*bases, make_piece(1, 9, at=90)]
+    assert (
+        choose_expired(entries, start_s + RETENTION_S, 0, needs_space=needs_space) == bases[:count]
+    )

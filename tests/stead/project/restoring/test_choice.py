@@ -5,17 +5,21 @@ A `Source` is a location with backups and, optionally, an archive of PostgreSQL'
 use the newest data that matches the request, and never substitute a different time.
 """
 
+import math
+
 import pytest
 from msgspec.structs import replace
 
 from stead.project.backups.backup_catalog import Snapshot
-from stead.project.backups.lineage import Lineage
+from stead.project.backups.lineage import Lineage, format_generation
 from stead.project.backups.log_catalog import LogEntry, LogRange
 from stead.project.restoring import choice
 from stead.project.restoring.choice import Goal, Source
 from stead.project.restoring.moments import LATEST, parse_at
 from stead.project.restoring.releases import list_server_candidates
 from steadlib.errors import ConflictError, NotFoundError
+from supervisor.features.projects.record import Restore
+from tests.support.explanations import raises_explained
 
 DUMP = Snapshot(id="dump", at=1000, sequence=1)
 HOURLY = Snapshot(id="hourly", at=2000, sequence=2, needs_log=True)
@@ -192,3 +196,149 @@ def test_a_leftover_is_not_outdated_if_every_source_is_readable():
     sources = [Source(name="a", is_maintained=True), Source(name="b", snapshots=[DUMP])]
     goal = Goal(service="shop")
     assert not choice.may_be_outdated(sources, goal, choice.choose(sources, goal), [])
+
+
+@pytest.mark.parametrize(
+    ("log_end", "goal", "moment"),
+    [
+        (1050, {"is_move": True}, 1000),
+        (1100, {"is_move": True}, 1000),
+        (1101, {"is_move": True}, 1101),
+        (1050, {"at": LATEST}, 1050),
+        (980, HOST_LOST, 1000),
+        (981, HOST_LOST, 981),
+    ],
+)
+def test_the_end_of_the_log_is_used_only_if_it_is_newer_than_the_dump(log_end, goal, moment):
+    source = Source(
+        name="a",
+        snapshots=[replace(DUMP, started_at=1000, at=1100)],
+        log=make_wal_archive(900, log_end),
+    )
+    chosen = choose(source, **goal)
+    assert (chosen.source, chosen.database_moment) == (source, moment)
+
+
+@pytest.mark.parametrize(("log_end", "is_short"), [(1979, True), (1980, False), (2000, False)])
+def test_a_backup_is_combined_with_the_log_of_another_source(log_end, is_short):
+    backups = Source(name="a", snapshots=[DUMP, HOURLY, replace(DUMP, id="later", at=2001)])
+    log = Source(name="b", log=make_wal_archive(900, log_end) + make_wal_archive(2500, 3000))
+    chosen = choose(backups, log, backup_id="hourly")
+    assert (chosen.source, chosen.backup, chosen.log.source) == (backups, HOURLY, log)
+    assert (chosen.database_moment, chosen.is_short) == (log_end, is_short)
+
+
+def test_a_repeated_restore_returns_to_the_same_moment():
+    source = Source(name="a", snapshots=[DUMP], log=make_wal_archive(900, 3000))
+    first = Restore(id="1", backup="dump", release="", moment=1500)
+    goal = {"known": Lineage(generation=7, base_backup="dump"), "first_restore": first}
+    assert choose(source, **goal) == choose(source, at=1500)
+    assert choose(source, **goal, backup_id="dump").log is None
+    assert choose(source, first_restore=first).log is None
+
+
+@pytest.mark.parametrize(
+    ("generations", "goal", "expected"),
+    [
+        ([7, 7, 7, 7], {}, "3"),
+        ([0, 0, 0, 7], {}, "4"),
+        ([0, 0, 0, 0], {}, "3"),
+        ([0, 0, 0, 7], {"first_backup": "1", "known": Lineage(generation=7)}, "1"),
+        ([0, 0, 0, 7], {"first_backup": "1"}, "4"),
+        (
+            [0, 0, 0, 7],
+            {"first_backup": "1", "known": Lineage(generation=7, unreachable_hosts=["b"])},
+            "4",
+        ),
+        ([0, 0, 0, 7], {"known": Lineage(generation=7)}, "4"),
+        ([0, 0, 7, 7], {"first_backup": "1", "known": Lineage(generation=7)}, "3"),
+    ],
+)
+def test_a_moment_gets_the_files_of_its_own_generation(generations, goal, expected):
+    """Backup N was made at the time N."""
+    snapshots = [
+        Snapshot(id=str(at), at=at, generation=generation)
+        for at, generation in enumerate(generations, start=1)
+    ]
+    source = Source(name="a", snapshots=snapshots, log=make_wal_archive(1, 9, generation=7))
+    chosen = choose(source, at=3, **goal)
+    assert (chosen.source, chosen.backup.id, chosen.generation) == (source, expected, 7)
+
+
+@pytest.mark.parametrize(
+    ("snapshots", "log", "goal", "facts"),
+    [
+        ([HOURLY], [], {}, ["hourly"]),
+        ([HOURLY, replace(DUMP, id="other", generation=7)], [], {"backup_id": "hourly"}, ["other"]),
+        ([DUMP, HOURLY], [], {"at": 2000, "backup_id": "dump"}, ["hourly"]),
+        ([DUMP], [], {"at": 1501, "known": Lineage(generation=format_generation(1500))}, ["dump"]),
+        (
+            [DUMP],
+            make_wal_archive(900, 3000),
+            {"at": 1},
+            ["dump", choice.describe_range(LogRange(0, 900, 3000))],
+        ),
+    ],
+)
+def test_a_refusal_names_the_alternatives(snapshots, log, goal, facts):
+    with raises_explained("not_found", *facts):
+        choose(Source(name="a", snapshots=snapshots, log=log), **goal)
+
+
+@pytest.mark.parametrize("goal", [{}, {"at": 1000}])
+def test_a_log_without_any_backup_cannot_be_restored(goal):
+    with raises_explained("not_found", "shop", has_advice=False):
+        choose(Source(name="a", log=make_wal_archive(900, 3000)), **goal)
+
+
+@pytest.mark.parametrize("goal", [{}, HOST_LOST])
+def test_a_log_of_an_unknown_generation_makes_the_user_choose(goal):
+    source = Source(name="a", snapshots=[DUMP], log=make_wal_archive(4000, 5000, generation=7))
+    with raises_explained("conflict", "shop", "ID") as caught:
+        choose(source, known=Lineage(generation=5, base_backup="dump"), **goal)
+    assert ("--at latest" in caught.value.next) is bool(goal)
+
+
+def test_a_copy_is_found_by_its_name_in_the_repository():
+    copy = replace(DUMP, stored_id="12345678")
+    assert choose(Source(name="a", snapshots=[HOURLY, copy]), backup_id="123456789").backup == copy
+
+
+def test_backups_of_older_versions_are_ordered_by_their_locations_age():
+    old, new = replace(DUMP, sequence=9, writer="b@1"), replace(DUMP, id="new", writer="a@2")
+    assert choice.list_snapshots([Source(name="a", snapshots=[new, old])]) == [old, new]
+
+
+def test_an_alternative_loses_as_much_as_its_oldest_part():
+    damaged = Source(name="a", snapshots=[HOURLY], log=make_wal_archive(900, 3000))
+    intact = Source(name="b", snapshots=[DUMP])
+    best = choose(damaged, intact, at=LATEST)
+    remaining = choice.exclude([damaged, intact], best, is_log=False)
+    assert remaining == [replace(damaged, snapshots=()), intact]
+    assert choice.measure_loss(best, choose(*remaining, at=LATEST)) == 1000
+    dump_only = choose(intact)
+    assert choice.measure_loss(best, dump_only) == 2000
+    assert (
+        choice.measure_loss(best, replace(dump_only, backup=replace(DUMP, generation=7)))
+        == math.inf
+    )
+
+
+@pytest.mark.parametrize(
+    ("fields", "at", "expected"),
+    [
+        ({}, None, True),
+        ({}, LATEST, True),
+        ({}, 1500, False),
+        ({"is_named": True}, LATEST, False),
+        ({"is_remote": True}, None, False),
+        ({"is_named": True, "is_maintained": False}, None, False),
+    ],
+)
+def test_a_copy_hosts_files_may_be_older_than_an_unreadable_bucket(fields, at, expected):
+    bucket = Source(name="bucket", is_maintained=True, is_remote=True)
+    sources = [bucket, Source(name="b", snapshots=[DUMP], **{"is_maintained": True} | fields)]
+    goal = Goal(service="shop", at=at)
+    assert (
+        choice.may_be_outdated(sources, goal, choice.choose(sources, goal), ["bucket"]) is expected
+    )

@@ -10,14 +10,19 @@ from supervisor.features.fleet.core.group_status import build_group_status
 from supervisor.features.fleet.core.outcome import (
     NOT_SERVING,
     PATIENCE_S,
+    Finding,
+    Kind,
+    describe,
     explain_failures,
     judge,
     list_findings,
     require_serving,
+    summarize_progress,
 )
 from supervisor.features.fleet.core.state import Convergence, FleetHost, FleetService, GroupStatus
 from supervisor.model.groups.census import Census
-from supervisor.model.groups.change_outcome import ChangeState
+from supervisor.model.groups.change_outcome import ChangeOutcome, ChangeState
+from tests.support.explanations import assert_mentions
 from tests.support.ring.records import PEER, WEB, member
 from tests.support.sim.fleet.declarations import declare_service
 
@@ -103,3 +108,75 @@ def test_a_service_that_does_not_serve_is_explained_by_its_failure():
     crashed = member(failure=SimpleNamespace(reason="it crashed"))
     explain_failures(DECLARATION, [host], Census(groups={str(WEB): (crashed,)}))
     assert host.services == {"web": replace(NOT_SERVING, reason="it crashed")}
+
+
+@pytest.mark.parametrize(
+    ("hosts", "listed", "kind", "facts"),
+    [
+        ([], {}, Kind.NOTICE, ["web"]),
+        ([], {"h2": DeclaredHost(("web",))}, Kind.UNREACHABLE, ["h2"]),
+        ([make_host("stopped", reason="by ann")], {}, Kind.NOTICE, ["h1", "web", "by ann"]),
+        ([replace(make_host(), is_reachable=False)], {}, Kind.UNREACHABLE, ["h1"]),
+        ([replace(make_host(), is_supported=False)], {}, Kind.TOO_OLD, ["h1"]),
+        ([replace(make_host(), is_current=False)], {}, Kind.PENDING, ["h1"]),
+        ([make_host(), replace(make_host("manual"), roles=[])], {}, Kind.NOTICE, ["h1"]),
+        (
+            [make_host(), replace(make_host(), roles=[], is_reachable=False)],
+            {},
+            Kind.NOTICE,
+            ["h1"],
+        ),
+        ([make_host(), replace(make_host(), roles=[], problem="full")], {}, Kind.FAILED, ["full"]),
+    ],
+)
+def test_each_finding_is_explained(hosts, listed, kind, facts):
+    (finding,) = list_findings(replace(DECLARATION, hosts=listed), hosts)
+    assert finding.kind is kind
+    assert finding.next_step or kind is Kind.NOTICE
+    assert_mentions(*describe([finding]), *facts)
+
+
+def test_summaries_begin_with_the_most_important_findings():
+    pending = [
+        Finding(Kind.PENDING, f"cause{number}", "h1", f"hint{number}") for number in range(4)
+    ]
+    lost = Finding(Kind.UNREACHABLE, "lost", "h2")
+    outcome = judge("fleet", [*pending, lost, Finding(Kind.NOTICE, "stopped", "h3")], 0)
+    assert outcome.reason.split("; ") == describe([*pending[:3], lost])
+    assert (outcome.next_step, outcome.data) == (
+        "hint0",
+        {"pending": ["h1"], "unreachable": ["h2"]},
+    )
+    assert_mentions(summarize_progress(pending[:2]), "cause0", 1)
+    assert [summarize_progress([pending[0], lost])] == describe(pending[:1])
+    assert judge("fleet", [], 0) == ChangeOutcome(ChangeState.APPLIED, "fleet")
+
+
+def test_a_service_that_is_declared_as_stopped_need_not_serve():
+    declaration = Declaration(
+        services={"db": declare_service("db", desired_state="down"), **DECLARATION.services}
+    )
+    converged = FleetService(state=Convergence.CONVERGED)
+    host = replace(make_host(), services={"db": converged, "web": converged})
+    require_serving(declaration, [host], lambda _: [])
+    assert host.services == {"db": converged, "web": NOT_SERVING}
+    assert build_group_status("db", declaration, [host], Census(), {}).matches
+
+
+def test_a_groups_status_shows_only_its_own_drift():
+    declaration = Declaration(
+        services={"cache": declare_service("cache", ["cache"]), **DECLARATION.services},
+        hosts={"h1": DeclaredHost(("web",), PEER.id.hex()), "h2": DeclaredHost(("db",))},
+    )
+    bystander = replace(make_host(), member_id="other", roles=["db"], is_reachable=False)
+    running = member(state="ready", serving=False, update_blocked_reason="quarantine")
+    census = Census(groups={str(WEB): (member(state="down"), running)})
+    hosts = [make_host("failed", reason="crash"), bystander]
+    status = build_group_status("web", declaration, hosts, census, {str(WEB): "edited"})
+    assert (status.declared, status.running, status.healthy, status.held_back) == (
+        1,
+        1,
+        0,
+        "quarantine",
+    )
+    assert status.drift == [*describe(list_findings(DECLARATION, hosts[:1])), "edited"]

@@ -10,6 +10,7 @@ from supervisor.features.fleet.core.document import Content, SpecChange
 from supervisor.features.fleet.core.ownership import (
     Failure,
     Managed,
+    Memory,
     Target,
     Trial,
     build_spec,
@@ -70,3 +71,17 @@ def test_a_new_spec_keeps_sharing_the_services_data():
     current = dataclasses.replace(NEW.parse(), share_data=True)
     spec = build_spec(Target("next", EDITED.spec), MANAGED, current)
     assert spec == dataclasses.replace(EDITED.parse(), share_data=True)
+
+
+def test_a_host_is_ahead_only_of_the_ancestors_of_its_revision():
+    assert Memory(ancestry=(b"newer", b"new")).is_ahead_of(CONTENT)
+    assert not Memory(ancestry=CONTENT.ancestry).is_ahead_of(CONTENT)
+
+
+def test_an_operators_stop_holds_until_the_file_changes_the_desired_state():
+    stopped = declare_service("web", ident="t/web/2", desired_state="down")
+    current, target = stopped.parse(), Target("next", NEW.spec)
+    assert is_untouched(MANAGED, current)
+    assert build_spec(target, MANAGED, current) == current
+    for managed in (None, replace(MANAGED, spec=stopped.spec)):
+        assert build_spec(target, managed, current) == NEW.parse()

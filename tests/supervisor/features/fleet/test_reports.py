@@ -19,6 +19,7 @@ from supervisor.features.fleet.core.state import Convergence, FleetHost, FleetSe
 from supervisor.gossip.keys.identity import announce
 from supervisor.gossip.membership.members import RingMember
 from supervisor.gossip.messages import MemberHealth
+from tests.support.explanations import assert_mentions
 from tests.support.ring.records import ME, PEER, RING, fact, make_record_store, put
 from tests.support.sim.fleet.declarations import declare_service
 
@@ -95,3 +96,14 @@ def test_a_rejection_outlives_its_host_and_an_unreadable_report():
     records = make_record_store([fact(PEER, REJECTIONS_FACT, b"damaged")])
     put(records, REJECTIONS_KEY, pack({"web@new": "crash"}))
     assert read_rejections(records, CONTENT) == {"web@new": "crash"}
+
+
+def test_a_problem_and_an_unreadable_report_are_passed_on():
+    assert list_hosts(ME, replace(REPORT, problem="no space"))[0].problem == "no space"
+    for report in ("no report", replace(REPORT, claimed_roles=("x" * 50_000,) * 3)):
+        assert_mentions(list_hosts(ME, report)[0].problem)
+
+
+def test_a_host_needs_no_permit_to_report_a_failure_or_an_undeclared_service():
+    services = {"web": FleetService(state=Convergence.FAILED), "db": CONVERGED}
+    assert list_hosts(PEER, replace(REPORT, services=services))[0].services == services

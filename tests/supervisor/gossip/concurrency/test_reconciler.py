@@ -6,6 +6,7 @@ recorded as a conflict.
 """
 
 from functools import reduce
+from types import SimpleNamespace
 
 import pytest
 from hypothesis import given, settings
@@ -13,19 +14,24 @@ from hypothesis import strategies as st
 from msgspec.structs import replace
 
 from steadlib.limits import RING_CONFIG_MAX
-from steadlib.wire import decode_map
+from steadlib.wire import decode_map, encode
 from supervisor.gossip.concurrency import sets, tables
+from supervisor.gossip.concurrency.conflicts import parse_conflict, preserve
 from supervisor.gossip.concurrency.lineage import (
     SLOTS_MAX,
     Lineage,
     Version,
     combine,
+    encode_body,
     parse_version,
 )
 from supervisor.gossip.concurrency.reconciler import DERIVED_AUTHOR
+from supervisor.gossip.concurrency.writes import PARENT_SIZE, draft_write, get_body_limit
 from supervisor.gossip.keys import expulsion, key_rotation
 from supervisor.gossip.keys.identity import verify_record
 from supervisor.gossip.keys.key_rotation import DOCUMENT_KEY, IssuedKey, RingKeys
+from supervisor.gossip.records.records import content_hash
+from tests.support.errors import raises_error
 from tests.support.ring.replica import Replica, converge
 
 FILE, TOKENS, JOIN = "group/web.default/file/a", "ring/operators", "ring/join"
@@ -347,3 +353,113 @@ def test_derived_records_are_signed_for_their_ring():
 
 def test_a_lineage_has_not_seen_the_first_write_of_an_unknown_writer():
     assert not Lineage({b"a": 1}, 0).has_seen((b"b", 1))
+
+
+@pytest.mark.parametrize("fields", [{"data": 1}, None])
+@pytest.mark.parametrize(("key", "group"), [(FILE, "web.default"), ("ring/freeze", "")])
+def test_a_conflict_preserves_the_whole_displaced_record(key, group, fields):
+    a, b = make_replicas(key, {"data": 0})
+    lost = a.write(key, fields)
+    for value in (2, 3):
+        b.write(key, {"data": value})
+    a.pull(b)
+    (conflict,) = a.conflicts
+    assert (conflict.displaced, conflict.is_deletion, conflict.group) == (lost, not fields, group)
+    stored = a.records.get(conflict.record_key)
+    assert stored.key.startswith(f"group/{group}/" if group else "ring/")
+    assert parse_conflict(stored._replace(key="ring/conflict/0")) is None
+
+
+def test_a_conflict_omits_content_that_does_not_fit():
+    conflict = preserve(parse_version(Replica("a").write(FILE, {"data": 0})))
+    large = replace(conflict, body=bytes(get_body_limit(conflict.record_key)))
+    assert large.encode_body() == replace(conflict, body=None).encode_body()
+    assert conflict.id != replace(conflict, key=TOKENS).id
+
+
+def test_a_full_document_drops_its_stamps_before_its_lineage():
+    lineage, fields = Lineage({b"a": 1}, stamps={b"entry": (b"a", 1)}), {"data": 0}
+    whole = encode_body(fields, lineage, 999)
+    assert encode_body(fields, lineage, len(whole)) == whole
+    shorter = encode_body(fields, lineage, len(whole) - 1)
+    assert shorter == encode_body(fields, Lineage({b"a": 1}), 999)
+    assert encode_body(fields, lineage, len(shorter) - 1) == encode(fields)
+
+
+def test_a_full_lineage_vouches_for_evicted_writes_only_together_with_a_listed_one():
+    seen = {bytes([99 - revision]): revision for revision in range(5, SLOTS_MAX + 5)}
+    full = combine(Lineage(seen), Lineage({b"old": 4}, gap=2))
+    assert full == Lineage(seen, horizon=4, gap=2)
+    assert full.includes(Lineage({b"old": 4, bytes([94]): 5}))
+    assert full.includes(Lineage())
+    assert not full.includes(Lineage({b"old": 4}))
+    assert not full.includes(Lineage({b"unknown": 5, **seen}))
+    assert not Lineage({b"a": 5}, horizon=4).includes(Lineage({b"old": 1, b"a": 5}))
+
+
+def test_a_write_honors_revision_numbers_and_names_its_parent():
+    replica, body = Replica("a"), encode({"data": 1})
+    parent = replica.write(FILE, {"data": 0})
+    arguments = (replica.records, replica.key, FILE)
+    (record,) = draft_write(*arguments, body, expect=1, revision=7, requested=True)
+    version = parse_version(record)
+    assert (version.revision, *version.lineage.seen.values()) == (7, 7)
+    assert version.lineage.parent == content_hash(parent)[:PARENT_SIZE]
+    assert draft_write(*arguments, body, expect=1, omits_lineage=True)[0].body == body
+    with raises_error("conflict", current=1):
+        draft_write(*arguments, None, expect=0)
+
+
+@pytest.mark.parametrize("has_seen", [True, False])
+@pytest.mark.parametrize("sequel", [[], [{"data": 4}], [None]])
+def test_a_deletion_that_outruns_its_lineage_loses_no_write(has_seen, sequel):
+    a, b = make_replicas(FILE, {"data": 0})
+    written = a.write(FILE, {"data": 1})
+    if has_seen:
+        b.pull(a)
+    b.write(FILE, {"data": 2})
+    for fields in (None, *sequel):
+        a.merge(b.write(FILE, fields))
+    a.pull(b)
+    assert [conflict.displaced for conflict in a.conflicts] == ([] if has_seen else [written])
+    assert not a.records.undecided
+
+
+@pytest.mark.parametrize("key", [FILE, TOKENS])
+def test_a_locked_ring_merges_nothing_and_forgets_a_settled_conflict(key):
+    a, b = make_replicas(key, {"tokens": {}})
+    for replica in (a, b):
+        replica.records.set_guard(
+            SimpleNamespace(is_locked=True, admit=bool, list_outranked=lambda _: [])
+        )
+    a.write(key, {"tokens": {"a": {}}})
+    for _ in range(2):
+        b.write(key, {"tokens": {}}, requested=False)
+    a.pull(b)
+    (conflict,) = a.conflicts
+    a.resolve(conflict)
+    a.write(key, {"tokens": {}})
+    assert (a.records.get(conflict.record_key), a.records.list_conflict_records()) == (None, [])
+
+
+def test_the_later_write_of_a_setting_wins_and_each_lost_setting_is_a_conflict():
+    a, b = make_replicas(RULES, {"silences": []})
+    a.write(RULES, {"silences": [], "one": 9, "two": 9, "same": 1})
+    for value in (2, 1):
+        winner = {"silences": [], "one": value, "two": value, "same": 1}
+        b.write(RULES, winner)
+    a.pull(b)
+    assert (a.read(RULES), a.records.get(RULES).version) == (winner, (4, 0))
+    assert {(conflict.field, conflict.author, conflict.body) for conflict in a.conflicts} == {
+        (name, a.key.public_key, None) for name in ("one", "two")
+    }
+
+
+def test_concurrent_choices_of_the_primary_key_conflict():
+    keys = tuple(map(make_ring_key, (1, 2, 3)))
+    first, second, third = (key_rotation.encode_document(RingKeys(key.id, keys)) for key in keys)
+    a, b = make_replicas(DOCUMENT_KEY, first)
+    a.write(DOCUMENT_KEY, second)
+    b.write(DOCUMENT_KEY, third)
+    converge(a, b)
+    assert [conflict.field for conflict in a.conflicts] == ["primary"]

@@ -9,6 +9,7 @@ from __future__ import annotations
 
 import random
 from collections.abc import Iterable
+from types import SimpleNamespace
 
 import pytest
 from hypothesis import example, given
@@ -20,14 +21,17 @@ from supervisor.gossip.keys.identity import MemberKey, sign_record
 from supervisor.gossip.messages import Record, RecordVersion
 from supervisor.gossip.record_types import RECORD_TYPES, classify_key, departed_key, fact_prefix
 from supervisor.gossip.records.records import (
+    RING_RECORD_OVERHEAD,
     QuotaUsage,
     RecordEntry,
     Records,
     Refusal,
     StoredVersion,
     content_hash,
+    quota_size,
 )
 from tests.support.errors import raises_error
+from tests.support.explanations import raises_explained
 
 RING = b"the ring"
 KEYS = [MemberKey(bytes([number]) * 32) for number in range(3)]
@@ -661,3 +665,88 @@ def test_a_document_can_be_written_after_a_version_was_discarded() -> None:
 
 def test_a_malformed_member_prefix_matches_no_key() -> None:
     assert Records(bytes(8)).keys(f"member/{'z' * 32}/") == []
+
+
+@pytest.mark.parametrize(
+    ("changes", "code", "fields"),
+    [
+        ({"key": "nonsense"}, "format", {}),
+        ({"key": departed_key(KEYS[1].id)}, "conflict", {}),
+        ({"key": FILE}, "limit", {}),
+        ({"expect": 4}, "conflict", {"current": 5, "stale": True}),
+        ({"revision": 5}, "conflict", {"current": 5}),
+        ({"revision": 6 + limits.RING_REVISION_STEP}, "limit", {}),
+        ({"revision": limits.RING_GENERATION_MAX + 1}, "limit", {}),
+        ({"body": bytes(limits.RING_CONFIG_MAX + 1)}, "limit", {"has_advice": False}),
+    ],
+)
+def test_a_refused_draft_names_its_document(monkeypatch, changes, code, fields) -> None:
+    monkeypatch.setattr(
+        "supervisor.gossip.records.records.DOCUMENT_QUOTA", QuotaUsage(1, 1, 1 << 20)
+    )
+    records = merge_all([document(KEYS[0], CONFIG, 5)])
+    records.is_known_member = lambda member: member != KEYS[1].id
+    draft = {"key": CONFIG, "body": b"", "expect": None, "author": KEYS[0]} | changes
+    with raises_explained(code, draft["key"], **fields):
+        records.draft_document(**draft)
+
+
+def test_records_at_their_limits_are_accepted() -> None:
+    records = merge_all(
+        [document(KEYS[0], CONFIG, 5), fact(KEYS[0], "a", (limits.RING_GENERATION_MAX,) * 2)]
+    )
+    draft = records.draft_document(
+        CONFIG,
+        bytes(limits.RING_CONFIG_MAX),
+        expect=5,
+        author=KEYS[0],
+        revision=5 + limits.RING_REVISION_STEP,
+    )
+    assert not records.merge(draft.with_proof(bytes(limits.RING_PROOF_MAX + 1)))
+    assert not records.merge(VALID_FACT.with_proof(b"x"))
+    assert records.merge(draft.with_proof(bytes(limits.RING_PROOF_MAX)))
+    assert records.refusal_counts == {Refusal.SIZE: 2}
+
+
+def test_the_quota_counts_keys_bodies_and_proofs(monkeypatch) -> None:
+    size = RING_RECORD_OVERHEAD + len(VALID_FACT.key) + 1
+    assert quota_size(VALID_FACT.with_proof(b"12")) == size + 2
+    monkeypatch.setattr("supervisor.gossip.records.records.RING_FACTS_BYTES", size)
+    records = merge_all([VALID_FACT, fact(KEYS[0], "service/redis", (1, 2))])
+    assert not records.merge(fact(KEYS[0], "service/redis", (1, 3), b"xy"))
+    assert records.facts_size == size
+
+
+def test_a_fact_is_stale_only_if_it_predates_an_outage() -> None:
+    records = Records(RING)
+    assert not records.is_stale(VALID_FACT, KEYS[0].id)
+    records.get_joined_generation = {KEYS[0].id: 2}.get
+    assert records.is_stale(VALID_FACT, KEYS[0].id)
+    assert not records.is_stale(fact(KEYS[0], "a", (2, 0)), KEYS[0].id)
+
+
+def test_only_a_version_that_was_current_is_displaced() -> None:
+    first, second, third = (document(KEYS[0], CONFIG, revision) for revision in (1, 2, 3))
+    records = merge_all([second, first, third])
+    assert list(map(records.is_superseded, (second, third, VALID_FACT))) == [True, False, False]
+    assert records.take_displaced() == [second]
+    records.add_displaced(first)
+    assert records.take_displaced() == [first]
+
+
+def test_a_guard_judges_documents_but_not_facts() -> None:
+    first, second, third = (document(KEYS[0], CONFIG, revision) for revision in (1, 2, 3))
+    records = merge_all([second])
+    assert records.may_run(b"any key", "web.default")
+    records.set_guard(
+        SimpleNamespace(
+            is_locked=True,
+            admit=lambda record: record == first,
+            list_outranked=lambda versions: [second] if versions == [second, first] else [],
+        )
+    )
+    assert list(map(records.merge, (VALID_FACT, first, third))) == [True, True, False]
+    assert (records.history(CONFIG), records.refusal_counts) == ([first], {Refusal.UNAPPROVED: 1})
+    records.discard(first)
+    assert (records.take_discarded(), records.take_discarded()) == ([second, first], [])
+    assert records.digest == merge_all([VALID_FACT]).digest

@@ -8,6 +8,7 @@ from steadlib.limits import RING_FACTS_BYTES
 from supervisor.gossip.messages import MemberHealth
 from supervisor.model.groups.capacity import group_warnings, ring_warnings
 from supervisor.model.groups.facts import SUPPORTED_FEATURES, HostVersion
+from tests.support.explanations import assert_mentions
 from tests.support.ring.records import PEER, member
 
 ALIVE = member(PEER, strategy="rolling")
@@ -62,3 +63,19 @@ def test_ring_warns_about_host_count_and_metadata_size() -> None:
         "the ring has 4,500 reachable hosts",
         "the metadata of all hosts uses 256 MiB",
     ]
+
+
+def test_each_warning_gives_the_count_and_its_limit() -> None:
+    reachable, listed, older = get_warnings(alive=1000, dead=900, features=())
+    assert_mentions(reachable, ALIVE.group, "1,000", "1,024")
+    assert_mentions(listed, ALIVE.group, "1,900", "2,048")
+    assert_mentions(older, ALIVE.group, "1,900", 256)
+    hosts, metadata = map(str, ring_warnings(4500, RING_FACTS_BYTES))
+    assert_mentions(hosts, "4,500", "5,000")
+    assert_mentions(metadata, "256 MiB")
+
+
+def test_removing_hosts_is_suggested_only_if_they_are_unreachable() -> None:
+    (warning,) = group_warnings([DEAD] * 256, {PEER.id: HostVersion("0.1.0", frozenset())}.get)
+    assert_mentions(warning.hint, "stead ring depart h1")
+    assert len(get_warnings(alive=2000)) == 1

@@ -17,6 +17,7 @@ from supervisor.model.groups import turns
 from supervisor.model.groups.census import Census, GroupMember, TurnReport, TurnStep
 from supervisor.model.groups.turns import RolloutRole, TurnInputs, TurnState, advance
 from supervisor.model.spec.update_policy import Amount, Policy
+from tests.support.explanations import assert_mentions
 from tests.support.ring.census import make_group_member
 
 ME = "h5"
@@ -297,3 +298,113 @@ def test_an_excluded_member_acknowledges_others_but_leaves_the_queue() -> None:
         WAITING, peer("h1", TurnStep.WAITING, 3), wants_turn=True, exclusion_reason="no permit"
     )
     assert (state.report, state.wait_reason) == (TurnReport(3, TurnStep.IDLE), "no permit")
+
+
+def test_a_turn_has_its_own_deadline_and_health_period() -> None:
+    earlier = TurnState(report=WAITING.report, healthy_since=1, wait_reason="earlier")
+    state = decide(earlier, peer("h1"), now=500, wants_turn=True)
+    assert state == TurnState(report=HOLDING.report, began_at=500)
+    state = decide(state, peer("h1"), now=600, wants_turn=True, is_reserved=True)
+    state = decide(state, peer("h1"), now=599 + POLICY.deadline_s, is_healthy=False)
+    assert (state.report, bool(state.wait_reason)) == (HOLDING.report, True)
+
+
+def test_a_member_without_peers_needs_no_health_period() -> None:
+    state = decide(HOLDING)
+    assert (state.report, state.wait_reason) == (TurnReport(1, TurnStep.IDLE), "")
+
+
+@pytest.mark.parametrize(
+    ("has_failed", "step"), [(True, TurnStep.ROLLOUT), (False, TurnStep.ACTIVE)]
+)
+def test_a_rollout_takes_over_only_a_failed_turn(has_failed, step) -> None:
+    state = decide(HOLDING, is_healthy=False, has_failed=has_failed, rollout=RolloutRole.DUE)
+    assert state.report == TurnReport(1, step)
+
+
+@pytest.mark.parametrize(
+    ("lost", "delay_s"),
+    [
+        (peer("h9", **DEAD), 0),
+        (peer("h1", **UNHEALTHY), 0),
+        (peer("h1", **DEAD), turns.FAILOVER_STAGGER_S),
+        (peer("h9", TurnStep.ACTIVE, **DEAD), turns.FAILOVER_STAGGER_S),
+    ],
+)
+def test_the_sides_of_a_partition_fail_over_one_after_the_other(lost, delay_s) -> None:
+    inputs = {"wants_turn": True, "failover_since": 100, "is_cluster": True, "is_reserved": True}
+    assert bool(decide(WAITING, lost, now=101, **inputs).wait_reason) is bool(delay_s)
+    assert decide(WAITING, lost, now=100 + delay_s, **inputs).report == HOLDING.report
+
+
+@pytest.mark.parametrize(
+    ("inputs", "blocker"),
+    [
+        ({}, "h9"),
+        ({"is_cluster": False}, ""),
+        ({"is_reserved": False}, ""),
+        ({"electors": ["h9"]}, "h9"),
+        ({"electors": [ME]}, ""),
+        ({"electors": [ME], "inactive": [peer("h2", serving=False)]}, "h2"),
+    ],
+)
+def test_which_members_count_toward_a_clusters_majority(inputs, blocker) -> None:
+    inputs = {"wants_turn": True, "is_cluster": True, "is_reserved": True} | inputs
+    state = decide(WAITING, peer("h1"), peer("h9", **DEAD), **inputs)
+    assert state.wait_reason.partition(" ")[0] == blocker
+
+
+@pytest.mark.parametrize(
+    ("idle", "step"), [(["h1"], TurnStep.WAITING), (["h1", "h2"], TurnStep.ACTIVE)]
+)
+def test_a_percentage_counts_the_member_itself(idle, step) -> None:
+    policy = Policy(max_unavailable=Amount(50, percent=True))
+    state = decide(
+        WAITING, peer("h9", TurnStep.ACTIVE), *map(peer, idle), policy=policy, wants_turn=True
+    )
+    assert state.report.step is step
+
+
+@pytest.mark.parametrize(
+    ("others", "expected"),
+    [
+        ([], 0),
+        ([peer("h1", round_number=4), peer("h2", round_number=9, **DEAD)], 4),
+        ([peer("h1", TurnStep.WAITING, 2), peer("h2", TurnStep.WAITING, 3)], 2),
+    ],
+)
+def test_only_the_earliest_request_is_acknowledged(others, expected) -> None:
+    assert decide(TurnState(), *others).report == TurnReport(expected, TurnStep.IDLE)
+
+
+@pytest.mark.parametrize(
+    ("members", "highest", "expected"),
+    [
+        ([peer("h9", **DEAD)], 1, False),
+        ([peer("h9", **DEAD)], 2, True),
+        ([peer("h9")], 1, True),
+        ([], 1, True),
+    ],
+)
+def test_a_new_round_and_the_end_of_an_outage_are_news(members, highest, expected) -> None:
+    state, group = decide(WAITING, peer("h9", **DEAD)), "web.default"
+    census = Census(groups={group: tuple(members)}, highest_rounds={group: highest})
+    assert turns.has_news(state, census, group) is expected
+
+
+@pytest.mark.parametrize(
+    ("other", "inputs", "fact"),
+    [
+        (peer("h2", TurnStep.ROLLOUT), {"wants_turn": True}, "h2"),
+        (peer("h2", TurnStep.ACTIVE), {"rollout": RolloutRole.DUE}, "h2"),
+        (
+            peer("h2"),
+            {"rollout": RolloutRole.DUE, "rebooting": [peer("h3", TurnStep.ACTIVE)]},
+            "h3",
+        ),
+        (peer("h2"), {"wants_turn": True, "rebooting": [peer("h3", failure="crash")]}, "h3"),
+        (peer("h2"), {"rollout": RolloutRole.DUE, "exclusion_reason": "no permit"}, "no permit"),
+    ],
+)
+def test_a_member_of_an_older_version_hides_no_blocker(other, inputs, fact) -> None:
+    assert_mentions(decide(WAITING, peer("h1", turn=None), other, **inputs).wait_reason, fact)

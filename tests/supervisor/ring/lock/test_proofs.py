@@ -1,9 +1,17 @@
 """A proof is valid only for the record and the key with which it was sealed."""
 
+from cryptography.hazmat.primitives.asymmetric import ec, rsa
+from cryptography.hazmat.primitives.serialization import Encoding, PublicFormat
 from msgspec.structs import replace
 
-from supervisor.model.lock.ssh_keys import decode_signature, find_signer
+from supervisor.model.lock.ssh_keys import (
+    compute_fingerprint,
+    decode_signature,
+    find_signer,
+    parse_public_key,
+)
 from supervisor.ring.lock.core.proofs import Approval, Intent, Proof, get_subject, parse_canonical
+from tests.support.explanations import raises_explained
 from tests.support.ring.records import ME, PEER, fact
 
 PROOF = Proof(Approval(Intent("ring/freeze", 1)))
@@ -46,3 +54,20 @@ def test_the_signed_bytes_never_change() -> None:
     assert PROOF.approval.intent.digest.hex() == "be37c4c0d22ba5efc3235524c3c48371"
     seal = parse_canonical(PROOF.sealed(b"subject", ME), Proof).seal
     assert seal.hex().startswith("e2a4143ca3063f9d768440e70b7f39fe")
+
+
+def test_a_fingerprint_matches_that_of_ssh_keygen() -> None:
+    key = "ssh-ed25519 AAAAC3NzaC1lZDI1NTE5AAAAINWqI7x+y0kPUCa4WlhFPp/p8Fz+E7Gptra7gfE8Hnn7"
+    assert compute_fingerprint(key) == "SHA256:qKD1GzxIqIvIs/F6mwh6I2NsqeIyR4Q2cvp8PCItpXE"
+
+
+def test_weak_and_unsupported_keys_are_refused() -> None:
+    keys = [rsa.RSAPublicNumbers(65537, 2**bits - 1).public_key() for bits in (1024, 2048)]
+    keys.append(ec.derive_private_key(1, ec.SECP256R1()).public_key())
+    weak, strong, ecdsa = (
+        key.public_bytes(Encoding.OpenSSH, PublicFormat.OpenSSH).decode() for key in keys
+    )
+    assert parse_public_key(f"{strong} ann", "line 1") == strong
+    for text, facts in ((weak, ["RSA"]), (ecdsa, ["ecdsa-sha2-nistp256"]), ("ssh-ed25519", [])):
+        with raises_explained("format", *facts, thing="line 1"):
+            parse_public_key(text, "line 1")

@@ -9,7 +9,7 @@ from typing import Any
 
 import pytest
 
-from steadlib.limits import LEASE_S
+from steadlib.limits import LEASE_ELECTORS_MAX, LEASE_S, RING_FACT_MAX
 from steadlib.wire import decode, encode
 from supervisor.cluster.lease.core.documents import (
     encode_electorate,
@@ -29,6 +29,7 @@ from supervisor.cluster.lease.core.lease import (
 from supervisor.gossip.keys.identity import MemberKey, sign_record
 from supervisor.gossip.messages import Record, RecordVersion
 from supervisor.gossip.presets import LAN, LOCAL, PRESETS, WAN
+from supervisor.gossip.records.records import content_hash
 
 IDS = (b"1" * 16, b"2" * 16)
 
@@ -133,3 +134,33 @@ def test_missing_and_malformed_records_have_no_effect(body: bytes | None) -> Non
     assert read_snapshot(record) is None
     assert read_electorate(record) is None
     assert read_orders(record) == LeaseOrders()
+
+
+@pytest.mark.parametrize(
+    ("numbers", "is_valid"),
+    [
+        ([], False),
+        ([1], True),
+        ([1, 1], False),
+        (range(LEASE_ELECTORS_MAX), True),
+        (range(LEASE_ELECTORS_MAX + 1), False),
+    ],
+)
+def test_an_electorate_has_a_limited_number_of_distinct_members(numbers, is_valid) -> None:
+    members = [number.to_bytes(16) for number in numbers]
+    assert (parse_electorate({"electors": members, "lease_s": 1}) is not None) is is_valid
+
+
+def test_all_versions_of_stead_number_an_electorate_alike() -> None:
+    record = make_record(encode_electorate(IDS))
+    assert read_electorate(record).revision.to_bytes(4) == b"\x01" + content_hash(record)[:3]
+
+
+def test_oversized_records_have_no_effect() -> None:
+    fields = decode(encode_snapshot(VOTE), thing="vote") | {"members": list(IDS), "down": 1}
+    record = make_record(encode(fields | {"padding": bytes(RING_FACT_MAX)}))
+    assert (read_snapshot(record), read_electorate(record), read_orders(record)) == (
+        None,
+        None,
+        LeaseOrders(),
+    )
