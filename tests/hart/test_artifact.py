@@ -430,3 +430,13 @@ def test_a_block_archive_is_verified_through_its_index(tmp_path: Path) -> None:
             open_signed(data)
     with raises_explained("format", thing=str(out), has_advice=False):
         artifact.sign_blocks(b"no index", blocks, out, KEY)
+
+
+def test_signing_names_a_file_that_is_too_large(tmp_path, monkeypatch) -> None:
+    path = tmp_path / "large"
+    path.write_bytes(b"1234")
+    monkeypatch.setattr(artifact, "PAYLOAD_MAX", 3)
+    with raises_error("limit", thing=str(path)):
+        sign_payload(path, tmp_path / "out", KEY)
+    with raises_error("limit", thing="file"):
+        artifact.sign_in_place(io.BytesIO(b"1234"), KEY, thing="file")

@@ -133,3 +133,14 @@ def test_the_limit_applies_to_each_bundle_and_to_their_union() -> None:
             bundle.merge(first, second, thing="x")
     with raises_explained("limit", thing="evidence", has_advice=False):
         verify_bundle(full * 2)
+
+
+def test_a_bundle_may_reach_its_size_limit_but_not_exceed_it(tmp_path, monkeypatch) -> None:
+    monkeypatch.setattr(bundle, "ATTESTATIONS_MAX", len(SIGNED_SBOM))
+    assert verify_bundle(SIGNED_SBOM)
+    path = tmp_path / "bundle"
+    path.write_bytes(SIGNED_SBOM + b"\n")
+    with raises_error("limit"):
+        verify_bundle(path.read_bytes())
+    with raises_error("limit"):
+        bundle.read_file(path)

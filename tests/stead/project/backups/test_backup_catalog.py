@@ -23,6 +23,7 @@ from stead.project.backups.backup_catalog import (
     sort_snapshots,
 )
 from supervisor.features.projects.backup_state import DAY_S, BackupState
+from tests.support.time_zone import five_hours_behind_utc
 
 NOW = 20_000 * DAY_S
 
@@ -51,6 +52,7 @@ def test_unnumbered_backup_with_future_timestamp_is_not_newest() -> None:
     assert sort_snapshots([*make_snapshots(300), future, today], NOW)[-1].sequence == 1
 
 
+@five_hours_behind_utc()
 def test_retention_keeps_daily_weekly_and_monthly_backups() -> None:
     # The last backup is from Friday, 4 October 2024.
     snapshots = make_snapshots(*range(365, -1, -1))

@@ -5,7 +5,6 @@ a record (the stored project state) of an older generation, which must never be 
 holds what a command knows about the current generation.
 """
 
-import time
 
 import pytest
 from msgspec.structs import replace
@@ -34,6 +33,7 @@ from supervisor.features.projects.record import (
     pick_newest_record,
 )
 from tests.support.explanations import assert_mentions, raises_explained
+from tests.support.time_zone import five_hours_behind_utc
 
 NOW = 20_000 * DAY_S
 RESTORE = Restore(id="shop-1", backup="1", release="shop/shop/1/1")
@@ -188,13 +188,9 @@ def test_only_an_unfinished_restore_without_newer_backups_is_resumed(changes, ex
     assert choose_restore_action(**arguments | changes) is expected
 
 
+@five_hours_behind_utc()
 def test_generations_do_not_depend_on_the_time_zone() -> None:
-    with pytest.MonkeyPatch.context() as patch:
-        patch.setenv("TZ", "EST5")
-        time.tzset()
-        generation = format_generation(0)
-    time.tzset()
-    assert generation == 19700101000000
+    assert format_generation(0) == 19700101000000
 
 
 def test_the_users_machine_remembers_the_hosts_and_the_restored_backup():
@@ -275,6 +271,7 @@ def test_known_writers_and_older_generations_raise_no_doubt(history, expected):
     assert choose_backup("shop", snapshots, "", lineage).id == expected
 
 
+@five_hours_behind_utc()
 def test_an_error_lists_only_the_newest_backups():
     listing = format_listing(make_snapshots("x0 " + "b0 " * LISTED_BACKUPS_MAX))
     assert_mentions(listing, 2, "b", "2024-10-04T00:00:00Z")

@@ -1,5 +1,6 @@
 """The validation, limits and history of a fleet's declaration."""
 
+import zlib
 from random import Random
 
 import pytest
@@ -162,3 +163,14 @@ def test_concurrent_changes_have_different_ids():
 def test_a_host_has_its_pinned_and_its_claimed_roles():
     hosts = {role: DeclaredHost((role,), f"{role} ID") for role in ("db", "cache")}
     assert Declaration(hosts=hosts).list_roles("db ID", ["web"]) == ["db", "web"]
+
+
+def test_the_largest_content_that_can_be_published_can_be_read(monkeypatch):
+    content = revise(NO_DOCUMENT, declare(), 1, {}, ())
+    size = len(zlib.decompress(document.pack(content)))
+    monkeypatch.setattr(document, "UNPACKED_MAX", size)
+    assert document.encode_document(content, by="", at=0, summary="")
+    assert document.unpack(document.pack(content), Content, size) == content
+    monkeypatch.setattr(document, "UNPACKED_MAX", size - 1)
+    with raises_explained("limit", size):
+        document.encode_document(content, by="", at=0, summary="")

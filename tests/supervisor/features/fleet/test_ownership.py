@@ -2,6 +2,7 @@
 
 import dataclasses
 
+import pytest
 from msgspec.structs import replace
 
 from hart.ident import Ident
@@ -85,3 +86,11 @@ def test_an_operators_stop_holds_until_the_file_changes_the_desired_state():
     assert build_spec(target, MANAGED, current) == current
     for managed in (None, replace(MANAGED, spec=stopped.spec)):
         assert build_spec(target, managed, current) == NEW.parse()
+
+
+@pytest.mark.parametrize("ident", ["t/web/1", "t/web/2"])
+def test_a_partial_rollback_during_a_trial_is_no_manual_change(ident):
+    written = declare_service("web", ident="t/web/2", channel="next", binds=["db:db.default"])
+    managed = Managed(written.spec, b"old", Trial("change", OLD.spec))
+    assert is_untouched(managed, written.parse())
+    assert is_untouched(managed, declare_service("web", ident=ident, channel="next").parse())

@@ -3,7 +3,7 @@
 import pytest
 from msgspec.structs import replace
 
-from supervisor.features.fleet.core.declaration import Declaration
+from supervisor.features.fleet.core.declaration import Declaration, DeclaredHost
 from supervisor.features.fleet.core.document import Content, SpecChange, pack
 from supervisor.features.fleet.core.reports import (
     NO_PERMIT,
@@ -42,8 +42,8 @@ class RingLock:
         return (public_key, group) == (ME.public_key, "web.default")
 
 
-def list_hosts(key, report, health=MemberHealth.SUSPECT):
-    records = make_record_store([fact(key, REPORT_FACT, pack(report))])
+def list_hosts(key, report, health=MemberHealth.SUSPECT, content=CONTENT, name=REPORT_FACT):
+    records = make_record_store([fact(key, name, pack(report))])
     records.set_guard(RingLock())
     announcement = announce(
         key,
@@ -55,7 +55,7 @@ def list_hosts(key, report, health=MemberHealth.SUSPECT):
         port=9638,
         name="h1",
     )
-    return list(iter_hosts(records, [RingMember(key.id, announcement, health, 0)], CONTENT))
+    return list(iter_hosts(records, [RingMember(key.id, announcement, health, 0)], content))
 
 
 @pytest.mark.parametrize(("key", "service"), [(ME, CONVERGED), (PEER, NO_PERMIT)])
@@ -107,3 +107,13 @@ def test_a_problem_and_an_unreadable_report_are_passed_on():
 def test_a_host_needs_no_permit_to_report_a_failure_or_an_undeclared_service():
     services = {"web": FleetService(state=Convergence.FAILED), "db": CONVERGED}
     assert list_hosts(PEER, replace(REPORT, services=services))[0].services == services
+
+
+def test_a_listed_host_keeps_its_roles_after_it_has_departed():
+    declaration = Declaration(hosts={"h1": DeclaredHost(("db",), ME.id.hex())})
+    (host,) = list_hosts(ME, REPORT, MemberHealth.DEPARTED, Content(declaration=declaration))
+    assert (host.roles, host.is_reachable) == (["db", "web"], False)
+
+
+def test_a_host_that_publishes_only_other_facts_is_too_old():
+    assert not list_hosts(ME, REPORT, name="host")[0].is_supported

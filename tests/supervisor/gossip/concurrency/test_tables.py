@@ -20,8 +20,9 @@ KEY = "group/web.default/permits"
 AUTHOR = MemberKey(bytes(32))
 
 
-def create_replica():
+def create_replica(number=0):
     records = Records(bytes(8))
+    records.writer_id = bytes([number])
     records.set_guard(SimpleNamespace(is_locked=True, admit=bool, list_outranked=lambda _: []))
     return records
 
@@ -41,7 +42,7 @@ def write(records, key, body):
 @pytest.mark.parametrize("seed", range(3))
 def test_replicas_keep_the_same_shards_in_any_order(seed):
     rng, written = random.Random(seed), []
-    replicas = [create_replica() for _ in range(3)]
+    replicas = [create_replica(number) for number in range(3)]
     for _ in range(12):
         records = rng.choice(replicas)
         row = {bytes([rng.randrange(6)]): rng.choice([b"+", tables.WITHDRAWN])}
@@ -102,3 +103,18 @@ def test_a_full_table_of_permits_fits_and_keeps_its_delegation():
     authority = authority.change(add=[number.to_bytes(32) for number in range(CAPACITY - 1)])
     write(records, *authority.change(add=[b"n" * 32]).build_shard(records))
     assert Authority("web.default", tables.read_rows(records, KEY)).follows_channel is False
+
+
+def test_the_later_row_wins_in_either_order():
+    granted = tables.extend({}, {b"host": b"+"})
+    withdrawn = tables.extend(granted, {b"host": tables.WITHDRAWN})
+    for order in ([granted, withdrawn], [withdrawn, granted]):
+        assert tables.unite(order) == {b"host": (2, tables.WITHDRAWN)}
+
+
+def test_two_writers_of_the_same_rows_create_two_shards_of_which_one_remains():
+    first, second = (
+        write(records, *tables.add_rows(records, KEY, {b"host": b"+"}))
+        for records in map(create_replica, (1, 2))
+    )
+    assert tables.replaces(first, second) != tables.replaces(second, first)

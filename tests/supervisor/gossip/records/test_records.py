@@ -750,3 +750,11 @@ def test_a_guard_judges_documents_but_not_facts() -> None:
     records.discard(first)
     assert (records.take_discarded(), records.take_discarded()) == ([second, first], [])
     assert records.digest == merge_all([VALID_FACT]).digest
+
+
+def test_a_sync_transfers_only_the_version_that_both_sides_keep() -> None:
+    old, new = (merge_all([document(KEYS[0], FILE, revision)]) for revision in (1, 2))
+    (bucket,) = filter(new.entries, range(BUCKET_COUNT))
+    assert new.diff_bucket(bucket, old.entries(bucket)) == ([new.get(FILE)], [])
+    assert new.diff_bucket(bucket, []) == ([new.get(FILE)], [])
+    assert old.diff_bucket(bucket, new.entries(bucket)) == ([], new.entries(bucket))

@@ -175,3 +175,13 @@ def test_another_process_continues_a_paused_lease():
     lease = start(fresh=False)
     lease.resume(acquire().pause())
     assert (update(lease, 110), lease.get_held_token(110)) == (Phase.PREPARE, 1)
+
+
+def test_orders_against_a_predecessor_do_not_affect_the_leader():
+    lease, orders = (
+        start(electorate=Electorate(1, (ME,))),
+        LeaseOrders(pinned=ME, step_down_token=1),
+    )
+    for now in range(100, 130):
+        update(lease, now, orders=orders)
+    assert lease.get_held_token(130) == 2

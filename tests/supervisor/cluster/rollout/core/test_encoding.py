@@ -34,6 +34,7 @@ from supervisor.model.traffic.tally import Tally
 from tests.support.explanations import assert_mentions, raises_explained
 from tests.support.rollouts.decision_inputs import DONE, IDS, NEW, OLD, OTHER, ROLLOUT
 from tests.support.rollouts.records import make_rollout_record
+from tests.support.time_zone import five_hours_behind_utc
 
 HASH, OTHER_HASH = "aa" * HASH_BYTES, "bb" * HASH_BYTES
 
@@ -178,6 +179,7 @@ def test_only_the_first_reasons_are_stored_in_full():
         {"target": [None]},
         {"base": [None, "1"]},
         {"left_out": 1},
+        {"roster": 1},
         {"roster": [[IDS[0], 1]]},
         {"roster": [[IDS[0], "h1", -1]]},
         {"roster": [[IDS[0], "h1", True]]},
@@ -271,6 +273,7 @@ def test_a_reading_is_news_unless_only_its_time_differs():
         assert not reading.has_same_content(structs.replace(reading, **change))
 
 
+@five_hours_behind_utc()
 def test_an_alarm_is_shown_with_its_name_time_and_reason():
     alarm = Alarm("errors", AlarmState.ALARM, 61.0, "too many")
     reading = RolloutAlarmReading(rollout_id="x", read_at=99, alarms=(alarm,))

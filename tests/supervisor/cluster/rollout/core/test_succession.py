@@ -237,3 +237,19 @@ def test_the_first_state_of_a_new_member(changes, config, expected):
     """`config` is the configuration of the group's last rollout, or None if it has had none."""
     rollout = None if config is None else replace(FINISHED, target=replace(NEW, config=config))
     assert choose_first_state(replace(SPEC, **changes), rollout, [MEMBER]) == expected
+
+
+def test_a_quarantine_holds_while_the_channel_offers_the_release():
+    before = replace(QUARANTINED, channel_head=OTHER.release)
+    for head in (None, OTHER.release):
+        with raises_explained("conflict", OTHER):
+            proposal.propose(
+                GROUP,
+                OTHER,
+                before=before,
+                candidates=[MEMBER],
+                policy=ROLLOUT.policy,
+                at=9,
+                head=head,
+                **REQUEST,
+            )
