@@ -440,3 +440,8 @@ def test_signing_names_a_file_that_is_too_large(tmp_path, monkeypatch) -> None:
         sign_payload(path, tmp_path / "out", KEY)
     with raises_error("limit", thing="file"):
         artifact.sign_in_place(io.BytesIO(b"1234"), KEY, thing="file")
+
+
+def test_an_unsigned_binary_is_refused_with_advice() -> None:
+    with raises_explained("format", thing="file"):
+        open_signed(bytes(2000))

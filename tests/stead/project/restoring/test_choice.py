@@ -342,3 +342,11 @@ def test_a_copy_hosts_files_may_be_older_than_an_unreadable_bucket(fields, at, e
     assert (
         choice.may_be_outdated(sources, goal, choice.choose(sources, goal), ["bucket"]) is expected
     )
+
+
+def test_a_base_backup_and_its_log_must_be_in_the_same_source():
+    base, piece = make_wal_archive(900, 3000)
+    with raises_explained("not_found"):
+        choose(
+            Source(name="a", snapshots=[DUMP], log=[base]), Source(name="b", log=[piece]), at=1500
+        )

@@ -463,3 +463,26 @@ def test_concurrent_choices_of_the_primary_key_conflict():
     b.write(DOCUMENT_KEY, third)
     converge(a, b)
     assert [conflict.field for conflict in a.conflicts] == ["primary"]
+
+
+def test_a_merge_has_not_seen_the_concurrent_write_of_an_older_host():
+    a, b, old = make_replicas(TOKENS, {"tokens": {}}, count=3)
+    a.write(TOKENS, {"tokens": {"a": {}}})
+    b.write(TOKENS, {"tokens": {"b": {}}})
+    old.write_as_older_version(TOKENS, {"tokens": {"old": {}}})
+    converge(a, b)
+    merged = sets.merge_sets(*(parse_version(host.records.get(TOKENS)) for host in (a, old)))
+    assert set(merged.fields["tokens"]) == {"a", "b", "old"}
+    assert all(map(merged.lineage.has_seen, merged.lineage.stamps.values()))
+
+
+def test_another_deletion_does_not_end_the_wait_for_a_lineage():
+    a, b = make_replicas(FILE, {"data": 0})
+    lost = a.write(FILE, {"data": 1})
+    b.write("ring/freeze", None)
+    unrelated = b.records.get(tables.DELETIONS_KEY)
+    b.write(FILE, {"data": 2})
+    a.merge(b.write(FILE, None))
+    a.merge(unrelated)
+    a.pull(b)
+    assert [conflict.displaced for conflict in a.conflicts] == [lost]

@@ -758,3 +758,8 @@ def test_a_sync_transfers_only_the_version_that_both_sides_keep() -> None:
     assert new.diff_bucket(bucket, old.entries(bucket)) == ([new.get(FILE)], [])
     assert new.diff_bucket(bucket, []) == ([new.get(FILE)], [])
     assert old.diff_bucket(bucket, new.entries(bucket)) == ([], new.entries(bucket))
+
+
+def test_the_current_version_of_an_unknown_document_is_requested_first() -> None:
+    entries = [RecordEntry(bytes(16), RecordVersion(revision, 0), bytes(16)) for revision in (1, 2)]
+    assert Records(RING).diff_bucket(0, entries) == ([], entries[::-1])

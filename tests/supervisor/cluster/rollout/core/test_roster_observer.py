@@ -5,6 +5,7 @@ Only one supervisor runs. The other hosts exist only as entries in its member an
 
 from __future__ import annotations
 
+import dataclasses
 from collections.abc import Iterator
 from pathlib import Path
 
@@ -13,20 +14,25 @@ from msgspec.structs import replace
 
 from hart.root import Root
 from steadlib.errors import ConflictError
+from steadlib.messages import to_plain
 from steadlib.wire import decode, encode
 from supervisor.base import clock
 from supervisor.cluster.rollout.core.alarms import RolloutAlarmReading
+from supervisor.cluster.rollout.core.document import RosterEntry
+from supervisor.cluster.rollout.core.progress import View
 from supervisor.cluster.rollout.core.roster_observer import RosterObserver
 from supervisor.cluster.rollout.core.steps import MemberReport, RolloutStep, RunningState
 from supervisor.cluster.rollout.observed import REPORT_FACT_PREFIX
 from supervisor.features.doctor import doctor_probes
 from supervisor.features.doctor.rules import Facts
+from supervisor.gossip.engine.core.record_exchange import Departure
 from supervisor.gossip.messages import MemberHealth
-from supervisor.gossip.record_types import fact_prefix
+from supervisor.gossip.record_types import departed_key, fact_prefix
 from supervisor.gossip.records.fact_authors import FactAuthors
 from supervisor.model.groups import at_risk
 from supervisor.model.spec.spec import ServiceGroup
 from tests.support.ring.large_ring import add_fake_members
+from tests.support.ring.records import make_record_store, put
 from tests.support.rollouts.decision_inputs import IDS, ROLLOUT
 from tests.support.rollouts.large_group import key_of, publish_peer_facts, without_gossip
 from tests.support.supervisor.real_supervisor import install_package
@@ -157,3 +163,28 @@ def test_the_view_includes_the_latest_alarm_reading(host: SimulatedSupervisor) -
     reading = RolloutAlarmReading(rollout_id=ROLLOUT.id, read_at=1.0, alarms=())
     view = observer.view(host.internals.records, host.internals.ring.members, reading, 1.0)
     assert view.alarm_reading == reading
+
+
+def test_a_host_that_was_only_shut_down_or_is_unknown_counts_as_unreachable(host) -> None:
+    add_fake_members(host.internals, count=3, services=1)
+    records, members = make_record_store(), host.internals.ring.members
+    suspect, stopped, removed, unknown, me = ids = [key_of(number).id for number in range(5)]
+    health = {
+        suspect: MemberHealth.SUSPECT,
+        stopped: MemberHealth.DEPARTED,
+        removed: MemberHealth.DEPARTED,
+    }
+    for member, state in health.items():
+        members.set_health(members.by_id[member], state, 0, 7.0)
+    put(records, departed_key(removed), encode(to_plain(Departure(1, me, ""))))
+    rollout = dataclasses.replace(ROLLOUT, roster=tuple(RosterEntry(member, "h") for member in ids))
+    reports = {suspect: MemberReport()}
+    observer = RosterObserver(rollout, me, 2.0, reports.get, lambda _: None)
+    assert observer.view(records, members, None, 10.0) == View(
+        reports=reports,
+        health=health
+        | {stopped: MemberHealth.DEAD, unknown: MemberHealth.DEAD, me: MemberHealth.ALIVE},
+        unreachable_s={stopped: 3, removed: 3, unknown: 8},
+        generation=dict.fromkeys(health, 1),
+        stopped_supervisors=frozenset({stopped}),
+    )
