@@ -259,6 +259,8 @@ def url_fault(url: str, *, local: bool = False) -> str | None:
         _port = parts.port  # Reading the port raises ValueError if it is invalid.
     except ValueError as error:
         return f"{url!r} is not a URL: {error}"
+    if url.startswith(("git@", "ssh://")):
+        return f"{url!r} is not an https URL; use the repository's https URL instead of SSH"
     if parts.scheme != "https":
         return (
             f"{url!r} is not an https URL; other source types are "

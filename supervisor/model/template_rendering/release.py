@@ -670,7 +670,8 @@ def build_web_table(
         raise ConfigError(
             subject,
             f"{prepared.package.ident.family} exports no port",
-            next='add the line port = "port" to the [exports] table of the plan',
+            next='add the line port = "port" to the [exports] table of the plan, and do not make '
+            "the port a secret",
         )
     assets = tuple(
         (path, str(prepared.package.path / directory))
