@@ -23,6 +23,10 @@ def advise_extra(name: str) -> str:
     return f"install Stead with the `{name}` extra; see Extras in docs/reference/installation.md"
 
 
+def describe_version() -> str:
+    return f"stead {VERSION} (build {build()})"
+
+
 @cache
 def build() -> str:
     """Return a digest of Stead's files that distinguishes builds of the same version.

@@ -13,7 +13,6 @@ from stead.cli.groups import COMMON_COMMANDS, FORMER_NAMES, GROUPS
 from stead.cli.index import VERBS
 from stead.cli.suggestions import suggest_command
 from steadlib.cli.declare import Section
-from steadlib.version import VERSION
 
 HELP_OPTIONS: Final = ["-h", "--help"]
 ON_HELP: Final = (
@@ -121,9 +120,9 @@ def get_summary(path: str) -> str:
 
 def print_version(ctx: click.Context, _: click.Parameter, is_requested: bool) -> None:
     if is_requested and not ctx.resilient_parsing:
-        from steadlib.about import build  # Other commands start faster without hashlib.
+        from steadlib.about import describe_version  # Other commands do not need hashlib.
 
-        click.echo(f"stead {VERSION} (build {build()})")
+        click.echo(describe_version())
         ctx.exit()
 
 

@@ -79,6 +79,15 @@ def test_every_group_has_commands_and_every_command_has_group() -> None:
         assert " ".join(verb.split()[:-1]) in stead.GROUPS, verb
 
 
+def test_version_is_the_same_without_the_parser() -> None:
+    result = run_python(
+        "import sys; sys.modules['click'] = None; sys.argv[1:] = ['--version']; "
+        "import stead; stead.main()"
+    )
+    assert result.returncode == 0, result.stderr
+    assert result.stdout == run_python("import stead; stead.main(['--version'])").stdout
+
+
 @pytest.mark.parametrize("args", [["--version"], ["--help"], ["pkg", "--help"], []])
 def test_version_and_help_load_no_component(args: list[str]) -> None:
     """`stead --help` must not import aiohttp."""
@@ -272,7 +281,7 @@ def test_short_help_option_works_at_every_level() -> None:
 def test_unencodable_output_is_escaped(encoding: str, expected: bytes) -> None:
     """A legacy locale must not crash a command. With UTF-8, file names keep their raw bytes."""
     code = (
-        "import stead; stead.cli.main.run = lambda _: print('gr\\xfcn \\u2192 \\udcff'); "
+        "import stead.cli.main; stead.cli.main.run = lambda _: print('gr\\xfcn \\u2192 \\udcff'); "
         "stead.main(['pkg'])"
     )
     env = {**os.environ, "PYTHONIOENCODING": encoding}
@@ -291,8 +300,8 @@ def test_failed_final_flush_is_an_error(size: int, monkeypatch: pytest.MonkeyPat
     monkeypatch.delenv("PYTHONUNBUFFERED", raising=False)
     full = "os.dup2(os.open('/dev/full', os.O_WRONLY), 1)"
     result = run_python(
-        f"import os, stead; {full}; stead.cli.main.run = lambda _: print('a' * {size}) or 0; "
-        "stead.main()"
+        f"import os, stead.cli.main; {full}; "
+        f"stead.cli.main.run = lambda _: print('a' * {size}) or 0; stead.main()"
     )
     assert result.returncode == EXIT_FLUSH_FAILED
     assert "No space left" in result.stderr
@@ -303,7 +312,7 @@ def test_broken_pipe_at_final_flush_exits_silently(
 ) -> None:
     monkeypatch.delenv("PYTHONUNBUFFERED", raising=False)
     result = run_python(
-        "import os, stead; r, w = os.pipe(); os.dup2(w, 1); os.close(r); "
+        "import os, stead.cli.main; r, w = os.pipe(); os.dup2(w, 1); os.close(r); "
         "stead.cli.main.run = lambda _: print('a') or 0; stead.main()"
     )
     assert (result.returncode, result.stderr) == (EXIT_BROKEN_PIPE, "")

@@ -5,7 +5,6 @@ a record (the stored project state) of an older generation, which must never be 
 holds what a command knows about the current generation.
 """
 
-
 import pytest
 from msgspec.structs import replace
 
