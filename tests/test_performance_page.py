@@ -11,6 +11,7 @@ import pytest
 from benchmarks import packages
 from benchmarks.report import page, run
 from benchmarks.report.figure import OUTPUT_FILE_VARIABLE, Measurement, record
+from benchmarks.report.headlines import HEADLINES
 from benchmarks.report.programs import PROGRAMS, Program
 from tests.support.paths import PROJECT
 
@@ -116,6 +117,13 @@ def test_page_matches_the_stored_results() -> None:
     assert page.render_page(text, stored) == text
     assert all(result.command == PROGRAMS[name].command for name, result in stored.items())
     assert all(result.title == PROGRAMS[name].title for name, result in stored.items())
+
+
+def test_summary_has_every_headline_from_one_commit() -> None:
+    stored = page.loads((PROJECT / run.RESULTS_FILE).read_text())
+    rows = [line for line in page.format_summary(stored).splitlines() if line.startswith("| ")]
+    assert [row.split(" | ")[0][2:] for row in rows[1:]] == [row.label for row in HEADLINES]
+    assert len({stored[row.program].commit for row in HEADLINES}) == 1
 
 
 def test_every_benchmark_program_is_registered() -> None:
