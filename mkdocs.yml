@@ -89,6 +89,7 @@ nav:
           - guides/backups.md
       - Build packages:
           - guides/write-a-plan.md
+          - guides/templates.md
           - guides/lock-dependencies.md
           - guides/security-fixes.md
           - guides/test-a-plan.md
@@ -96,6 +97,7 @@ nav:
           - guides/export.md
       - Operate a fleet:
           - guides/ring.md
+          - guides/services.md
           - guides/clusters.md
           - guides/lock.md
           - guides/depot.md
@@ -114,6 +116,7 @@ nav:
           - guides/troubleshooting-depot.md
       - Migrate:
           - guides/migrate-from-habitat.md
+          - guides/migrate-from-nomad.md
           - guides/migrate-from-other-tools.md
   - Reference:
       - General:

@@ -12,6 +12,7 @@
     accessory: database
     airgap airgapped: offline
     app: application project
+    artifact: package source
     auth login: authentication token password
     cancel: abort
     cert: certificate
@@ -32,13 +33,16 @@
     expose: publish
     grep: search
     healthcheck liveness: health
+    iterate: loop
     kill: stop
     machine node server: host
     laptop: local
+    math: arithmetic
     max: maximum limit
     multiple: several
     mysql: mariadb
     oom ram: memory
+    overcommit oversubscription: oversubscribe
     postgres: postgresql
     prestart: init
     redeploy rerun: retry again
