@@ -66,6 +66,7 @@ class BareHost:
     sys = SimpleNamespace(hostname="h1")
 
     def __init__(self, settings, store, keyring, clouds):
+        self.settings = settings
         self.records, saved = daemon.load_ring_records(store, keyring.ring_id)
         options = {"cache": KeyCache.choose(settings.root, {}), "tasks": None, "say": ignore}
         ring = member.Ring(settings, keyring, store, saved, self.records, clouds=clouds, **options)
