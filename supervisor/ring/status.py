@@ -10,11 +10,13 @@ which any host can write.
 
 from __future__ import annotations
 
+import zlib
 from collections import Counter
 from collections.abc import Callable, Iterable, Mapping
 from contextlib import suppress
 from typing import Any, Final, Protocol
 
+from steadlib import limits
 from steadlib.errors import InputError
 from steadlib.limits import MIB
 from steadlib.wire import decode
@@ -446,12 +448,19 @@ def record_row(members: Members, record: Record) -> RecordRow:
 def decode_body_for_display(body: bytes) -> Any:
     """Decode a body for display as structured data, as text, or otherwise as hex."""
     with suppress(InputError):
-        value = decode(body, thing="body")
+        value = decode(_decompress(body), thing="body")
         if isinstance(value, (dict, list)):
             return to_serializable(hex_encode_bytes(value))
     with suppress(UnicodeDecodeError):
         return body.decode()
     return body.hex()
+
+
+def _decompress(body: bytes) -> bytes:
+    """Expand a small compressed body, such as a host's fleet report, and keep any other."""
+    with suppress(zlib.error):
+        return zlib.decompressobj().decompress(body, limits.MIB) or body
+    return body
 
 
 def hex_encode_bytes(value: Any) -> Any:

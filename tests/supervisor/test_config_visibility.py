@@ -292,6 +292,8 @@ def list_variants(command: str, name: str) -> list[dict[str, Any]]:
             ]
         case "deploy restore difference":
             return [{"at": ago, "groups": f"{name}.default"} for ago in ("1s", "1h")]
+        case "fleet outcome":
+            return [{"revision": 0, "wait_s": 1}]
         case "logs":
             return [
                 {"query": to_plain(LogQuery(hook=hook, every=hook is None))}

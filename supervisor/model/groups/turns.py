@@ -150,8 +150,11 @@ def advance(state: TurnState, inputs: TurnInputs) -> TurnState:
 def _has_shut_down_in_turn(member: GroupMember) -> bool:
     """Return whether a departed member stopped in its turn, as it does for a planned reboot.
 
-    It counts as restarting until the deadline, and then as departed.
+    It counts as restarting until the deadline, and then as departed. A failed member has no process
+    to stop, so its host can depart before it has published the state DOWN.
     """
+    if _get_step(member) is TurnStep.FAILED and not member.is_removed:
+        return True
     return _get_step(member) in HELD_STEPS and member.state == ServiceState.DOWN
 
 
