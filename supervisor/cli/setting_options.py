@@ -19,6 +19,13 @@ if TYPE_CHECKING:
     from supervisor.cli.sections import OptionSpec
 
 
+class OptionalPath(click.Path):
+    """A path, or an empty string that clears the setting."""
+
+    def convert(self, value: Any, param: click.Parameter | None, ctx: click.Context | None) -> Any:
+        return value and super().convert(value, param, ctx)
+
+
 def build_option(parameter: str, setting: Setting[Any]) -> OptionSpec:
     names, value_type = setting.option_names, setting.type
     arguments: dict[str, Any] = {"multiple": value_type.option_type == list[str]}
@@ -32,7 +39,7 @@ def build_option(parameter: str, setting: Setting[Any]) -> OptionSpec:
     elif value_type.choices:
         arguments["type"] = click.Choice(value_type.choices)
     elif value_type.metavar == "DIRECTORY":
-        arguments["type"] = click.Path(exists=True, file_okay=False, resolve_path=True)
+        arguments["type"] = OptionalPath(exists=True, file_okay=False, resolve_path=True)
     if parameter == "url":  # `sup run` also uses this option without IDENT.
         arguments["hidden"] = False
     text = f"{setting.help}{value_type.option_hint} [default: {setting.describe_default()}]."
