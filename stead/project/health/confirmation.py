@@ -38,7 +38,8 @@ def confirm_deployment(hosts: Hosts, release: str) -> list[str]:
     secured = project.domains if project.certificate_authority != "none" else ()
     endpoints = web.list_endpoints(hosts, secured)
     visits = [] if outages else web.visit_site(hosts, endpoints, web.PROBE_TIMEOUT_S)
-    checks = examine(hosts, hosts.choose_running_host(), visits).checks
+    examination = examine(hosts, hosts.choose_running_host(), visits)
+    checks = examination.checks
     usage = [check for check in checks if check.subject == database_usage.SUBJECT]
     decisive = (*outages, *visits, *usage)
     failure = next((check for check in decisive if check.result is Level.FAILED), None)
@@ -53,7 +54,7 @@ def confirm_deployment(hosts: Hosts, release: str) -> list[str]:
     reached = {check.subject for check in visits if check.result is Level.PASSED}
     return [
         str(endpoint)
-        for endpoint in endpoints
+        for endpoint in examination.endpoints  # These reflect uploaded certificates too.
         if (str(endpoint) in reached if endpoint.port else "*" not in endpoint.name)
     ]
 
