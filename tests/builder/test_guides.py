@@ -61,6 +61,9 @@ def port() -> int:
 
 def test_the_generated_and_the_edited_plan_serve_the_application(tmp_path: Path, port: int) -> None:
     toml = read_blocks("guides/write-a-plan.md", "toml")
+    sections = read_blocks("guides/write-a-plan.md", "sh")
+    version_functions = sections.pop("Set the version from Git or a file")
+    copy_hook = sections.pop("Change the location or permissions of a config file")
     edited_plan = (
         '[package]\nname = "web"\nversion = "2"\n[[source]]\nfolder = "."\n'
         + toml["Change the build steps"]
@@ -70,6 +73,7 @@ def test_the_generated_and_the_edited_plan_serve_the_application(tmp_path: Path,
         write_file("habitat/plan.toml", edited_plan)
         + write_file("habitat/default.toml", toml["Add a configuration value"])
         + write_file("habitat/config/web.conf", "level {{cfg.log_level}}\n")
+        + write_file("habitat/hooks/init", copy_hook)
         + write_file("Makefile", "web:\n\tsed s/Hello/Edited/ app.py > web && chmod +x web\n")
         + """sed -i 's/"properties": {/&"log_level": {},/' habitat/config.schema.json\n"""
     )
@@ -87,11 +91,20 @@ def test_the_generated_and_the_edited_plan_serve_the_application(tmp_path: Path,
             grep -qx 'level info' ~/shown
             stead pkg build --load
             test "$(curl -s http://127.0.0.1:8080/)" = Edited
+            test "$(stat -c %a "$STEAD_ROOT/svc/web/var/web.conf")" = 600
+        """,
+        "Edit hooks and templates without rebuilding": """
+            sed -i 's/ --port/ --title Draft&/' ../web-dev/hooks/run
+            stead svc restart web --wait 60
+            test "$(curl -s http://127.0.0.1:8080/)" = Draft
             stead sup term
         """,
     }
     script = write_file("web/app.py", APPLICATION) + "cd web\n"
-    script += add_checks(read_blocks("guides/write-a-plan.md", "sh"), checks)
+    script += add_checks(sections, checks)
+    shell_plan = "pkg_name=tool\ndo_build() { :; }\ndo_install() { :; }\n" + version_functions
+    script += write_file("../tool/plan.sh", shell_plan) + write_file("../tool/VERSION", "3.1\n")
+    script += "cd ../tool\nstead pkg build\nls results/acme-tool-3.1-*.hart\n"
     # Packaging Python itself takes minutes and needs a package index.
     script = script.replace("stead plan init", "stead plan init --host-runtime")
     run_script(script.replace("8080", str(port)), tmp_path)

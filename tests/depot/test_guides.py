@@ -1,7 +1,7 @@
 """Run the shell examples in the manual's depot guides and check their outcomes.
 
 Each test maps section headings to shell checks that run after that section. Addresses, system
-directories and key names are replaced. Shell functions stand in for systemd and for the user who
+directories and key names are replaced. Shell functions stand in for systemd, SSH and the user who
 types a password or confirms a code in a browser.
 
 `exits_with CODE COMMAND` expects an exit code: 4 (untrusted), 5 (not found) or 8 (denied).
@@ -19,6 +19,7 @@ pytestmark = [pytest.mark.slow, pytest.mark.timeout(400)]
 SHELL_PRELUDE = r"""
 export STEAD_ROOT=$HOME/root STEAD_ORIGIN=acme STEAD_DEPOT_URL=https://depot.example.org
 useradd() { :; }
+ssh() { STEAD_ROOT=$HOME/remote "${@:2}"; }
 systemctl() {
     $(sed -n 's/^ExecStart=//p' "$HOME/$3.service") \
         --data /var/lib/stead-depot --listen 127.0.0.1:9636 > depot.log 2>&1 &
@@ -120,6 +121,7 @@ def test_hosts_get_a_release_only_between_its_promotion_and_withdrawal(tmp_path:
             stead pkg promote acme/web/1.3.0/20260131120000 stable
             new_host_installs 1.3.0
         """,
+        "Copy the signing key to CI or another machine": "STEAD_ROOT=$HOME/remote build 1.4.0",
     }
     setup = read_setup_script() + "bob=$(create_token bob)\nunset STEAD_TOKEN\n"
     run_with_depot(setup + add_checks(read_blocks("guides/publish.md", "sh"), checks), tmp_path)
