@@ -418,7 +418,7 @@ def record_rows(
         assert record is not None
         row = record_row(view.node.members, record)
         if reveal:
-            remaining_bytes -= len(record.body or b"")
+            remaining_bytes -= len(_decompress(record.body or b""))
             row.body = decode_body_for_display(record.body or b"") if remaining_bytes >= 0 else None
             if key in SECRET_RECORD_COMMANDS:
                 row.body = f"secret; see {SECRET_RECORD_COMMANDS[key]}"

@@ -6,6 +6,7 @@ A ring is a cluster of supervisors. The `host` fixture is a ring member without 
 from __future__ import annotations
 
 import json
+import zlib
 from collections.abc import AsyncIterator
 from pathlib import Path
 from typing import Any
@@ -213,14 +214,15 @@ async def test_record_bodies_are_shown_only_with_reveal(host: FakeHost) -> None:
 
 
 @pytest.mark.asyncio
-async def test_record_bodies_beyond_the_reply_size_limit_are_omitted(host: FakeHost) -> None:
+@pytest.mark.parametrize("pack", [bytes, zlib.compress])
+async def test_record_bodies_beyond_the_reply_size_limit_are_omitted(host: FakeHost, pack) -> None:
     ring, body_size = host.ring, 120 * 1024
     count = MAX_BODY_BYTES // body_size + 3
     for number in range(count):
         ring.node.adopt(
             ring.node.draft(
                 f"group/web.default/file/f{number:02}",
-                b"\xff" * body_size,
+                pack(b"\xff" * body_size),
                 expect=None,
                 now=clock.now(),
             ),
