@@ -9,7 +9,7 @@ from typing import Final
 
 from stead.project import queries
 from stead.project.health import database_usage
-from stead.project.health.examination import check_services, examine
+from stead.project.health.examination import check_services, examine, list_endpoints
 from stead.project.hosts import Host, Hosts, map_concurrently
 from stead.project.steps import application, web
 from steadlib.cli.console import warn
@@ -35,11 +35,12 @@ def confirm_deployment(hosts: Hosts, release: str) -> list[str]:
     hosts.snapshots.clear()
     hosts.read_snapshots(partial(queries.iter_final_checks, hosts, release=release))
     outages = find_outages(hosts)
-    secured = project.domains if project.certificate_authority != "none" else ()
-    endpoints = web.list_endpoints(hosts, secured)
+    if project.domains and project.certificate_authority == "none":  # Some may be uploaded.
+        endpoints = list_endpoints(hosts, web.list_certificates(hosts.choose_running_host()))
+    else:
+        endpoints = web.list_endpoints(hosts, project.domains)
     visits = [] if outages else web.visit_site(hosts, endpoints, web.PROBE_TIMEOUT_S)
-    examination = examine(hosts, hosts.choose_running_host(), visits)
-    checks = examination.checks
+    checks = examine(hosts, hosts.choose_running_host(), visits).checks
     usage = [check for check in checks if check.subject == database_usage.SUBJECT]
     decisive = (*outages, *visits, *usage)
     failure = next((check for check in decisive if check.result is Level.FAILED), None)
@@ -54,7 +55,7 @@ def confirm_deployment(hosts: Hosts, release: str) -> list[str]:
     reached = {check.subject for check in visits if check.result is Level.PASSED}
     return [
         str(endpoint)
-        for endpoint in examination.endpoints  # These reflect uploaded certificates too.
+        for endpoint in endpoints
         if (str(endpoint) in reached if endpoint.port else "*" not in endpoint.name)
     ]
 

@@ -119,7 +119,9 @@ def visit_site(hosts: Hosts, endpoints: Sequence[Endpoint], timeout_s: float) ->
 
 
 def list_certificates(host: Host) -> dict[str, CertificateRow]:
-    return {row.name: row for row in host.send(ListCertificates()).rows}
+    """Return the reverse proxy's certificates by name."""
+    rows = host.send(ListCertificates()).rows
+    return {row.name: row for row in rows if row.group.partition(".")[0] == WEB_SERVER}
 
 
 def has_failed_order(row: CertificateRow) -> bool:

@@ -157,6 +157,7 @@ class FakeAgent:
             case messages.ListCertificates():
                 row = build_default(
                     messages.CertificateRow,
+                    group="web-server.default",
                     name=DOMAIN,
                     expires="2030",
                     fingerprint="fingerprint",
