@@ -297,7 +297,7 @@ def _select_stead_format(options: Options) -> Options:
     """Skip Habitat's format, which is slow to compress, for a package that Habitat cannot run."""
     if PackageFormat.STEAD not in options.formats:
         raise UsageError("--format habitat", "cannot hold an image", next="use --format stead")
-    return replace(options, formats=(PackageFormat.STEAD,), uses_plan_format=False)
+    return replace(options, formats=(PackageFormat.STEAD,))
 
 
 def _load_validated(

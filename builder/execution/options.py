@@ -60,7 +60,7 @@ class Options:
     received_image: tuple[str, str] | None = None
     compression: int | None = None  # None selects each format's default.
     formats: tuple[PackageFormat, ...] = (PackageFormat.HABITAT, PackageFormat.STEAD)
-    uses_plan_format: bool = False  # Whether the plan's `format` replaces `formats`.
+    uses_plan_format: bool = False  # Whether the plan's `format` chooses among several `formats`.
 
     @property
     def output_dirs(self) -> tuple[Path, Path]:
@@ -80,4 +80,6 @@ def apply_plan_format(options: Options, choice: str) -> Options:
 
     Its dependencies do not follow its choice, because other plans share them.
     """
-    return replace(options, formats=parse_formats(choice)) if options.uses_plan_format else options
+    if options.uses_plan_format and len(options.formats) > 1:
+        return replace(options, formats=parse_formats(choice))
+    return options

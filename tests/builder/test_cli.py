@@ -269,7 +269,7 @@ def test_higher_compression_level_rebuilds_a_smaller_artifact(
         # The numbers repeat after 10,007 lines, which leaves room for better compression.
         "".join(f"{number * 7919 % 10007}\n" for number in range(20_000))
     )
-    command = ("build", "hello", "--origin", "acme", "--if-changed", "--json")
+    command = ("build", "hello", "--origin", "acme", "--format=habitat", "--if-changed", "--json")
     default_build = json.loads(run(*command).stdout)
     monkeypatch.setenv("HAB_HART_COMPRESSION_LEVEL", "6")
     smaller = json.loads(run(*command).stdout)

@@ -1,8 +1,12 @@
 """Test which package formats a build writes."""
 
+from types import SimpleNamespace
+
 import pytest
 
+from builder.execution.options import apply_plan_format
 from hart.archive.package_format import PackageFormat, format_of
+from stead.project.agent.workers.build import prepare_options
 from tests.support import forked
 
 STEAD, BOTH = {PackageFormat.STEAD}, set(PackageFormat)
@@ -30,3 +34,10 @@ def test_a_new_plan_builds_one_format_and_an_existing_plan_both(tmp_path, line, 
     plan.write_text(plan.read_text().replace('format = "stead"', line))
     run("pkg", "build", *options)
     assert set(map(format_of, tmp_path.glob("web/results/**/*.hart"))) == expected
+
+
+@pytest.mark.parametrize("choice", ["both", "habitat", "stead"])
+def test_a_deployment_builds_only_the_stead_format(tmp_path, monkeypatch, choice):
+    monkeypatch.setenv("STEAD_ROOT", str(tmp_path))
+    options = prepare_options(SimpleNamespace(origin="t", home=tmp_path, has_depot=False))
+    assert set(apply_plan_format(options, choice).formats) == STEAD
