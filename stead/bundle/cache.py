@@ -37,11 +37,11 @@ def lock_cache(cache_dir: Path, name: str = BASE) -> Iterator[int]:
 def mark_used(entry: Path, *, keep: int) -> None:
     """Create or touch the directory CACHE/KIND/NAME, and prune the oldest ones of its kind."""
     cache_dir = entry.parents[1]
-    trash = cache_dir / "trash"
+    trash = entry.with_name("trash")  # Each kind may be on its own file system.
     with lock_cache(cache_dir, "prune"):
         make_dirs(entry)
         entry.touch()
-        others = [path for path in entry.parent.iterdir() if path != entry]
+        others = [path for path in entry.parent.iterdir() if path not in (entry, trash)]
         others.sort(key=lambda path: path.stat().st_mtime_ns, reverse=True)
         for path in others[keep - 1 :]:
             remove(trash)

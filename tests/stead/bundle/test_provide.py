@@ -4,6 +4,7 @@ A bundle has several parts, such as the base and the reverse proxy. Each part is
 cached copy is outdated or damaged.
 """
 
+import errno
 import hashlib
 import os
 import threading
@@ -80,6 +81,18 @@ def test_the_least_recently_used_bundle_is_pruned() -> None:
     provide.provide_bundle("x86_64", releases[0])
     provide.provide_bundle("aarch64", RELEASE)
     assert [path for path in paths if not path.exists()] == [paths[1]]
+
+
+def test_a_cache_directory_on_another_file_system_is_pruned(tmp_path, monkeypatch) -> None:
+    def rename_within_directory(source: Path, target: Path) -> None:
+        if source.parent != target.parent:
+            raise OSError(errno.EXDEV, os.strerror(errno.EXDEV))
+        source.replace(target)
+
+    monkeypatch.setattr(Path, "rename", rename_within_directory)
+    for name in ("old", "new"):
+        cache.mark_used(tmp_path / "build" / name, keep=1)
+    assert list(tmp_path.glob("build/*")) == [tmp_path / "build/new"]
 
 
 def test_preconditions_apply_only_to_a_bundle_that_must_be_built(
