@@ -56,7 +56,9 @@ def build_released(commit: str) -> Path:
 
     def build(entry: Path) -> None:
         with TemporaryDirectory() as directory:
-            build_release(commit, Path(directory), entry, release_environment())
+            # In a shared cache, these builds would evict the files of the current version.
+            env = release_environment() | {"CACHE": str(COMPILER_CACHE / "released")}
+            build_release(commit, Path(directory), entry, env)
 
     return build_once(KIND, lambda: [commit, *describe_inputs()], build)
 

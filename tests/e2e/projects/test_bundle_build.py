@@ -39,12 +39,12 @@ def remove_prebuilt_release(laptop: Laptop) -> Laptop:
 
 
 @pytest.fixture
-def _downloads() -> None:
+def _downloads(tmp_path: Path) -> None:
     """Download what a Mac needs, because the lab cannot reach the package registries."""
     cache_dir = release_builds.COMPILER_CACHE / "stead"
     build_cache = archive.get_build_cache_dir(cache_dir)
-    if not (build_cache / archive.COMPLETE_MARKER).exists():
-        release_builds.build_current()
+    if not (build_cache / archive.COMPLETE_MARKER).exists():  # A cached release would not fill it.
+        release_builds.run_release_script(PROJECT, tmp_path / "release")
     for name, sha256 in tools.read_pins("restic", host_target()).items():
         download_package(name, sha256, build_cache / "src", os.environ)
     request = archive.BundleRequest(target=host_target(), release="", packages=["stead"])
