@@ -69,6 +69,8 @@ def examine(hosts: Hosts, host: Host, visits: Sequence[Check] | None = None) -> 
     project = hosts.project
     report = inside.read_reports(hosts)
     checks = inside.check_unreachable_hosts(hosts, report.backup, report.losses)
+    if visits is not None:
+        checks = [check for check in checks if check.host not in hosts.project_record.abandoned]
     checks += filter(None, [reverted_hosts.check_data_host(hosts)])
     checks += check_database_url(hosts, host) or database_usage.check_usage(hosts)
     checks += [
