@@ -418,8 +418,10 @@ def record_rows(
         assert record is not None
         row = record_row(view.node.members, record)
         if reveal:
-            remaining_bytes -= len(_decompress(record.body or b""))
-            row.body = decode_body_for_display(record.body or b"") if remaining_bytes >= 0 else None
+            if remaining_bytes >= 0:
+                value, size = decode_body_for_display(record.body or b"")
+                remaining_bytes -= size
+            row.body = value if remaining_bytes >= 0 else None
             if key in SECRET_RECORD_COMMANDS:
                 row.body = f"secret; see {SECRET_RECORD_COMMANDS[key]}"
         rows.append(row)
@@ -445,15 +447,16 @@ def record_row(members: Members, record: Record) -> RecordRow:
     )
 
 
-def decode_body_for_display(body: bytes) -> Any:
-    """Decode a body for display as structured data, as text, or otherwise as hex."""
+def decode_body_for_display(body: bytes) -> tuple[Any, int]:
+    """Return a body as structured data, text or hex, and the number of bytes that this shows."""
     with suppress(InputError):
-        value = decode(_decompress(body), thing="body")
+        expanded = _decompress(body)
+        value = decode(expanded, thing="body")
         if isinstance(value, (dict, list)):
-            return to_serializable(hex_encode_bytes(value))
+            return to_serializable(hex_encode_bytes(value)), len(expanded)
     with suppress(UnicodeDecodeError):
-        return body.decode()
-    return body.hex()
+        return body.decode(), len(body)
+    return body.hex(), len(body)
 
 
 def _decompress(body: bytes) -> bytes:

@@ -214,8 +214,18 @@ async def test_record_bodies_are_shown_only_with_reveal(host: FakeHost) -> None:
 
 
 @pytest.mark.asyncio
-@pytest.mark.parametrize("pack", [bytes, zlib.compress])
-async def test_record_bodies_beyond_the_reply_size_limit_are_omitted(host: FakeHost, pack) -> None:
+@pytest.mark.parametrize(
+    ("pack", "omitted"),
+    [
+        (bytes, 3),
+        (lambda body: zlib.compress(encode([body])), 3),
+        (lambda body: zlib.compress(b"x") + body, 3),
+        (zlib.compress, 0),  # Only structured data is expanded.
+    ],
+)
+async def test_record_bodies_beyond_the_reply_size_limit_are_omitted(
+    host: FakeHost, pack, omitted
+) -> None:
     ring, body_size = host.ring, 120 * 1024
     count = MAX_BODY_BYTES // body_size + 3
     for number in range(count):
@@ -231,7 +241,7 @@ async def test_record_bodies_beyond_the_reply_size_limit_are_omitted(host: FakeH
     result, _ = await run_ring_command(host, "records", prefix="", reveal=True)
     bodies = [row["body"] for row in result["rows"]]
     assert len(bodies) == count
-    assert bodies.count(None) == 3
+    assert bodies.count(None) == omitted
 
 
 @pytest.mark.asyncio
