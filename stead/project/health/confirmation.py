@@ -35,7 +35,8 @@ def confirm_deployment(hosts: Hosts, release: str) -> list[str]:
     hosts.snapshots.clear()
     hosts.read_snapshots(partial(queries.iter_final_checks, hosts, release=release))
     outages = find_outages(hosts)
-    if project.domains and project.certificate_authority == "none":  # Some may be uploaded.
+    if project.domains and project.certificate_authority == "none":
+        # A domain may have an uploaded certificate.
         endpoints = list_endpoints(hosts, web.list_certificates(hosts.choose_running_host()))
     else:
         endpoints = web.list_endpoints(hosts, project.domains)

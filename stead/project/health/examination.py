@@ -24,6 +24,7 @@ from stead.project.steps import (
 )
 from supervisor.base import clock
 from supervisor.base.domain_names import can_be_certified
+from supervisor.features.certificates.core.documents import covers
 from supervisor.features.certificates.messages import CertificateRow
 from supervisor.features.projects.backup_state import BackupState
 from supervisor.features.projects.checks import (
@@ -149,7 +150,9 @@ def check_services(hosts: Hosts, reported: Sequence[Check]) -> Iterator[Check]:
 
 
 def list_endpoints(hosts: Hosts, certificates: Mapping[str, CertificateRow]) -> list[Endpoint]:
-    return web.list_endpoints(hosts, [name for name, row in certificates.items() if row.expires])
+    stored = [name for name, row in certificates.items() if row.expires and not row.missing]
+    secured = [domain for domain in hosts.project.domains if covers(stored, domain)]
+    return web.list_endpoints(hosts, secured)
 
 
 def check_site(hosts: Hosts, endpoints: Sequence[Endpoint]) -> list[Check]:
@@ -165,7 +168,12 @@ def check_site(hosts: Hosts, endpoints: Sequence[Endpoint]) -> list[Check]:
 
 def check_certificates(hosts: Hosts, certificates: Mapping[str, CertificateRow]) -> Iterator[Check]:
     project = hosts.project
-    for domain in project.domains if project.certificate_authority != "none" else ():
+    lost = [
+        name
+        for name, row in certificates.items()
+        if row.missing and any(covers([name], domain) for domain in project.domains)
+    ]
+    for domain in project.domains if project.certificate_authority != "none" else lost:
         row = certificates.get(domain)
         if (row.warning or not row.expires) if row else can_be_certified(domain):
             reason = (row and (row.warning or row.state)) or "not issued"

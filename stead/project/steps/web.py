@@ -121,7 +121,7 @@ def visit_site(hosts: Hosts, endpoints: Sequence[Endpoint], timeout_s: float) ->
 def list_certificates(host: Host) -> dict[str, CertificateRow]:
     """Return the reverse proxy's certificates by name."""
     rows = host.send(ListCertificates()).rows
-    return {row.name: row for row in rows if row.group.partition(".")[0] == WEB_SERVER}
+    return {row.name: row for row in rows if row.group == PROXY_GROUP}
 
 
 def has_failed_order(row: CertificateRow) -> bool:
