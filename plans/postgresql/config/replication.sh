@@ -278,7 +278,7 @@ catch_up() {
   retry 4 collect_positions running || true
   if ! has_enough_positions "$1" && ! retry 10 collect_enough_positions "$1"; then
     echo "error: this server is not promoted, because $missing members that may have confirmed commits did not respond"
-    echo "  next: start them, and revert any new replication_password. If their data is permanently lost, run: touch $var/accept-data-loss"
+    echo "  next: start them, unload new members that never had data, and revert any new replication_password. If their data is permanently lost, run: touch $var/accept-data-loss"
     return 1
   fi
   set -- $(echo "$positions" | tail -n 1)

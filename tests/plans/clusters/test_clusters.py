@@ -75,6 +75,8 @@ def replace_host(lab):
     """Permanently remove host 0 from the cluster, and add host 3."""
     lab.crash(0)
     lab.run("ring", "depart", "h0")
+    if lab.program is PostgreSQL:
+        lab.wait_for_writes()  # Host 0 may have led, and an empty member would block the failover.
     lab.add_host(3)
     lab.install_release(2030)
     lab.run("config", "secret-readers", lab.group, "--add=h3")
@@ -122,3 +124,25 @@ def test_a_cluster_keeps_its_writes(program, tmp_path):
         if program is not RabbitMQ:
             assert count_starts(restart_all) == [1, 1, 1]
         count_starts(crash_all)
+
+
+def test_an_empty_postgresql_member_blocks_a_failover_until_it_is_unloaded(tmp_path):
+    """The survivors cannot tell whether the new member has confirmed a commit."""
+    with start_cluster(PostgreSQL, tmp_path) as lab:
+        lab.add_host(3)
+        lab.run("config", "secret-readers", lab.group, "--add=h3")
+        leader = next(number for number in range(3) if lab.call_client(number, "is_leader"))
+        survivors = {0, 1, 2} - {leader}
+        lab.crash(leader)
+        lab.load(3)
+        lab.run("ring", "depart", f"h{leader}")
+        lab.until(
+            "the elected member declines promotion",
+            lambda: any("accept-data-loss" in lab.read_log(n, "reconfigure") for n in survivors),
+        )
+        assert not any(lab.call_client(number, "is_leader") for number in survivors)
+
+        lab.run("svc", "unload", lab.name, on=3)
+        lab.wait_for_writes()
+        lab.load(3)
+        lab.verify()
