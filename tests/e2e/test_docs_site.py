@@ -41,5 +41,6 @@ def test_offline_search_finds_the_security_policy_and_the_changelog(site: Path) 
 @needs_chromium
 def test_search_understands_word_forms_synonyms_and_options(site: Path) -> None:
     assert "/domains.html" in asyncio.run(search(site, "redirecting www"))
-    assert "/workers.html" in asyncio.run(search(site, "sidecar"))
+    # The manual says "arithmetic", so only the synonym can match.
+    assert "/templates.html" in asyncio.run(search(site, "math"))
     assert "/services.html" in asyncio.run(search(site, "--keep-latest-packages"))
