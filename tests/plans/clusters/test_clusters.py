@@ -130,9 +130,10 @@ def test_an_empty_postgresql_member_blocks_a_failover_until_it_is_unloaded(tmp_p
     """The survivors cannot tell whether the new member has confirmed a commit."""
     with start_cluster(PostgreSQL, tmp_path) as lab:
         lab.add_host(3)
-        lab.run("config", "secret-readers", lab.group, "--add=h3")
         leader = next(number for number in range(3) if lab.call_client(number, "is_leader"))
         survivors = {0, 1, 2} - {leader}
+        # The leader would crash before it has sent this change to the others.
+        lab.run("config", "secret-readers", lab.group, "--add=h3", on=min(survivors))
         lab.crash(leader)
         lab.load(3)
         lab.run("ring", "depart", f"h{leader}")
