@@ -280,6 +280,7 @@ def test_a_first_start_creates_one_database(tmp_path: Path, artifact: Path, seed
             for number in order[early:]:
                 group.load(number)
             group.until("the first lease has ended", lambda: not has_vote(other, founder_id))
+        is_unfinished = seed % 3 == 2 and not group.data(founder).exists()
         if seed % 3 == 2:
             group.hosts[founder] = group.boot(founder)
 
@@ -294,9 +295,12 @@ def test_a_first_start_creates_one_database(tmp_path: Path, artifact: Path, seed
         group.wait_for_sum(1)
         query = "SELECT system_identifier FROM pg_control_system()"
         assert len({int(group.sql(number, query)) for number in order}) == 1
-        assert [n for n in order if "checksums are enabled" in group.read_log(n, "init")] == [
-            founder
-        ]
+        creators = {n for n in order if "checksums are enabled" in group.read_log(n, "init")}
+        if is_unfinished:
+            # The founder deletes its unfinished directory, after which all hosts are empty again.
+            assert len(creators - {founder}) <= 1
+        else:
+            assert creators == {founder}
 
 
 @needs_postgresql
