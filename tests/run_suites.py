@@ -15,10 +15,12 @@ from tempfile import TemporaryDirectory
 from xml.etree import ElementTree as ET
 
 from tests.suites import SUITES
+from tests.support.build_cache import BUILD_S_MAX
 from tests.support.paths import PROJECT
 
 EXIT_NO_TESTS = 5  # With `-k`, a shard may have no test.
-HANG_S = 2900  # Ends hangs that pytest-timeout cannot interrupt. It exceeds the tests' own limits.
+# Ends hangs that pytest-timeout cannot interrupt. It exceeds the limits of a test and its builds.
+HANG_S = 2900 + BUILD_S_MAX
 
 
 def build_commands(name: str) -> list[list[str]]:

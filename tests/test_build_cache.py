@@ -5,6 +5,7 @@ directory. It returns that directory.
 """
 
 import os
+import signal
 from concurrent.futures import ThreadPoolExecutor
 
 import pytest
@@ -42,6 +43,31 @@ def test_an_interrupted_build_is_discarded():
         build_once("kind", lambda: ["a"], interrupt)
     entry = build_once("kind", lambda: ["a"], write_result)
     assert list(entry.parent.glob("*/*")) == [entry / "result"]
+
+
+def get_time_left_s():
+    return signal.getitimer(signal.ITIMER_REAL)[0]
+
+
+@pytest.mark.timeout(100)
+def test_a_build_has_its_own_time_limit():
+    time_left_s = []
+
+    def build(entry):
+        time_left_s.append(get_time_left_s())
+        signal.setitimer(signal.ITIMER_REAL, 30)  # The build has used most of its time.
+
+    build_once("kind", lambda: ["a"], build)
+    assert 100 < time_left_s[0] <= build_cache.BUILD_S_MAX
+    assert 30 < get_time_left_s() <= 100
+
+
+@pytest.mark.timeout(0)
+def test_a_build_sets_no_timer_if_the_test_has_no_time_limit():
+    """Without the handler of pytest-timeout, the timer's signal would kill the process."""
+    time_left_s = []
+    build_once("kind", lambda: ["a"], lambda entry: time_left_s.append(get_time_left_s()))
+    assert [*time_left_s, get_time_left_s()] == [0, 0]
 
 
 def test_a_build_whose_inputs_changed_is_discarded():

@@ -8,9 +8,11 @@ import fcntl
 import hashlib
 import json
 import os
+import signal
 import subprocess
 import tempfile
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Iterator, Sequence
+from contextlib import contextmanager
 from pathlib import Path
 
 from supervisor.base import clock
@@ -18,6 +20,8 @@ from supervisor.base import clock
 ROOT = Path(os.environ.get("XDG_CACHE_HOME") or Path.home() / ".cache", "stead-tests")
 UNUSED_S_MAX = 3 * 24 * 3600  # Each edit of the source leaves an obsolete release behind.
 PARTIAL = "partial-"
+# While other tests run, a release takes half an hour to build, and may wait for two others.
+BUILD_S_MAX = 2 * 3600
 
 
 def build_once(
@@ -32,7 +36,7 @@ def build_once(
     entry = entries / hashlib.sha256(json.dumps(list(inputs)).encode()).hexdigest()[:24]
     if not entry.exists():
         entries.mkdir(parents=True, exist_ok=True)
-        with (ROOT / f"{kind}.lock").open("w") as lock:
+        with suspend_test_timeout(), (ROOT / f"{kind}.lock").open("w") as lock:
             fcntl.flock(lock, fcntl.LOCK_EX)
             if not entry.exists():
                 prune(entries)
@@ -43,6 +47,22 @@ def build_once(
                 partial.rename(entry)
     os.utime(entry)
     return entry
+
+
+@contextmanager
+def suspend_test_timeout() -> Iterator[None]:
+    """Replace the test's remaining time with BUILD_S_MAX, and restore it afterwards.
+
+    A build would otherwise use up the time of whichever test first needs it. pytest-timeout keeps
+    the remaining time in the process's interval timer.
+    """
+    time_left_s, _ = signal.getitimer(signal.ITIMER_REAL)
+    if time_left_s:
+        signal.setitimer(signal.ITIMER_REAL, BUILD_S_MAX)
+    try:
+        yield
+    finally:
+        signal.setitimer(signal.ITIMER_REAL, time_left_s)
 
 
 def prune(entries: Path) -> None:
