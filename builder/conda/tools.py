@@ -33,8 +33,6 @@ def adapt_environ(
     """
     # Unlike the steps, these programs could write to their own package.
     adapted = {**add_ca_variables(environ), "PYTHONDONTWRITEBYTECODE": "1"}
-    if "REQUESTS_CA_BUNDLE" not in environ:  # It would override pip's own `cert` setting.
-        adapted.pop("REQUESTS_CA_BUNDLE", None)
     for program, name in HOME_VARIABLES.items():
         if (prefix / "bin" / program).exists():
             adapted.pop(name, None)

@@ -116,7 +116,7 @@ def _needs_launcher(package: InstalledPackage, program: Path) -> bool:
     if program.name in LAUNCHER_INTERPRETERS or not Path("/bin/sh").exists():
         return False
     has_environment = metadata.tdeps or metadata.runtime_environment or metadata.has_relocations
-    # A file that is not executable may be a shell library, which scripts read through the link.
+    # A file that is not executable can only be read, which needs no environment.
     return bool(has_environment) and os.access(program, os.X_OK)
 
 

@@ -30,3 +30,23 @@ mv .packages "$site_packages"
 for directory in etc share; do  # Packages look for their data files in sys.prefix.
   [ ! -d "$site_packages/$directory" ] || ln -s "lib/$series/site-packages/$directory" "$venv/"
 done
+
+# requests trusts certifi's list by default. Replace that default with the host's certificate
+# authorities, as distributions do. REQUESTS_CA_BUNDLE would also override an application's choice.
+if [ -f "$site_packages/certifi/core.py" ]; then
+  rm -f "$site_packages"/certifi/__pycache__/core.*
+  cat "$site_packages/certifi/core.py" - >"$site_packages/certifi/core.new" <<'END'
+
+
+# Added by Stead's venv.sh.
+_find_packaged_bundle = where
+
+
+def where():
+    import os
+
+    bundle = os.environ.get("SSL_CERT_FILE", "")
+    return bundle if os.path.isfile(bundle) else _find_packaged_bundle()
+END
+  mv "$site_packages"/certifi/core.{new,py}
+fi

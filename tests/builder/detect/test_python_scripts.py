@@ -2,10 +2,12 @@
 
 from __future__ import annotations
 
+import shutil
 import subprocess
 import sys
 from pathlib import Path
 
+import certifi
 import pytest
 from pip._vendor.distlib.scripts import ScriptMaker
 
@@ -29,6 +31,22 @@ def run_venv_step(out: Path) -> int:
 def test_packages_need_not_have_scripts(tmp_path: Path) -> None:
     (tmp_path / ".packages/bin").mkdir(parents=True)
     assert run_venv_step(tmp_path) == 0
+
+
+def test_the_hosts_authorities_are_the_default_of_requests(tmp_path: Path) -> None:
+    shutil.copytree(Path(certifi.__file__).parent, tmp_path / ".packages/certifi")
+    assert run_venv_step(tmp_path) == 0
+    site_packages = tmp_path / "venv/lib/python3/site-packages"
+    (host_bundle := tmp_path / "host.pem").write_text("certificate")
+    code = "import requests; print(requests.utils.DEFAULT_CA_BUNDLE_PATH, end='')"
+    for environ, expected in (
+        ({"SSL_CERT_FILE": str(host_bundle)}, host_bundle),
+        ({"SSL_CERT_FILE": str(tmp_path / "absent")}, site_packages / "certifi/cacert.pem"),
+        ({}, site_packages / "certifi/cacert.pem"),
+    ):
+        environ["PYTHONPATH"] = str(site_packages)
+        default = subprocess.check_output([sys.executable, "-c", code], env=environ, text=True)
+        assert default == str(expected)
 
 
 @pytest.mark.parametrize("folder", ["/home/ann", "/home/Ann Lee", "/home/" + "long" * 40])

@@ -5,6 +5,7 @@ import subprocess
 from pathlib import Path
 
 import pytest
+import requests
 
 from hart.closure import runtime_environment
 from hart.installed import host_environment
@@ -37,8 +38,8 @@ def run_both_ways(variables, inherited):
     """Return the environment of `pkg exec`, after checking that a launcher produces the same."""
     inherited = {"PATH": "/usr/bin", "TMPDIR": str(Path.cwd()), **inherited}
     meta, environ = build_environment(inherited, runtime_environment=variables)
-    script = render_launcher(Path("/usr/bin/env"), runtime_environment(meta))
-    output = subprocess.check_output(["/bin/sh", "-c", script], env=inherited, text=True)
+    Path("launcher").write_text(render_launcher(Path("/usr/bin/env"), runtime_environment(meta)))
+    output = subprocess.check_output(["/bin/sh", "launcher"], env=inherited, text=True)
     pairs = (line.split("=", 1) for line in output.splitlines())
     launched = {name: value for name, value in pairs if name not in ("PWD", "SHLVL", "_")}
     assert launched == add_cache_directory(environ)
@@ -48,16 +49,30 @@ def run_both_ways(variables, inherited):
 @pytest.mark.parametrize(
     ("variables", "inherited", "expected"),
     [
-        ({"TEXT": "it's $HOME `id`", "odd.name": "1"}, {}, ["host"] * 3),
-        ({"SSL_CERT_FILE": "own"}, {}, ["own"] * 3),
-        ({"SSL_CERT_FILE": "own"}, {"SSL_CERT_FILE": "site"}, ["site"] * 3),
-        ({"NODE_EXTRA_CA_CERTS": "own"}, {"CURL_CA_BUNDLE": "site"}, ["host", "site", "own"]),
-        ({"REQUESTS_CA_BUNDLE": ""}, {}, ["host", "", "host"]),
+        ({"TEXT": "it's $HOME `id`", "odd.name": "1"}, {}, ["host", None, "host"]),
+        ({"SSL_CERT_FILE": "own"}, {}, ["own", None, "own"]),
+        ({"SSL_CERT_FILE": "own"}, {"SSL_CERT_FILE": "site"}, ["site", None, "site"]),
+        ({"NODE_EXTRA_CA_CERTS": "own"}, {"CURL_CA_BUNDLE": "site"}, ["host", None, "own"]),
+        ({"REQUESTS_CA_BUNDLE": "own"}, {}, ["host", "own", "host"]),
         ({}, {"SSL_CERT_FILE": "absent"}, ["absent", None, None]),
+        # httpx ignores SSL_CERT_DIR if SSL_CERT_FILE is set.
+        ({"SSL_CERT_DIR": "own"}, {}, [None, None, "host"]),
+        ({"SSL_CERT_DIR": "own"}, {"SSL_CERT_FILE": "site"}, ["site", None, "site"]),
+        ({}, {"SSL_CERT_FILE": ""}, ["", None, None]),
     ],
 )
 def test_the_hosts_authorities_are_the_default(variables, inherited, expected):
     assert [*map(run_both_ways(variables, inherited).get, CA_VARIABLES)] == expected
+
+
+@pytest.mark.parametrize(("verify", "chosen"), [("own", {}), (True, {"CURL_CA_BUNDLE": "own"})])
+def test_requests_uses_the_bundle_that_the_application_chooses(monkeypatch, verify, chosen):
+    """The application sets `Session.verify`, or its hook exports a variable."""
+    monkeypatch.setattr(os, "environ", run_both_ways({}, {}) | chosen)
+    with requests.Session() as session:
+        session.verify = verify
+        settings = session.merge_environment_settings("https://127.0.0.1/", {}, None, None, None)
+    assert settings["verify"] == "own"
 
 
 def test_a_host_without_authorities_leaves_those_of_the_package(monkeypatch):
