@@ -13,7 +13,7 @@ from stead.fleet.steps import Step
 from steadlib.errors import DeniedError, SteadError, UnavailableError
 from steadlib.listing import summarize_names
 from supervisor.features.fleet.core.declaration import Declaration
-from supervisor.features.fleet.planning_messages import ExcludeReaders
+from supervisor.features.fleet.secrets.messages import ExcludeReaders
 from supervisor.ring.lock.core.trust import PERMIT_SECRET
 
 

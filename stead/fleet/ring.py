@@ -45,9 +45,14 @@ class RingState(Struct, frozen=True):
         return {member for key in keys for member in key.members if member in self.members}
 
     def to_recipients(self, reader_ids: Iterable[str]) -> list[str]:
-        """Return readers as a request names them: hosts by ID, and roles by public key."""
+        """Return readers as a request names them: members by ID, and the others by public key."""
         keys = {key.id: key.public_key for key in self.facts.role_keys.values()}
-        return sorted(keys.get(reader, reader) for reader in reader_ids)
+        return sorted(
+            reader
+            if reader in self.members
+            else keys.get(reader) or self.facts.reader_keys.get(reader, reader)
+            for reader in reader_ids
+        )
 
     def name_members(self, member_ids: Iterable[str]) -> tuple[str, ...]:
         names = {key.id: f"role {role}" for role, key in self.facts.role_keys.items()}

@@ -17,7 +17,7 @@ from stead.fleet.configuration import build_reference, read_config
 from stead.fleet.fleet_file import FleetFile, SecretEntry, SecretKey, to_variable
 from stead.fleet.instance_readers import check_role_keys, list_permits, plan_instances
 from stead.fleet.placement import HostSetup, list_namesakes, list_pinned
-from stead.fleet.reader_rules import RulePlan
+from stead.fleet.reader_rules import HEADER, RulePlan
 from stead.fleet.ring import Ring, RingState
 from stead.fleet.rotation import order_keys, require_reachable
 from stead.fleet.steps import Step
@@ -27,22 +27,19 @@ from steadlib.errors import ConflictError, DeniedError, SteadError, UnavailableE
 from steadlib.listing import summarize_names
 from steadlib.spelling import did_you_mean
 from steadlib.text import decode_secret_input
+from supervisor.cli.configuration.sealing import fetch_named_readers, seal_value
 from supervisor.cli.host.host_plan import get_path
 from supervisor.cli.options import get_login_name
 from supervisor.features.fleet.core.declaration import Declaration
 from supervisor.features.fleet.messages import AwaitFleet, Convergence
-from supervisor.features.fleet.planning_messages import (
-    CopyFleetSecret,
-    SecretFacts,
-    StoreFleetSecret,
-)
+from supervisor.features.fleet.planning_messages import SecretFacts
+from supervisor.features.fleet.secrets.messages import CopyFleetSecret, StoreFleetSecret
 from supervisor.features.notifications.message import (
     SECRETS_GROUP,
     URL_SECRET_NAME,
     validate_webhook_url,
 )
-from supervisor.model.messages.config import ChangeSecretReaders, GetSecretRecipients
-from supervisor.model.secrets import sealed
+from supervisor.model.messages.config import ChangeSecretReaders
 
 
 class SecretPlan:
@@ -103,13 +100,26 @@ class SecretPlan:
         return self._state.to_recipients(instances.union(self.list_readers(key)))
 
     def _list_rotated_recipients(self, key: SecretKey) -> list[str]:
-        """Keep the members that were added by hand. An empty list keeps all present readers."""
-        state, facts = self._state, self._find(key)
-        if not state.facts.has_role_key or facts is None:
-            return []
-        manual = (state.members.keys() & facts.readers) - {*facts.admitted}
-        readers = manual.union(state.list_instances(key.roles), self.list_readers(key))
-        return state.to_recipients(readers.difference(state.get_group(key.group).excluded))
+        """Name the readers of a new value, without the hosts that this file removes."""
+        state, facts, group = self._state, self._find(key), self._state.get_group(key.group)
+        kept = set(facts.readers if facts else ()).difference(group.excluded)
+        admitted = kept.intersection(facts.admitted if facts else ())
+        kept -= list_pinned(self._new).union(self._new.former_hosts, admitted) - (
+            list_pinned(self._new) & set(self._list_manual_members(key.group))
+        )
+        if state.facts.has_role_key:
+            kept &= state.members.keys()  # Any other reader is the key of a former role.
+        else:
+            aws_roles = self._fleet.aws_roles.keys() & key.roles
+            for member_id in admitted & state.members.keys():
+                if not group.rules.startswith(HEADER) or aws_roles.intersection(
+                    state.members[member_id].roles
+                ):
+                    kept.add(member_id)
+            if self._rules.render(key.group) and facts and group.rules_author in facts.readers:
+                kept.add(group.rules_author)
+        instances = state.list_instances(key.roles).difference(group.excluded)
+        return state.to_recipients(kept.union(instances, self.list_readers(key)))
 
     def _list_former_keys(self, name: str, secret: SecretEntry) -> Iterator[SecretKey]:
         """Yield the keys that a secret had before a key or a service's group was renamed."""
@@ -211,28 +221,15 @@ class SecretPlan:
     def _store(self, name: str, keys: Sequence[SecretKey], rotated_at: float = 0) -> None:
         for key in keys:
             hosts = self._list_rotated_recipients(key) if rotated_at else self._list_recipients(key)
-            recipients = self._ring.send(
-                GetSecretRecipients(group=key.group, key=key.key, hosts=hosts)
-            )
-            if recipients.revision and not rotated_at:
+            readers = fetch_named_readers(self._ring.send, key.group, key.key, hosts)
+            if readers.revision and not rotated_at:
                 self._require_unchanged(key)
-            secret = sealed.seal(
-                key.group,
-                key.key,
-                self._values[name],
-                [bytes.fromhex(reader) for reader in recipients.readers],
-                by=get_login_name(),
-                at=rotated_at or self._state.facts.now,
-            )
-            body, revision = secret.encode_body(), recipients.revision
+            stamp = rotated_at or self._state.facts.now
+            store = seal_value(key.key, self._values[name], readers, by=get_login_name(), at=stamp)
+            # A rotation names its readers, so a concurrent change of readers is no conflict.
+            revision = None if rotated_at else store.revision
             self._ring.send(
-                StoreFleetSecret(
-                    group=key.group,
-                    key=key.key,
-                    body=body,
-                    revision=revision,
-                    has_default_readers=not hosts,
-                )
+                StoreFleetSecret(group=key.group, key=key.key, body=store.body, revision=revision)
             )
 
     def _require_unchanged(self, key: SecretKey) -> None:

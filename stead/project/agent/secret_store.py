@@ -5,14 +5,19 @@ The ring replicates each secret, encrypted for its readers, which are the hosts 
 
 from __future__ import annotations
 
+from msgspec.structs import replace
+
 from stead.project.agent.control import send
 from stead.project.agent_protocol.operations import CompareSecrets, HideSecrets, StoreSecrets
 from stead.project.configuration import variables
 from supervisor.base import clock
 from supervisor.cli.backup.entries import EntryKind
 from supervisor.cli.backup.transfer import fetch_supervisor_entries
-from supervisor.model.messages.config import GetSecretRecipients, StoreSecret
-from supervisor.model.secrets import sealed
+from supervisor.cli.configuration.sealing import (
+    fetch_named_readers,
+    fetch_present_readers,
+    seal_value,
+)
 
 
 def store_secrets(request: StoreSecrets) -> None:
@@ -20,33 +25,19 @@ def store_secrets(request: StoreSecrets) -> None:
 
     If `request.readers` is empty, each secret keeps its current readers.
     """
-    recipients = None
+    named_readers = None
     for name, value in request.values.items():
-        # This request makes the supervisor read every secret in the group, so send it only once if
-        # all secrets have the same recipients.
-        if recipients is None or not request.readers:
-            recipients = send(
-                GetSecretRecipients(group=request.group, key=name, hosts=list(request.readers))
+        if request.readers:
+            # A lookup makes the supervisor read every secret in the group, so do it only once.
+            named_readers = named_readers or fetch_named_readers(
+                send, request.group, name, request.readers
             )
-        secret = sealed.seal(
-            request.group,
-            name,
-            value,
-            [bytes.fromhex(reader) for reader in recipients.readers],
-            by=request.by,
-            at=clock.wall(),
-        )
-        # When keeping the current readers, name the revision of the secret that they came from.
-        revision = None if request.readers else recipients.revision
-        send(
-            StoreSecret(
-                group=request.group,
-                key=name,
-                body=secret.encode_body(),
-                revision=revision,
-                by=request.by,
-            )
-        )
+            store = seal_value(name, value, named_readers, by=request.by, at=clock.wall())
+            store = replace(store, revision=None)  # The lookup may have been for another secret.
+        else:
+            readers = fetch_present_readers(send, request.group, name)
+            store = seal_value(name, value, readers, by=request.by, at=clock.wall())
+        send(replace(store, by=request.by))
 
 
 def compare_secrets(request: CompareSecrets) -> list[str]:

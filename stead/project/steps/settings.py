@@ -29,15 +29,14 @@ from steadlib.errors import ConfigError, ConflictError, LimitError, UnavailableE
 from steadlib.limits import GROUP_CONFIG_MAX
 from steadlib.polling import poll_until
 from supervisor.base import clock
+from supervisor.cli.configuration.sealing import fetch_named_readers, seal_value
 from supervisor.features.notifications import message
 from supervisor.model.messages.config import (
     ApplyConfig,
     ApplySecret,
     ChangeSecretReaders,
-    GetSecretRecipients,
     StoredSecret,
 )
-from supervisor.model.secrets import sealed
 from supervisor.model.secrets.restrictions import is_restricted
 
 T = TypeVar("T")
@@ -108,25 +107,15 @@ def store_secret(
     """Store and apply a secret for `readers`, which defaults to all of the project's hosts."""
     # The value is encrypted here, because `stead config apply --secret` would treat it as new
     # input.
-    recipients = host.send(
-        GetSecretRecipients(
-            group=group, key=key, hosts=hosts.list_member_ids() if readers is None else readers
-        )
-    )
-    secret = sealed.seal(
-        group,
-        key,
-        value,
-        [bytes.fromhex(reader) for reader in recipients.readers],
-        by=hosts.user_name,
-        at=clock.wall(),
-    )
+    member_ids = hosts.list_member_ids() if readers is None else readers
+    named_readers = fetch_named_readers(host.send, group, key, member_ids)
+    store = seal_value(key, value, named_readers, by=hosts.user_name, at=clock.wall())
     host.send(
         ApplySecret(
             group=group,
             key=key,
-            body=secret.encode_body(),
-            revision=recipients.revision,
+            body=store.body,
+            revision=store.revision,
             by=hosts.user_name,
             wait_s=compute_rollout_timeout_s(hosts) if wait else 0,
         )

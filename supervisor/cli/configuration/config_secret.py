@@ -6,6 +6,7 @@ Secret values are encrypted before they leave this process.
 from __future__ import annotations
 
 from collections.abc import Callable, Sequence
+from functools import partial
 from getpass import getpass
 
 import click
@@ -18,9 +19,14 @@ from steadlib.errors import UsageError
 from steadlib.limits import SECRET_MAX
 from steadlib.text import decode_secret_input
 from supervisor.base import clock
+from supervisor.cli.configuration.sealing import (
+    fetch_named_readers,
+    fetch_present_readers,
+    seal_value,
+)
 from supervisor.cli.options import get_login_name, send
 from supervisor.cli.rules_file import read_rules_file
-from supervisor.model.messages.config import ChangeSecretReaders, GetSecretRecipients, StoreSecret
+from supervisor.model.messages.config import ChangeSecretReaders, StoreSecret
 
 
 def build_secret_request(
@@ -35,28 +41,19 @@ def build_secret_request(
     """Encrypt a secret and build the request that stores it.
 
     The supervisor is first asked which hosts may read the secret. Only then is `get_value` called,
-    and its result is encrypted for those hosts.
+    and its result is encrypted for those hosts. `hosts` holds the values of the option `--for`,
+    without which the secret keeps its readers.
 
     `command_line` is quoted in an error that asks for a list of hosts. It defaults to
     `config apply --secret`.
     """
-    recipients = send(
-        root,
-        GetSecretRecipients(group=group, key=key, hosts=list(hosts), command_line=command_line),
-    )
-    group = recipients.group or group
-    readers = [bytes.fromhex(reader) for reader in recipients.readers]
-    from supervisor.model.secrets import sealed  # This loads libsodium, which is slow.
-
-    secret = sealed.seal(group, key, get_value(), readers, by=get_login_name(), at=clock.wall())
-    say(f"{key} is encrypted for {', '.join(recipients.hosts)}")
-    return StoreSecret(
-        group=group,
-        key=key,
-        body=secret.encode_body(),
-        revision=recipients.revision,
-        has_default_readers=not hosts,
-    )
+    if hosts:
+        readers = fetch_named_readers(partial(send, root), group, key, hosts)
+    else:
+        readers = fetch_present_readers(partial(send, root), group, key, command_line=command_line)
+    request = seal_value(key, get_value(), readers, by=get_login_name(), at=clock.wall())
+    say(f"{key} is encrypted for {', '.join(readers.names)}")
+    return request
 
 
 def read_secret(

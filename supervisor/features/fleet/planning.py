@@ -1,4 +1,4 @@
-"""Handle the requests with which `stead apply` plans a fleet file and stores its secrets."""
+"""Handle the requests with which `stead apply` plans a fleet file."""
 
 from __future__ import annotations
 
@@ -17,8 +17,6 @@ from hart.keys.cache import KeyCache, KeyKind, parse_key
 from hart.metafiles import Metadata
 from hart.toml import dumps, loads
 from steadlib.errors import ConfigError, InputError, NotFoundError, SteadError, UsageError
-from supervisor.api.commands.configuration import config_secret
-from supervisor.api.commands.configuration.config import format_author
 from supervisor.api.commands.configuration.config_change import read_table_or_empty
 from supervisor.api.commands.handlers import handler
 from supervisor.api.commands.services import admission
@@ -30,8 +28,6 @@ from supervisor.features.fleet.core.validation import validate_role
 from supervisor.features.fleet.planning_messages import (
     ADDRESS_KEYS,
     CheckGroups,
-    CopyFleetSecret,
-    ExcludeReaders,
     GroupDraft,
     GroupFacts,
     GroupVerdict,
@@ -39,8 +35,8 @@ from supervisor.features.fleet.planning_messages import (
     RingFacts,
     RoleKey,
     SecretFacts,
-    StoreFleetSecret,
 )
+from supervisor.features.fleet.secrets import handlers  # noqa: F401 (This registers them.)
 from supervisor.features.snapshots import role_key
 from supervisor.gossip.keys.identity import member_id
 from supervisor.model.groups.census import TurnStep
@@ -67,12 +63,18 @@ async def inspect_ring(host: Host, request: InspectRing, say: ProgressCallback) 
         has_role_key=bool(host.settings.role_key),
         key_holders=[member for member, key in proven.items() if key],
         role_keys=role_keys,
+        reader_keys=list_reader_keys(host),
         missing_hosts_reason=host.ring.missing_instances_reason,
         groups={
             name: inspect_group(host, ServiceGroup.parse(name))
             for name in sorted(stored_groups.union(host.census.groups))
         },
     )
+
+
+def list_reader_keys(host: Host) -> dict[str, str]:
+    keys = {key for *_, secret in sealed.iter_secrets(host.records) for key in secret.readers}
+    return {member_id(key).hex(): key.hex() for key in sorted(keys)}
 
 
 async def fetch_role_keys(
@@ -265,42 +267,3 @@ def find_rolled_back_version(
     # An operator's `config revert` stores the contents of an earlier version again.
     first_use = min(list_versions(read_table_or_empty(latest, group)), default=tried)
     return tried if has_failed or first_use < tried == draft.declared_version else 0
-
-
-@handler()
-async def store_secret(host: Host, request: StoreFleetSecret, _: ProgressCallback) -> None:
-    group, key = config_secret.parse_secret_name(host, request)
-    config_secret.check_with_features(host, group, key, "apply")
-    instances = (peer for peer in host.ring.members if role_key.read_proven_key(host, peer))
-    secret = sealed.parse(request.body).with_admitted(
-        peer.announcement.public_key for peer in instances
-    )
-    await config_secret.store_value(host, replace(request, body=secret.encode_body()))
-
-
-@handler()
-async def exclude_readers(host: Host, request: ExcludeReaders, _: ProgressCallback) -> None:
-    group = str(ServiceGroup.parse(request.group))
-    excluded = [config_secret.find_reader(host, group, reader) for reader in request.exclude]
-    allowed = config_secret.find_public_keys(host, request.allow)
-    rows = removed_readers.build_removal_rows(excluded)
-    rows |= removed_readers.build_undo_rows(host.records, group, allowed)
-    await host.ring.add_rows(removed_readers.make_table_key(group), rows)
-    author = format_author(host, request)
-    host.journal.write("config", group, "removed readers changed", by=author)
-
-
-@handler()
-async def copy_secret(host: Host, request: CopyFleetSecret, say: ProgressCallback) -> None:
-    secret = sealed.seal(
-        request.group,
-        request.key,
-        sealed.read(host.records, host.ring.identity.key, request.source),
-        config_secret.find_public_keys(host, request.readers),
-        by=request.by,
-        at=sealed.read_stamp(host.records, request.source),
-    )
-    body = secret.encode_body()
-    await store_secret(
-        host, StoreFleetSecret(group=request.group, key=request.key, body=body, by=request.by), say
-    )

@@ -1,11 +1,10 @@
-"""The requests with which `stead apply` examines a ring, and stores a fleet file's secrets."""
+"""The requests with which `stead apply` examines a ring."""
 
 from typing import Final
 
 from msgspec import Struct
 
-from supervisor.base.control.messages import GroupRequest, OperatorRole, Request
-from supervisor.model.messages.config import StoreSecret
+from supervisor.base.control.messages import OperatorRole, Request
 
 # The configuration keys that may hold the address on which a service listens.
 ADDRESS_KEYS: Final = ("listen", "bind", "address", "host")
@@ -47,6 +46,7 @@ class RingFacts(Struct, kw_only=True):
     has_role_key: bool = False  # Whether the responding host has one, and can look up the others.
     key_holders: list[str] = []  # The members that have any role key.
     role_keys: dict[str, RoleKey] = {}
+    reader_keys: dict[str, str] = {}  # The public key of every reader of a secret, by its ID.
     missing_hosts_reason: str = ""  # Why some running hosts may not be in this host's ring.
 
 
@@ -82,23 +82,3 @@ class CheckGroups(Request[dict[str, GroupVerdict]], tag="fleet check"):
     drafts: dict[str, GroupDraft]
     depot_url: str = ""
     origin_keys: tuple[str, ...] = ()
-
-
-class StoreFleetSecret(StoreSecret, tag="fleet secret store"):
-    required_role = OperatorRole.ADMINISTER
-
-
-class ExcludeReaders(GroupRequest[None], tag="fleet secret exclude", kw_only=True):
-    """Record removals, which the remaining readers carry out, or let hosts be admitted again."""
-
-    required_role = OperatorRole.ADMINISTER
-    exclude: tuple[str, ...] = ()
-    allow: tuple[str, ...] = ()
-
-
-class CopyFleetSecret(GroupRequest[None], tag="fleet secret copy", kw_only=True):
-    """Store a value under a second key. This adds readers, so it needs the control socket."""
-
-    key: str
-    source: str  # GROUP/KEY
-    readers: list[str]

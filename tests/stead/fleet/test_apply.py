@@ -9,7 +9,7 @@ import pytest
 from stead.fleet.ring import Ring
 from steadlib.errors import ConfigError, ConflictError
 from supervisor.api.commands.handlers import HANDLERS
-from supervisor.features.fleet.planning_messages import StoreFleetSecret
+from supervisor.features.fleet.secrets.messages import StoreFleetSecret
 from supervisor.features.notifications.stored_webhook import StoredWebhook
 from supervisor.model.secrets import sealed
 from tests.support.errors import assert_error

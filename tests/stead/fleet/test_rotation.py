@@ -4,8 +4,17 @@ import pytest
 
 from supervisor.features.notifications.stored_webhook import StoredWebhook
 from supervisor.model.secrets import sealed
-from tests.support.sim.fleet.commands import set_password
-from tests.support.sim.fleet.fleet_files import apply, environ, fleet, get_password, plan, refuse
+from tests.support.sim.fleet.commands import list_readers, run, set_password
+from tests.support.sim.fleet.fleet_files import (
+    add_host,
+    apply,
+    create_token,
+    environ,
+    fleet,
+    get_password,
+    plan,
+    refuse,
+)
 from tests.support.sim.fleet.locked_ring import lock, people
 
 __all__ = ["environ", "fleet", "people"]  # Fixtures.
@@ -63,3 +72,43 @@ def test_clients_keep_their_value_while_a_server_is_unreachable(fleet):
     fleet.isolate(fleet.hosts[1])
     fleet.wait(60)
     refuse(fleet, FILE, 7, "--rotate=shared", "--yes")
+
+
+WEB = """
+service.web = { ident = "t/web", roles = ["web"] }
+secret.login = { keys = ["web.default:password"], generate = true }
+[hosts]
+h1 = []
+h2 = ["web"]
+"""
+
+
+def test_a_rotation_is_never_encrypted_for_a_host_that_the_file_removes(
+    fleet, environ, monkeypatch
+):
+    """The responding host h1 is no reader, so it is the last to hear of a removal."""
+    removed = add_host(fleet)
+    create_token(fleet, environ)
+    apply(fleet, WEB + 'h3 = ["web"]', "--yes")
+    seal, recipients = sealed.seal, set()
+
+    def record(group, name, value, readers, **options):
+        if value == "new":
+            recipients.update(readers)
+        return seal(group, name, value, readers, **options)
+
+    monkeypatch.setattr(sealed, "seal", record)
+    environ["STEAD_SECRET_LOGIN"] = "new"
+    apply(fleet, WEB, "--yes", "--rotate=login")
+    fleet.wait(30)
+    assert get_password(fleet) == "new"
+    assert removed.internals.ring.identity.key.public_key not in recipients
+
+
+def test_a_rotation_keeps_a_reader_that_was_added_by_hand(fleet):
+    text = WEB.replace("h1 = []", 'h1 = ["web"]')
+    apply(fleet, text, "--yes")
+    add_host(fleet)
+    run(fleet.hosts[0], "config", "secret-readers", "web.default", "--add", "h3")
+    apply(fleet, text, "--yes", "--rotate=login")
+    assert list_readers(fleet.hosts[0]) == ["h1", "h2", "h3"]
