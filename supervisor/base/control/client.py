@@ -39,7 +39,7 @@ from steadlib.errors import (
     SteadError,
     UnavailableError,
 )
-from steadlib.limits import CONTROL_REPLY_MAX
+from steadlib.limits import CONTROL_FRAME_MAX, CONTROL_REPLY_MAX
 from steadlib.local_socket import decode_error, get_base_error_name, open_connection
 from steadlib.messages import to_plain
 from steadlib.wire import decode_map, encode
@@ -60,6 +60,19 @@ def encode_frame(value: object) -> bytes:
     if len(data) > CONTROL_REPLY_MAX:
         raise LimitError("reply", f"is larger than {CONTROL_REPLY_MAX} bytes")
     return LENGTH_PREFIX.pack(len(data)) + data
+
+
+def check_request_size(data: bytes) -> None:
+    """Raise LimitError for an encoded request on which a supervisor would close the connection."""
+    if len(data) > CONTROL_FRAME_MAX:
+        raise LimitError(
+            "the request",
+            f"was not sent, because it has {len(data)} bytes and a supervisor accepts at most "
+            f"{CONTROL_FRAME_MAX}",
+            next="make the file or configuration smaller, or apply it in several parts",
+            size=len(data),
+            limit=CONTROL_FRAME_MAX,
+        )
 
 
 def error_to_wire(error: SteadError) -> dict[str, object]:
@@ -106,9 +119,11 @@ def send_raw(
     Raise UnavailableError if the supervisor cannot be reached. If the error's data contains `lost`,
     it is unknown whether the request was executed.
     """
+    data = encode(dict(request))
+    check_request_size(data)
     try:
         with open_connection(path, IDLE_TIMEOUT_S) as connection:
-            connection.sendall(encode_frame(dict(request)))
+            connection.sendall(LENGTH_PREFIX.pack(len(data)) + data)
             return read_result(connection.recv, say, part)
     except PermissionError:
         raise DeniedError(

@@ -110,6 +110,7 @@ def run_on_host(
     supervisor. `say` receives progress messages, and `on_part` the parts of a streamed result.
     """
     if relay := get_relay():
+        client.check_request_size(encode(dict(request)))
         return relay(target, request, say, on_part)
     token = environ.get(TOKEN_VARIABLE, "").strip()
     is_url = "://" in target
@@ -168,6 +169,8 @@ def _send_call(
 def _call_gateway(
     address: GatewayAddress, call: RemoteCall, say: ProgressCallback, on_part: PartCallback
 ) -> Any:
+    # The gateway adds the token to the call before it forwards the call to another member.
+    client.check_request_size(encode(to_plain(call)))
     has_output = False
 
     def forward_part(value: Any) -> None:

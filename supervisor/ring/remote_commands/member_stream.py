@@ -27,6 +27,7 @@ from supervisor.base.control.client import (
     IDLE_TIMEOUT_S,
     LENGTH_PREFIX,
     ProgressCallback,
+    check_request_size,
     error_from_wire,
 )
 from supervisor.base.control.conversation import RequestHandler, serve_request
@@ -128,9 +129,11 @@ async def run_on_member(
     connection fails. The error has `lost` set if the command had already been sent, in which case
     only that member knows whether it ran.
     """
+    data = encode(dict(call))
+    check_request_size(data)
     stream = await _connect(member, get_keyring)
     try:
-        await stream.send(encode(dict(call)))
+        await stream.send(data)
         kind, value = await _read_reply(stream, member, on_progress)
     except BaseException:
         stream.close()
