@@ -14,6 +14,7 @@ from msgspec.structs import replace
 
 from stead.fleet import placement, rotation
 from stead.fleet.checks import check_hosts, check_references, warn_about_loopback_binds
+from stead.fleet.commits import Clone, plan_undo
 from stead.fleet.configuration import ConfigPlan
 from stead.fleet.electors import plan_electors
 from stead.fleet.fleet_file import FleetFile
@@ -44,6 +45,7 @@ class ApplyOptions(Struct, frozen=True, kw_only=True):
     as_json: bool
     wait_s: float
     rotated_secrets: tuple[str, ...] = ()
+    clone: Clone | None = None  # None if the file is not in Git.
 
 
 class FleetPlan(Struct, frozen=True, kw_only=True):
@@ -68,6 +70,8 @@ def apply_to_ring(ring: Ring, fleet: FleetFile, options: ApplyOptions, setup: Ho
     is_unchecked = any(verdict.unchecked_reason for verdict in plan.config.verdicts.values())
     if is_unchecked and setup.depot_url and not plan.state.fleet.revision:
         return publish_depot(ring, fleet, options, setup)
+    if plan.steps and options.clone:
+        plan.steps[:0] = plan_undo(options.clone.find_missing_revision(plan.state.fleet.history))
     rotations = []
     for name in options.rotated_secrets:
         rotations.append(plan.secrets.plan_rotation(name, options.wait_s))
@@ -99,7 +103,7 @@ def run_plan(ring: Ring, plan: FleetPlan, rotations: list[Step], options: ApplyO
     plan.secrets.collect_values(can_prompt=options.can_prompt)
     removals = plan.secrets.removals
     run_steps([step for step in plan.steps if step not in (*removals, *rotations)])
-    revision = publish(ring, plan)
+    revision = publish(ring, plan, options.clone)
     if removals:
         warn("removed readers keep their access until stead apply sees the hosts converge")
     if plan.config.rollbacks:
@@ -198,14 +202,19 @@ def run_steps(steps: Sequence[Step]) -> None:
         say(str(step))
 
 
-def publish(ring: Ring, plan: FleetPlan) -> int:
+def publish(ring: Ring, plan: FleetPlan, clone: Clone | None) -> int:
     """Publish the declaration unless the ring has it, and return its revision."""
     current = plan.state.fleet
     versions = dict(sorted(plan.config.versions.items()))
     declaration = replace(plan.declaration, config_versions=versions)
     summary = summarize_names([str(step) for step in plan.steps])
     revision = ring.send(
-        PublishFleet(declaration=declaration, expected_revision=current.revision, summary=summary)
+        PublishFleet(
+            declaration=declaration,
+            expected_revision=current.revision,
+            summary=summary,
+            checkout=clone.checkout if clone else None,
+        )
     )
     if revision != current.revision:
         say(f"published revision {revision}")

@@ -127,6 +127,7 @@ def apply(
         raise UsageError(option, "does not apply to a fleet file", next=f"omit {option}")
     # Import lazily, because a host file needs none of these modules.
     from stead.fleet.apply import ApplyOptions, apply_fleet
+    from stead.fleet.commits import find_clone
 
     options = ApplyOptions(
         root=root,
@@ -136,6 +137,7 @@ def apply(
         as_json=as_json,
         wait_s=FLEET_WAIT_S if wait_s is None else wait_s,
         rotated_secrets=tuple(dict.fromkeys(rotate)),
+        clone=find_clone(file),
     )
     fleet = parse_fleet_file(document, file)
     if fleet.ssh_hosts and not root and not get_remote_host():

@@ -30,6 +30,7 @@ class Step(Struct, frozen=True):
     undoes_manual_change: bool = False
     is_removal: bool = False
     is_grant: bool = False  # Whether it trusts a host because of the name that the host reports.
+    advice: str = ""  # What to do instead of confirming the step.
     run: Callable[[], object] | None = None
 
     def __str__(self) -> str:
@@ -68,9 +69,11 @@ def confirm(steps: Sequence[Step], *, can_prompt: bool) -> None:
     if can_prompt:
         confirm_steps(len(steps))
     elif removals := [str(step) for step in steps if step.is_removal or step.is_grant]:
+        alternatives = [step.advice for step in steps if step.advice]
+        alternatives.append("review the plan, and run the command again with --yes")
         raise ConflictError(
             "apply",
             f"these steps need confirmation: {summarize_names(removals)}; nothing was published",
-            next="review the plan, and run the command again with --yes",
+            next="; or ".join(alternatives),
             removals=removals,
         )

@@ -20,7 +20,7 @@ from stead.project.configuration import variables
 from stead.project.configuration.project_file import PROJECT_FILE, Login, Project
 from stead.project.desired_state import ALLOWED_HOSTS_VARIABLES
 from steadlib.errors import ConflictError, NotFoundError
-from supervisor.features.projects.record import Deployment, Relation, State, replaces_newer_commit
+from supervisor.features.projects.record import State
 
 STATES_KEPT: Final = 20
 # The configuration keys that Stead derives from the hosts and the project file, as (table, key).
@@ -163,17 +163,6 @@ def suggest_redeployment(project: Project, state: State) -> str:
 def list_changed_settings(before: Mapping[str, str], after: Mapping[str, str]) -> list[str]:
     """Return the settings that differ, or none if the earlier ones are unknown."""
     return [key for key, value in after.items() if before.get(key, value) != value]
-
-
-def is_outdated_clone(checkout: Deployment, source: Deployment, relation: Relation) -> bool:
-    """Return whether a checkout predates the source of the settings that are in effect."""
-    lacks_uncommitted_edit = (
-        source.dirty
-        and not checkout.dirty
-        and source.commit == checkout.commit
-        and source.by != checkout.by
-    )
-    return lacks_uncommitted_edit or replaces_newer_commit(checkout, source, relation)
 
 
 def find_removals(states: Sequence[State]) -> dict[str, State]:

@@ -17,6 +17,7 @@ from typing import Any, TypeVar
 
 from msgspec.structs import replace
 
+from stead.clones import get_deployer_name
 from stead.project.agent_protocol.operations import (
     Forward,
     Lock,
@@ -25,7 +26,6 @@ from stead.project.agent_protocol.operations import (
     SaveRecord,
 )
 from stead.project.agent_protocol.protocol import PROJECTS_DIR, Operation
-from stead.project.commit import get_deployer_name
 from stead.project.configuration.project_file import PROJECT_FILE, Login, Project
 from stead.project.desired_state import choose_isolation
 from stead.project.differences import Change

@@ -16,6 +16,7 @@ from msgspec.structs import replace
 
 from hart.ident import Ident
 from hart.image.rules import UnsavedData
+from stead.clones import compare_commits, replaces_newer_commit
 from stead.project import (
     commit,
     data_rules,
@@ -62,7 +63,7 @@ from steadlib.errors import ConflictError, NotFoundError, ServiceError, Unavaila
 from steadlib.spelling import did_you_mean
 from supervisor.base import clock
 from supervisor.features.projects.backup_state import BackupState
-from supervisor.features.projects.record import Deployment, Member, Record, replaces_newer_commit
+from supervisor.features.projects.record import Deployment, Member, Record
 from supervisor.model.spec.spec import JobMode
 
 
@@ -562,7 +563,7 @@ def list_releases(hosts: Hosts) -> set[str]:
 def find_newer_deployment(hosts: Hosts, deployment: Deployment) -> Deployment | None:
     """Return a current deployment whose commit is newer than that of `deployment`."""
     for current in filter(None, map(hosts.project_record.find_deployment, list_releases(hosts))):
-        relation = commit.compare_commits(hosts.project_dir, current.commit, deployment.commit)
+        relation = compare_commits(hosts.project_dir, current.commit, deployment.commit)
         if replaces_newer_commit(deployment, current, relation):
             return current
     return None

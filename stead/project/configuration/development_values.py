@@ -10,7 +10,7 @@ from typing import Final
 
 from hart.config import dotenv
 from hart.config.secret_names import DEVELOPMENT, is_credential
-from stead.project.commit import run_git
+from stead.clones import run_git
 from steadlib.errors import SteadError
 from steadlib.files import read_text
 from steadlib.limits import TOML_MAX

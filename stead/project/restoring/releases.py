@@ -10,7 +10,8 @@ from msgspec.structs import replace
 from hart.ident import Ident
 from hart.runtime.database_data import get_major_version
 from hart.version import ident_key
-from stead.project import commit, desired_state
+from stead.clones import run_git
+from stead.project import desired_state
 from stead.project.agent_protocol.operations import GetInventory, InstallKeptRelease
 from stead.project.agent_protocol.replies import APPLICATION, Package
 from stead.project.configuration.project_file import PROJECT_FILE
@@ -65,9 +66,7 @@ def record_signers(hosts: Hosts, keys: list[str], owner: str) -> None:
 
 def describe_code(hosts: Hosts, checkout: Deployment) -> Deployment:
     """Ignore changes in the project file, in which a recovery replaces the hosts."""
-    status = commit.run_git(
-        hosts.project_dir, "status", "--porcelain", "--", ".", f":!{PROJECT_FILE}"
-    )
+    status = run_git(hosts.project_dir, "status", "--porcelain", "--", ".", f":!{PROJECT_FILE}")
     return replace(checkout, dirty=bool(status.output)) if status.ok else checkout
 
 
@@ -76,9 +75,7 @@ def has_same_code(directory: Path, first: Deployment, second: Deployment) -> boo
     if first.dirty or second.dirty or not (first.commit.isalnum() and second.commit.isalnum()):
         return False
     paths = (":/", f":!{PROJECT_FILE}")  # A build may read files above the project's directory.
-    return commit.run_git(
-        directory, "diff", "--quiet", first.commit, second.commit, "--", *paths
-    ).ok
+    return run_git(directory, "diff", "--quiet", first.commit, second.commit, "--", *paths).ok
 
 
 def provide_application(

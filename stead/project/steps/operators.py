@@ -7,7 +7,7 @@ from contextlib import suppress
 
 from msgspec.structs import replace
 
-from stead.project import commit, history
+from stead import clones
 from stead.project.configuration.project_file import PROJECT_FILE
 from stead.project.confirmation import confirm_plan
 from stead.project.hosts import Host, Hosts
@@ -139,8 +139,7 @@ def reject_outdated_checkout(hosts: Hosts, checkout: Deployment) -> None:
     """Raise ConflictError if the checkout would undo a newer change of the operators."""
     if (source := hosts.project_record.operators_source) is None:
         return
-    relation = commit.compare_commits(hosts.project_dir, source.commit, checkout.commit)
-    if history.is_outdated_clone(checkout, source, relation):
+    if clones.would_undo(hosts.project_dir, checkout, source):
         raise ConflictError(
             PROJECT_FILE,
             f"would revert the operators that {source.by} set from {source.source}, which your "

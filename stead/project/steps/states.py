@@ -8,7 +8,8 @@ from __future__ import annotations
 from collections.abc import Collection
 from typing import NoReturn
 
-from stead.project import commit, history
+from stead import clones
+from stead.project import history
 from stead.project.configuration.project_directory import ProjectDirectory, read_hosts
 from stead.project.configuration.project_file import PROJECT_FILE, Login
 from stead.project.hosts import Host, Hosts, map_concurrently
@@ -125,7 +126,7 @@ def _read_host_lists(hosts: Hosts, since: float) -> list[set[str]]:
     """Return the host labels in each committed version of the project file since a Unix time."""
     return [
         {login.label for login in read_hosts(text, hosts.project.environment)}
-        for text in commit.read_versions(hosts.project_dir, PROJECT_FILE, since)
+        for text in clones.read_versions(hosts.project_dir, PROJECT_FILE, since)
     ]
 
 
@@ -149,8 +150,7 @@ def reject_outdated_settings(hosts: Hosts, checkout: Deployment, command: str) -
     source = head.settings_source
     if not changed:
         return
-    relation = commit.compare_commits(hosts.project_dir, source.commit, checkout.commit)
-    if history.is_outdated_clone(checkout, source, relation):
+    if clones.would_undo(hosts.project_dir, checkout, source):
         raise ConflictError(
             PROJECT_FILE,
             f"would revert {', '.join(changed)}, because your checkout does not include the "

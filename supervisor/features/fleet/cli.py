@@ -12,9 +12,20 @@ from steadlib.listing import summarize_names
 from steadlib.messages import to_plain
 from supervisor.base import clock
 from supervisor.cli.options import send
-from supervisor.features.fleet.messages import GetFleetStatus
+from supervisor.features.fleet.messages import FleetRevision, GetFleetStatus
 
 COLUMNS = ("group", "declared", "running", "healthy", "release", "leader", "drift")
+HISTORY_COLUMNS = ("revision", "at", "by", "commit", "summary")
+
+
+def build_history_row(revision: FleetRevision, *, as_json: bool) -> dict[str, object]:
+    row: dict[str, object] = {**to_plain(revision), "at": clock.format_timestamp(revision.at)}
+    del row["checkout"]
+    checkout = revision.checkout
+    if checkout is None:
+        return {**row, "commit": None, "dirty": False}
+    commit = checkout.commit if as_json else str(checkout)
+    return {**row, "commit": commit, "dirty": checkout.dirty}
 
 
 @declare.command(
@@ -43,8 +54,8 @@ def status(root: str | None, *, check: bool, history: bool, as_json: bool) -> in
     if not reply.history:
         raise NotFoundError("this ring", "has no fleet file", next="stead apply fleet.toml")
     if history:
-        rows = [{**to_plain(row), "at": clock.format_timestamp(row.at)} for row in reply.history]
-        show_rows(rows, ("revision", "at", "by", "summary"), as_json=as_json, empty_message="")
+        rows = [build_history_row(revision, as_json=as_json) for revision in reply.history]
+        show_rows(rows, HISTORY_COLUMNS, as_json=as_json, empty_message="")
     elif as_json:
         show_json(reply)
     else:

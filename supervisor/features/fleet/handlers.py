@@ -141,7 +141,9 @@ async def publish_fleet(host: Host, request: PublishFleet, say: ProgressCallback
     if any(member.is_reachable and member.revision > parent.revision for member in hosts):
         is_unchanged = False  # The ring has lost a revision, and hosts ignore its ancestors.
     by, summary = one_line(request.by, FACT_NAME_MAX), one_line(request.summary, SUMMARY_MAX)
-    body = encode_document(content, by=by, at=clock.wall(), summary=summary)
+    body = encode_document(
+        content, by=by, at=clock.wall(), summary=summary, checkout=request.checkout
+    )
     if not is_unchanged and not request.dry_run:
         await host.ring.put(
             FLEET_KEY, body, expect=parent.revision, revision=revision, requested=True

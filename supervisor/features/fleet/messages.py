@@ -5,6 +5,7 @@ from msgspec import Struct
 from supervisor.base.control.messages import Duration, OperatorRole, Request
 from supervisor.features.fleet.core.declaration import Declaration
 from supervisor.features.fleet.core.state import (
+    Checkout,
     Convergence,
     FleetHost,
     FleetRevision,
@@ -44,6 +45,7 @@ class PublishFleet(Request[int], tag="fleet publish"):
     expected_revision: int
     summary: str = ""
     dry_run: bool = False
+    checkout: Checkout | None = None  # It is recorded in the history.
 
 
 class AwaitFleet(Request[None], tag="fleet outcome"):

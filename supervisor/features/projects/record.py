@@ -13,7 +13,7 @@ from __future__ import annotations
 
 import json
 from collections.abc import Collection, Mapping
-from typing import Any, Final, Literal
+from typing import Any, Final
 
 from msgspec import Struct, field
 from msgspec.structs import replace
@@ -23,12 +23,6 @@ from steadlib.messages import from_plain
 # The number of releases kept for rollbacks. At 200 MB each, the archives and installed files take 2
 # GB.
 KEPT_RELEASES: Final = 5
-# How the running commit relates to the commit in the project directory:
-# - `included`: The directory's commit contains the running one.
-# - `ahead`: The running commit contains the directory's.
-# - `unknown`: A full clone lacks the running commit, so it has not been pulled.
-# - `apart`: Neither commit is known to contain the other.
-Relation = Literal["included", "ahead", "unknown", "diverged", "apart"]
 
 
 class Deployment(Struct, frozen=True, kw_only=True):
@@ -297,19 +291,3 @@ def pick_newest_record(records: Collection[Record]) -> Record:
         return record.generation, bool(record.deployments), not is_abandoned, record.revision
 
     return max(records, key=rank, default=Record())
-
-
-def replaces_newer_commit(new: Deployment, running: Deployment, relation: Relation) -> bool:
-    """Return whether a deployment would replace a newer commit with an older one.
-
-    If neither commit contains the other, as after a rebase or in a shallow clone, the commit times
-    are compared. Users may drop their own changes, but not a colleague's. A directory without Git
-    could be of any age, so it counts as older.
-    """
-    if not running.commit or relation == "included":
-        return False
-    if not new.commit or relation in ("ahead", "unknown"):
-        return True
-    if relation == "diverged" and new.by != running.by:
-        return True
-    return new.committed_at <= running.committed_at

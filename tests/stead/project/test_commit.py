@@ -2,8 +2,8 @@
 
 import pytest
 
-from stead.project.commit import compare_commits, run_git
-from supervisor.features.projects.record import Deployment, replaces_newer_commit
+from stead.clones import compare_commits, replaces_newer_commit, run_git
+from supervisor.features.projects.record import Deployment
 
 
 @pytest.fixture

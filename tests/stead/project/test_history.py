@@ -8,6 +8,7 @@ from random import Random
 import pytest
 from msgspec.structs import replace
 
+from stead.clones import is_outdated_clone
 from stead.project import history
 from stead.project.cli.releases import build_rows
 from stead.project.configuration.project_file import Project
@@ -137,9 +138,7 @@ def test_a_clone_is_outdated_if_it_lacks_a_colleagues_settings(checkout, relatio
     commit a is an ancestor of the checkout ("included") or missing from the clone ("unknown").
     """
     source = Deployment(release="", by="ann", commit="a", dirty=True)
-    assert history.is_outdated_clone(Deployment(release="", **checkout), source, relation) is (
-        is_outdated
-    )
+    assert is_outdated_clone(Deployment(release="", **checkout), source, relation) is (is_outdated)
 
 
 def test_failed_deployments_are_listed_in_order_but_the_current_state_stays_first_in_json():

@@ -9,7 +9,8 @@ from types import SimpleNamespace
 import pytest
 from msgspec.structs import replace
 
-from stead.project.commit import describe_working_tree, run_git
+from stead.clones import run_git
+from stead.project.commit import describe_working_tree
 from stead.project.configuration.project_directory import find_project
 from stead.project.steps import states
 from steadlib.errors import ConflictError

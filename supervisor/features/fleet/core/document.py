@@ -15,7 +15,7 @@ from steadlib.limits import KIB, MIB, RING_CONFIG_MAX
 from steadlib.messages import from_plain, to_plain
 from steadlib.wire import decode, encode
 from supervisor.features.fleet.core.declaration import Declaration
-from supervisor.features.fleet.core.state import FleetRevision
+from supervisor.features.fleet.core.state import Checkout, FleetRevision
 from supervisor.features.fleet.core.validation import SUBJECT, validate
 from supervisor.gossip.messages import Record
 from supervisor.gossip.records.digest import hash16
@@ -59,13 +59,14 @@ class Content(Struct, frozen=True, kw_only=True, omit_defaults=True):
 
 
 class Body(Struct, frozen=True):
-    """The stored form. Two equal changes differ only in `by`, `at` and `why`."""
+    """The stored form. Two equal changes differ only in `by`, `at`, `why` and `checkout`."""
 
     format: int
     content: bytes = b""
     by: str = ""
     at: float = 0.0
     why: str = ""
+    checkout: Checkout | None = None
 
 
 class Document(Struct, frozen=True):
@@ -115,14 +116,21 @@ def _parse_record(record: Record) -> Document:
         raise FormatError(SUBJECT, "is incomplete")
     services = list(content.changed_services)
     latest = FleetRevision(
-        revision=revision, by=body.by, at=body.at, summary=body.why, services=services
+        revision=revision,
+        by=body.by,
+        at=body.at,
+        summary=body.why,
+        services=services,
+        checkout=body.checkout,
     )
     return Document(revision, content, (*content.earlier, latest))
 
 
-def encode_document(content: Content, *, by: str, at: float, summary: str) -> bytes:
+def encode_document(
+    content: Content, *, by: str, at: float, summary: str, checkout: Checkout | None = None
+) -> bytes:
     """Return the document's body, or raise LimitError."""
-    body = encode(to_plain(Body(FORMAT, pack(content), by, at, summary)))
+    body = encode(to_plain(Body(FORMAT, pack(content), by, at, summary, checkout)))
     sizes = (
         (len(body), BODY_MAX, "after"),
         (len(encode(to_plain(content))), UNPACKED_MAX, "before"),

@@ -1,8 +1,14 @@
 """How the hosts of a fleet compare with its declaration, and who has changed it."""
 
 from enum import StrEnum
+from typing import Annotated
 
-from msgspec import Struct
+from msgspec import Meta, Struct
+
+from steadlib.limits import FACT_NAME_MAX
+
+# A SHA-1 or SHA-256 hash. Clients pass a commit to Git, so it must not look like an option.
+HexHash = Annotated[str, Meta(pattern=r"^[0-9a-f]{40,64}\Z")]
 
 
 class Convergence(StrEnum):
@@ -37,12 +43,27 @@ class FleetHost(Struct, kw_only=True):
     services: dict[str, FleetService] = {}
 
 
+class Checkout(Struct, frozen=True, kw_only=True):
+    """The Git checkout from which a fleet file was applied."""
+
+    by: Annotated[str, Meta(max_length=FACT_NAME_MAX)]  # The user, as Git knows them.
+    commit: HexHash
+    committed_at: float  # A Unix time.
+    dirty: bool  # Whether the file had uncommitted changes.
+    file_hash: HexHash  # It identifies the file's text after a rebase or a squash.
+
+    def __str__(self) -> str:
+        suffix = " with uncommitted changes" if self.dirty else ""
+        return f"{self.commit[:7]}{suffix}"
+
+
 class FleetRevision(Struct, kw_only=True):
     revision: int
     by: str
     at: float
     summary: str
     services: list[str] = []  # The services that it has changed.
+    checkout: Checkout | None = None  # None if the file was not in Git.
 
 
 class GroupStatus(Struct, kw_only=True):

@@ -1,6 +1,7 @@
 """Tests of `has_same_code`, which decides whether a restore can reuse an already built release."""
 
-from stead.project.commit import describe_working_tree, run_git
+from stead.clones import run_git
+from stead.project.commit import describe_working_tree
 from stead.project.restoring.releases import has_same_code
 
 

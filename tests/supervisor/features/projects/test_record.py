@@ -4,10 +4,11 @@ import json
 
 import pytest
 
+from stead.clones import replaces_newer_commit
 from steadlib.messages import to_plain
 from steadlib.schedules.schedule import Schedule
 from supervisor.features.projects.backup_state import DAY_S, BackupState
-from supervisor.features.projects.record import Deployment, Member, Record, replaces_newer_commit
+from supervisor.features.projects.record import Deployment, Member, Record
 
 
 def test_record_round_trips_and_ignores_unknown_keys() -> None:

@@ -1,0 +1,88 @@
+"""Record a fleet file's Git commit, and notice a clone that would undo a newer revision.
+
+- A file outside Git, or on standard input, has no commit and is not checked.
+- A clone is compared with the newest revision that has a commit, so a revision without one does not
+  switch the check off.
+- Projects and fleets share the rules for an outdated clone, which stead/clones.py states.
+- A clone is also current if its branch has had the very text that the revision applied, at the time
+  of the revision's commit or later. After a squash or a rebase, pulling would never fetch the
+  recorded commit.
+- An outdated clone adds a step to the plan, which needs confirmation like a removal.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from hashlib import sha256
+from pathlib import Path
+
+from msgspec import Struct
+
+from stead import clones
+from stead.fleet.steps import Step
+from steadlib.files import translate_os_errors
+from steadlib.limits import FACT_NAME_MAX
+from supervisor.features.fleet.core.state import Checkout, FleetRevision
+
+
+class Clone(Struct, frozen=True):
+    """A fleet file in a Git repository, and the state of its checkout."""
+
+    path: Path
+    checkout: Checkout
+
+    def find_missing_revision(self, history: Sequence[FleetRevision]) -> FleetRevision | None:
+        """Return the newest revision with a commit if this clone lacks it, and otherwise None."""
+        for revision in sorted(history, key=lambda entry: entry.revision, reverse=True):
+            if revision.checkout is not None:
+                return None if self._includes(revision.checkout) else revision
+        return None
+
+    def _includes(self, source: Checkout) -> bool:
+        directory = self.path.parent
+        if source.file_hash == self.checkout.file_hash:
+            return True
+        if not clones.would_undo(directory, self.checkout, source):
+            return True
+        versions = clones.read_versions(directory, self.path.name, since=source.committed_at)
+        return source.file_hash in map(hash_text, versions)
+
+
+def find_clone(file: str) -> Clone | None:
+    """Return the clone that holds a file, or None if there is none. `-` is standard input."""
+    if file == "-":
+        return None
+    path = Path(file).resolve()
+    if not path.is_file():  # A pipe cannot be read a second time.
+        return None
+    commit, committed_at = clones.read_head(path.parent)
+    if not commit:
+        return None
+    with translate_os_errors(path):
+        file_hash = hash_text(path.read_text(encoding="utf-8", errors="replace"))
+    committed = clones.run_git(path.parent, "show", f"{commit}:./{path.name}")
+    checkout = Checkout(
+        by=clones.get_deployer_name(path.parent)[:FACT_NAME_MAX],
+        commit=commit,
+        committed_at=committed_at,
+        dirty=not committed.ok or hash_text(committed.text) != file_hash,
+        file_hash=file_hash,
+    )
+    return Clone(path, checkout)
+
+
+def hash_text(text: str) -> str:
+    """Hash a file's text without its line endings, which Git may convert."""
+    return sha256("\n".join(text.splitlines()).encode(errors="replace")).hexdigest()
+
+
+def plan_undo(missing: FleetRevision | None) -> list[Step]:
+    """Return the step that confirms undoing a revision which the clone lacks, if there is one."""
+    if missing is None or missing.checkout is None:
+        return []
+    reason = (
+        f"{missing.checkout.by} applied it from commit {missing.checkout}, "
+        "which your checkout does not include"
+    )
+    advice = "run git pull, and apply the file again"
+    return [Step("undo", f"revision {missing.revision}", reason, is_removal=True, advice=advice)]
