@@ -31,7 +31,7 @@ from supervisor.model.secrets.removed_readers import get_removed_readers
 from supervisor.model.spec.spec import ServiceGroup
 
 # The fields that say who made a change, when and why, and not what it was.
-DESCRIPTIVE_FIELDS: Final = frozenset({"by", "at", "why"})
+DESCRIPTIVE_FIELDS: Final = frozenset({"by", "at", "why", "checkout"})
 # The documents that can be replaced with a displaced version. The others record a process.
 REPLACEABLE_TYPES: Final = frozenset({"config", "file", "secret", "freeze"})
 REPLACEABLE_KEYS: Final = frozenset({"ring/freeze", "ring/join-rules"})
