@@ -1,6 +1,6 @@
 """Apply a fleet file: check it, show the plan, publish it and wait for the outcome.
 
-Secrets, configuration and electors are written before the declaration, so that services have them
+Secrets and configuration are written before the declaration, so that services have them
 at their first start. Secret readers are removed last, once their successors work. Each step follows
 from the ring's state, so running the command again resumes.
 """
@@ -161,16 +161,18 @@ def build_plan(ring: Ring, fleet: FleetFile, setup: HostSetup) -> FleetPlan:
         raise type(error)(fleet.source, str(error), next=error.next) from None
     config = ConfigPlan(ring, fleet, state, is_depot_new=new.depot_authority != old.depot_authority)
     secrets = SecretPlan(ring, fleet, new, state, setup)
-    notes: list[str] = []
+    electors = plan_electors(fleet, new, state)
+    notes = list(electors.notes)
     steps = [
         *placement.plan_settings(old, new),
         *placement.plan_hosts(fleet, new, state, setup),
         *secrets.build_steps(notes),
         *config.build_steps(notes),
-        *plan_electors(ring, fleet, new, state, notes),
+        *electors.steps,
         *placement.plan_services(new, state),
         *secrets.removals,
     ]
+    new = replace(new, electors=electors.electors if steps else old.electors)
     if not steps and new.secret_names.keys() <= old.secret_names.keys():
         new = replace(new, secret_names=old.secret_names)  # An export has other names for them.
     check_hosts(fleet, new, state, config.verdicts)

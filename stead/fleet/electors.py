@@ -1,72 +1,156 @@
-"""Make the hosts or instances of a service's `electors` roles the electorate of its group."""
+"""Choose the electors that a fleet file declares, and plan their changes.
+
+The electors are the hosts that vote on a group's leader. This module only plans: the declaration
+records the choice, and the hosts then change the electorate (see
+supervisor/features/fleet/electors.py).
+
+- The electors are the listed hosts of a service's `electors` roles, once all of them are in the
+  ring. If no such host is listed, they are an odd number of the instances of those AWS roles.
+- If the electors cannot be chosen yet, a note says why, and the earlier choice stays declared.
+- `electors = []` declares none, which leaves the electorate as it is.
+- A step records the version of the electorate that it overwrites. A manual change after that
+  version holds until the file is applied again.
+"""
 
 from __future__ import annotations
 
-from collections.abc import Iterator
-from functools import partial
-from time import sleep
 from typing import Final
+
+from msgspec import Struct
 
 from stead.fleet.fleet_file import FleetFile
 from stead.fleet.placement import list_pinned
-from stead.fleet.ring import Ring, RingState
+from stead.fleet.ring import RingState
 from stead.fleet.steps import Step
 from steadlib.errors import ConflictError, LimitError
 from steadlib.limits import LEASE_ELECTORS_MAX
-from supervisor.features.fleet.core.declaration import Declaration
+from supervisor.features.fleet.core.declaration import Declaration, DeclaredElectors
+from supervisor.features.fleet.core.electors import differs
 from supervisor.model.messages.config_view import KeyChange
-from supervisor.model.messages.lease import SetElectorate
 
-# A change is refused until a majority knows the previous one, which takes a few gossip rounds.
-RETRIES: Final = 30
-RETRY_DELAY_S: Final = 1.0
 INSTANCE_ELECTORS: Final = 3  # A fixed number does not change when the group scales.
 
 
-def plan_electors(
-    ring: Ring, fleet: FleetFile, declaration: Declaration, state: RingState, notes: list[str]
-) -> Iterator[Step]:
-    for name, service in fleet.services.items():
+class ElectorPlan(Struct, frozen=True):
+    """The electors to declare by group, the steps that this amounts to, and notes for the user."""
+
+    electors: dict[str, DeclaredElectors]
+    steps: list[Step]
+    notes: list[str]
+
+
+class Choice(Struct, frozen=True):
+    """The electors of one group. There are no `members` if they cannot be chosen yet."""
+
+    members: frozenset[str] = frozenset()
+    are_instances: bool = False
+    notes: tuple[str, ...] = ()
+
+
+def plan_electors(fleet: FleetFile, declaration: Declaration, state: RingState) -> ElectorPlan:
+    """Compare the file's electors with the ring's. `declaration` identifies the file's hosts."""
+    plan = ElectorPlan({}, [], [])
+    for name, service in sorted(fleet.services.items()):
         group = str(service.spec.service_group)
-        listed = fleet.list_hosts(service.electors)
-        if len(listed) > LEASE_ELECTORS_MAX:
-            raise LimitError(
-                f"{fleet.source} [service.{name}]",
-                f"has {len(listed)} electors; the maximum is {LEASE_ELECTORS_MAX}",
-                next="set electors to a role that three or five hosts have",
-            )
-        current = set(state.get_group(group).electors)
-        wanted = list_pinned(declaration, service.electors)
-        if not listed and state.list_role_keys(service.electors):
-            instances = state.list_instances(service.electors)
-            wanted = choose_instances(current, instances, state)
-            if reason := explain_delay(current, wanted, state):
-                notes.append(f"the electors of {group} are not set, because {reason}")
-                continue
-            if set(filter(state.is_reachable, wanted)) - instances:
-                notes.append(f"{group} keeps its electors until enough instances can replace them")
-            if len(wanted) < INSTANCE_ELECTORS:
-                notes.append(
-                    f"{group} cannot elect a leader again if it loses an elector; "
-                    "next: run three instances, and apply the file again"
-                )
-        if not listed and not wanted:
-            if service.electors and not current:
-                notes.append(
-                    f"{group} has no listed electors: stead lease electorate {group} HOST…"
-                )
-        elif len(wanted & state.members.keys()) < len(listed):
-            notes.append(f"the electors of {group} are set once all of them are in the ring")
-        elif wanted != current:
-            before, after = (list(state.name_members(ids)) for ids in (current, wanted))
-            yield Step(
-                "change",
-                f"electors of {group}",
-                "they differ from the file",
-                changes=(KeyChange("electors", before or None, after),),
-                is_removal=bool(current - wanted),
-                run=partial(change_electors, ring, group, list_stages(current, wanted, state)),
-            )
+        previous = state.fleet.declaration.electors.get(group)
+        if not service.electors:
+            if previous is not None:
+                reason = "the file no longer declares them, so they stay as they are"
+                plan.steps.append(Step("change", f"electors of {group}", reason))
+            continue
+        choice = choose_electors(fleet, name, declaration, state)
+        plan.notes.extend(choice.notes)
+        if not choice.members:
+            if previous is not None:
+                plan.electors[group] = previous
+            continue
+        declared = DeclaredElectors(
+            roles=service.electors,
+            members=tuple(sorted(choice.members)),
+            are_instances=choice.are_instances,
+            base_version=state.get_group(group).electorate_version,
+        )
+        plan.electors[group] = declared
+        if step := plan_change(group, previous, declared, state):
+            require_support(state)
+            plan.steps.append(step)
+    return plan
+
+
+def plan_change(
+    group: str, previous: DeclaredElectors | None, declared: DeclaredElectors, state: RingState
+) -> Step | None:
+    """Return the step that replaces the `previous` declaration, or None if nothing changes."""
+    current = state.get_group(group).electors
+    if differs(declared, current):
+        before, reason = current, "they differ from the file"
+    elif previous is None or not differs(declared, previous.members):
+        return None
+    elif previous.are_instances and declared.are_instances and previous.roles == declared.roles:
+        return None  # The leader has replaced an instance, which changes nothing in the file.
+    else:
+        before, reason = list(previous.members), "the last revision declares other ones"
+    names_before = list(state.name_members(before))
+    names_after = list(state.name_members(declared.members))
+    return Step(
+        "change",
+        f"electors of {group}",
+        reason,
+        changes=(KeyChange("electors", names_before or None, names_after),),
+        is_removal=not set(current).issubset(declared.members),
+    )
+
+
+def require_support(state: RingState) -> None:
+    """Raise ConflictError if the responding host would drop the electors from the declaration."""
+    if not state.facts.follows_electors:
+        raise ConflictError(
+            "the supervisor",
+            "is too old to change the electors of a fleet file; nothing was changed",
+            next="run stead sup upgrade on each host",
+        )
+
+
+def choose_electors(
+    fleet: FleetFile, name: str, declaration: Declaration, state: RingState
+) -> Choice:
+    """Choose the electors of the service `name`, or raise LimitError if it has too many."""
+    service = fleet.services[name]
+    group = str(service.spec.service_group)
+    listed = fleet.list_hosts(service.electors)
+    if len(listed) > LEASE_ELECTORS_MAX:
+        raise LimitError(
+            f"{fleet.source} [service.{name}]",
+            f"has {len(listed)} electors; the maximum is {LEASE_ELECTORS_MAX}",
+            next="set electors to a role that three or five hosts have",
+        )
+    if listed:
+        joined = list_pinned(declaration, service.electors) & state.members.keys()
+        if len(joined) < len(listed):
+            note = f"the electors of {group} are set once all of them are in the ring"
+            return Choice(notes=(note,))
+        return Choice(frozenset(joined))
+    if state.list_role_keys(service.electors):
+        return choose_among_instances(group, state.list_instances(service.electors), state)
+    if state.get_group(group).electors:
+        return Choice()
+    return Choice(notes=(f"{group} has no listed electors: stead lease electorate {group} HOST…",))
+
+
+def choose_among_instances(group: str, instances: set[str], state: RingState) -> Choice:
+    current = set(state.get_group(group).electors)
+    wanted = choose_instances(current, instances, state)
+    if reason := explain_delay(current, wanted, state):
+        return Choice(notes=(f"the electors of {group} are not set, because {reason}",))
+    notes = []
+    if set(filter(state.is_reachable, wanted)) - instances:
+        notes.append(f"{group} keeps its electors until enough instances can replace them")
+    if len(wanted) < INSTANCE_ELECTORS:
+        notes.append(
+            f"{group} cannot elect a leader again if it loses an elector; "
+            "next: run three instances, and apply the file again"
+        )
+    return Choice(frozenset(wanted), are_instances=True, notes=tuple(notes))
 
 
 def choose_instances(current: set[str], instances: set[str], state: RingState) -> set[str]:
@@ -91,35 +175,3 @@ def explain_delay(current: set[str], wanted: set[str], state: RingState) -> str:
     if not current and (reason := state.facts.missing_hosts_reason):
         return f"{reason}; apply the file again when all instances have joined"
     return ""
-
-
-def list_stages(current: set[str], wanted: set[str], state: RingState) -> list[list[str]]:
-    """Return electorates that lead to `wanted` and differ by one member each.
-
-    Lost electors leave first and reachable ones last, which keeps the majority safest.
-    """
-    if not current:
-        return [sorted(wanted)]
-    stages = []
-    while current != wanted:
-        joining = sorted(wanted - current)
-        leaving = sorted(sorted(current - wanted), key=state.is_reachable)
-        is_urgent = leaving and len(current) > 1 and not state.is_reachable(leaving[0])
-        if is_urgent or not joining or len(current) == LEASE_ELECTORS_MAX:
-            current = current - {leaving[0]}
-        else:
-            current = current | {joining[0]}
-        stages.append(sorted(current))
-    return stages
-
-
-def change_electors(ring: Ring, group: str, stages: list[list[str]]) -> None:
-    for members in stages:
-        for retries_left in reversed(range(RETRIES)):
-            try:
-                ring.send(SetElectorate(group=group, hosts=members), shown=False)
-                break
-            except ConflictError:
-                if not retries_left:
-                    raise
-                sleep(RETRY_DELAY_S)

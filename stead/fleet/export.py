@@ -162,7 +162,9 @@ def export_service(
         for role in list_aws_roles(declaration)
         if voters & (state.list_instances([role]) | list_pinned(declaration, [role]))
     ]
-    if list_pinned(declaration, aws_roles) or not aws_roles:
+    if declared := declaration.electors.get(str(spec.service_group)):
+        electors = list(declared.roles)
+    elif list_pinned(declaration, aws_roles) or not aws_roles:
         electors = find_roles(declaration, voters, roles, set(aws_roles))
     else:
         matches = (

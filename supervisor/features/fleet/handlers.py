@@ -21,7 +21,7 @@ from supervisor.base import clock
 from supervisor.base.control.client import ProgressCallback, ignore
 from supervisor.base.control.progress import WarningEvent, get_event, warning
 from supervisor.base.text import one_line
-from supervisor.features.fleet import permits, planning
+from supervisor.features.fleet import electors, permits, planning
 from supervisor.features.fleet.converger import Converger
 from supervisor.features.fleet.core import outcome, reports
 from supervisor.features.fleet.core.declaration import Declaration
@@ -93,8 +93,9 @@ async def get_status(host: Host, request: GetFleetStatus, say: ProgressCallback)
         current = host.proposer.latest_config(group)
         if (declared and declared.text) != (current and current.text):
             changed_configs[name] = f"the configuration differs from the file's version {version}"
+    electorates = electors.list_differences(host, declaration, hosts)
     groups = [
-        build_group_status(name, declaration, hosts, census, changed_configs)
+        build_group_status(name, declaration, hosts, census, changed_configs, electorates)
         for name in sorted(declaration.services)
     ]
     others = census.groups.keys() - {row.group for row in groups}
@@ -190,7 +191,8 @@ class FleetWatch:
         declaration, hosts = document.content.declaration, list_hosts(self._host, document)
         outcome.require_serving(declaration, hosts, partial(planning.list_settled, self._host))
         outcome.explain_failures(declaration, hosts, self._host.census)
-        self.findings = outcome.list_findings(declaration, hosts)
+        electorates = electors.list_differences(self._host, declaration, hosts)
+        self.findings = sorted([*outcome.list_findings(declaration, hosts), *electorates])
         kind, now = self.findings[0].kind if self.findings else Kind.NOTICE, clock.now()
         self._kind_since = {kind: self._kind_since.get(kind, now)}
         return outcome.judge(subject, self.findings, now - self._kind_since[kind])

@@ -6,6 +6,7 @@ from supervisor.api.feature_hooks import FeatureHooks
 from supervisor.api.host import Host
 from supervisor.base.part import HostPart
 from supervisor.features.fleet.converger import Converger
+from supervisor.features.fleet.electors import FleetElectors
 from supervisor.features.fleet.symptoms import FleetSymptoms
 
 
@@ -14,4 +15,5 @@ class Hooks(FeatureHooks):
         converger = Converger(host)
         host.lifecycle.use_roles(converger)
         yield converger
+        yield FleetElectors(host)
         yield FleetSymptoms(host, converger)

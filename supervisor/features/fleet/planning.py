@@ -24,6 +24,7 @@ from supervisor.api.host import Host
 from supervisor.base import clock
 from supervisor.base.control.client import ProgressCallback
 from supervisor.base.text import flatten_table
+from supervisor.features.fleet import electors
 from supervisor.features.fleet.core.validation import validate_role
 from supervisor.features.fleet.planning_messages import (
     ADDRESS_KEYS,
@@ -65,6 +66,7 @@ async def inspect_ring(host: Host, request: InspectRing, say: ProgressCallback) 
         role_keys=role_keys,
         reader_keys=list_reader_keys(host),
         missing_hosts_reason=host.ring.missing_instances_reason,
+        follows_electors=True,
         groups={
             name: inspect_group(host, ServiceGroup.parse(name))
             for name in sorted(stored_groups.union(host.census.groups))
@@ -134,6 +136,7 @@ def inspect_group(host: Host, group: ServiceGroup) -> GroupFacts:
         members=[member.sys.member_id for member in host.census.members(group)],
         serving=list_settled(host, group),
         electors=[member.hex() for member in electorate.members] if electorate else [],
+        electorate_version=electors.read_version(host, group) if electorate else 0,
         secrets=secrets,
         excluded=[member_id(reader).hex() for reader in excluded],
         rules=rules_text,

@@ -21,6 +21,7 @@ class GroupFacts(Struct, kw_only=True):
     members: list[str] = []  # Member IDs, like `electors`.
     serving: list[str] = []
     electors: list[str] = []
+    electorate_version: int = 0
     secrets: dict[str, SecretFacts] = {}
     excluded: list[str] = []  # The removed readers.
     rules: str = ""  # The reader rules, and the ID of the member that wrote them.
@@ -48,6 +49,7 @@ class RingFacts(Struct, kw_only=True):
     role_keys: dict[str, RoleKey] = {}
     reader_keys: dict[str, str] = {}  # The public key of every reader of a secret, by its ID.
     missing_hosts_reason: str = ""  # Why some running hosts may not be in this host's ring.
+    follows_electors: bool = False  # Whether the responding host knows declared electors.
 
 
 class InspectRing(Request[RingFacts], tag="fleet inspect"):

@@ -311,7 +311,6 @@ def test_applying_again_completes_an_interrupted_command(tmp_path, monkeypatch, 
     changed = text if is_first else text.replace("h2", "h3").replace("good", "new")
     for position in count(1):
         with simulated_fleet(tmp_path / str(position)) as fleet:
-            monkeypatch.setattr("stead.fleet.electors.sleep", fleet.wait)
             launch(fleet)
             if not is_first:
                 apply(fleet, text, "--yes")

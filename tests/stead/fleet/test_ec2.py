@@ -71,7 +71,6 @@ with_keys_or_rules = pytest.mark.parametrize("fleet", ["keys", "rules"], indirec
 @pytest.fixture
 def fleet(tmp_path, request, monkeypatch):
     with simulated_fleet(tmp_path) as fleet:
-        monkeypatch.setattr("stead.fleet.electors.sleep", fleet.wait)
         fleet.has_keys = getattr(request, "param", "keys") == "keys"
         fleet.publish("t/web/1")
         fleet.publish("t/db/1")
@@ -416,10 +415,12 @@ def test_neither_a_claim_nor_a_partition_creates_electors(fleet):
     fleet.isolate(hosts[0])
     fleet.wait(120)
     apply(fleet, LEADER, "--wait", "0")
+    fleet.wait(60)
     assert not list_electors(hosts[0])
     fleet.heal()
     fleet.wait(120)
     apply(fleet, LEADER, "--wait", "0")
+    fleet.wait(60)
     assert list_electors(hosts[0]) == list_ids(hosts)
 
 
@@ -485,6 +486,7 @@ def test_launching_instances_set_no_electors_in_a_partition(fleet):
     fleet.wait(LAUNCH_WAIT_S + 120)
     for host in hosts:
         host.stead("apply", "-", "--wait", "0", stdin=LEADER)
+        fleet.wait(30)
         assert not list_electors(host)
 
 

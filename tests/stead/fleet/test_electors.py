@@ -1,10 +1,19 @@
-"""Test the choice of electors among instances. Each letter is a member ID."""
+"""Test the choice of electors, and the steps of a plan. Each letter is a member ID."""
 
 from types import SimpleNamespace
 
 import pytest
 
-from stead.fleet.electors import choose_instances, explain_delay
+from stead.fleet.electors import choose_instances, explain_delay, plan_electors
+from stead.fleet.fleet_file import parse_fleet_file
+from stead.fleet.placement import HostSetup, build_declaration
+from stead.fleet.ring import RingState
+from steadlib.errors import ConflictError
+from supervisor.features.fleet.core.declaration import Declaration, DeclaredElectors
+from supervisor.features.fleet.messages import FleetHost, FleetState
+from supervisor.features.fleet.planning_messages import GroupFacts, RingFacts
+
+GROUP = "db.default"
 
 
 def build_state(reachable):
@@ -36,3 +45,57 @@ def test_the_choice_is_odd_and_stable(current, instances, reachable, expected):
 def test_a_minority_changes_nothing():
     assert explain_delay(set("abc"), set("axy"), build_state("axy"))
     assert not explain_delay(set("abc"), set("abx"), build_state("abx"))
+
+
+def plan(listed, *, current, declared="", follows_electors=True, **settings):
+    """Plan a file with the `listed` hosts for a ring of a, b and c."""
+    service = {"ident": "t/db", "roles": ["db"], "topology": "leader", **settings}
+    document = {"hosts": {host: ["db"] for host in listed}, "service": {"db": service}}
+    fleet = parse_fleet_file(document, "-")
+    members = {
+        host: FleetHost(name=host, member_id=host, is_reachable=True, is_supported=True)
+        for host in "abc"
+    }
+    previous = {GROUP: DeclaredElectors(roles=("db",), members=tuple(declared))} if declared else {}
+    stored = FleetState(
+        ring="", revision=1, declaration=Declaration(electors=previous), history=[], hosts=[]
+    )
+    groups = {GROUP: GroupFacts(electors=list(current), electorate_version=4)}
+    facts = RingFacts(
+        member_id="a", now=0, is_locked=False, groups=groups, follows_electors=follows_electors
+    )
+    state = RingState(stored, facts, members)
+    return plan_electors(fleet, build_declaration(fleet, state, HostSetup()), state)
+
+
+@pytest.mark.parametrize(
+    ("listed", "current", "declared", "removals"),
+    [
+        ("ab", "ab", "ab", []),
+        pytest.param("ab", "ab", "", [], id="declaration-without-electors"),
+        ("abc", "ab", "ab", [False]),
+        ("ac", "ab", "ab", [True]),
+        pytest.param("ab", "ab", "ac", [False], id="revert-before-the-hosts-have-begun"),
+    ],
+)
+def test_a_plan_has_a_step_if_the_electors_change(listed, current, declared, removals):
+    result = plan(listed, current=current, declared=declared)
+    assert [step.is_removal for step in result.steps] == removals
+    electors = result.electors[GROUP]
+    assert (electors.members, electors.base_version) == (tuple(listed), 4)
+
+
+def test_the_earlier_electors_stay_until_all_listed_ones_have_joined():
+    result = plan("ax", current="ab", declared="ab")
+    assert (result.electors[GROUP].members, result.steps, len(result.notes)) == (("a", "b"), [], 1)
+
+
+def test_an_empty_list_withdraws_the_declared_electors():
+    result = plan("ab", current="ab", declared="ab", electors=[])
+    assert (result.electors, len(result.steps)) == ({}, 1)
+
+
+def test_a_supervisor_that_would_ignore_the_electors_is_refused():
+    assert not plan("ab", current="ab", follows_electors=False).steps
+    with pytest.raises(ConflictError):
+        plan("abc", current="ab", follows_electors=False)

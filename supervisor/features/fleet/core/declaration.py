@@ -27,6 +27,15 @@ class DeclaredHost(Struct, frozen=True, omit_defaults=True):
     member_id: str = ""  # Empty until `stead apply` has identified the host.
 
 
+class DeclaredElectors(Struct, frozen=True, kw_only=True, omit_defaults=True):
+    """The hosts that should vote on a group's leader. core/electors.py has the rules."""
+
+    roles: tuple[str, ...]
+    members: tuple[str, ...]  # Member IDs.
+    are_instances: bool = False  # Whether they were chosen among AWS instances, and are not listed.
+    base_version: int = 0  # The version of the electorate to which the file was applied, if any.
+
+
 class Declaration(Struct, frozen=True, kw_only=True, omit_defaults=True):
     """The part of a fleet file that has no other document in the ring."""
 
@@ -39,6 +48,7 @@ class Declaration(Struct, frozen=True, kw_only=True, omit_defaults=True):
     users: tuple[str, ...] = ()
     config_versions: dict[str, int] = {}  # The version that the file has set, by group.
     secret_names: dict[str, str] = {}  # The [secret] table of each GROUP:KEY.
+    electors: dict[str, DeclaredElectors] = {}  # By group.
     former_hosts: tuple[str, ...] = ()  # The IDs of removed hosts that are members or readers.
 
     def list_roles(self, member_id: str, claimed_roles: Iterable[str] = ()) -> list[str]:

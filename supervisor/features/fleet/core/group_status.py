@@ -7,7 +7,7 @@ from collections.abc import Mapping, Sequence
 from msgspec.structs import replace
 
 from supervisor.features.fleet.core.declaration import Declaration
-from supervisor.features.fleet.core.outcome import describe, list_findings
+from supervisor.features.fleet.core.outcome import Finding, describe, list_findings
 from supervisor.features.fleet.core.state import FleetHost, GroupStatus
 from supervisor.model.groups.census import Census
 from supervisor.model.lifecycle.events import UP_STATES
@@ -20,8 +20,12 @@ def build_group_status(
     hosts: Sequence[FleetHost],
     census: Census,
     changed_configs: Mapping[str, str],
+    electorates: Sequence[Finding] = (),
 ) -> GroupStatus:
-    """Describe the service `name`. `changed_configs` has the configurations' drift, by group."""
+    """Describe the service `name`. `changed_configs` has the configurations' drift, by group.
+
+    `electorates` has the findings about the electorates of all groups.
+    """
     service = declaration.services[name]
     spec, roles = service.parse(), set(service.roles)
     group = str(spec.service_group)
@@ -44,6 +48,7 @@ def build_group_status(
     drift = describe(findings)
     if group in changed_configs:
         drift.append(changed_configs[group])
+    drift += [finding.text for finding in electorates if finding.host == group]
     leader = census.leader(group)
     must_serve = spec.should_run and not spec.is_job
     return GroupStatus(

@@ -5,7 +5,7 @@ from typing import Final
 
 from hart.keys.cache import parse_key
 from steadlib.errors import ConfigError, FormatError, LimitError
-from steadlib.limits import SERVICES_MAX
+from steadlib.limits import LEASE_ELECTORS_MAX, SERVICES_MAX
 from supervisor.features.fleet.core.declaration import Declaration
 from supervisor.model.lifecycle.order import describe_cycle, find_dependency_cycle
 from supervisor.model.spec.spec import ServiceGroup, ServiceSpec
@@ -22,6 +22,7 @@ def validate(declaration: Declaration) -> None:
     """Raise InputError for a declaration that hosts could not follow."""
     _validate_services(declaration)
     _validate_hosts(declaration)
+    _validate_electors(declaration)
     for user in declaration.users:
         if not USER_NAME.fullmatch(user):
             raise FormatError(f"user {user!r}", "is not a valid user name")
@@ -54,6 +55,16 @@ def _validate_hosts(declaration: Declaration) -> None:
             raise ConfigError(f"host {name}", f"is the same member as {other}", next="list it once")
     if not all(map(MEMBER_ID.fullmatch, declaration.former_hosts)):
         raise FormatError("a former host", "has an invalid member ID")
+
+
+def _validate_electors(declaration: Declaration) -> None:
+    for group, electors in declaration.electors.items():
+        ServiceGroup.parse(group)
+        has_valid_size = 1 <= len(electors.members) <= LEASE_ELECTORS_MAX
+        if not has_valid_size or not all(map(MEMBER_ID.fullmatch, electors.members)):
+            raise FormatError(
+                f"the electorate of {group}", f"must have 1 to {LEASE_ELECTORS_MAX} member IDs"
+            )
 
 
 def _validate_services(declaration: Declaration) -> None:

@@ -26,9 +26,8 @@ def launch(fleet):
 
 
 @pytest.fixture
-def fleet(tmp_path, monkeypatch):
+def fleet(tmp_path):
     with simulated_fleet(tmp_path) as fleet:
-        monkeypatch.setattr("stead.fleet.electors.sleep", fleet.wait)
         launch(fleet)
         yield fleet
 

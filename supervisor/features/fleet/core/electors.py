@@ -1,0 +1,214 @@
+"""Decide how a group's electorate moves to the electors that the fleet declares.
+
+The electorate is the set of hosts that vote on a group's leader. `decide` returns the next thing to
+do, from one host's view of the ring. It also explains a difference to the plan, the wait of
+`stead apply` and `stead fleet status`.
+
+The hosts do not follow the declared electors in these cases:
+
+- An operator has set the electorate by hand since the file was applied. That holds until the file
+  is applied again.
+- A declared elector has left the ring or is about to be terminated. The group's leader replaces
+  such an elector (cluster/lease/electors.py), and following the file would undo that.
+- The electorate to which the file was applied is gone, as after a restore from a snapshot.
+
+The first electorate has exactly the declared members. All of them, and a majority of the ring, must
+be reachable and have this revision, so that only one side of a partition can create one.
+
+After that, the electorate changes by one member at a time. Each change requires that a majority has
+adopted the previous one, and that the writer reaches a majority. The order is:
+
+1. An unreachable elector that is no longer declared leaves, which makes the majority safer.
+2. A declared elector joins, once it is reachable.
+3. A reachable elector leaves, once it has unloaded the service that it loses and no longer leads.
+   Only an elector can hand its lease over, so an earlier removal would leave the group without a
+   leader until the lease expires.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Collection, Mapping
+from typing import Final
+
+from msgspec import Struct
+
+from steadlib.limits import LEASE_ELECTORS_MAX
+from steadlib.listing import summarize_names
+from supervisor.features.fleet.core.declaration import DeclaredElectors
+from supervisor.features.fleet.core.outcome import Finding, Kind
+
+APPLY_AGAIN: Final = "apply the fleet file again"
+
+
+class ElectorateState(Struct, frozen=True, kw_only=True):
+    """A group's stored electorate. Hosts are given by their member IDs."""
+
+    members: frozenset[str] = frozenset()  # Empty if the group has no electorate.
+    manual_version: int = 0  # The last version of the document that an operator has written.
+    is_adopted: bool = True  # Whether a majority of the members votes under this version.
+    leader: str = ""
+    # The hosts that the leader replaces, because they have left the ring or are at risk.
+    departing: frozenset[str] = frozenset()
+
+
+class RingView(Struct, frozen=True, kw_only=True):
+    """What one host knows about the others, by their member IDs."""
+
+    names: Mapping[str, str]  # All members, except those that have left the ring or the file.
+    reachable: frozenset[str]
+    informed: frozenset[str]  # The reachable hosts that follow no other revision.
+    unloading: frozenset[str] = frozenset()  # They lose the group's service, but still have it.
+    writers: tuple[str, ...] = ()  # The hosts that may write the electorate, in order of rank.
+
+    def name(self, members: Collection[str]) -> str:
+        return summarize_names(sorted(self.names.get(member, member[:8]) for member in members))
+
+
+class Write(Struct, frozen=True):
+    """The decision to store an electorate with these members."""
+
+    members: frozenset[str]
+    reason: str
+
+
+class HandOver(Struct, frozen=True):
+    """The decision that the leader releases its lease, so that it can leave the electorate."""
+
+    leader: str
+    reason: str
+
+
+class Wait(Struct, frozen=True):
+    """The decision to change nothing now. `kind` says how that affects a waiting command."""
+
+    reason: str
+    kind: Kind = Kind.PENDING
+    next_step: str = ""
+
+
+Decision = Write | HandOver | Wait
+
+
+def differs(declared: DeclaredElectors, members: Collection[str]) -> bool:
+    """Return whether an electorate has other members than the declared ones."""
+    return set(declared.members) != set(members)
+
+
+def explain_suspension(declared: DeclaredElectors, electorate: ElectorateState) -> str:
+    """Return why the hosts do not follow the declared electors, or "" if they do."""
+    if electorate.manual_version > declared.base_version:
+        return "an operator has set them by hand"
+    if not electorate.departing.isdisjoint(declared.members):
+        return "a declared elector has left the ring or is about to be terminated"
+    if declared.base_version and not electorate.members:
+        return "the ring has lost the electorate"
+    return ""
+
+
+def decide(
+    declared: DeclaredElectors, electorate: ElectorateState, ring: RingView
+) -> Decision | None:
+    """Return the next thing to do, or None if the electorate has the declared members."""
+    if not differs(declared, electorate.members):
+        return None
+    if reason := explain_suspension(declared, electorate):
+        return Wait(reason, Kind.MANUAL, APPLY_AGAIN)
+    if not ring.writers:
+        return Wait("no reachable host has a permit for the group", Kind.NOTICE)
+    wanted = frozenset(declared.members)
+    if not electorate.members:
+        return _decide_first(wanted, ring)
+    if not _has_deciding_side(wanted, electorate.members, ring.reachable):
+        return _wait_for_hosts(electorate.members - ring.reachable, ring)
+    if not electorate.is_adopted:
+        return Wait("waiting for a majority to adopt the previous change")
+    return _decide_change(wanted, electorate, ring)
+
+
+def _decide_first(wanted: frozenset[str], ring: RingView) -> Decision:
+    if unreachable := wanted - ring.reachable:
+        return _wait_for_hosts(unreachable, ring)
+    everyone = frozenset(ring.names)
+    if not _is_majority(ring.reachable, everyone):
+        return _wait_for_hosts(everyone - ring.reachable, ring)
+    # A host counts as reachable for some seconds after a partition has begun.
+    if not wanted <= ring.informed or not _is_majority(ring.informed, everyone):
+        return Wait("waiting for the hosts to receive the declaration")
+    return Write(wanted, f"setting the first electors: {ring.name(wanted)}")
+
+
+def _decide_change(wanted: frozenset[str], electorate: ElectorateState, ring: RingView) -> Decision:
+    current = electorate.members
+    missing, surplus = wanted - current, current - wanted
+    if lost := surplus - ring.reachable:
+        return _remove(min(lost), current, ring)
+    if missing:
+        joining = missing & ring.reachable
+        if not joining:
+            return _wait_for_hosts(missing, ring)
+        if len(current) < LEASE_ELECTORS_MAX:
+            member = min(joining)
+            return Write(current | {member}, f"adding elector {ring.name([member])}")
+        # The electorate is full, so a member must leave first.
+    return _decide_removal(surplus, electorate, ring)
+
+
+def _decide_removal(
+    surplus: frozenset[str], electorate: ElectorateState, ring: RingView
+) -> Decision:
+    """Choose among the reachable electors that are no longer declared."""
+    current = electorate.members
+    # While a departing elector remains, the leader would add a successor for each one that leaves.
+    candidates = (surplus & electorate.departing) or surplus
+    remaining = current - {min(candidates)}
+    if not _is_majority(ring.reachable, remaining):
+        return _wait_for_hosts(remaining - ring.reachable, ring)
+    if removable := candidates - ring.unloading - {electorate.leader}:
+        return _remove(min(removable), current, ring)
+    if unloading := candidates & ring.unloading:
+        return Wait(f"waiting for {ring.name(unloading)} to unload the service")
+    reason = f"waiting for {ring.name(candidates)} to hand over to an elector that can lead"
+    return HandOver(electorate.leader, reason)
+
+
+def _remove(member: str, current: frozenset[str], ring: RingView) -> Write:
+    return Write(current - {member}, f"removing elector {ring.name([member])}")
+
+
+def _wait_for_hosts(members: frozenset[str], ring: RingView) -> Wait:
+    next_step = "start those hosts, or set the electors by hand with stead lease electorate"
+    return Wait(f"cannot reach {ring.name(members)}", Kind.UNREACHABLE, next_step)
+
+
+def _is_majority(members: frozenset[str], of: frozenset[str]) -> bool:
+    return 2 * len(members & of) > len(of)
+
+
+def _has_deciding_side(
+    wanted: frozenset[str], current: frozenset[str], reachable: frozenset[str]
+) -> bool:
+    """Return whether the reachable electors are the one side of a partition that may write.
+
+    Of two equal halves, that is the one with the first elector that stays. One of two electors can
+    therefore remove the other, which is lost.
+    """
+    if 2 * len(current & reachable) == len(current):
+        return min((current & wanted) or current) in reachable
+    return _is_majority(reachable, current)
+
+
+def find_difference(
+    group: str, declared: DeclaredElectors, electorate: ElectorateState, ring: RingView
+) -> Finding | None:
+    """Return how a group's electorate differs from the declaration, or None if it matches."""
+    decision = decide(declared, electorate, ring)
+    if decision is None:
+        return None
+    wait = decision if isinstance(decision, Wait) else Wait(decision.reason)
+    kind = wait.kind
+    if declared.are_instances and kind is Kind.MANUAL:
+        if electorate.members:
+            return None  # The file names no particular instances, so their successors match it too.
+        kind = Kind.NOTICE
+    text = f"the electors differ from the file: {wait.reason}"
+    return Finding(kind, text, group, wait.next_step or f"stead lease status {group}")

@@ -1,0 +1,227 @@
+"""Move the electorates of the fleet's groups to their declared electors.
+
+This module reads the ring and writes the electorates. core/electors.py makes the decisions.
+
+- No command needs to be running, and no particular host. The group's leader, its present and
+  declared electors, and the hosts of its service can all write. In a locked ring, only those with
+  a permit for the group can, so the electors need not run the service.
+- The writers take turns, so that they do not write at the same time. The leader writes at once.
+  Each further host waits TURN_S longer for the same decision, and so acts only if the earlier ones
+  cannot, as when they run an older version of Stead.
+- A write names the version that it replaces, and is not marked as an operator's request. That mark
+  is how a manual `stead lease electorate` is recognized.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from typing import Final, assert_never
+
+from steadlib.errors import InputError, SteadError
+from supervisor.api.host import Host
+from supervisor.base import clock
+from supervisor.base.condition import sleep_until_tick
+from supervisor.base.part import HostPart
+from supervisor.cluster.lease.core import documents
+from supervisor.cluster.lease.core.lease import find_lagging_electors, next_lease_s
+from supervisor.features.fleet.core import electors, reports
+from supervisor.features.fleet.core.declaration import Declaration, DeclaredElectors
+from supervisor.features.fleet.core.document import Content, read_document
+from supervisor.features.fleet.core.electors import (
+    Decision,
+    ElectorateState,
+    HandOver,
+    RingView,
+    Wait,
+    Write,
+)
+from supervisor.features.fleet.core.outcome import Finding
+from supervisor.features.fleet.core.state import Convergence, FleetHost
+from supervisor.gossip.concurrency.versions import read_current
+from supervisor.gossip.engine.core.record_exchange import has_left
+from supervisor.gossip.presets import PRESETS
+from supervisor.gossip.record_types import departed_key
+from supervisor.model.groups.at_risk import read_risk_reason
+from supervisor.model.spec.spec import ServiceGroup
+from supervisor.ring import permits
+from supervisor.service.error_isolation import LoopErrorBoundary
+
+CHECK_INTERVAL_S: Final = 2.0  # Other periodic tasks wake up at the same ticks.
+TURN_S: Final = 6.0  # A write reaches the next writer, and an election ends, within this time.
+
+
+class FleetElectors(HostPart):
+    """The background task that makes the declared electors the electorates of their groups."""
+
+    name = "fleet electors"
+
+    def __init__(self, host: Host) -> None:
+        self._host = host
+        # Each group's latest decision, and the time since which it has been the same.
+        self._decisions: dict[str, tuple[Decision, float]] = {}
+        self._last_messages: dict[str, str] = {}
+        self._error_boundary = LoopErrorBoundary(host, "changing electors")
+
+    async def run(self) -> None:
+        host = self._host
+        while not host.shutdown_reason:
+            await sleep_until_tick(CHECK_INTERVAL_S)
+            earlier, self._decisions = self._decisions, {}
+            if not host.sync.is_initial_sync_complete or host.sync.waiting_reason:
+                continue
+            try:
+                content = read_document(host.records).content
+            except InputError:
+                continue  # The converger reports an unreadable declaration.
+            for group in content.declaration.electors:
+                with self._error_boundary.guard(group):
+                    await self._check_group(ServiceGroup.parse(group), content, earlier.get(group))
+
+    async def _check_group(
+        self, group: ServiceGroup, content: Content, earlier: tuple[Decision, float] | None
+    ) -> None:
+        host, own_id = self._host, self._host.sys.member_id
+        declared = content.declaration.electors[str(group)]
+        if not electors.differs(declared, host.leases.list_elector_ids(group)):
+            return
+        electorate = read_electorate(host, group, declared)
+        if electors.explain_suspension(declared, electorate):
+            return  # This can last, so it must not cost a pass over all hosts.
+        hosts = list(reports.iter_hosts(host.records, host.ring.members, content))
+        ring = build_ring_view(host, group, content.declaration, electorate, hosts)
+        decision = electors.decide(declared, electorate, ring)
+        if decision is None or own_id not in ring.writers:
+            return
+        since = earlier[1] if earlier and earlier[0] == decision else clock.now()
+        self._decisions[str(group)] = (decision, since)
+        match decision:
+            case Write():
+                turn = ring.writers.index(own_id)
+                if electorate.members and not electorate.leader:
+                    turn += 1  # A change would abandon the election that may be in progress.
+                if clock.now() >= since + turn * TURN_S:
+                    await self._write(group, declared, decision)
+            case HandOver():
+                if decision.leader == own_id:
+                    host.leases.step_down(group, "the fleet's declaration has other electors")
+            case Wait():
+                pass
+            case _:
+                assert_never(decision)
+
+    async def _write(self, group: ServiceGroup, declared: DeclaredElectors, write: Write) -> None:
+        host = self._host
+        previous = host.leases.electorate(group)
+        if previous is None and declared.are_instances and host.ring.missing_instances_reason:
+            return  # The instances that this ring lacks may be the other side of a partition.
+        members = tuple(bytes.fromhex(member) for member in sorted(write.members))
+        lease_s = next_lease_s(previous, PRESETS[host.settings.ring.preset].lease_s)
+        body = documents.encode_electorate(members, lease_s)
+        try:
+            await host.ring.put(
+                documents.electorate_key(group), body, expect=read_version(host, group)
+            )
+        except (SteadError, OSError) as error:
+            message = f"cannot change the electors: {error}"
+            if message == self._last_messages.get(str(group)):
+                return
+        else:
+            message = f"{write.reason}, as the fleet's declaration requires"
+            host.sync.notify_services_soon()
+        self._last_messages[str(group)] = message
+        host.journal.write("lease", group.service, message, group=str(group))
+
+
+def read_version(host: Host, group: ServiceGroup) -> int:
+    """Return the version of a group's electorate document, or 0 if there is none."""
+    record = host.records.get(documents.electorate_key(group))
+    return record.version.major if record is not None else 0
+
+
+def read_electorate(host: Host, group: ServiceGroup, declared: DeclaredElectors) -> ElectorateState:
+    members = frozenset(host.leases.list_elector_ids(group))
+    departing = frozenset(
+        member for member in members.union(declared.members) if is_departing(host, member)
+    )
+    electorate = host.leases.electorate(group)
+    document = read_current(host.records, documents.electorate_key(group))
+    if electorate is None or document is None:
+        return ElectorateState(departing=departing)
+    # A lineage lists only the writes that operators have requested.
+    lineage = document.inherited_lineage
+    leader = host.leases.leader(group)
+    return ElectorateState(
+        members=members,
+        manual_version=max([lineage.horizon, *lineage.seen.values()]),
+        is_adopted=not find_lagging_electors(electorate, host.leases.snapshots(electorate, group)),
+        leader=leader[0] if leader is not None else "",
+        departing=departing,
+    )
+
+
+def is_departing(host: Host, member_id: str) -> bool:
+    """Return whether a group's leader would replace this host as an elector."""
+    member = host.ring.members.get(bytes.fromhex(member_id))
+    if member is None or has_left(host.records.get(departed_key(member.id)), member.generation):
+        return True
+    return bool(read_risk_reason(host.records, member.id))
+
+
+def build_ring_view(
+    host: Host,
+    group: ServiceGroup,
+    declaration: Declaration,
+    electorate: ElectorateState,
+    hosts: Sequence[FleetHost],
+) -> RingView:
+    reachable = [peer for peer in hosts if peer.is_reachable]
+    candidates = {*electorate.members, *declaration.electors[str(group)].members}
+    unloading = set()
+    for peer in reachable:
+        status = peer.services.get(group.service)
+        if group.service in declaration.list_services(peer.roles):
+            candidates.add(peer.member_id)
+        elif status is not None and status.state is Convergence.PENDING:
+            unloading.add(peer.member_id)
+    reachable_ids = frozenset(peer.member_id for peer in reachable)
+    writers = [member for member in candidates & reachable_ids if may_write(host, group, member)]
+    return RingView(
+        names={
+            peer.member_id: peer.name
+            for peer in hosts
+            if peer.is_reachable or peer.member_id not in declaration.former_hosts
+        },
+        reachable=reachable_ids,
+        # A host that cannot follow a declaration creates no electorate from another one.
+        informed=frozenset(
+            peer.member_id
+            for peer in reachable
+            if peer.is_current or peer.problem or not peer.is_supported
+        ),
+        unloading=frozenset(unloading),
+        writers=tuple(sorted(writers, key=lambda member: (member != electorate.leader, member))),
+    )
+
+
+def may_write(host: Host, group: ServiceGroup, member_id: str) -> bool:
+    """Return whether the ring's lock, if there is one, lets a host write a group's electorate."""
+    if member_id == host.sys.member_id:
+        return not permits.lacks_permit(host.ring, str(group))
+    member = host.ring.members.get(bytes.fromhex(member_id))
+    return member is not None and permits.is_permitted(host.ring, member, str(group))
+
+
+def list_differences(
+    host: Host, declaration: Declaration, hosts: Sequence[FleetHost]
+) -> list[Finding]:
+    """Return a finding for each differing electorate. Its `host` is the name of the group."""
+    findings = []
+    for name, declared in declaration.electors.items():
+        group = ServiceGroup.parse(name)
+        if not electors.differs(declared, host.leases.list_elector_ids(group)):
+            continue
+        electorate = read_electorate(host, group, declared)
+        ring = build_ring_view(host, group, declaration, electorate, hosts)
+        if finding := electors.find_difference(name, declared, electorate, ring):
+            findings.append(finding)
+    return findings
