@@ -22,7 +22,6 @@ import threading
 from collections import Counter
 from collections.abc import Iterator
 from contextlib import ExitStack, contextmanager
-from itertools import takewhile
 from pathlib import Path
 from tempfile import TemporaryDirectory
 
@@ -392,8 +391,8 @@ def test_plan_test_command_deletes_the_service_user(root: Root) -> None:
 
 def test_older_supervisor_versions_refuse_an_image_package(root, tmp_path) -> None:
     release = install_sample(root, 1)
-    # 9d43c1ec is the first release that runs images.
-    for commit in takewhile(lambda commit: commit != "9d43c1ec", releases.RELEASES):
+    # These are the releases before 9d43c1ec, which is the first that runs images.
+    for commit in ("79fb560", "6e80becf", "ef783e63", "d3c39a4f", "89ebd8b4"):
         directory = tmp_path / commit
         directory.mkdir()
         python = releases.write_python_wrapper(

@@ -33,6 +33,11 @@ def get_release_name(path: Path) -> str:
 ALLOWED_DIFFERENCES = {  # These differences are intentional bug fixes.
     # Relocatable packages used to record their build root. Without the file, it defaults to /hab.
     ".package.files.BUILD_ROOT: is gone",
+    # 0.4.0 set this variable, which overrides an application's choice of certificate authorities.
+    *(
+        f".service.hooks.{hook}.REQUESTS_CA_BUNDLE: is gone"
+        for hook in json.loads((HERE / "observed-251fe427.json").read_text())["service"]["hooks"]
+    ),
 }
 
 

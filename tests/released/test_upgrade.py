@@ -126,7 +126,7 @@ def current_packages(
     [
         *(pytest.param(release, RELEASES, id=release) for release in RELEASES),
         # `make test` runs this case, which omits the packages of the other releases.
-        pytest.param("9d43c1ec", ["9d43c1ec"], id="newest-only"),
+        pytest.param("251fe427", ["251fe427"], id="newest-only"),
     ],
 )
 def test_upgrade_and_downgrade_restart_no_service(
@@ -242,6 +242,7 @@ def test_upgrade_and_downgrade_restart_no_service(
         ("ef783e63", CURRENT),
         ("89ebd8b4", CURRENT),
         ("9d43c1ec", CURRENT),
+        ("251fe427", CURRENT),
     ],
 )
 def test_the_service_commands_work_with_a_supervisor_of_another_version(

@@ -75,4 +75,19 @@ RECORDINGS = {
         orders=("tea", "milk", "sugar"),
         before_last_order_s=1798868515.48,
     ),
+    "251fe427": Recording(
+        certificate_authority="https://ca.test:30603/dir",
+        backup_ids=["107700bc", "bafddcf7", "00cb50c0"],
+        metrics_at="2027-01-03T14:15:00Z",
+        metrics={
+            "processor": 0.002666619,
+            "memory": 8790016,
+            "restarts": 0,
+            "requests": 0.04999912,
+            "errors": 0,
+            "latency": 0.001225333,
+        },
+        orders=("tea", "milk", "sugar"),
+        before_last_order_s=1798985771.84,
+    ),
 }
