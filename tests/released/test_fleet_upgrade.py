@@ -14,6 +14,7 @@ from steadlib.errors import EXIT_DIFFERS, ServiceError
 from steadlib.version import VERSION
 from tests.support.released.fleet import REJECTED_FILE, SERVICES, Fleet, run_fleet
 from tests.support.released.locked_hosts import CURRENT, Installations
+from tests.support.released.stored import matches
 
 pytestmark = [pytest.mark.slow, pytest.mark.timeout(600)]
 RELEASE = "251fe427"
@@ -50,5 +51,5 @@ def test_an_upgrade_restarts_nothing_and_the_file_still_applies(fleet: Fleet) ->
         plan = fleet.apply(REJECTED_FILE, "--dry-run", "--json", on=name, code=EXIT_DIFFERS)
         assert json.loads(plan)["steps"] == []
     fleet.apply(REJECTED_FILE, code=ServiceError.exit_code)
-    assert fleet.read_status()["history"] == history
+    assert matches(fleet.read_status()["history"], history)  # A later version may add keys.
     assert fleet.read_instances() == instances
