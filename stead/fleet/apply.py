@@ -1,8 +1,8 @@
 """Apply a fleet file: check it, show the plan, publish it and wait for the outcome.
 
-Secrets and configuration are written before the declaration, so that services have them
-at their first start. Secret readers are removed last, once their successors work. Each step follows
-from the ring's state, so running the command again resumes.
+Configuration is written before the declaration, so that services have it at their first start.
+secrets/plan.py explains when secrets and their readers change. Each step follows from the ring's
+state, so running the command again resumes.
 """
 
 from __future__ import annotations
@@ -12,7 +12,7 @@ from collections.abc import Sequence
 from msgspec import Struct
 from msgspec.structs import replace
 
-from stead.fleet import placement, rotation
+from stead.fleet import placement
 from stead.fleet.checks import check_hosts, check_references, warn_about_loopback_binds
 from stead.fleet.commits import Clone, plan_undo
 from stead.fleet.configuration import ConfigPlan
@@ -20,13 +20,14 @@ from stead.fleet.electors import plan_electors
 from stead.fleet.fleet_file import FleetFile
 from stead.fleet.placement import HostSetup
 from stead.fleet.ring import Ring, RingState
-from stead.fleet.secrets import SecretPlan
-from stead.fleet.steps import Step, confirm, show_steps
+from stead.fleet.secrets.plan import SecretPlan, plan_secrets
+from stead.fleet.secrets.rotation import warn_about_outages
+from stead.fleet.secrets.runner import SecretRunner, read_inputs
+from stead.fleet.steps import Step, StepLog, confirm, show_steps
 from steadlib.cli.console import say, show_json, warn
 from steadlib.errors import (
     EXIT_DIFFERS,
     InputError,
-    SteadError,
     UnavailableError,
     joined,
     with_next,
@@ -66,19 +67,13 @@ def apply_fleet(fleet: FleetFile, options: ApplyOptions) -> int:
 
 
 def apply_to_ring(ring: Ring, fleet: FleetFile, options: ApplyOptions, setup: HostSetup) -> int:
-    plan = build_plan(ring, fleet, setup)
+    plan = build_plan(ring, fleet, setup, options.rotated_secrets)
     is_unchecked = any(verdict.unchecked_reason for verdict in plan.config.verdicts.values())
     if is_unchecked and setup.depot_url and not plan.state.fleet.revision:
         return publish_depot(ring, fleet, options, setup)
-    if plan.steps and options.clone:
+    has_changes = len(plan.steps) > len(plan.secrets.rotations)
+    if has_changes and options.clone:
         plan.steps[:0] = plan_undo(options.clone.find_missing_revision(plan.state.fleet.history))
-    rotations = []
-    for name in options.rotated_secrets:
-        rotations.append(plan.secrets.plan_rotation(name, options.wait_s))
-        keys = fleet.secrets[name].keys
-        plan.notes.extend(rotation.warn_about_outage(name, keys, plan.config.verdicts))
-    plan.steps.extend(rotations)
-    plan.drift.extend(rotation.list_diverged(fleet, plan.state, options.rotated_secrets))
     if not options.as_json:
         show_steps(plan.steps)
     for line in (*plan.notes, *plan.drift):
@@ -88,33 +83,33 @@ def apply_to_ring(ring: Ring, fleet: FleetFile, options: ApplyOptions, setup: Ho
         for obstacle in plan.secrets.obstacles:
             warn(with_next(obstacle))
     else:
-        revision = run_plan(ring, plan, rotations, options)
+        revision = run_plan(ring, plan, options)
         if setup.failures:
             raise joined(setup.failures)
     return show_result(plan, setup, revision, options)
 
 
-def run_plan(ring: Ring, plan: FleetPlan, rotations: list[Step], options: ApplyOptions) -> int:
+def run_plan(ring: Ring, plan: FleetPlan, options: ApplyOptions) -> int:
     """Confirm and run the steps, wait for the hosts, and return the revision."""
     if plan.secrets.obstacles:
         raise joined(plan.secrets.obstacles)
     if not options.yes:
         confirm(plan.steps, can_prompt=options.can_prompt)
-    plan.secrets.collect_values(can_prompt=options.can_prompt)
-    removals = plan.secrets.removals
-    run_steps([step for step in plan.steps if step not in (*removals, *rotations)])
+    log = StepLog()
+    secrets = SecretRunner(ring, plan.secrets, log)
+    secrets.prepare(can_prompt=options.can_prompt)
+    run_steps(plan.steps, log)
     revision = publish(ring, plan, options.clone)
-    if removals:
-        warn("removed readers keep their access until stead apply sees the hosts converge")
+    secrets.grant_access()
+    wait = AwaitFleet(revision=revision, wait_s=options.wait_s, known_drift=plan.drift)
+    if plan.secrets.rotation_awaits_configuration:
+        ring.send(wait)
+    secrets.rotate(options.wait_s)
     if plan.config.rollbacks:
         raise joined(plan.config.rollbacks)
     if options.wait_s:
-        wait = AwaitFleet(revision=revision, wait_s=options.wait_s, known_drift=plan.drift)
-        if plan.steps != rotations or not rotations:  # Differing keys can prevent convergence.
-            ring.send(wait)
-        run_steps([*removals, *rotations])
-        if rotations:
-            ring.send(wait)
+        ring.send(wait)
+        secrets.remove_access()
     return revision
 
 
@@ -148,7 +143,9 @@ def show_result(plan: FleetPlan, setup: HostSetup, revision: int, options: Apply
     return EXIT_DIFFERS if options.dry_run and differs else 0
 
 
-def build_plan(ring: Ring, fleet: FleetFile, setup: HostSetup) -> FleetPlan:
+def build_plan(
+    ring: Ring, fleet: FleetFile, setup: HostSetup, rotated_secrets: Sequence[str] = ()
+) -> FleetPlan:
     """Validate the file and compare it with the ring, without changing anything."""
     state = ring.fetch_state(fleet.aws_roles)
     check_references(fleet, state)
@@ -160,48 +157,40 @@ def build_plan(ring: Ring, fleet: FleetFile, setup: HostSetup) -> FleetPlan:
     except InputError as error:
         raise type(error)(fleet.source, str(error), next=error.next) from None
     config = ConfigPlan(ring, fleet, state, is_depot_new=new.depot_authority != old.depot_authority)
-    secrets = SecretPlan(ring, fleet, new, state, setup)
+    secrets = plan_secrets(read_inputs(ring, fleet, new, state, setup, rotated_secrets))
     electors = plan_electors(fleet, new, state)
-    notes = list(electors.notes)
+    notes = [*secrets.notes, *electors.notes]
     steps = [
         *placement.plan_settings(old, new),
         *placement.plan_hosts(fleet, new, state, setup),
-        *secrets.build_steps(notes),
+        *secrets.first_steps,
         *config.build_steps(notes),
         *electors.steps,
         *placement.plan_services(new, state),
-        *secrets.removals,
+        *secrets.last_steps,
     ]
     new = replace(new, electors=electors.electors if steps else old.electors)
-    if not steps and new.secret_names.keys() <= old.secret_names.keys():
-        new = replace(new, secret_names=old.secret_names)  # An export has other names for them.
+    if not steps and not old.reader_roles:
+        new = replace(new, reader_roles={})  # Version 0.4.0 did not declare them.
     check_hosts(fleet, new, state, config.verdicts)
     notes += warn_about_loopback_binds(fleet, new, state, config.verdicts)
+    notes += warn_about_outages(secrets.inputs, config.verdicts)
     return FleetPlan(
         state=state,
         declaration=new,
         config=config,
         secrets=secrets,
         steps=steps,
-        drift=[*placement.list_drift(new, state), *map(str, config.rollbacks)],
+        drift=[*placement.list_drift(new, state), *map(str, config.rollbacks), *secrets.drift],
         notes=notes,
     )
 
 
-def run_steps(steps: Sequence[Step]) -> None:
-    done: list[str] = []
+def run_steps(steps: Sequence[Step], log: StepLog) -> None:
     for step in steps:
-        if step.run is None:
-            continue
-        try:
-            step.run()
-        except SteadError as error:
-            error.data |= {"done": done, "failed": str(step)}
-            advice = "repeat the command to resume"
-            error.next = f"{error.next}; then {advice}" if error.next else advice
-            raise
-        done.append(str(step))
-        say(str(step))
+        if step.run is not None:
+            with log.running(step):
+                step.run()
 
 
 def publish(ring: Ring, plan: FleetPlan, clone: Clone | None) -> int:

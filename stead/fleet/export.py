@@ -4,20 +4,21 @@ from __future__ import annotations
 
 import dataclasses
 from collections import Counter
-from collections.abc import Collection
+from collections.abc import Collection, Sequence
 from typing import Any
 
 from msgspec.structs import replace
 
 from hart.config.layers import dotted
 from hart.config.secret_reference import RING, references
+from stead.fleet.alerts import WEBHOOK_KEY
 from stead.fleet.aws_roles import parse_aws_role
 from stead.fleet.configuration import read_config
 from stead.fleet.electors import choose_instances
 from stead.fleet.fleet_file import DEPOT_ROLE, HOST, NAME, to_variable
 from stead.fleet.placement import list_pinned
-from stead.fleet.reader_rules import render_rule
 from stead.fleet.ring import Ring, RingState
+from stead.fleet.secrets.inputs import render_rule
 from steadlib.cli.console import warn
 from steadlib.errors import ConflictError
 from steadlib.fields import Fields
@@ -62,7 +63,9 @@ def export_fleet(ring: Ring) -> dict[str, Any]:
         if state.get_group(group).config:
             export_group(document, group, state, verdict, declaration)
     tables = [*document["service"].values(), *document["secret"].values()]
-    used = {role for table in tables for role in (*table["roles"], *table.get("electors", ()))}
+    used = {
+        role for table in tables for role in (*table.get("roles", ()), *table.get("electors", ()))
+    }
     for role in sorted((used ^ list_assigned_roles(declaration)) - {DEPOT_ROLE}):
         document["role"].setdefault(role, {})
     return {name: table for name, table in document.items() if table or name == "fleet"}
@@ -146,7 +149,7 @@ def export_settings(declaration: Declaration, state: RingState) -> dict[str, obj
         "depot": "" if DEPOT_ROLE in roles else declaration.depot_url,
         "origin_keys": list(declaration.origin_keys),
         "users": list(declaration.users),
-        "alerts": has_alerts and bool(senders),
+        "alerts": WEBHOOK_KEY in declaration.secret_names or (has_alerts and bool(senders)),
     }
     return {key: value for key, value in settings.items() if value}
 
@@ -178,6 +181,42 @@ def export_service(
     return table
 
 
+def export_key(
+    document: dict[str, Any],
+    group: str,
+    path: Sequence[str],
+    roles: list[str],
+    declaration: Declaration,
+) -> bool:
+    """Add a key to a [secret] table, and return whether a table could be named for it.
+
+    A key stays in its declared table, because that name lets a renamed key keep its value.
+    """
+    service, location = group.partition(".")[0], f"{group}:{'.'.join(path)}"
+    tables = document["secret"]
+
+    def has_default_roles(key: str, key_roles: list[str]) -> bool:
+        return bool(document["service"].get(key.partition(".")[0], {}).get("roles") == key_roles)
+
+    declared_name = declaration.secret_names.get(location, "")
+    if (table := tables.get(declared_name)) is not None:
+        if table.get("roles") == roles:
+            table["keys"].append(location)
+            return True
+        has_defaults = "roles" not in table or all(
+            has_default_roles(key, table["roles"]) for key in table["keys"]
+        )
+        if has_defaults and has_default_roles(location, roles):
+            table["keys"].append(location)
+            table.pop("roles", None)  # Each key is read by the roles of its own service.
+            return True
+    for name in (declared_name, "_".join([service, *path])):
+        if NAME.fullmatch(name) and to_variable(name) not in map(to_variable, tables):
+            tables[name] = {"keys": [location], "roles": roles}
+            return True
+    return False
+
+
 def export_group(
     document: dict[str, Any],
     group: str,
@@ -202,11 +241,7 @@ def export_group(
     # If no roles describe the readers, the secrets stay references in the configuration.
     if len(role_sets) == 1 and (roles := list(role_sets.pop())):
         for path in ([*map(str, path)] for path in secrets):
-            name = "_".join([service, *path])
-            if NAME.fullmatch(name) and to_variable(name) not in map(
-                to_variable, document["secret"]
-            ):
-                document["secret"][name] = {"keys": [f"{group}:{'.'.join(path)}"], "roles": roles}
+            if export_key(document, group, path, roles, declaration):
                 del get_path(config, path[:-1])[path[-1]]
     if verdict.unchecked_reason or verdict.error:  # Any value may be a secret.
         warn(f"{group}: its values are omitted: {verdict.unchecked_reason or verdict.error}")

@@ -88,6 +88,13 @@ class FleetFile(Struct, frozen=True, kw_only=True):
     def secret_keys(self) -> list[SecretKey]:
         return [key for secret in self.secrets.values() for key in secret.keys]
 
+    @property
+    def reader_roles(self) -> dict[str, tuple[str, ...]]:
+        """The roles that read each group's secrets. The default is the roles of its service."""
+        roles = {str(entry.spec.service_group): entry.roles for entry in self.services.values()}
+        roles |= {key.group: key.roles for key in self.secret_keys}
+        return dict(sorted(roles.items()))
+
     def list_hosts(self, roles: Collection[str]) -> list[str]:
         """Return the listed hosts that have any of the roles."""
         return [host for host, held in self.hosts.items() if not set(held).isdisjoint(roles)]
@@ -132,10 +139,13 @@ def parse_fleet_file(document: Mapping[str, Any], file: str) -> FleetFile:
     hosts = parse_hosts(top.subtable("hosts"))
     roles = {name: dict(table.table) for name, table in read_tables(top, "role", ["aws"])}
     secrets = parse_alerts(settings, {*roles}.union(*hosts.values()))
+    variables = set(map(to_variable, secrets))
+    group_roles = {str(entry.spec.service_group): entry.roles for entry in services.values()}
     for name, table in read_tables(top, "secret", ["keys", "generate", "roles"]):
-        if to_variable(name) in map(to_variable, secrets):
+        if to_variable(name) in variables:
             raise FormatError(table.subject, "has the name of another secret", next="rename it")
-        secrets[name] = parse_secret(table, services)
+        variables.add(to_variable(name))
+        secrets[name] = parse_secret(table, group_roles)
     fleet = FleetFile(
         source=source,
         name=settings.text("name", ""),
@@ -264,8 +274,7 @@ def parse_alerts(settings: Fields, all_roles: Collection[str]) -> dict[str, Secr
     }
 
 
-def parse_secret(table: Fields, services: Mapping[str, ServiceEntry]) -> SecretEntry:
-    group_roles = {str(entry.spec.service_group): entry.roles for entry in services.values()}
+def parse_secret(table: Fields, group_roles: Mapping[str, tuple[str, ...]]) -> SecretEntry:
     keys = []
     for text in table.texts("keys") or [""]:
         group, _, key = text.partition(":")

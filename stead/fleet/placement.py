@@ -8,6 +8,7 @@ from msgspec import Struct
 from msgspec.structs import replace
 
 from hart.keys.format import parse_key
+from stead.fleet.alerts import find_withdrawn_webhook
 from stead.fleet.fleet_file import DEPOT_ROLE, FleetFile
 from stead.fleet.ring import RingState
 from stead.fleet.steps import Step
@@ -86,6 +87,8 @@ def build_declaration(fleet: FleetFile, state: RingState, setup: HostSetup) -> D
         origin_keys=fleet.origin_keys,
         users=fleet.users,
         secret_names={str(key): name for name, item in fleet.secrets.items() for key in item.keys},
+        reader_roles=fleet.reader_roles,
+        withdrawn_webhook_stamp=find_withdrawn_webhook(fleet, state),
         former_hosts=former_hosts,
     )
 
@@ -148,6 +151,9 @@ def plan_hosts(
 ) -> Iterator[Step]:
     old = state.fleet.declaration
     reader_roles = {role for key in fleet.secret_keys for role in key.roles}
+    for group, roles in new.reader_roles.items():
+        if state.get_group(group).secrets:
+            reader_roles.update(roles)
     trusted = list_pinned(new, None if state.facts.is_locked else reader_roles)
     trusted_by_name = trusted - {*new.hosts, *setup.member_ids.values()}
     for key in sorted({*old.hosts, *new.hosts}):

@@ -55,9 +55,13 @@ class RingState(Struct, frozen=True):
         )
 
     def name_members(self, member_ids: Iterable[str]) -> tuple[str, ...]:
-        names = {key.id: f"role {role}" for role, key in self.facts.role_keys.items()}
-        names |= {member_id: host.name for member_id, host in self.members.items()}
-        return tuple(sorted(names.get(member_id, member_id[:8]) for member_id in member_ids))
+        roles = {key.id: f"role {role}" for role, key in self.facts.role_keys.items()}
+        return tuple(
+            sorted(
+                self.members[id_].name if id_ in self.members else roles.get(id_, id_[:8])
+                for id_ in member_ids
+            )
+        )
 
 
 @contextmanager

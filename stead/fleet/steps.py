@@ -3,12 +3,13 @@
 from __future__ import annotations
 
 import sys
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Iterator, Sequence
+from contextlib import contextmanager
 
 from msgspec import Struct
 
-from steadlib.cli.console import format_value, show_lines
-from steadlib.errors import ConflictError
+from steadlib.cli.console import format_value, say, show_lines
+from steadlib.errors import ConflictError, SteadError
 from steadlib.listing import summarize_names
 from steadlib.messages import to_plain
 from supervisor.cli.host.host_file import confirm_steps, format_changes
@@ -46,6 +47,25 @@ class Step(Struct, frozen=True):
             "undoes": self.undoes or None,
             "removal": self.is_removal,
         }
+
+
+class StepLog:
+    """The steps that a command has finished. They are printed, and added to a later error."""
+
+    def __init__(self) -> None:
+        self._done: list[str] = []
+
+    @contextmanager
+    def running(self, step: Step) -> Iterator[None]:
+        try:
+            yield
+        except SteadError as error:
+            error.data |= {"done": self._done, "failed": str(step)}
+            advice = "repeat the command to resume"
+            error.next = f"{error.next}; then {advice}" if error.next else advice
+            raise
+        self._done.append(str(step))
+        say(str(step))
 
 
 def show_steps(steps: Sequence[Step]) -> None:

@@ -57,6 +57,11 @@ class Converger(HostPart):
         host.depots.use_declared(*self.memory.current.depot)
         host.sync.set_retired(frozenset(self.memory.current.retired_hosts))
 
+    @property
+    def has_pending_change(self) -> bool:
+        """Whether the last change of the fleet is unfinished, or may still be rolled back."""
+        return False
+
     def facts(self) -> Mapping[str, bytes]:
         return self._facts
 

@@ -7,6 +7,7 @@ from supervisor.api.host import Host
 from supervisor.base.part import HostPart
 from supervisor.features.fleet.converger import Converger
 from supervisor.features.fleet.electors import FleetElectors
+from supervisor.features.fleet.secrets.follower import ReaderFollower
 from supervisor.features.fleet.symptoms import FleetSymptoms
 
 
@@ -17,3 +18,4 @@ class Hooks(FeatureHooks):
         yield converger
         yield FleetElectors(host)
         yield FleetSymptoms(host, converger)
+        yield ReaderFollower(host)

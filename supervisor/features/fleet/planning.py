@@ -12,7 +12,7 @@ from msgspec.structs import replace
 from hart.config.declared_types import convert_to_declared_types
 from hart.config.layers import merge
 from hart.config.schema import Problem, Schema
-from hart.config.secret_reference import references, refuse_other_groups
+from hart.config.secret_reference import refuse_other_groups
 from hart.keys.cache import KeyCache, KeyKind, parse_key
 from hart.metafiles import Metadata
 from hart.toml import dumps, loads
@@ -35,16 +35,15 @@ from supervisor.features.fleet.planning_messages import (
     InspectRing,
     RingFacts,
     RoleKey,
-    SecretFacts,
 )
 from supervisor.features.fleet.secrets import handlers  # noqa: F401 (This registers them.)
+from supervisor.features.fleet.secrets.facts import inspect_secrets, list_excluded, list_reader_keys
 from supervisor.features.snapshots import role_key
 from supervisor.gossip.keys.identity import member_id
 from supervisor.model.groups.census import TurnStep
 from supervisor.model.groups.config import ConfigDocument, parse_document
 from supervisor.model.groups.config_diff import values_equal
 from supervisor.model.groups.web_table import WEB_KEY, has_web_table, without_web_table
-from supervisor.model.secrets import removed_readers, sealed
 from supervisor.model.spec.spec import ServiceGroup, ServiceSpec, check_binds
 from supervisor.model.template_rendering.disclosure import exported_ports, parse_port
 from supervisor.model.template_rendering.release import refuse_non_finite
@@ -72,11 +71,6 @@ async def inspect_ring(host: Host, request: InspectRing, say: ProgressCallback) 
             for name in sorted(stored_groups.union(host.census.groups))
         },
     )
-
-
-def list_reader_keys(host: Host) -> dict[str, str]:
-    keys = {key for *_, secret in sealed.iter_secrets(host.records) for key in secret.readers}
-    return {member_id(key).hex(): key.hex() for key in sorted(keys)}
 
 
 async def fetch_role_keys(
@@ -112,33 +106,17 @@ def list_settled(host: Host, group: ServiceGroup) -> list[str]:
 
 
 def inspect_group(host: Host, group: ServiceGroup) -> GroupFacts:
-    used_secrets = {
-        reference.name
-        for document in host.group_configs.list_stored(group)
-        for reference in references(read_table_or_empty(document, group)).values()
-    }
-    secrets = {
-        name: SecretFacts(
-            readers=sorted(reader.hex() for reader in secret.get_reader_ids()),
-            admitted=[member_id(reader).hex() for reader in secret.list_admitted()],
-            stamp=secret.at,
-            is_used=f"{group}/{name}" in used_secrets,
-        )
-        for name in sealed.list_secret_names(host.records, str(group))
-        if (secret := sealed.get_stored_secret(host.records, str(group), name))
-    }
     latest, electorate = get_latest_config(host, group), host.leases.electorate(group)
     rules, rules_text = host.records.get(rules_key(str(group))), ""
     with suppress(InputError):  # Unreadable rules admit nobody, and can be replaced.
         rules_text = read_rules_text(rules)
-    excluded = removed_readers.get_removed_readers(host.records, str(group))
     return GroupFacts(
         members=[member.sys.member_id for member in host.census.members(group)],
         serving=list_settled(host, group),
         electors=[member.hex() for member in electorate.members] if electorate else [],
         electorate_version=electors.read_version(host, group) if electorate else 0,
-        secrets=secrets,
-        excluded=[member_id(reader).hex() for reader in excluded],
+        secrets=inspect_secrets(host, group),
+        excluded=list_excluded(host, str(group)),
         rules=rules_text,
         rules_author=member_id(rules.author).hex() if rules else "",
         newest_version=host.group_configs.current_version(group),

@@ -15,6 +15,7 @@ class SecretFacts(Struct, kw_only=True):
     admitted: list[str]  # The readers that a rule or a role key has added.
     stamp: float  # The keys that one command has given the same value have the same stamp.
     is_used: bool  # Whether any stored version of the configuration refers to it.
+    is_restricted: bool = False  # Whether `stead certificate hosts` has chosen its readers.
 
 
 class GroupFacts(Struct, kw_only=True):

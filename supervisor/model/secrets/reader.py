@@ -14,7 +14,7 @@ from random import Random
 from typing import Final, Protocol
 
 from hart.config.secret_reference import RING, SecretReference, SecretValue
-from steadlib.errors import NotFoundError, SteadError
+from steadlib.errors import DeniedError, NotFoundError, SteadError
 from supervisor.base import clock
 from supervisor.base.condition import IDLE_POLL_S, ChangeCondition, wait_for_event
 from supervisor.base.part import HostPart
@@ -23,8 +23,8 @@ from supervisor.model.template_rendering.secret_values import SecretValues, list
 
 # Secrets stored in the ring are read within this time of a change in its documents.
 RING_REFRESH_S: Final = 1.0
-# Gossip may deliver a configuration before its secret. A secret that is missing from the ring
-# therefore makes a configuration fail only after this time.
+# Gossip may deliver a configuration before its secret, or before this host becomes a reader. Such a
+# secret therefore makes a configuration fail only after this time.
 RING_ARRIVAL_S: Final = 10.0
 # The limit on concurrent reads, so that a host with many services does not exhaust the account's
 # API rate limit.
@@ -220,7 +220,7 @@ class Secrets(HostPart):
                 )
                 cached_secret.is_in_transit = (
                     location[0] == RING
-                    and isinstance(error, NotFoundError)
+                    and isinstance(error, NotFoundError | DeniedError)
                     and clock.now() < cached_secret.requested_at + RING_ARRIVAL_S
                 )
             else:

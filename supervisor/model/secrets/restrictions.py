@@ -27,6 +27,11 @@ def get_restriction_name(secret_name: str) -> str:
     return ""
 
 
+def is_certificate_secret(secret_name: str) -> bool:
+    """Return whether a secret holds a certificate, a restriction or a credential for orders."""
+    return secret_name.startswith((CERTIFICATE_PREFIX, RESTRICTION_PREFIX, "certificate-"))
+
+
 def is_restricted(secret_name: str, all_names: Collection[str]) -> bool:
     """Return whether a secret is a restricted certificate or a restriction."""
     return get_restriction_name(secret_name) in all_names

@@ -324,7 +324,7 @@ def test_an_export_keeps_the_aws_roles_of_a_secret(fleet):
     text = FILE + '[secret.own]\nkeys = ["db.default:password"]\nroles = ["db", "web"]\n'
     apply(fleet, text.replace('"db.default:password", ', ""), "--yes")
     exported = run(db, "export", "--fleet")
-    assert tomllib.loads(exported)["secret"]["db_password"]["roles"] == ["db", "web"]
+    assert tomllib.loads(exported)["secret"]["own"]["roles"] == ["db", "web"]
     apply(fleet, exported, "--dry-run")
 
 

@@ -50,10 +50,10 @@ def test_a_move_to_an_unreachable_host_can_be_reverted(fleet, password):
 
 
 def test_a_move_that_is_not_published_removes_no_reader(fleet, password, monkeypatch):
-    def run_late(steps):
+    def run_late(*arguments):
         monkeypatch.setattr("stead.fleet.apply.run_steps", run_steps)
         apply(fleet, FILE + "[role.other]")
-        run_steps(steps)
+        run_steps(*arguments)
 
     monkeypatch.setattr("stead.fleet.apply.run_steps", run_late)
     apply(fleet, MOVED, "--yes", code=6)

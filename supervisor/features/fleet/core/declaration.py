@@ -49,6 +49,8 @@ class Declaration(Struct, frozen=True, kw_only=True, omit_defaults=True):
     config_versions: dict[str, int] = {}  # The version that the file has set, by group.
     secret_names: dict[str, str] = {}  # The [secret] table of each GROUP:KEY.
     electors: dict[str, DeclaredElectors] = {}  # By group.
+    reader_roles: dict[str, tuple[str, ...]] = {}  # The roles that read each group's secrets.
+    withdrawn_webhook_stamp: float = 0.0  # The stamp of a webhook that the file no longer declares.
     former_hosts: tuple[str, ...] = ()  # The IDs of removed hosts that are members or readers.
 
     def list_roles(self, member_id: str, claimed_roles: Iterable[str] = ()) -> list[str]:

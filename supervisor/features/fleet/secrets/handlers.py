@@ -3,21 +3,31 @@
 from __future__ import annotations
 
 from contextlib import suppress
+from functools import partial
 
 from msgspec.structs import replace
 
 from steadlib.errors import InputError
+from steadlib.listing import summarize_names
 from supervisor.api.commands.configuration import config_secret
 from supervisor.api.commands.configuration.config import format_author
 from supervisor.api.commands.handlers import handler
 from supervisor.api.host import Host
+from supervisor.api.waiter import wait_for_change
+from supervisor.base import clock
 from supervisor.base.control.client import ProgressCallback
+from supervisor.features.fleet.secrets.consents import Consent
+from supervisor.features.fleet.secrets.facts import list_excluded
+from supervisor.features.fleet.secrets.follower import ReaderFollower
 from supervisor.features.fleet.secrets.messages import (
+    AwaitReaders,
+    ConsentToReaders,
     CopyFleetSecret,
     ExcludeReaders,
     StoreFleetSecret,
 )
 from supervisor.features.snapshots import role_key
+from supervisor.model.groups.change_outcome import ChangeOutcome, ChangeState
 from supervisor.model.secrets import removed_readers, sealed
 from supervisor.model.spec.spec import ServiceGroup
 
@@ -68,3 +78,52 @@ async def copy_secret(host: Host, request: CopyFleetSecret, say: ProgressCallbac
     await store_secret(
         host, StoreFleetSecret(group=request.group, key=request.key, body=body, by=request.by), say
     )
+
+
+@handler()
+async def consent_to_readers(host: Host, request: ConsentToReaders, _: ProgressCallback) -> None:
+    group = str(ServiceGroup.parse(request.group))
+    if request.is_remote and not host.records.is_locked:
+        raise config_secret.build_remote_readers_error(host, group)
+    public_keys = config_secret.find_public_keys(host, request.member_ids)
+    stamps = {}
+    for key in request.keys:
+        if secret := sealed.get_stored_secret(host.records, group, key):
+            sealed.unseal(secret, group, key, host.ring.identity.key)  # This host must read it.
+            stamps[key] = secret.at
+    consent = Consent(
+        group=group,
+        public_keys=tuple(public_keys),
+        stamps=stamps,
+        removals=tuple(removed_readers.build_undo_rows(host.records, group, public_keys)),
+        needs_lock=request.is_remote,
+        given_at=clock.wall(),
+    )
+    host.parts[ReaderFollower].accept(consent)
+    names = ", ".join(config_secret.format_readers(host, public_keys))
+    message = f"{names} may become readers if the fleet's declaration gives them the role"
+    host.journal.write("config", group, message, by=format_author(host, request))
+
+
+def observe_readers(host: Host, group: str, request: AwaitReaders) -> ChangeOutcome:
+    subject = f"the change of the readers of {group}"
+    excluded = set(list_excluded(host, group))
+    unfinished = []
+    for key in request.keys:
+        if secret := sealed.get_stored_secret(host.records, group, key):
+            readers = {reader.hex() for reader in secret.get_reader_ids()}
+            has_added = (readers - excluded).issuperset(request.added)
+            if not has_added or not readers.isdisjoint(request.removed):
+                unfinished.append(key)
+    if not unfinished:
+        return ChangeOutcome(ChangeState.APPLIED, subject)
+    reason = f"waiting for a reader to encrypt {summarize_names(unfinished)} again"
+    return ChangeOutcome(
+        ChangeState.PENDING, subject, reason, f"stead config secret-readers {group}"
+    )
+
+
+@handler()
+async def await_readers(host: Host, request: AwaitReaders, say: ProgressCallback) -> None:
+    observe = partial(observe_readers, host, str(ServiceGroup.parse(request.group)), request)
+    await wait_for_change(host, observe, request.wait_s, say)

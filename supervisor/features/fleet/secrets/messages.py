@@ -1,6 +1,6 @@
 """The requests with which `stead apply` stores a fleet file's secrets and changes their readers."""
 
-from supervisor.base.control.messages import GroupRequest, OperatorRole
+from supervisor.base.control.messages import Duration, GroupRequest, OperatorRole
 from supervisor.model.messages.config import StoreSecret
 
 
@@ -22,3 +22,24 @@ class CopyFleetSecret(GroupRequest[None], tag="fleet secret copy", kw_only=True)
     key: str
     source: str  # GROUP/KEY
     readers: list[str]
+
+
+class ConsentToReaders(GroupRequest[None], tag="fleet secret consent", kw_only=True):
+    """Let the responding host add readers once the declaration gives them the group's roles.
+
+    Unless the ring is locked, this needs the control socket.
+    """
+
+    required_role = OperatorRole.ADMINISTER
+    member_ids: tuple[str, ...]
+    keys: tuple[str, ...]
+
+
+class AwaitReaders(GroupRequest[None], tag="fleet secret readers outcome", kw_only=True):
+    """Wait until the responding host sees that these keys have gained and lost these readers."""
+
+    required_role = OperatorRole.ADMINISTER
+    keys: tuple[str, ...]
+    added: tuple[str, ...] = ()  # Member IDs, like `removed`.
+    removed: tuple[str, ...] = ()
+    wait_s: Duration

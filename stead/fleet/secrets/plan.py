@@ -1,0 +1,181 @@
+"""Plan everything that a fleet file needs for its secrets. This is a pure function of its inputs.
+
+The published revision is the only write that takes effect, so the actions run in this order:
+
+1. Before the publication, values that nothing refers to are stored, and present readers are given
+   the operator's consent to the new ones. Neither changes anything that runs.
+2. After the publication, those hosts add the new readers. The command then stores the values that
+   take effect at once, and gives AWS roles their access.
+3. Secrets are rotated.
+4. Once the hosts have converged, access is removed. Hosts do that by themselves where they can.
+
+Each action follows from the ring's state, so a repeated command resumes an interrupted one.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Mapping, Sequence
+
+from msgspec import Struct
+
+from stead.fleet.secrets import former_readers, instance_readers, reader_rules, rotation
+from stead.fleet.secrets.actions import (
+    Action,
+    AddHosts,
+    DeleteRules,
+    FollowUp,
+    NewValue,
+    Planned,
+    Removal,
+    RemoveHosts,
+    RemoveInstances,
+    RotateSecret,
+    StopAlerts,
+    StoreValue,
+    combine,
+)
+from stead.fleet.secrets.inputs import GroupAccess, Inputs, list_access
+from stead.fleet.secrets.new_readers import plan_new_readers
+from stead.fleet.secrets.values import ValuePlanner
+from stead.fleet.steps import Step
+from steadlib.errors import SteadError
+from supervisor.features.notifications.message import (
+    SECRETS_GROUP,
+    SIGNING_SECRET_NAME,
+    URL_SECRET_NAME,
+)
+
+
+class SecretPlan(Struct, frozen=True, kw_only=True):
+    """The actions for a file's secrets, by the time at which they run."""
+
+    inputs: Inputs
+    unused_values: tuple[StoreValue, ...]
+    new_hosts: tuple[AddHosts, ...]
+    follow_ups: tuple[FollowUp, ...]
+    rotations: tuple[RotateSecret, ...]
+    removals: tuple[Removal, ...]
+    obstacles: tuple[SteadError, ...]  # The reasons why the file cannot be applied.
+    notes: tuple[str, ...]
+    drift: tuple[str, ...]  # The differences that no step resolves.
+
+    @property
+    def first_steps(self) -> list[Step]:
+        """The steps that give hosts their secrets, which the plan shows before the services."""
+        return [action.step for action in (*self.new_hosts, *self.unused_values, *self.follow_ups)]
+
+    @property
+    def last_steps(self) -> list[Step]:
+        return [action.step for action in (*self.rotations, *self.removals)]
+
+    @property
+    def rotation_awaits_configuration(self) -> bool:
+        return any(action.awaits_configuration for action in self.rotations)
+
+    def list_new_values(self) -> list[NewValue]:
+        """Return the values that the command must obtain, one for each secret."""
+        actions = (*self.unused_values, *self.follow_ups, *self.rotations)
+        values = (item.value for item in actions if isinstance(item, StoreValue | RotateSecret))
+        return list({value.name: value for value in values if isinstance(value, NewValue)}.values())
+
+
+def plan_secrets(inputs: Inputs) -> SecretPlan:
+    """Return the plan. Raise an error if the file or an option can never be applied like this."""
+    reader_rules.require_matching_roles(inputs)
+    access = list_access(inputs)
+    key_obstacles = instance_readers.check_role_keys(inputs, access)
+    rotations = combine(rotation.plan_rotation(inputs, name) for name in inputs.rotated_secrets)
+    value_planner = ValuePlanner(inputs, access)
+    values = value_planner.plan(
+        inputs.fleet.secrets | instance_readers.list_permits(inputs, access)
+    )
+    replaced = _list_replaced_keys(inputs, value_planner, values.actions)
+    readers = combine(plan_new_readers(inputs, access[group], replaced[group]) for group in access)
+    aws_access = combine(
+        _plan_aws_access(inputs, access[group], has_new_values=bool(replaced[group]))
+        for group in access
+    )
+    removals = plan_removals(inputs, access, replaced)
+    parts: list[Planned[Action]] = [readers, values, aws_access, rotations, removals]
+    summary = combine(parts)
+    return SecretPlan(
+        inputs=inputs,
+        unused_values=tuple(action for action in values.actions if not action.takes_effect),
+        new_hosts=tuple(action for action in readers.actions if isinstance(action, AddHosts)),
+        follow_ups=(
+            *(action for action in readers.actions if not isinstance(action, AddHosts)),
+            *(action for action in values.actions if action.takes_effect),
+            *aws_access.actions,
+        ),
+        rotations=rotations.actions,
+        removals=removals.actions,
+        obstacles=(*key_obstacles, *summary.obstacles),
+        notes=(*summary.notes, *_explain_removals(inputs, access, removals.actions)),
+        drift=(*summary.drift, *rotation.list_diverged(inputs, replaced)),
+    )
+
+
+def _list_replaced_keys(
+    inputs: Inputs, value_planner: ValuePlanner, stores: Iterable[StoreValue]
+) -> dict[str, frozenset[str]]:
+    """Return the keys of each group whose present readers do not matter, as they get a value."""
+    keys = [destination.key for store in stores for destination in store.destinations]
+    for name in inputs.rotated_secrets:
+        keys += [key for key in inputs.fleet.secrets[name].keys if value_planner.is_lost(name, key)]
+    by_group: dict[str, set[str]] = {group: set() for group in inputs.fleet.reader_roles}
+    for key in keys:
+        by_group[key.group].add(key.key)
+    return {group: frozenset(names) for group, names in by_group.items()}
+
+
+def _plan_aws_access(
+    inputs: Inputs, access: GroupAccess, *, has_new_values: bool
+) -> Planned[FollowUp]:
+    parts: list[Planned[FollowUp]] = [
+        instance_readers.plan_returning_instances(inputs, access),
+        reader_rules.plan_rules(inputs, access, has_new_values=has_new_values),
+    ]
+    return combine(parts)
+
+
+def plan_removals(
+    inputs: Inputs, access: Mapping[str, GroupAccess], replaced: Mapping[str, frozenset[str]]
+) -> Planned[Removal]:
+    """Plan the removals. `replaced` has the keys that are yet to get a value, by group."""
+    # Rules go first, because only a host that still reads a secret can delete them.
+    parts: list[Planned[Removal]] = [reader_rules.plan_obsolete_rules(inputs, access)]
+    for group, group_access in access.items():
+        keys = replaced.get(group, frozenset())
+        parts.append(former_readers.plan_former_readers(inputs, group_access, keys))
+        parts.append(instance_readers.plan_former_instances(inputs, group_access))
+    parts.append(_plan_end_of_alerts(inputs))
+    return combine(parts)
+
+
+def _explain_removals(
+    inputs: Inputs, access: Mapping[str, GroupAccess], removals: Sequence[Removal]
+) -> list[str]:
+    """Return the notes on what removed readers know, and on the removals that hosts cannot make."""
+    removed_hosts = [action for action in removals if isinstance(action, RemoveHosts)]
+    notes = list(former_readers.advise_rotation(inputs, removed_hosts))
+
+    def needs_command(action: Removal) -> bool:
+        if inputs.state.facts.is_locked or isinstance(action, RemoveInstances | DeleteRules):
+            return True
+        return isinstance(action, RemoveHosts) and bool(access[action.group].aws_roles)
+
+    if any(map(needs_command, removals)):
+        notes.append("removed readers keep their access until stead apply sees the hosts converge")
+    return notes
+
+
+def _plan_end_of_alerts(inputs: Inputs) -> Planned[StopAlerts]:
+    secrets = inputs.state.get_group(SECRETS_GROUP).secrets
+    webhook = secrets.get(URL_SECRET_NAME)
+    stamp = inputs.declaration.withdrawn_webhook_stamp
+    if not stamp or webhook is None or webhook.stamp != stamp:
+        return Planned()
+    step = Step("remove", "alerts", "are not in the file; the webhook is deleted", is_removal=True)
+    # The webhook goes last, because it tells a repeated command that work is left.
+    keys = tuple(key for key in (SIGNING_SECRET_NAME, URL_SECRET_NAME) if key in secrets)
+    return Planned(actions=(StopAlerts(step=step, keys=keys),))

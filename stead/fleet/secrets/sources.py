@@ -1,0 +1,47 @@
+"""Obtain a secret's new value from its variable, a generator or the operator, in that order."""
+
+from __future__ import annotations
+
+import os
+
+from hart.config.secret_names import generate_secret
+from stead.fleet.fleet_file import FleetFile, to_variable
+from stead.fleet.secrets.actions import NewValue
+from steadlib.cli import questions
+from steadlib.errors import UsageError
+from steadlib.text import decode_secret_input
+from supervisor.features.notifications.message import (
+    SECRETS_GROUP,
+    URL_SECRET_NAME,
+    validate_webhook_url,
+)
+
+
+def list_supplied_secrets(fleet: FleetFile) -> frozenset[str]:
+    return frozenset(name for name in fleet.secrets if os.environ.get(to_variable(name)))
+
+
+def obtain_value(fleet: FleetFile, needed: NewValue, *, can_prompt: bool) -> str:
+    """Return the value, or raise UsageError if no source has one."""
+    subject, key = f"secret {needed.name}", needed.first_key
+    value = os.environ.get(to_variable(needed.name), "")
+    if not value and needed.may_generate:
+        value = generate_secret(key.key)
+    elif not value and can_prompt:
+        value = questions.ask_secret(f"value of the {subject}", twice=True)
+    if not value.strip():
+        raise _build_missing_error(fleet, needed)
+    value = decode_secret_input(os.fsencode(value), subject)
+    if key.group == SECRETS_GROUP and key.key == URL_SECRET_NAME:
+        return validate_webhook_url(value, subject)
+    return value
+
+
+def _build_missing_error(fleet: FleetFile, needed: NewValue) -> UsageError:
+    advice = f"set {to_variable(needed.name)}, or run the command in a terminal"
+    if needed.could_be_copied:
+        advice += "; on a host that reads its other keys, the value is copied"
+    cause = "has no value"
+    if needed.name in fleet.secrets and fleet.secrets[needed.name].is_generated:
+        cause = "is not generated, as a key has a value"
+    return UsageError(f"secret {needed.name}", f"{cause}; nothing was published", next=advice)

@@ -1,0 +1,208 @@
+"""Plan a value for each key of the file that lacks one.
+
+- A key lacks a value if none is stored, or if it is *lost*: none of its readers is reachable or
+  still listed in the file. A listed host that is unreachable may return, so its value is kept.
+- Such a key gets a copy of the value that another key of its secret has, or had before a rename.
+  That needs the control socket of a reader. Otherwise, the value comes from the operator.
+- A value is generated only if the secret has none, not even as plain text in a configuration.
+- A value that is in use is replaced only if it is lost, and that needs confirmation.
+- A stored value that nothing has ever used is left over from an interrupted command. It is
+  replaced if the secret's keys would otherwise differ.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Mapping, Sequence
+
+from msgspec.structs import replace
+
+from hart.config.secret_reference import KEY, RING, SecretReference
+from hart.toml import loads
+from stead.fleet.fleet_file import SecretEntry, SecretKey
+from stead.fleet.placement import list_pinned
+from stead.fleet.secrets.actions import (
+    CopiedValue,
+    Destination,
+    NewValue,
+    Planned,
+    StoreValue,
+    combine,
+)
+from stead.fleet.secrets.identities import check_identities
+from stead.fleet.secrets.inputs import GroupAccess, Inputs
+from stead.fleet.steps import Step
+from steadlib.errors import SteadError, UnavailableError
+from supervisor.cli.host.host_plan import get_path
+from supervisor.features.notifications.message import SECRETS_GROUP
+from supervisor.ring.lock.core.trust import PERMIT_SECRET
+
+
+class ValuePlanner:
+    """The planner of values. It indexes its inputs once, so that each secret costs the same."""
+
+    def __init__(self, inputs: Inputs, access: Mapping[str, GroupAccess]) -> None:
+        self._inputs = inputs
+        self._access = access
+        self._listed_hosts = list_pinned(inputs.declaration)
+        self._configs = {
+            group: loads(item.facts.config or "", thing=f"the configuration of {group}")
+            for group, item in access.items()
+        }
+        self._published_groups = {
+            group: inputs.state.get_declared_group(group.partition(".")[0]) or group
+            for group in access
+        }
+        # The keys that the published declaration has for each secret's name and group.
+        self._published_keys: dict[tuple[str, str], list[str]] = {}
+        for location, name in inputs.state.fleet.declaration.secret_names.items():
+            group, _, key = location.partition(":")
+            self._published_keys.setdefault((name, group), []).append(key)
+
+    def plan(self, secrets: Mapping[str, SecretEntry]) -> Planned[StoreValue]:
+        return combine(self._plan_secret(name, secret) for name, secret in secrets.items())
+
+    def is_lost(self, name: str, key: SecretKey) -> bool:
+        """Return whether a key's value is stored, but no host that the file wants can obtain it."""
+        inputs, secret = self._inputs, self._inputs.find_secret(key)
+        if secret is None:
+            return False
+        has_aws_role = any(role in inputs.fleet.aws_roles for role in key.roles)
+        if has_aws_role and name not in inputs.rotated_secrets:
+            return False  # A new instance may restore it from a snapshot or with its role's key.
+        role_keys = inputs.state.list_role_keys(key.roles)
+        return not any(
+            reader in self._listed_hosts or reader in role_keys or inputs.state.is_reachable(reader)
+            for reader in secret.readers
+        )
+
+    def _plan_secret(self, name: str, secret: SecretEntry) -> Planned[StoreValue]:
+        inputs = self._inputs
+        stored = {key: facts for key in secret.keys if (facts := inputs.find_secret(key))}
+        former = [key for key in self._list_former_keys(name, secret) if inputs.find_secret(key)]
+        used = [key for key in (*stored, *former) if inputs.is_in_use(key)]
+        sources = [key for key in used if not self.is_lost(name, key)]
+        keys = [key for key in secret.keys if key not in stored]
+        if name not in inputs.rotated_secrets:  # A rotation replaces the lost keys anyway.
+            keys += [key for key in stored if self._needs_replacement(name, key)]
+        leftovers = [key for key in stored if key not in used and key not in keys]
+        leftovers_differ = len({stored[key].stamp for key in leftovers}) > 1
+        if not sources and (keys or leftovers_differ):
+            keys += leftovers  # These come last, so that only one of two commands gets to them.
+        if not keys:
+            return Planned()
+        value = self._choose_value(name, secret, keys, sources)
+        discards_value = bool(used) and not sources
+        # Keys that are in use must wait for the publication, while the others must precede it.
+        unused_keys = [key for key in keys if not self._takes_effect(key)]
+        effective_keys = [key for key in keys if self._takes_effect(key)]
+        actions = tuple(
+            self._build_action(name, value, part, discards_value=discards_value)
+            for part in (unused_keys, effective_keys)
+            if part
+        )
+        return Planned(actions=actions, obstacles=self._list_obstacles(name, value, keys))
+
+    def _needs_replacement(self, name: str, key: SecretKey) -> bool:
+        return bool(self._access[key.group].hosts) and self.is_lost(name, key)
+
+    def _list_former_keys(self, name: str, secret: SecretEntry) -> list[SecretKey]:
+        """Return the keys that a secret had before a key or a service's group was renamed."""
+        candidates = []
+        for key in secret.keys:
+            group = self._published_groups[key.group]
+            renamed = self._published_keys.get((name, group), [])
+            candidates += [replace(key, group=group, key=path) for path in (*renamed, key.key)]
+        declared = self._inputs.declaration.secret_names
+        return [
+            key
+            for key in dict.fromkeys(candidates)
+            if str(key) not in declared and key not in secret.keys
+        ]
+
+    def _choose_value(
+        self,
+        name: str,
+        secret: SecretEntry,
+        keys: Sequence[SecretKey],
+        sources: Sequence[SecretKey],
+    ) -> NewValue | CopiedValue:
+        inputs = self._inputs
+        for source in sources:
+            if readers := inputs.sockets.intersection(self._list_readers(source)):
+                return CopiedValue(source=source, reader=min(readers))
+        has_value = bool(sources) or any(map(self._has_other_value, keys))
+        may_replace = not has_value or name in inputs.rotated_secrets
+        return NewValue(
+            name=name,
+            first_key=secret.keys[0],
+            may_generate=secret.is_generated and may_replace,
+            could_be_copied=bool(sources),
+        )
+
+    def _list_readers(self, key: SecretKey) -> list[str]:
+        secret = self._inputs.find_secret(key)
+        return secret.readers if secret else []
+
+    def _get_setting(self, key: SecretKey) -> object:
+        return get_path(self._configs[key.group], key.key.split("."))
+
+    def _has_other_value(self, key: SecretKey) -> bool:
+        """Return whether the key is set in plain text, or from another source of secrets."""
+        return self._get_setting(key) not in (None, "", _build_reference(key))
+
+    def _takes_effect(self, key: SecretKey) -> bool:
+        """Return whether storing a value changes the fleet, even if nothing is published."""
+        needs_no_reference = key.group == SECRETS_GROUP or key.key == PERMIT_SECRET
+        is_referenced = self._get_setting(key) == _build_reference(key)
+        return needs_no_reference or is_referenced or self._inputs.is_in_use(key)
+
+    def _build_action(
+        self,
+        name: str,
+        value: NewValue | CopiedValue,
+        keys: Sequence[SecretKey],
+        *,
+        discards_value: bool,
+    ) -> StoreValue:
+        destinations = tuple(
+            Destination(key=key, readers=self._access[key.group].list_first_readers())
+            for key in keys
+        )
+        reason = f"for {', '.join(map(str, keys))}"
+        if isinstance(value, CopiedValue):
+            reason = f"copy {value.source} {reason}"
+        elif value.may_generate and name not in self._inputs.supplied_secrets:
+            reason = f"generate a value {reason}"
+        if discards_value:
+            reason += "; the old value is lost with its readers, as is any data encrypted with it"
+        readers = {reader for destination in destinations for reader in destination.readers}
+        hosts = self._inputs.state.name_members(readers)
+        return StoreValue(
+            step=Step("store", f"secret {name}", reason, hosts, is_removal=discards_value),
+            value=value,
+            destinations=destinations,
+            takes_effect=self._takes_effect(keys[0]),
+        )
+
+    def _list_obstacles(
+        self, name: str, value: NewValue | CopiedValue, keys: Sequence[SecretKey]
+    ) -> tuple[SteadError, ...]:
+        groups = [self._access[group] for group in dict.fromkeys(key.group for key in keys)]
+        obstacles: list[SteadError] = [
+            UnavailableError(
+                f"{self._inputs.fleet.source} [secret.{name}]",
+                f"no listed host with the role {' or '.join(access.roles)} is in the ring",
+                next="list its readers in [hosts], or give the role an aws table",
+            )
+            for access in groups
+            if not access.hosts and not access.aws_roles
+        ]
+        if isinstance(value, CopiedValue):
+            new_readers = {reader for access in groups for reader in access.list_first_readers()}
+            new_readers.difference_update(self._list_readers(value.source))
+            obstacles += check_identities(self._inputs, f"readers of secret {name}", new_readers)
+        return tuple(obstacles)
+
+
+def _build_reference(key: SecretKey) -> dict[str, str]:
+    return {KEY: str(SecretReference(RING, f"{key.group}/{key.key}"))}
