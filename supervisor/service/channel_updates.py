@@ -29,6 +29,7 @@ from hart.ident import Ident
 from steadlib.errors import InputError, ServiceError, SteadError
 from supervisor.base import clock
 from supervisor.base.condition import ChangeWatch
+from supervisor.model.groups.turns import RolloutRole
 from supervisor.model.lifecycle import release_choice
 from supervisor.model.lifecycle.events import BACKOFF_STATES, ServiceState
 from supervisor.model.spec.spec import Strategy, describe_rejection
@@ -184,9 +185,13 @@ def is_ready_to_update(service: Service) -> bool:
     """Return whether the service updates automatically and is in a state that allows it.
 
     An enabled job is updated between its runs. Other services are updated while they are ready,
-    starting or waiting to restart after a failure.
+    starting or waiting to restart after a failure. No service is updated during a rollout.
     """
     spec, machine = service.spec, service.machine
+    rollouts = service.host.rollout_driver
+    is_in_rollout = rollouts.get_role(spec.service_group) is not RolloutRole.NONE
+    if is_in_rollout and rollouts.follows_rollouts(spec):
+        return False
     stable_states = (
         (ServiceState.DOWN,)
         if service.job is not None and spec.should_run

@@ -28,7 +28,7 @@ if TYPE_CHECKING:
     from supervisor.model.lifecycle.traffic import Traffic
     from supervisor.model.secrets.reader import Secrets
     from supervisor.model.settings import Settings
-    from supervisor.model.spec.spec import ServiceGroup
+    from supervisor.model.spec.spec import ServiceGroup, ServiceSpec
     from supervisor.model.storage.spec_store import SpecDir
     from supervisor.model.timeline.core.own_entries import OwnEntries
     from supervisor.ring.member import Ring
@@ -63,6 +63,7 @@ class RolloutDriverPort(Protocol):
     """The callbacks through which a service takes part in rollouts."""
 
     def get_role(self, group: ServiceGroup, /) -> RolloutRole: ...
+    def follows_rollouts(self, spec: ServiceSpec, /) -> bool: ...
     def list_quarantined(self, group: ServiceGroup, /) -> list[tuple[Ident, str, bool]]: ...
     def describe_outdated(self, group: ServiceGroup, /) -> str: ...
     def before_start(self, service: Service, /) -> None: ...

@@ -123,6 +123,9 @@ async def _combine_configs(host: Host, conflict: Conflict) -> bool:
     fork = find_config_fork(host, conflict)
     if fork is None or fork.contested_keys:
         return False
+    stored = host.group_configs.list_stored(group)
+    if any(entry.is_declared and entry.version in fork.versions for entry in stored):
+        return False  # Such a version may only take effect together with its release and spec.
     needs_rollout = parse_record(conflict.displaced).uses_rollout
     if needs_rollout and not host.proposer.uses_rolling_strategy(group):
         return False  # Until a member is known, the untested result would apply to all at once.

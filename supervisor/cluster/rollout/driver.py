@@ -36,6 +36,7 @@ from supervisor.cluster.rollout.core.progress import RolloutProgress, View
 from supervisor.cluster.rollout.core.proposal import (
     OlderMemberError,
     find_common_state,
+    find_desired_state,
     is_follow_up_urgent,
 )
 from supervisor.cluster.rollout.core.status import assess_rollout
@@ -53,7 +54,7 @@ from supervisor.cluster.rollout.proposer import Proposer
 from supervisor.gossip.messages import MemberHealth
 from supervisor.model.groups.turns import RolloutRole
 from supervisor.model.lifecycle.events import BACKOFF_STATES, UP_STATES, ServiceState
-from supervisor.model.spec.spec import ServiceGroup, ServiceSpec
+from supervisor.model.spec.spec import ServiceGroup, ServiceSpec, Strategy
 from supervisor.ring import permits
 from supervisor.service.error_isolation import LoopErrorBoundary
 
@@ -116,6 +117,10 @@ class RolloutDriver(HostPart):
             return RolloutRole.NONE
         return RolloutRole.DUE if member is not None and member.is_due else RolloutRole.IDLE
 
+    def follows_rollouts(self, spec: ServiceSpec) -> bool:
+        """Return whether rollouts select the configuration of a service."""
+        return spec.strategy is Strategy.ROLLING or self.observed.is_fleet_group(spec.service_group)
+
     def list_quarantined(self, group: ServiceGroup) -> list[tuple[Ident, str, bool]]:
         """Return each quarantined release, its reason and whether it has failed, oldest first."""
         rollout = self.observed.get_rollout(group)
@@ -161,15 +166,16 @@ class RolloutDriver(HostPart):
 
         This applies even if a newer release is installed on this host.
         """
+        self.observed.declared.before_start(service)
         group = service.spec.service_group
         is_new = service.spec.should_run and service.records.current.choice is None
         state = self.find_first_state(service.spec) if is_new else ANY_STATE
         # A pinned service stays new until its release is installed, and each switch repeats this.
         if state.release is not None or state.config not in (None, service.records.current.pin):
-            self._apply_desired_state(service, state)
+            self._apply_desired_state(service, group, state)
         kept = self.observed.find_kept_state(group)
         if kept is not None and kept.config != service.records.current.pin:
-            self._apply_desired_state(service, kept)  # The service has been in another group.
+            self._apply_desired_state(service, group, kept)  # It has been in another group.
         # Decide once before the start, so that the service does not start in an outdated state.
         rollout, read_error = self.observed.read(group)
         if rollout is not None and not read_error:
@@ -246,7 +252,9 @@ class RolloutDriver(HostPart):
             self.observed.track_progress()
         groups = list(self.local_members)
         if find_new:
-            loaded = [service.spec.service_group for service in self.host.services.values()]
+            services = self.host.services.values()
+            loaded = [service.spec.service_group for service in services]
+            loaded += filter(None, map(self.observed.declared.find_destination, services))
             groups += [group for group in loaded if self.observed.get_rollout(group) is not None]
         for group in dict.fromkeys(groups):
             with self._error_boundary.guard(group.service):
@@ -364,7 +372,8 @@ class RolloutDriver(HostPart):
         if is_due and member.service:
             state = member.local_state
             destination = state.target if decision.action is RolloutAction.BEGIN else state.base
-            if wait_reason := member.step_down.advance(member.service, destination):
+            spec = member.find_spec(destination) or member.service.spec
+            if wait_reason := member.step_down.advance(member.service, destination, spec):
                 return RolloutDecision(RolloutAction.WAIT, wait_reason)
         return decision
 
@@ -424,8 +433,7 @@ class RolloutDriver(HostPart):
                 member.prepare(service, decision.state, rollout)
                 return False
             case RolloutAction.SWITCH | RolloutAction.SWITCH_BACK if service is not None:
-                self._switch(member, service, decision)
-                return not service.records.write_error
+                return self._switch(member, service, decision)
             case RolloutAction.CATCH_UP if rollout is not None and service is not None:
                 state = service.machine.state
                 if (
@@ -457,15 +465,15 @@ class RolloutDriver(HostPart):
             case _:
                 return False
 
-    def _switch(self, member: LocalMember, service: Service, decision: RolloutDecision) -> None:
-        """Switch the service to the target for SWITCH, or to the base for SWITCH_BACK."""
+    def _switch(self, member: LocalMember, service: Service, decision: RolloutDecision) -> bool:
+        """Switch to the target or back to the base, and return whether the switch was saved."""
         if decision.action is RolloutAction.SWITCH:
             destination = member.local_state.target
         else:
             destination = member.local_state.base
         state = destination.with_defaults(member.get_running_state())
         member.forget_observations()
-        service.switch_for_rollout(state.release, state.config, state.config_hash, decision.reason)
+        return self.observed.declared.switch(service, member.group, state, decision.reason)
 
     async def _follow_up(self, member: LocalMember, rollout: Rollout, reason: str) -> None:
         """Propose a rollout that brings this member to the desired state.
@@ -482,7 +490,7 @@ class RolloutDriver(HostPart):
             urgent = is_follow_up_urgent(rollout, member.get_running_state())
             await self.proposer.propose(
                 group,
-                rollout.desired,
+                find_desired_state(rollout, candidates),
                 by="stead",
                 requested=False,
                 why=reason,
@@ -507,13 +515,15 @@ class RolloutDriver(HostPart):
         service = member.service
         assert service is not None
         member.set_error("")
-        self._apply_desired_state(
-            service, rollout.desired.with_defaults(member.get_running_state())
-        )
-        return not service.records.write_error
+        desired = find_desired_state(rollout, self.proposer.candidates(member.group))
+        state = desired.with_defaults(member.get_running_state())
+        return self._apply_desired_state(service, member.group, state)
 
-    def _apply_desired_state(self, service: Service, state: RolloutTarget) -> None:
-        group = service.spec.service_group
+    def _apply_desired_state(
+        self, service: Service, group: ServiceGroup, state: RolloutTarget
+    ) -> bool:
+        if self.observed.declared.find_spec(service, group, state) is None:
+            return False
         self.host.journal.write(
             "change",
             group.service,
@@ -521,12 +531,8 @@ class RolloutDriver(HostPart):
             level=None,
             group=str(group),
         )
-        service.switch_for_rollout(
-            state.release,
-            state.config,
-            state.config_hash,
-            f"{state} is the last good state of {group}",
-        )
+        reason = f"{state} is the last good state of {group}"
+        return self.observed.declared.switch(service, group, state, reason)
 
     async def _write_group_revision(
         self, member: LocalMember, rollout: Rollout, decision: RolloutDecision, view: View

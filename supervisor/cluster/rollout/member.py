@@ -24,7 +24,11 @@ from supervisor.cluster.rollout import member_store
 from supervisor.cluster.rollout.core.alarms import find_alarm_blocker
 from supervisor.cluster.rollout.core.decision import MemberInputs, RolloutAction, RolloutDecision
 from supervisor.cluster.rollout.core.document import Rollout
-from supervisor.cluster.rollout.core.proposal import explain_opt_out, explain_spec_mismatch
+from supervisor.cluster.rollout.core.proposal import (
+    explain_fleet_opt_out,
+    explain_opt_out,
+    explain_spec_mismatch,
+)
 from supervisor.cluster.rollout.core.steps import (
     ACTIVE_STEPS,
     LocalState,
@@ -39,10 +43,17 @@ from supervisor.cluster.rollout.observed import ObservedRollouts
 from supervisor.cluster.rollout.preparation import RolloutPreparation
 from supervisor.cluster.rollout.traffic_watch import TrafficWatch
 from supervisor.gossip.messages import MemberId
+from supervisor.model.groups.config import NO_REVISION
 from supervisor.model.lifecycle.events import UP_STATES, ServiceState
 from supervisor.model.lifecycle.health_counter import PASSING_RESULTS
 from supervisor.model.lifecycle.stalls import StallAllowance, measure_stall
-from supervisor.model.spec.spec import ServiceGroup, Strategy
+from supervisor.model.spec.spec import (
+    ReconcileAction,
+    ServiceGroup,
+    ServiceSpec,
+    Strategy,
+    reconcile,
+)
 from supervisor.model.spec.update_policy import TrafficCheck
 from supervisor.model.spec.windows import explain_closed_windows
 from supervisor.model.template_rendering.core.restart_or_reload import (
@@ -264,7 +275,17 @@ class LocalMember:
     @property
     def service(self) -> Service | None:
         service = self.host.services.get(self.group.service)
-        return service if service is not None and service.spec.service_group == self.group else None
+        if service is None or service.spec.service_group == self.group:
+            return service
+        is_arriving = self._observed.declared.find_destination(service) == self.group
+        return service if is_arriving else None
+
+    def find_spec(self, state: RolloutTarget) -> ServiceSpec | None:
+        """Return the spec that the service has in a state, or None if that is not known."""
+        service = self.service
+        if service is None:
+            return None
+        return self._observed.declared.find_spec(service, self.group, state)
 
     @property
     def should_run(self) -> bool:
@@ -335,9 +356,12 @@ class LocalMember:
             return RolloutTarget()
         record = service.records.current
         release = record.choice.release if record.choice is not None else None
+        if service.spec.service_group != self.group:  # It has none of this group's versions yet.
+            return RolloutTarget(release, NO_REVISION)
         if record.pin is not None:  # A rollout has selected the configuration.
             return RolloutTarget(release, record.pin, record.pin_hash)
-        if service.spec.strategy is not Strategy.ROLLING:
+        is_rolling = service.spec.strategy is Strategy.ROLLING
+        if not is_rolling and not self._observed.is_fleet_group(self.group):
             return RolloutTarget(release)
         state = service.configuration.state
         return RolloutTarget(release, state.effective_version, state.effective_hash)
@@ -365,6 +389,8 @@ class LocalMember:
             return False
         if service.registration.wait_reason or service.starting_processes:
             return False
+        if self.local_state.report.step in ACTIVE_STEPS and service.handover.has_postponed_event:
+            return False  # The process has yet to restart with a new spec.
         if service.machine.plan.health_check and service.machine.last_check not in PASSING_RESULTS:
             # One failed check does not make the service unhealthy, but it restarts the health-check
             # period.
@@ -407,7 +433,7 @@ class LocalMember:
         if self.serving_since is not None:
             served_s = now - max(self.serving_since, self.step_started_at)
         has_just_resumed = self._resumed_at is not None and now < self._resumed_at + STALL_GRACE_S
-        spec_mismatch, opt_out_reason = _explain_spec_conflicts(service, rollout)
+        spec_mismatch, opt_out_reason = self._explain_spec_conflicts(rollout)
         has_served = service is None or service.has_served or _has_recovered(service, now)
         return MemberInputs(
             id=bytes.fromhex(self.host.sys.member_id),
@@ -438,6 +464,7 @@ class LocalMember:
             or (service.records.write_error if service is not None else ""),
             membership_epoch=self.host.ring.membership_epoch,
             should_run=self.should_run,
+            needs_no_turn=self._needs_no_turn(rollout),
             out_of_rotation=service is not None and bool(service.out_of_rotation_reason),
             is_base_installed=self._is_base_installed(),
             spec_mismatch_reason=spec_mismatch,
@@ -449,6 +476,34 @@ class LocalMember:
             started_release=self.get_started_release(),
             wall_s=clock.wall(),
         )
+
+    def _explain_spec_conflicts(self, rollout: Rollout | None) -> tuple[str, str]:
+        """Return why the service's spec rejects the target, and why it opts out of the base.
+
+        Each reason is empty if it does not apply.
+        """
+        service = self.service
+        if service is None or rollout is None:
+            return "", ""
+        mismatch_reason = ""
+        if rollout.open and (target_spec := self.find_spec(rollout.target)) is not None:
+            mismatch_reason = explain_spec_mismatch(target_spec, rollout.target.release)
+        if rollout.mark is None:
+            is_first_start = service.records.current.run.release is None
+            return mismatch_reason, explain_opt_out(
+                service.spec, rollout.desired, is_first_start=is_first_start
+            )
+        if (desired_spec := self.find_spec(rollout.desired)) is None:
+            return mismatch_reason, ""
+        running = self.get_running_state()
+        return mismatch_reason, explain_fleet_opt_out(desired_spec, rollout.desired, running)
+
+    def _needs_no_turn(self, rollout: Rollout | None) -> bool:
+        service = self.service
+        if service is None or service.is_unloading or rollout is None or rollout.mark is None:
+            return False
+        spec = self.find_spec(rollout.desired) or service.spec
+        return not self.should_run or spec.is_job or not spec.should_run
 
     def _find_serving_peers(self) -> frozenset[MemberId]:
         return frozenset(
@@ -583,6 +638,8 @@ class LocalMember:
             self.host,
             service,
             state,
+            group=self.group,
+            declared=self._observed.declared,
             revision_id=rollout.revision_id,
             member_count=len(rollout.roster),
         )
@@ -628,22 +685,6 @@ def _has_recovered(service: Service, now: float) -> bool:
     return service.serving and ready_s >= service.spec.policy.min_healthy_s
 
 
-def _explain_spec_conflicts(service: Service | None, rollout: Rollout | None) -> tuple[str, str]:
-    """Return why the service's spec rejects the target, and why it opts out of the desired state.
-
-    Each reason is empty if it does not apply.
-    """
-    if service is None or rollout is None:
-        return "", ""
-    mismatch_reason = ""
-    if rollout.open:
-        mismatch_reason = explain_spec_mismatch(service.spec, rollout.target.release)
-    is_first_start = service.records.current.run.release is None
-    return mismatch_reason, explain_opt_out(
-        service.spec, rollout.desired, is_first_start=is_first_start
-    )
-
-
 class LeaderStepDown:
     """One attempt to hand over before a switch. A failed election only delays the switch."""
 
@@ -653,18 +694,20 @@ class LeaderStepDown:
     def reset(self) -> None:
         self._has_begun = False
 
-    def advance(self, service: Service, destination: RolloutTarget) -> str:
+    def advance(self, service: Service, destination: RolloutTarget, spec: ServiceSpec) -> str:
         """Step down if the switch will stop a leader, and return why the switch must wait."""
         handover = service.handover
-        if not self._has_begun and handover.is_leader and _restarts(service, destination):
+        if not self._has_begun and handover.is_leader and _restarts(service, destination, spec):
             self._has_begun = handover.begin("a rollout restarts the service")
         return "handing over the leadership" if self._has_begun and handover.is_in_progress else ""
 
 
-def _restarts(service: Service, destination: RolloutTarget) -> bool:
-    """Return whether switching to a state is known to stop the service's process."""
+def _restarts(service: Service, destination: RolloutTarget, spec: ServiceSpec) -> bool:
+    """Return whether switching to a state and its spec is known to stop the service's process."""
     prepared, run = service.run.prepared, service.records.current.run
     if prepared is None or destination.release not in (None, service.release):
+        return True
+    if reconcile(service.spec, spec, prepared.declared_binds).action is ReconcileAction.REPLACE:
         return True
     try:
         document, *_ = service.host.group_configs.candidates(

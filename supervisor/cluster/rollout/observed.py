@@ -25,6 +25,7 @@ from supervisor.cluster.rollout.core.proposal import RolloutCandidate, explain_o
 from supervisor.cluster.rollout.core.roster_observer import RosterObserver
 from supervisor.cluster.rollout.core.steps import LocalState, MemberReport
 from supervisor.cluster.rollout.core.target import ANY_STATE, RolloutTarget
+from supervisor.cluster.rollout.declared import DeclaredSpecs
 from supervisor.gossip.keys.identity import member_id as id_of
 from supervisor.gossip.messages import MemberHealth, MemberId, Record
 from supervisor.gossip.records.fact_authors import FactAuthors
@@ -75,7 +76,16 @@ class ObservedRollouts:
         self._revision_summaries: dict[ServiceGroup, dict[bytes, RevisionSummary | None]] = {}
         # The groups whose stored rollout looked outdated at startup and is not trusted yet.
         self.distrusted: dict[ServiceGroup, StoredState] = {}
+        self.declared = DeclaredSpecs()
         host.group_configs.set_selection_reader(self._list_selected_configs)
+
+    def use_declared(self, declared: DeclaredSpecs) -> None:
+        self.declared = declared
+
+    def is_fleet_group(self, group: ServiceGroup) -> bool:
+        """Return whether a fleet file has changed a group, so that all members follow rollouts."""
+        rollout = self.get_rollout(group)
+        return rollout is not None and rollout.mark is not None
 
     def ignore_if_outdated(self, group: ServiceGroup, stored: StoredState) -> None:
         """Hide a rollout from every reader on this host if it predates the service's state."""
@@ -114,7 +124,8 @@ class ObservedRollouts:
         if rollout is None or service is None or service.spec.service_group != group:
             return None
         record = service.records.current
-        if record.choice is None or explain_opt_out(service.spec, rollout.desired):
+        opts_out = rollout.mark is None and explain_opt_out(service.spec, rollout.desired)
+        if record.choice is None or opts_out:
             return None
         config = stored.config if record.pin is None else record.pin
         state = RolloutTarget(record.choice.release, config, record.pin_hash if record.pin else "")

@@ -1,4 +1,4 @@
-"""Prepare a release or configuration before a rollout switches to it.
+"""Prepare a release, configuration or spec before a rollout switches to it.
 
 Everything that can be checked without a restart is checked while the old state is still serving.
 
@@ -26,8 +26,9 @@ from steadlib.limits import MIB
 from steadlib.recovery import Recovery, classify_error
 from supervisor.cluster.rollout.core.steps import RevisionId
 from supervisor.cluster.rollout.core.target import RolloutTarget
+from supervisor.cluster.rollout.declared import DeclaredSpecs
 from supervisor.model.groups.config import NO_REVISION, ConfigDocument
-from supervisor.model.spec.spec import describe_rejection
+from supervisor.model.spec.spec import ServiceGroup, describe_rejection
 from supervisor.model.template_rendering.core.binds import NotFedError
 from supervisor.model.template_rendering.release import prepare_release
 from supervisor.service.data.image import prepare_update
@@ -60,12 +61,16 @@ class RolloutPreparation:
         service: Service,
         state: RolloutTarget,
         *,
+        group: ServiceGroup,
+        declared: DeclaredSpecs,
         revision_id: RevisionId,
         member_count: int,
     ) -> None:
         self.host = host
         self.service = service
         self.state = state
+        self._group = group  # This differs from the service's group if the rollout moves it.
+        self._declared = declared
         self.revision_id = (
             revision_id  # The revision of the rollout that this preparation belongs to.
         )
@@ -108,9 +113,7 @@ class RolloutPreparation:
                 if (
                     config
                     and waited_s >= CONFIG_TIMEOUT_S
-                    and not self.host.group_configs.find(
-                        self.service.spec.service_group, self.state.config_id
-                    )
+                    and not self.host.group_configs.find(self._group, self.state.config_id)
                 ):
                     self.permanent_error = (
                         f"configuration {config} was not received within "
@@ -142,10 +145,10 @@ class RolloutPreparation:
             raise NotFoundError(f"service {service.name}", "has no release yet")
         if host.installed_packages.find(release) is None:
             self.waiting_for = f"downloading {release}"
-        await check_release(host, service.spec, release)
-        package = await host.depots.find_or_install(
-            service.spec.url, release, channel=service.spec.channel
-        )
+        if (spec := self._declared.find_spec(service, self._group, target)) is None:
+            raise NotFoundError(f"configuration {target.config}", "has not reached this host")
+        await check_release(host, spec, release)
+        package = await host.depots.find_or_install(spec.url, release, channel=spec.channel)
         service.records.save(coming=release)  # Protect the release from garbage collection.
         disk = os.statvfs(host.root.path)
         free_bytes = disk.f_bavail * disk.f_frsize
@@ -155,10 +158,14 @@ class RolloutPreparation:
                 f"has {free_bytes // MIB} MiB free, but {DISK_FREE_MIN // MIB} MiB is required",
                 next="free up disk space",
             )
-        await host.depots.run_install_hooks(package, service.spec.hook_timeouts.get("install"))
-        prepared = prepare_release(host, service.spec, package)
+        await host.depots.run_install_hooks(package, spec.hook_timeouts.get("install"))
+        prepared = prepare_release(host, spec, package)
         await prepare_update(host.installed_packages, service.name, service.release, package)
-        service.configuration.render_dry_run(prepared, self._get_config_document())
+        if spec != service.spec:
+            await self._declared.check(service, spec, package, target)
+        # The templates of another group can only be rendered by one of its members.
+        if spec.service_group == service.spec.service_group:
+            service.configuration.render_dry_run(prepared, self._get_config_document(), spec=spec)
 
     def _get_config_document(self) -> ConfigDocument | None:
         config = self.state.config
@@ -166,6 +173,4 @@ class RolloutPreparation:
             return self.service.configuration.state.document
         if config == NO_REVISION:
             return None
-        return self.host.group_configs.get_document(
-            self.service.spec.service_group, config, self.state.config_hash
-        )
+        return self.host.group_configs.get_document(self._group, config, self.state.config_hash)

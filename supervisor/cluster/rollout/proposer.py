@@ -52,7 +52,7 @@ from supervisor.cluster.rollout.request_queue import RequestQueue
 from supervisor.gossip.messages import MemberHealth
 from supervisor.model.groups.acknowledgements import format_member_names
 from supervisor.model.groups.census import GroupMember
-from supervisor.model.groups.config import ConfigDocument
+from supervisor.model.groups.config import NO_REVISION, ConfigDocument
 from supervisor.model.spec.spec import ServiceGroup, Strategy
 from supervisor.model.spec.update_policy import DEFAULT_POLICY, Policy
 from supervisor.ring import permits
@@ -537,7 +537,8 @@ class Proposer:
         self, group: ServiceGroup, *, include_waiting: bool = True
     ) -> list[RolloutCandidate]:
         """Return the group's known members, including a stranded service on this host."""
-        members = self._sync.census.members(group)
+        members = [*self._sync.census.members(group), *self.observed.declared.list_arriving(group)]
+        is_fleet_group = self.observed.is_fleet_group(group)
         leader_id, _ = self.observed.leases.leader(group) or ("", 0)
         candidates = [
             RolloutCandidate(
@@ -548,7 +549,8 @@ class Proposer:
                 is_leader=member.sys.member_id == leader_id,
                 health=member.host_health,
                 membership_epoch=member.membership_epoch,
-                running_state=_get_running_state(member),
+                running_state=_get_running_state(member, group, is_fleet_group=is_fleet_group),
+                is_rolling=member.strategy == Strategy.ROLLING,
                 version=self.observed.get_supervisor_version(bytes.fromhex(member.sys.member_id)),
             )
             for member, name in zip(members, format_member_names(members), strict=True)
@@ -577,12 +579,16 @@ class Proposer:
         """
         service = self.host.services.get(group.service)
         if service is not None and service.spec.service_group == group:
-            return service.spec.policy
+            return self._adjust_policy(group, service.spec.policy, service.spec.strategy)
         for member in self._sync.census.reachable_members(group):
             if member.policy is not None:
-                return member.policy
+                return self._adjust_policy(group, member.policy, member.strategy)
         rollout = self.observed.get_rollout(group)
         return rollout.policy if rollout is not None else DEFAULT_POLICY
+
+    def _adjust_policy(self, group: ServiceGroup, policy: Policy, strategy: str) -> Policy:
+        is_at_once = strategy == Strategy.AT_ONCE and self.observed.is_fleet_group(group)
+        return policy.as_single_batch() if is_at_once else policy
 
     def check_members_can_roll_out(self, group: ServiceGroup, policy: Policy | None = None) -> None:
         """Raise the errors about the group's members that `propose` would, without writing."""
@@ -608,8 +614,10 @@ class Proposer:
     def uses_rolling_strategy(self, group: ServiceGroup) -> bool:
         """Return whether the group's configuration changes are rolled out in batches.
 
-        They are if at least one member uses the rolling strategy.
+        They are if at least one member uses the rolling strategy, or if the group has a member and
+        belongs to a fleet.
         """
+        is_fleet_group = self.observed.is_fleet_group(group)
         service = self.host.services.get(group.service)
         rolls_locally = (
             service is not None
@@ -628,7 +636,7 @@ class Proposer:
             )
         )
         return rolls_locally or any(
-            member.strategy == Strategy.ROLLING for member in remaining_members
+            is_fleet_group or member.strategy == Strategy.ROLLING for member in remaining_members
         )
 
     def latest_config(self, group: ServiceGroup) -> ConfigDocument | None:
@@ -648,8 +656,12 @@ class Proposer:
         )[0]
 
 
-def _get_running_state(member: GroupMember) -> RolloutTarget:
-    if member.strategy != Strategy.ROLLING:
+def _get_running_state(
+    member: GroupMember, group: ServiceGroup, *, is_fleet_group: bool
+) -> RolloutTarget:
+    if member.group != group:  # It has yet to move, so it has none of the group's versions.
+        return RolloutTarget(member.pkg, NO_REVISION)
+    if member.strategy != Strategy.ROLLING and not is_fleet_group:
         return RolloutTarget(member.pkg)
     report = member.config_report
     return RolloutTarget(member.pkg, report.active_revision, report.active_hash)

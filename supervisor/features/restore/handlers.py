@@ -213,7 +213,7 @@ def _assign_stages(host: Host, plans: list[GroupPlan]) -> dict[str, int]:
         name: frozenset(bound_group for member in members for bound_group in member.binds)
         for name, members in host.census.groups.items()
     }
-    return document.assign_stages(dependencies, changed_groups)
+    return assign_stages(dependencies, changed_groups)
 
 
 def make_plan(host: Host, request: PreviewRestore | StartRestore) -> RestorePlan:

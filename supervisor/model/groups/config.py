@@ -11,6 +11,9 @@ these keys:
     failed_hook   the hook that failed
     restore       the ID of the restore that applied it
     copies        the pruned version that it stands in for
+    spec          the spec with which a fleet's members run this version
+    fleet         whether `stead apply` stored it for a change of the fleet
+    table         whether its values are those of a [config] table in the fleet file
 
 - A document's version, the number that users see, is the revision of its record, so both words mean
   the same number here. The highest is current, and the most recent ones are kept as history.
@@ -22,10 +25,13 @@ these keys:
   member can apply.
 - A member uses a `rolled` document only after a rollout has pinned the member to that version. Any
   other document applies to all members at once.
+- The text of a document with a spec ends with a comment that holds the spec's hash. The hash and
+  the signature of the text therefore cover the spec, also on hosts that do not know about specs.
 """
 
 from __future__ import annotations
 
+import re
 from collections.abc import Callable, Iterable, Sequence
 from hashlib import blake2b
 from typing import Any, Final, NamedTuple
@@ -52,6 +58,8 @@ from supervisor.model.spec.spec import ServiceGroup
 
 NO_REVISION: Final = 0  # The revision of a group that has no document.
 HASH_BYTES: Final = 12
+SPEC_COMMENT: Final = re.compile(r"\n# spec (?P<hash>[0-9a-f]{24})\n\Z")
+SPEC_COMMENT_MAX: Final = 64  # The comment does not count towards the limit of a configuration.
 
 
 class ConfigId(NamedTuple):
@@ -92,18 +100,30 @@ class ConfigDocument(Struct, frozen=True):
     failed_hook: str = ""
     restore_id: str = ""
     copied_version: int = 0
+    spec: str = ""  # The text of a spec file, if a fleet file has declared the group's service.
+    is_declared: bool = False  # Whether it was stored for a change of the fleet.
+    is_from_table: bool = False  # Whether the fleet file had a table with its values.
 
     @property
     def id(self) -> ConfigId:
         return ConfigId(self.version, hash_text(self.text))
 
+    @property
+    def values_text(self) -> str:
+        """The text without the comment that identifies the spec."""
+        return SPEC_COMMENT.sub("", self.text)
+
+    def with_spec(self, spec: str) -> ConfigDocument:
+        """Return this document with another spec, or without one if `spec` is empty."""
+        comment = f"\n# spec {hash_text(spec)}\n" if spec else ""
+        return replace(self, text=self.values_text + comment, spec=spec)
+
     def parse_table(self, group: ServiceGroup) -> dict[str, Any]:
         """Parse the configuration. Raise FormatError or LimitError if it is invalid."""
         if self.read_error:
             raise FormatError(f"configuration {self.version} of {group}", self.read_error)
-        return loads(
-            self.text, thing=f"configuration {self.version} of {group}", limit=GROUP_CONFIG_MAX
-        )
+        subject = f"configuration {self.version} of {group}"
+        return loads(self.text, thing=subject, limit=GROUP_CONFIG_MAX + SPEC_COMMENT_MAX)
 
     def encode_body(self) -> bytes:
         """Encode the document as the body of a ring record."""
@@ -122,6 +142,10 @@ class ConfigDocument(Struct, frozen=True):
             fields["restore"] = self.restore_id
         if self.copied_version:
             fields["copies"] = self.copied_version
+        if self.spec:
+            fields["spec"] = self.spec
+        if self.is_declared:
+            fields |= {"fleet": True, "table": self.is_from_table}
         if self.uses_rollout:
             fields["rolled"] = True
         elif self.reverted_version:
@@ -179,7 +203,18 @@ def parse_body(version: int, raw: bytes) -> ConfigDocument:
         failed_hook=one_line(body.get("failed_hook"), GROUP_AUTHOR_MAX),
         restore_id=one_line(body.get("restore"), GROUP_AUTHOR_MAX),
         copied_version=copies if type(copies) is int and 0 < copies < version else 0,
+        spec=_read_spec(text, body.get("spec")),
+        is_declared=body.get("fleet") is True,
+        is_from_table=body.get("table") is True,
     )
+
+
+def _read_spec(text: str, spec: object) -> str:
+    """Return a stored spec if the text names it, and otherwise an empty string."""
+    comment = SPEC_COMMENT.search(text)
+    if comment is None or not isinstance(spec, str) or comment["hash"] != hash_text(spec):
+        return ""
+    return spec
 
 
 def find_document(documents: Iterable[ConfigDocument], wanted: ConfigId) -> ConfigDocument | None:

@@ -47,7 +47,10 @@ RING_SCOPES: Final[Mapping[str, tuple[str, ...]]] = {
     **dict.fromkeys(("deploy hold", "deploy lift"), ("ring/freeze",)),
     "deploy restore": ("ring/restore", "group/*/config", "group/*/change"),
     **{f"incident {verb}": ("ring/incident-rules",) for verb in ("rules", "silence", "unsilence")},
-    "fleet publish": (FLEET_KEY, f"{PERMIT_PREFIX}*", "group/*/permits/*"),
+    "fleet publish": (
+        *(FLEET_KEY, f"{PERMIT_PREFIX}*"),
+        *("group/*/permits/*", "group/*/config", "group/*/change"),
+    ),
     "ring depart": ("ring/departed/*", WITHDRAWN_PERMITS),
     "ring expel": (
         *("ring/keys", "ring/join-rules", "ring/operators", "ring/departed/*", *JOIN),

@@ -274,6 +274,10 @@ class Policy:
         """Return how long an instance must serve after a warm-up of `warmed_s`."""
         return max(0.0, self.min_healthy_s - warmed_s) if self.count_warm_up else self.min_healthy_s
 
+    def as_single_batch(self) -> Policy:
+        """Return the policy with which all members are updated together."""
+        return replace(self, max_unavailable=Amount(100, percent=True))
+
     def to_table(self) -> dict[str, object]:
         """Return the non-default settings in the format that `read` accepts."""
         return {

@@ -2,8 +2,10 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterable, Mapping
-from contextlib import suppress
+from collections.abc import Callable, Iterable, Iterator, Mapping
+from contextlib import contextmanager, suppress
+from contextvars import ContextVar
+from typing import Final
 
 from steadlib.errors import DeniedError, InputError
 from supervisor.gossip.concurrency import sets
@@ -21,6 +23,18 @@ from supervisor.ring.lock.core.proofs import Approval, Proof, get_subject
 from supervisor.ring.lock.core.trust import PERMIT_SECRET, build_permit
 from supervisor.ring.lock.guard import RingLock
 from supervisor.ring.lock.sessions import Signer, build_signature_error, get_signer
+
+_ADVANCE_APPROVAL: Final = ContextVar[Approval | None]("advance approval", default=None)
+
+
+@contextmanager
+def building_on(approval: Approval | None) -> Iterator[None]:
+    """Write a document as progress on an intent that an operator has signed in advance."""
+    token = _ADVANCE_APPROVAL.set(approval)
+    try:
+        yield
+    finally:
+        _ADVANCE_APPROVAL.reset(token)
 
 
 class Prover:
@@ -46,11 +60,21 @@ class Prover:
 
     def choose_revision(self, key: str) -> int | None:
         """Return the revision for a write, or None if it is simply the next one."""
+        if (approval := self._find_advance_approval(key)) is not None:
+            return approval.intent.revision + 1
         rule = progress.find_rule(key)
         if rule is None or rule.is_rollback or self.find_signer(key) is None:
             return None
         current = self._records.get(key)
         return progress.get_next_range(current.version.major if current else NO_REVISION)
+
+    def _find_advance_approval(self, key: str) -> Approval | None:
+        """Return the approval of `building_on`, unless the document has reached its range."""
+        approval, current = _ADVANCE_APPROVAL.get(), self._records.get(key)
+        if approval is None or approval.intent.key != key or not self._lock.is_locked:
+            return None
+        is_ahead = current is None or current.version.major < approval.intent.revision
+        return approval if is_ahead else None
 
     def prove(self, drafts: list[Record]) -> list[Record]:
         """Return the records of one write with their proofs, or raise DeniedError.
@@ -72,7 +96,10 @@ class Prover:
         rule = progress.find_rule(record.key)
         if rule is None:
             return b""
-        if (current := self._records.get(record.key)) is not None:
+        basis: Approval | None
+        if (advance_approval := self._find_advance_approval(record.key)) is not None:
+            basis = advance_approval
+        elif (current := self._records.get(record.key)) is not None:
             basis = trust.find_approval(current)
         else:
             initial = progress.get_initial_intent(record.key)

@@ -25,7 +25,6 @@ from supervisor.model.groups.config import (
 )
 from supervisor.model.groups.turns import RolloutRole
 from supervisor.model.lifecycle.events import BACKOFF_STATES, Event
-from supervisor.model.spec.spec import Strategy
 from supervisor.service.part import ServicePart
 
 if TYPE_CHECKING:
@@ -175,7 +174,7 @@ class ConfigTrial(ServicePart):
         pin = service.records.current.pin
         role = service.host.rollout_driver.get_role(service.spec.service_group)
         is_managed_by_rollouts = (
-            service.spec.strategy is Strategy.ROLLING
+            service.host.rollout_driver.follows_rollouts(service.spec)
             and pin is not None
             and (self._rendered.version <= pin or role is RolloutRole.SWITCHING)
         )
@@ -213,6 +212,7 @@ class ConfigTrial(ServicePart):
             reverted_version=version,
             failure=failure,
             failed_hook=hook,
+            spec=good_document.spec,
         )
         rollback_target = (
             f"version {good_document.version}"

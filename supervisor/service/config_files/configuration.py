@@ -22,7 +22,7 @@ from supervisor.model.groups.census import Census, ConfigReport, GroupMember
 from supervisor.model.groups.config import NO_REVISION, ConfigDocument, ConfigId, find_document
 from supervisor.model.lifecycle import order
 from supervisor.model.lifecycle.events import UP_STATES
-from supervisor.model.spec.spec import BindingMode, select_binds
+from supervisor.model.spec.spec import BindingMode, ServiceSpec, select_binds
 from supervisor.model.storage.kept_configs import write_kept
 from supervisor.model.storage.record import LocalFallback
 from supervisor.model.template_rendering.config_fallback import apply_newest_valid
@@ -268,9 +268,10 @@ class ServiceConfiguration:
         binds: Mapping[str, Sequence[GroupMember]],
         secrets: SecretValues,
         was_leader: bool = False,
+        spec: ServiceSpec | None = None,
     ) -> Rendering:
         """Render the files, without blaming the templates for an election in a bound group."""
-        host, spec = self._service.host, self._service.spec
+        host, spec = self._service.host, spec or self._service.spec
         try:
             return render_release(
                 host,
@@ -341,12 +342,13 @@ class ServiceConfiguration:
         document: ConfigDocument | None,
         *,
         census: Census | None = None,
+        spec: ServiceSpec | None = None,
     ) -> Rendering:
-        """Render the files of another release or configuration as a dry run.
+        """Render the files of another release, configuration or spec as a dry run.
 
         Nothing is written to disk. Rendering errors propagate to the caller.
         """
-        service, host, spec = self._service, self._service.host, self._service.spec
+        service, host, spec = self._service, self._service.host, spec or self._service.spec
         secrets = service.secrets.get_values(starting=True)
         census = census or host.census
         # Validate first, so that an invalid configuration is rejected regardless of the binds.
@@ -365,6 +367,7 @@ class ServiceConfiguration:
                 census=census,
                 binds=bound_members,
                 secrets=secrets,
+                spec=spec,
             )
 
     @property

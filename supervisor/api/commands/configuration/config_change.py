@@ -2,7 +2,8 @@
 
 The new values are merged into the document unless the request replaces it entirely. If no value
 differs, the current document is kept. A caller without access to secrets cannot add or move a
-secret reference, because the service could reveal the secret in its log.
+secret reference, because the service could reveal the secret in its log. A new document inherits
+the spec of the current one, which only a fleet file changes.
 """
 
 from __future__ import annotations
@@ -78,7 +79,9 @@ def compose_document(
     refuse_non_finite(document.parse_table(group), str(group))
     if not edit.privileged:
         refuse_new_references(group, current_document, document)
-    return document
+    if document is current_document:
+        return document
+    return document.with_spec(current_document.spec if current_document is not None else "")
 
 
 def apply_edit(

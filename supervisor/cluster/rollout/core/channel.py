@@ -12,6 +12,7 @@ from msgspec import Struct
 from hart.ident import Ident
 from hart.version import ident_key
 from supervisor.cluster.rollout.core.document import Mode, Rollout
+from supervisor.cluster.rollout.core.fleet_mark import RESULTS
 from supervisor.model.groups.census import GroupMember
 from supervisor.model.spec.spec import Condition, ServiceSpec, Strategy
 
@@ -101,6 +102,13 @@ def evaluate_channel_head(
             None,
             f"updates from channel {channel} resume after {previous.target} has been rolled back",
             is_held_back=True,
+            retry_later=True,
+        )
+    mark = previous.settled_mark if previous is not None else None
+    if previous is not None and previous.roster and mark and mark.state in RESULTS:
+        return ChannelVerdict(
+            None,
+            f"updates from channel {channel} resume after the change of the fleet file",
             retry_later=True,
         )
     intended_release = _get_intended_release(previous) or base

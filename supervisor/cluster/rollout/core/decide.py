@@ -69,6 +69,7 @@ In both directions:
   part in this attempt.
 - If no member of the roster is left, the group's other members continue the rollout (see
   handover.py).
+- In a fleet, a stopped service or a job takes no turn, but follows the desired state at once.
 
 The rollout is paused if a member runs an older Stead version that ignores one of the rollout's
 options or cannot read the document.
@@ -144,6 +145,11 @@ def decide(rollout: Rollout | None, me: MemberInputs, view: View) -> RolloutDeci
         return _discount_broken_member(_decide_active_step(rollout, me, view), rollout, me, view)
     if rollout is None:
         return RolloutDecision(RolloutAction.WAIT, "there has been no rollout")
+    is_behind = not rollout.desired.matches(me.running_state) and not me.opt_out_reason
+    if me.needs_no_turn and is_behind and (not rollout.open or position is None):
+        reason = f"{rollout.desired} is the desired state of {rollout.group}"
+        preparation = _decide_preparation(me, rollout.desired)
+        return preparation or RolloutDecision(RolloutAction.CATCH_UP, reason)
     if not rollout.open:
         return _decide_after_close(rollout, me)
     if position is None:

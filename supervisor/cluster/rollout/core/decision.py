@@ -131,6 +131,9 @@ class MemberInputs(Struct, frozen=True, kw_only=True):
     # has been in the ring continuously, or 0 if it never left.
     membership_epoch: int = 0
     should_run: bool = True  # Whether the service should run on this host.
+    # Whether the service follows the desired state without a turn. This applies in a fleet if the
+    # service is stopped or is a job, or will be in that state.
+    needs_no_turn: bool = False
     out_of_rotation: bool = False  # Whether the service receives no traffic, even if it can serve.
     is_base_installed: bool = True  # Whether the base is on this host's disk.
     # Why this host rejects the target (its spec names another package or release).

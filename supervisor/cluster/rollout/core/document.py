@@ -16,6 +16,7 @@ keep older words: "change" for a rollout, and "why" or "said" for a reason.
   state.
 - A rollout that replaces an open one records that rollout's ID. If the new target still includes a
   change that failed in the replaced rollout, members count that failure against the new one too.
+- Once a fleet file has changed a group, all of its rollouts have a `mark` (see fleet_mark.py).
 
 See decide.py for which member writes when, model/groups/packed_rollout.py for the encoding of large
 groups, and the gossip package for how records are signed and distributed.
@@ -28,7 +29,7 @@ from dataclasses import dataclass, field, replace
 from enum import StrEnum
 from typing import Any, Final
 
-from msgspec import Struct
+from msgspec import Struct, structs
 
 from hart.ident import Ident
 from steadlib.compat import legacy_text
@@ -44,8 +45,10 @@ from steadlib.limits import (
     ROLLOUT_ROSTER_MAX,
     ROLLOUT_SUPERSEDED_MAX,
 )
+from steadlib.messages import to_plain
 from steadlib.wire import decode_map, encode
 from supervisor.base.text import coerce_timestamp, one_line
+from supervisor.cluster.rollout.core.fleet_mark import RESULTS, FleetMark, parse_mark
 from supervisor.cluster.rollout.core.steps import (
     NO_REVISION_ID,
     MemberReport,
@@ -179,6 +182,7 @@ class Rollout:
     base_never_served: bool = False
     # The revision that this one replaced. It is set only in a locked ring, which skips numbers.
     previous_revision: int | None = None
+    mark: FleetMark | None = None
     _positions: dict[MemberId, int] = field(
         default_factory=dict, init=False, repr=False, compare=False
     )
@@ -203,6 +207,30 @@ class Rollout:
     def desired(self) -> RolloutTarget:
         """The last good state, which a newly joining member starts with."""
         return self.target if self.result is Result.DONE else self.base
+
+    @property
+    def settled_mark(self) -> FleetMark | None:
+        """The mark, with the result of this rollout if that has decided the mark's step."""
+        mark = self.mark
+        if mark is None or self.open:
+            return mark
+        if mark.state not in RESULTS:
+            return mark
+        success, failure = RESULTS[mark.state]
+        if self.result is Result.DONE:
+            return structs.replace(mark, state=success)
+        reason = one_line(self._describe_failure(), ROLLOUT_REASON_MAX)
+        return structs.replace(mark, state=failure, reason=reason)
+
+    def _describe_failure(self) -> str:
+        if self.forced_rollback_reason:
+            return self.forced_rollback_reason
+        failed_steps = (RolloutStep.FAILED, RolloutStep.FAILED_AFTERWARDS)
+        explained = [outcome for outcome in self.outcomes if outcome.reason]
+        first = min(explained, key=lambda outcome: outcome.step not in failed_steps, default=None)
+        if first is None:
+            return f"its rollout was {self.result}"
+        return f"failed on {first.name}: {first.reason}"
 
     @property
     def size(self) -> int:
@@ -313,6 +341,8 @@ class Rollout:
             encoded["base_never_served"] = True
         if self.previous_revision is not None:
             encoded["after"] = self.previous_revision
+        if self.mark is not None:
+            encoded["fleet"] = to_plain(self.mark)
         by_restore = [index for index, entry in enumerate(self.quarantine) if entry.by_restore]
         if by_restore:
             encoded["by_restore"] = by_restore
@@ -465,6 +495,7 @@ def read(record: Record, group: ServiceGroup) -> Rollout:
         base_proven=fields.get("base_proven") is True,
         base_never_served=base_never_served,
         previous_revision=after if type(after := fields.get("after")) is int else None,
+        mark=parse_mark(fields.get("fleet"), subject),
     )
 
 

@@ -12,7 +12,13 @@ from dataclasses import replace
 
 from hart.version import ident_key
 from supervisor.cluster.rollout.core.document import Rollout
-from supervisor.cluster.rollout.core.proposal import RolloutCandidate, choose_base, explain_opt_out
+from supervisor.cluster.rollout.core.proposal import (
+    RolloutCandidate,
+    choose_base,
+    explain_opt_out,
+    explain_spec_mismatch,
+    find_desired_state,
+)
 from supervisor.cluster.rollout.core.target import ANY_STATE, RolloutTarget
 from supervisor.model.spec.spec import ServiceSpec, Strategy
 
@@ -29,6 +35,9 @@ def choose_first_state(
 
     `rollout` is the group's last rollout, and `others` are its other reachable members.
     """
+    is_rolling = spec.strategy is Strategy.ROLLING and can_follow_group(spec)
+    if rollout is not None and rollout.mark is not None and not is_rolling:
+        return _choose_fleet_state(spec, rollout, others)
     if not can_follow_group(spec):
         return _choose_pinned_state(spec, rollout)
     if rollout is not None:
@@ -38,6 +47,17 @@ def choose_first_state(
         if spec.strategy is not Strategy.ROLLING or state.release is None:
             return ANY_STATE
     return ANY_STATE if explain_opt_out(spec, state, is_first_start=True) else state
+
+
+def _choose_fleet_state(
+    spec: ServiceSpec, rollout: Rollout, others: Sequence[RolloutCandidate]
+) -> RolloutTarget:
+    """Return the first state of a member that is not `rolling`, but follows a fleet's rollouts."""
+    state = find_desired_state(rollout, others)
+    may_be_outdated = spec.strategy is Strategy.AT_ONCE and not others
+    if may_be_outdated or explain_spec_mismatch(spec, state.release):
+        return replace(state, release=None)
+    return state
 
 
 def _choose_pinned_state(spec: ServiceSpec, rollout: Rollout | None) -> RolloutTarget:

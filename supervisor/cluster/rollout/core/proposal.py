@@ -115,6 +115,7 @@ class RolloutCandidate(Struct, frozen=True, kw_only=True):
     health: MemberHealth = MemberHealth.ALIVE
     membership_epoch: int = 0
     running_state: RolloutTarget = ANY_STATE
+    is_rolling: bool = True  # Whether only rollouts change its release.
     # None if the version is unknown or the same as the proposer's.
     version: HostVersion | None = None
 
@@ -150,11 +151,30 @@ def build_roster(
 
 def choose_base(previous: Rollout | None, candidates: Iterable[RolloutCandidate]) -> RolloutTarget:
     """Return the last good state, filling in unspecified values that all members share."""
-    states = [member.running_state for member in candidates]
+    members = list(candidates)
+    states = [member.running_state for member in members]
     releases = {state.release for state in states}
     shared = _find_shared([replace(state, release=None) for state in states]) or ANY_STATE
     common = replace(shared, release=releases.pop() if len(releases) == 1 else None)
-    return previous.desired.with_defaults(common) if previous is not None else common
+    if previous is None:
+        return common
+    return find_desired_state(previous, members).with_defaults(common)
+
+
+def find_desired_state(rollout: Rollout, members: Iterable[RolloutCandidate]) -> RolloutTarget:
+    """Return the state that a group should have now.
+
+    The members of a fleet that are not `rolling` may change their release between rollouts. If
+    those with the desired configuration agree on a release, it replaces that of the last rollout.
+    """
+    desired = rollout.desired
+    if rollout.mark is None or rollout.open:
+        return desired
+    current = [member for member in members if desired.has_same_config(member.running_state)]
+    if not current or any(member.is_rolling for member in current):
+        return desired
+    releases = {member.running_state.release for member in current}
+    return replace(desired, release=releases.pop() if len(releases) == 1 else None)
 
 
 def _find_shared(states: Sequence[RolloutTarget]) -> RolloutTarget | None:
@@ -231,7 +251,7 @@ def propose(
     replaced: tuple[str, ...] = ()
     if before is not None and before.open:
         replaced = (before.id, *before.replaced_ids)[:ROLLOUT_SUPERSEDED_MAX]
-    is_base_proven = before is not None and (before.base_proven or before.result is Result.DONE)
+    is_base_proven = before is not None and (before.base_proven or _has_proven_target(before))
     if before is not None and not roster and before.result is Result.ROLLED_BACK:
         # No member is left to report that the state to which the group returned was healthy.
         is_base_proven = True
@@ -253,7 +273,14 @@ def propose(
         author=by,
         proposal_reason=why,
         proposed_at=at,
+        mark=before.settled_mark if before is not None else None,
     )
+
+
+def _has_proven_target(rollout: Rollout) -> bool:
+    """Return whether a rollout has succeeded. A fleet's step without members proves nothing."""
+    is_without_members = rollout.mark is not None and not rollout.roster
+    return rollout.result is Result.DONE and not is_without_members
 
 
 def _carry_over_quarantine(
@@ -427,6 +454,7 @@ def build_undo_rollout(
         proposal_reason=why,
         proposed_at=proposed_at,
         command_reason=why,
+        mark=previous.settled_mark,
     )
 
 
@@ -467,7 +495,11 @@ def find_common_state(
     accounted_for = {member.id for member in reachable} | set(departed)
     expected = {entry.id for entry in rollout.roster} | {member.id for member in rollout.skipped}
     missing = expected - accounted_for
-    return None if missing else _find_shared([member.running_state for member in reachable])
+    shared = None if missing else _find_shared([member.running_state for member in reachable])
+    if shared is not None and rollout.mark is not None:
+        # The members of a fleet can only have missed a version of the configuration.
+        return shared if shared.has_same_config(rollout.desired) else None
+    return shared
 
 
 def is_follow_up_urgent(rollout: Rollout, running: RolloutTarget) -> bool:
@@ -501,4 +533,15 @@ def explain_opt_out(
         return f"this host does not follow the group's rollouts: its strategy is {spec.strategy}"
     if spec.ident.is_full:
         return f"this host does not follow the group's rollouts: it is pinned to {spec.ident}"
+    return explain_spec_mismatch(spec, desired.release)
+
+
+def explain_fleet_opt_out(spec: ServiceSpec, desired: RolloutTarget, running: RolloutTarget) -> str:
+    """Explain why a member of a fleet's group does not adopt the last good state, or return "".
+
+    `spec` is the spec that the member would have in that state. Every member follows a new version
+    of the configuration. Its strategy only decides whether it follows a new release alone.
+    """
+    if desired.has_same_config(running):
+        return explain_opt_out(spec, desired)
     return explain_spec_mismatch(spec, desired.release)

@@ -15,7 +15,6 @@ from supervisor.features.restore.core.document import (
     Restore,
     RestoreStep,
     StepState,
-    assign_stages,
     derive_step_state,
     find_intervening_rollout,
     parse_restore,
