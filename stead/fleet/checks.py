@@ -17,7 +17,8 @@ from steadlib.limits import SERVICES_MAX
 from steadlib.listing import summarize_names
 from steadlib.spelling import did_you_mean
 from supervisor.features.fleet.core.declaration import Declaration
-from supervisor.features.fleet.planning_messages import ADDRESS_KEYS, GroupVerdict
+from supervisor.features.fleet.planning_messages import GroupDraft, GroupVerdict
+from supervisor.features.fleet.release_settings import ADDRESS_KEYS
 from supervisor.model.spec.spec import BindingMode
 from supervisor.model.template_rendering.disclosure import parse_port
 
@@ -156,6 +157,37 @@ def warn_about_loopback_binds(
                     f"{server} listens on {address}, so {name} on {names} cannot reach it; next: "
                     f'set its address in [config."{bind.group}"]'
                 )
+
+
+def build_removed_drafts(declaration: Declaration, state: RingState) -> dict[str, GroupDraft]:
+    """Return the groups of the services that the file removes, in order to learn their ports."""
+    groups = {name: state.get_declared_group(name) for name in state.fleet.declaration.services}
+    return {
+        group: GroupDraft(spec=facts.spec, config=facts.config or "")
+        for name, group in groups.items()
+        if name not in declaration.services and (facts := state.get_group(group)).spec
+    }
+
+
+def list_replaced_services(
+    declaration: Declaration, state: RingState, verdicts: Mapping[str, GroupVerdict]
+) -> tuple[str, ...]:
+    """Return the services that leave a host on which another one needs their ports."""
+    old = state.fleet.declaration
+    old_hosts, new_hosts = place_services(old, state), place_services(declaration, state)
+    groups = {name: str(item.parse().service_group) for name, item in declaration.services.items()}
+    replaced = set()
+    for name in old.services:
+        leaving = old_hosts[name] - new_hosts.get(name, set())
+        verdict = verdicts.get(groups.get(name, state.get_declared_group(name)))
+        for other, group in groups.items():
+            if (
+                verdict
+                and leaving & new_hosts[other]
+                and find_port_conflicts(verdict, verdicts[group])
+            ):
+                replaced.add(name)
+    return tuple(sorted(replaced))
 
 
 def find_port_conflicts(first: GroupVerdict, second: GroupVerdict) -> set[int]:

@@ -56,6 +56,9 @@ FLEET_WAIT_S: Final = 600.0  # Hosts download packages, and then restart in turn
     metavar="SECRET",
     help="Give all keys of this secret of a fleet file a new value; may be repeated.",
 )
+@click.option(
+    "--retry", is_flag=True, help="Try the changes of a fleet file again that were rolled back."
+)
 @seconds_option(
     "--wait",
     "wait_s",
@@ -74,6 +77,7 @@ def apply(
     *,
     keep_config: bool,
     rotate: tuple[str, ...] = (),
+    retry: bool = False,
 ) -> int:
     """Configure a whole fleet, or this host, to match FILE.
 
@@ -82,7 +86,8 @@ def apply(
     to its default. Applying the same file again has no effect.
 
     A file with roles is a fleet file: the ring stores it, and each host runs the services of its
-    roles. Any other file is a host file, which leaves unlisted services and groups unchanged.
+    roles. One edit is one change: if a group fails, the hosts return all groups to the previous
+    file. Any other file is a host file, which leaves unlisted services and groups unchanged.
 
     \b
     Exit codes (in addition to the standard ones):
@@ -107,6 +112,8 @@ def apply(
     if rotate and (wait_s == 0 or not is_fleet_file(document)):
         advice = "omit --wait 0" if wait_s == 0 else "stead config apply --secret GROUP KEY"
         raise UsageError("--rotate", "needs a fleet file, and waits for its hosts", next=advice)
+    if retry and not is_fleet_file(document):
+        raise UsageError("--retry", "needs a fleet file", next="omit --retry")
     if not is_fleet_file(document):
         desired = parse_tables(document, name_source(file))
         if prune:
@@ -137,6 +144,7 @@ def apply(
         as_json=as_json,
         wait_s=FLEET_WAIT_S if wait_s is None else wait_s,
         rotated_secrets=tuple(dict.fromkeys(rotate)),
+        retry=retry,
         clone=find_clone(file),
     )
     fleet = parse_fleet_file(document, file)

@@ -22,7 +22,7 @@ from stead.fleet.fleet_file import FleetFile
 from stead.fleet.placement import list_pinned
 from stead.fleet.ring import RingState
 from stead.fleet.steps import Step
-from steadlib.errors import ConflictError, LimitError
+from steadlib.errors import LimitError
 from steadlib.limits import LEASE_ELECTORS_MAX
 from supervisor.features.fleet.core.declaration import Declaration, DeclaredElectors
 from supervisor.features.fleet.core.electors import differs
@@ -72,7 +72,6 @@ def plan_electors(fleet: FleetFile, declaration: Declaration, state: RingState) 
         )
         plan.electors[group] = declared
         if step := plan_change(group, previous, declared, state):
-            require_support(state)
             plan.steps.append(step)
     return plan
 
@@ -99,16 +98,6 @@ def plan_change(
         changes=(KeyChange("electors", names_before or None, names_after),),
         is_removal=not set(current).issubset(declared.members),
     )
-
-
-def require_support(state: RingState) -> None:
-    """Raise ConflictError if the responding host would drop the electors from the declaration."""
-    if not state.facts.follows_electors:
-        raise ConflictError(
-            "the supervisor",
-            "is too old to change the electors of a fleet file; nothing was changed",
-            next="run stead sup upgrade on each host",
-        )
 
 
 def choose_electors(

@@ -19,13 +19,13 @@ from stead.fleet.fleet_file import DEPOT_ROLE, HOST, NAME, to_variable
 from stead.fleet.placement import list_pinned
 from stead.fleet.ring import Ring, RingState
 from stead.fleet.secrets.inputs import render_rule
+from stead.fleet.verdicts import fetch_verdicts
 from steadlib.cli.console import warn
 from steadlib.errors import ConflictError
 from steadlib.fields import Fields
 from supervisor.cli.host.host_plan import get_non_default_fields, get_path, strip_secrets
 from supervisor.features.fleet.core.declaration import Declaration, DeclaredHost, DeclaredService
 from supervisor.features.fleet.planning_messages import (
-    CheckGroups,
     GroupDraft,
     GroupVerdict,
 )
@@ -43,7 +43,9 @@ def export_fleet(ring: Ring) -> dict[str, Any]:
     specs = [
         ServiceSpec.parse(item.spec, thing=name) for name, item in declaration.services.items()
     ]
-    drafts = {group: GroupDraft() for group in declaration.config_versions}
+    drafts = {
+        group: GroupDraft() for group in declaration.config_scopes or declaration.config_versions
+    }
     drafts |= {str(spec.service_group): GroupDraft(spec=spec.render()) for spec in specs}
     for group, facts in state.facts.groups.items():
         if group in drafts:
@@ -59,7 +61,7 @@ def export_fleet(ring: Ring) -> dict[str, Any]:
         "keep": {},
         "secret": {},
     }
-    for group, verdict in ring.send(CheckGroups(drafts=drafts)).items():
+    for group, verdict in fetch_verdicts(ring, drafts).items():
         if state.get_group(group).config:
             export_group(document, group, state, verdict, declaration)
     tables = [*document["service"].values(), *document["secret"].values()]

@@ -9,14 +9,15 @@ from msgspec.structs import replace
 
 from hart.keys.format import parse_key
 from stead.fleet.alerts import find_withdrawn_webhook
+from stead.fleet.configuration import build_scopes
 from stead.fleet.fleet_file import DEPOT_ROLE, FleetFile
 from stead.fleet.ring import RingState
 from stead.fleet.steps import Step
 from steadlib.errors import ConflictError, SteadError
-from supervisor.cli.host.host_plan import diff_fields, get_non_default_fields
+from supervisor.cli.host.host_plan import diff_fields
 from supervisor.features.fleet.core.declaration import Declaration, DeclaredHost, DeclaredService
-from supervisor.features.fleet.core.outcome import describe, list_findings, require_serving
-from supervisor.model.spec.spec import ReconcileAction, ServiceSpec, reconcile
+from supervisor.features.fleet.core.outcome import Finding, list_findings
+from supervisor.model.spec.spec import ServiceSpec
 
 
 class HostSetup(Struct, frozen=True, kw_only=True):
@@ -86,6 +87,7 @@ def build_declaration(fleet: FleetFile, state: RingState, setup: HostSetup) -> D
         depot_authority=setup.depot_authority or known_authority,
         origin_keys=fleet.origin_keys,
         users=fleet.users,
+        config_scopes=build_scopes(fleet, state),
         secret_names={str(key): name for name, item in fleet.secrets.items() for key in item.keys},
         reader_roles=fleet.reader_roles,
         withdrawn_webhook_stamp=find_withdrawn_webhook(fleet, state),
@@ -180,11 +182,17 @@ def plan_roles(subject: str, before: Collection[str], after: Collection[str]) ->
         yield Step("change", subject, "its roles differ", changes=changes, is_removal=is_removal)
 
 
+def find_last_authors(state: RingState) -> dict[str, str]:
+    """Return who has last changed each service in the file."""
+    history = sorted(state.fleet.history, key=lambda entry: entry.revision)
+    return {name: entry.by for entry in history for name in entry.services}
+
+
 def plan_services(new: Declaration, state: RingState) -> Iterator[Step]:
+    """Yield the steps that load and unload services. groups.py plans their other changes."""
     old = state.fleet.declaration
     old_hosts, new_hosts = place_services(old, state), place_services(new, state)
-    history = sorted(state.fleet.history, key=lambda entry: entry.revision)
-    authors = {name: entry.by for entry in history for name in entry.services}
+    authors = find_last_authors(state)
     for name in sorted({*old.services, *new.services}):
         before, after = old_hosts.get(name, set()), new_hosts.get(name, set())
         author = authors.get(name, "")
@@ -193,6 +201,8 @@ def plan_services(new: Declaration, state: RingState) -> Iterator[Step]:
             reason = "it will be unloaded unless it was changed by hand; its data and logs are kept"
             if after - before:
                 reason += ", but are not copied to its new hosts"
+            elif successor := find_successor(name, old, new):
+                reason += f", but are not copied to {successor}, which starts without data"
             hosts = state.name_members(leaving)
             undoes = "" if new.services.get(name) == old.services[name] else author
             yield Step("stop", name, reason, hosts, undoes=undoes, is_removal=True)
@@ -207,34 +217,24 @@ def plan_services(new: Declaration, state: RingState) -> Iterator[Step]:
             yield Step(action, name, str(spec.ident), name_hosts(starting, new, state))
         if name in old.services:
             yield from plan_roles(name, old.services[name].roles, new.services[name].roles)
-            previous = ServiceSpec.parse(old.services[name].spec, thing=name)
-            yield from plan_spec(previous, spec, name_hosts(before & after, new, state), author)
         elif not after:
             yield Step("add", name, "no host has one of its roles yet")
 
 
-def plan_spec(
-    before: ServiceSpec, after: ServiceSpec, hosts: tuple[str, ...], author: str
-) -> Iterator[Step]:
-    if changes := tuple(diff_fields(*map(get_non_default_fields, (before, after)))):
-        action, reason = {
-            ReconcileAction.REPLACE: ("restart", "its settings differ; the hosts take turns"),
-            ReconcileAction.START: ("start", "its desired state is up"),
-            ReconcileAction.STOP: ("stop", "its desired state is down"),
-        }.get(reconcile(before, after).action, ("change", "no restart is needed"))
-        if leaves_group := before.service_group != after.service_group:
-            reason += f"; the configuration of {before.service_group} no longer applies"
-        yield Step(action, after.name, reason, hosts, changes, author, is_removal=leaves_group)
+def find_successor(name: str, old: Declaration, new: Declaration) -> str:
+    """Return the new service with the package of a removed one, which looks like a renaming."""
+    package = old.services[name].parse().ident.family
+    added = () if name in new.services else sorted(new.services.keys() - old.services.keys())
+    return next((item for item in added if new.services[item].parse().ident.family == package), "")
 
 
-def list_drift(declaration: Declaration, state: RingState) -> list[str]:
-    """Describe the hosts that are not known to run what the ring already declares."""
+def list_host_findings(declaration: Declaration, state: RingState) -> list[Finding]:
+    """Return the file's hosts that are not known to run what the ring already declares."""
     roles, is_first = assign_roles(declaration, state), not state.fleet.revision
     hosts = [
         replace(
             host,
             roles=sorted(roles[member_id]),
-            services=dict(host.services),
             is_current=host.is_current or is_first,
         )
         for member_id, host in state.members.items()
@@ -245,5 +245,4 @@ def list_drift(declaration: Declaration, state: RingState) -> list[str]:
         for key, host in declaration.hosts.items()
         if host.roles or host.member_id not in state.members
     }
-    require_serving(state.fleet.declaration, hosts, lambda group: state.get_group(group).serving)
-    return describe(list_findings(replace(declaration, hosts=needed), hosts))
+    return list_findings(replace(declaration, hosts=needed), hosts)

@@ -75,6 +75,14 @@ def addressing(host: str) -> Iterator[None]:
         parameters["on"] = previous
 
 
+def build_too_old_error() -> ConflictError:
+    return ConflictError(
+        "the supervisor",
+        "is too old for this fleet file; nothing was changed",
+        next="run stead sup upgrade on each host",
+    )
+
+
 class Ring:
     """A ring that is reached through `--on`, STEAD_SUP_URL or the local supervisor."""
 
@@ -105,11 +113,7 @@ class Ring:
             is_unknown = legacy_text.is_about_command(error.thing, InspectRing.command_name())
             if error.error_code != ErrorCode.UNKNOWN_COMMAND and not is_unknown:
                 raise
-            raise ConflictError(
-                "the supervisor",
-                "is too old for a fleet file; nothing was changed",
-                next="run stead sup upgrade on each host",
-            ) from None
+            raise build_too_old_error() from None
         self.member_id = facts.member_id
         fleet = self.send(GetFleet())
         members = {host.member_id: host for host in fleet.hosts if host.member_id}

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import sys
-from collections.abc import Callable, Iterator, Sequence
+from collections.abc import Iterator, Sequence
 from contextlib import contextmanager
 
 from msgspec import Struct
@@ -17,10 +17,7 @@ from supervisor.model.messages.config_view import KeyChange
 
 
 class Step(Struct, frozen=True):
-    """One difference between the file and the ring.
-
-    A step without `run` takes effect when the declaration is published.
-    """
+    """One difference between the file and the ring, as the plan shows it."""
 
     action: str
     subject: str
@@ -32,7 +29,6 @@ class Step(Struct, frozen=True):
     is_removal: bool = False
     is_grant: bool = False  # Whether it trusts a host because of the name that the host reports.
     advice: str = ""  # What to do instead of confirming the step.
-    run: Callable[[], object] | None = None
 
     def __str__(self) -> str:
         return f"{self.action} {self.subject}"

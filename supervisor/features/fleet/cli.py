@@ -69,6 +69,9 @@ def status(root: str | None, *, check: bool, history: bool, as_json: bool) -> in
         for group in reply.groups:
             if group.held_back:
                 say(f"{group.group}: {group.held_back}")
+        for line in reply.drift:
+            say(line)
         if reply.undeclared:
             say(f"running, but not in the file: {summarize_names(reply.undeclared)}")
-    return EXIT_DIFFERS if check and not all(row.matches for row in reply.groups) else 0
+    matches = not reply.drift and all(row.matches for row in reply.groups)
+    return EXIT_DIFFERS if check and not matches else 0

@@ -1,37 +1,48 @@
-"""Follow the fleet's declaration on this host, and report the result to the ring."""
+"""Follow the fleet's declaration on this host, and report the result to the ring.
+
+The converger sets the host up, and then gives each of its services one step of the state table in
+core/service_states.py. It repeats this when the declaration, a rollout or a spec changes, and polls
+while a service is pending. If the declaration is unreadable, or older than one that this host has
+followed, it changes nothing and reports the problem.
+"""
 
 from __future__ import annotations
 
-import asyncio
 from collections.abc import Mapping, Sequence
-from contextlib import suppress
-from functools import partial
 from math import inf
 from typing import Final
 
 from msgspec.structs import replace
 
-from hart.keys.cache import parse_key
-from steadlib.errors import ConflictError, SteadError, with_next
+from steadlib.errors import ConflictError, InputError, SteadError, with_next
 from supervisor.api.host import Host
 from supervisor.base import clock
 from supervisor.base.condition import ChangeWatch
 from supervisor.base.part import HostPart
 from supervisor.base.text import one_line
-from supervisor.cli.systemd.host_setup import add_user
 from supervisor.features.fleet import permits
 from supervisor.features.fleet.core import reports
 from supervisor.features.fleet.core.declaration import Declaration
-from supervisor.features.fleet.core.document import Content, Document, pack, read_document
-from supervisor.features.fleet.core.reports import REJECTIONS_FACT, REJECTIONS_KEY, Report
+from supervisor.features.fleet.core.document import FORMAT, Document, pack, read_document
+from supervisor.features.fleet.core.first_format import REJECTIONS_FACT, REJECTIONS_KEY
+from supervisor.features.fleet.core.reports import Report
+from supervisor.features.fleet.core.statuses import REASON_MAX
 from supervisor.features.fleet.core.validation import SUBJECT, validate_role
+from supervisor.features.fleet.declared_services import DeclaredServices
+from supervisor.features.fleet.fleet_view import FleetView
+from supervisor.features.fleet.host_setup import HostSetup
+from supervisor.features.fleet.installation import RETRY_S
 from supervisor.features.fleet.memory import MemoryFile
 from supervisor.features.fleet.messages import Convergence, FleetService
-from supervisor.features.fleet.service_driver import REASON_MAX, RETRY_S, ServiceDriver
+from supervisor.features.fleet.service_driver import ServiceDriver
+from supervisor.features.fleet.service_observer import is_awaiting_step
 from supervisor.gossip.change_log import ChangeReader
 from supervisor.model.lock.scopes import FLEET_KEY
+from supervisor.model.spec.spec import ServiceGroup
 
 POLL_S: Final = 0.5  # The interval between steps while a service is converging.
+# The records that can change the state of a service: rollouts, configurations and rejections.
+WATCHED_KEYS: Final = ("/change", "/config", REJECTIONS_FACT, REJECTIONS_KEY)
 REWORD_S: Final = 5.0  # The minimum interval between reports that differ only in their reasons.
 REWORD_PER_HOST_S: Final = 0.1  # This limits a large ring to ten such reports per second.
 
@@ -46,24 +57,32 @@ class Converger(HostPart):
         self.memory = MemoryFile(host)
         # A forgotten option or an unreadable tag must not unload anything.
         self._claimed_roles = host.settings.roles or self.memory.current.claimed_roles
-        self.report = Report(claimed_roles=self._claimed_roles)
+        self.report = Report(format=FORMAT, claimed_roles=self._claimed_roles)
         self._facts = self._encode_facts()
         self._reported_at = -inf
         self._drivers: dict[str, ServiceDriver] = {}
         self._record_changes = ChangeReader[str]()
         self._inputs: object = None  # The inputs of the last step.
-        self._prepared: Declaration | None = None  # The declaration whose users and keys exist.
-        self._peers: dict[str, list[FleetService]] | None = None  # It is valid for one step.
-        host.depots.use_declared(*self.memory.current.depot)
+        self._setup = HostSetup(host, self.memory)
+        self.declared = DeclaredServices(host, self.memory, self._is_awaiting_step)
         host.sync.set_retired(frozenset(self.memory.current.retired_hosts))
-
-    @property
-    def has_pending_change(self) -> bool:
-        """Whether the last change of the fleet is unfinished, or may still be rolled back."""
-        return False
 
     def facts(self) -> Mapping[str, bytes]:
         return self._facts
+
+    @property
+    def has_pending_change(self) -> bool:
+        """Whether a change has yet to succeed, so that its removals must wait."""
+        try:
+            return FleetView(self._host, read_document(self._host.records)).has_pending_change
+        except InputError:
+            return True
+
+    def _is_awaiting_step(self, group: ServiceGroup) -> bool:
+        try:
+            return is_awaiting_step(FleetView(self._host, read_document(self._host.records)), group)
+        except InputError:
+            return False
 
     def claim_roles(self, roles: Sequence[str]) -> None:
         """Claim the roles in an instance's tag, unless `--role` is set."""
@@ -113,25 +132,26 @@ class Converger(HostPart):
         host = self._host
         if (record := host.records.get(FLEET_KEY)) is None and not self.report.revision:
             return self._claimed_roles != self.report.claimed_roles
-        specs = [(service.spec, service.is_unloading) for service in host.services.values()]
+        specs = [
+            (service.spec, service.is_unloading, service.records.current.pin)
+            for service in host.services.values()
+        ]
         inputs = (record, specs, host.spec_errors, host.ring.lock.trust, self._claimed_roles)
         previous, self._inputs = self._inputs, inputs
         keys = self._record_changes.read_changed_keys(host.records.changes)
         if keys is None or inputs != previous:
             return True
-        return any(key.endswith((REJECTIONS_FACT, REJECTIONS_KEY)) for key in keys)
+        return any(key.endswith(WATCHED_KEYS) for key in keys)
 
     def _choose_pause(self, report: Report) -> float:
         services = report.services.values()
         if any(service.state is Convergence.PENDING for service in services):
             return POLL_S
-        is_failing = any(
-            service.state is Convergence.FAILED and not service.is_undone for service in services
-        )
+        is_failing = any(service.state is Convergence.FAILED for service in services)
         return RETRY_S / 2 if is_failing or report.problem or report != self.report else inf
 
     async def _step(self) -> Report:
-        report = Report(claimed_roles=self._claimed_roles)
+        report = Report(format=FORMAT, claimed_roles=self._claimed_roles)
         try:
             document = read_document(self._host.records)
             if self.memory.current.is_ahead_of(document.content):
@@ -143,43 +163,50 @@ class Converger(HostPart):
             problem = one_line(with_next(error), REASON_MAX)
             report = replace(report, revision=self.memory.current.revision, problem=problem)
         for driver in self._drivers.values():
-            driver.pause()
+            driver.end_tasks()
         return report
 
     async def _follow(self, document: Document) -> Report:
         host, content, claimed_roles = self._host, document.content, self._claimed_roles
-        declaration = content.declaration
-        roles = declaration.list_roles(host.sys.member_id, claimed_roles)
-        assigned = declaration.list_services(roles)
-        self._retire_hosts(declaration)
-        if roles and declaration is not self._prepared:
-            await asyncio.to_thread(self._prepare_host, declaration)
-            if declaration.services or declaration.depot_url:
-                self.memory.save(depot=(declaration.depot_url, declaration.depot_authority))
-                host.depots.use_declared(*self.memory.current.depot)
-            self._prepared = declaration
+        roles = content.declaration.list_roles(host.sys.member_id, claimed_roles)
+        self._retire_hosts(content.declaration)
+        await self._setup.update(FleetView(host, document), has_role=bool(roles))
         permits.collect(host, content)
-        # Each host repeats the rejections of its services, so that they outlive the failed host.
-        known = reports.read_rejections(host.records, content) | self.memory.current.rejections
-        change_ids = (content.changes[name].id for name in assigned)
-        rejections = {key: known[key] for key in change_ids if key in known}
+        view = FleetView(host, document)
+        assigned = self._list_assigned(view, roles)
+        if content.ancestry != self.memory.current.ancestry:
+            host.sync.notify_services_soon()  # The revision's changes may begin now.
         self.memory.save(
             revision=document.revision,
             ancestry=content.ancestry,
             claimed_roles=claimed_roles,
-            rejections=rejections,
+            rejections=self._list_rejections(view, assigned),
         )
-        services = self._step_services(content, assigned)
-        if self.memory.current.rejections != rejections and not host.records.is_locked:
-            with suppress(SteadError):  # The fact is enough while any host of the service lives.
-                body = pack(known | self.memory.current.rejections)
-                await host.ring.put(REJECTIONS_KEY, body, expect=None)
         return Report(
+            format=FORMAT,
             revision=document.revision,
             revision_id=content.id,
             claimed_roles=claimed_roles,
-            services=services,
+            services=self._step_services(view, assigned),
         )
+
+    def _list_assigned(self, view: FleetView, roles: Sequence[str]) -> set[str]:
+        """Return this host's services. A new instance also gets those that a change retains."""
+        assigned = set(view.declaration.list_services(roles))
+        for progress in view.changes:
+            for name, service in progress.change.retained_services.items():
+                if not progress.is_complete and set(service.roles) & set(self._claimed_roles):
+                    assigned.add(name)
+        return assigned
+
+    def _list_rejections(self, view: FleetView, assigned: set[str]) -> dict[str, str]:
+        """Repeat the rejections of format 1, so that they outlive the host that has failed."""
+        changes = view.document.spec_changes or {}
+        known = self.memory.current.rejections | {
+            changes[name].id: reason for name, reason in view.states.rejections.items()
+        }
+        change_ids = (change.id for name, change in changes.items() if name in assigned)
+        return {change_id: known[change_id] for change_id in change_ids if change_id in known}
 
     def _retire_hosts(self, declaration: Declaration) -> None:
         """Drop the lost hosts that have left the file from the groups, unless they claim a role."""
@@ -194,35 +221,18 @@ class Converger(HostPart):
             host.sync.set_retired(frozenset(retired))
             host.sync.notify_services_soon()
 
-    def _prepare_host(self, declaration: Declaration) -> None:
-        for text in declaration.origin_keys:
-            self._host.depots.keys.store(parse_key(text.encode(), thing="an origin key"))
-        if self._host.can_switch_user:
-            for user in declaration.users:
-                add_user(user)
-
-    def _step_services(self, content: Content, assigned: list[str]) -> dict[str, FleetService]:
-        self._peers = None
-        services = {}
+    def _step_services(self, view: FleetView, assigned: set[str]) -> dict[str, FleetService]:
+        statuses = {}
         for name in sorted({*assigned, *self.memory.current.services, *self._drivers}):
             if name not in self._drivers:
-                list_peers = partial(self._list_peers, name)
-                self._drivers[name] = ServiceDriver(self._host, name, self.memory, list_peers)
-            if (status := self._drivers[name].step(content, assigned)) is None:
+                self._drivers[name] = ServiceDriver(self._host, name, self.memory)
+            if (service := self._host.services.get(name)) is not None:
+                self.declared.complete_switch(service, "completing an interrupted update")
+            if (status := self._drivers[name].step(view, assigned)) is None:
                 del self._drivers[name]
             else:
-                services[name] = status
-        return services
-
-    def _list_peers(self, name: str) -> list[FleetService]:
-        """Return a service's status on the other reachable hosts for which it is declared."""
-        if self._peers is None:
-            host, self._peers = self._host, {}
-            content = read_document(host.records).content
-            for peer in reports.iter_hosts(host.records, host.ring.list_peers(), content):
-                for service in content.declaration.list_services(peer.roles):
-                    self._peers.setdefault(service, []).append(peer.services[service])
-        return self._peers.get(name, [])
+                statuses[name] = status
+        return statuses
 
     def _publish(self, report: Report) -> None:
         host = self._host

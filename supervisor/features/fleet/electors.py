@@ -14,7 +14,6 @@ This module reads the ring and writes the electorates. core/electors.py makes th
 
 from __future__ import annotations
 
-from collections.abc import Sequence
 from typing import Final, assert_never
 
 from steadlib.errors import InputError, SteadError
@@ -24,9 +23,9 @@ from supervisor.base.condition import sleep_until_tick
 from supervisor.base.part import HostPart
 from supervisor.cluster.lease.core import documents
 from supervisor.cluster.lease.core.lease import find_lagging_electors, next_lease_s
-from supervisor.features.fleet.core import electors, reports
-from supervisor.features.fleet.core.declaration import Declaration, DeclaredElectors
-from supervisor.features.fleet.core.document import Content, read_document
+from supervisor.features.fleet.core import electors
+from supervisor.features.fleet.core.declaration import DeclaredElectors
+from supervisor.features.fleet.core.document import Document, read_document
 from supervisor.features.fleet.core.electors import (
     Decision,
     ElectorateState,
@@ -36,7 +35,8 @@ from supervisor.features.fleet.core.electors import (
     Write,
 )
 from supervisor.features.fleet.core.outcome import Finding
-from supervisor.features.fleet.core.state import Convergence, FleetHost
+from supervisor.features.fleet.core.state import Convergence
+from supervisor.features.fleet.fleet_view import FleetView
 from supervisor.gossip.concurrency.versions import read_current
 from supervisor.gossip.engine.core.record_exchange import has_left
 from supervisor.gossip.presets import PRESETS
@@ -70,25 +70,24 @@ class FleetElectors(HostPart):
             if not host.sync.is_initial_sync_complete or host.sync.waiting_reason:
                 continue
             try:
-                content = read_document(host.records).content
+                document = read_document(host.records)
             except InputError:
                 continue  # The converger reports an unreadable declaration.
-            for group in content.declaration.electors:
+            for group in document.content.declaration.electors:
                 with self._error_boundary.guard(group):
-                    await self._check_group(ServiceGroup.parse(group), content, earlier.get(group))
+                    await self._check_group(ServiceGroup.parse(group), document, earlier.get(group))
 
     async def _check_group(
-        self, group: ServiceGroup, content: Content, earlier: tuple[Decision, float] | None
+        self, group: ServiceGroup, document: Document, earlier: tuple[Decision, float] | None
     ) -> None:
         host, own_id = self._host, self._host.sys.member_id
-        declared = content.declaration.electors[str(group)]
+        declared = document.content.declaration.electors[str(group)]
         if not electors.differs(declared, host.leases.list_elector_ids(group)):
             return
         electorate = read_electorate(host, group, declared)
         if electors.explain_suspension(declared, electorate):
             return  # This can last, so it must not cost a pass over all hosts.
-        hosts = list(reports.iter_hosts(host.records, host.ring.members, content))
-        ring = build_ring_view(host, group, content.declaration, electorate, hosts)
+        ring = build_ring_view(FleetView(host, document), group, electorate)
         decision = electors.decide(declared, electorate, ring)
         if decision is None or own_id not in ring.writers:
             return
@@ -167,13 +166,8 @@ def is_departing(host: Host, member_id: str) -> bool:
     return bool(read_risk_reason(host.records, member.id))
 
 
-def build_ring_view(
-    host: Host,
-    group: ServiceGroup,
-    declaration: Declaration,
-    electorate: ElectorateState,
-    hosts: Sequence[FleetHost],
-) -> RingView:
+def build_ring_view(view: FleetView, group: ServiceGroup, electorate: ElectorateState) -> RingView:
+    host, declaration, hosts = view.host, view.declaration, view.hosts
     reachable = [peer for peer in hosts if peer.is_reachable]
     candidates = {*electorate.members, *declaration.electors[str(group)].members}
     unloading = set()
@@ -200,6 +194,7 @@ def build_ring_view(
         ),
         unloading=frozenset(unloading),
         writers=tuple(sorted(writers, key=lambda member: (member != electorate.leader, member))),
+        has_pending_change=view.has_pending_change,
     )
 
 
@@ -211,17 +206,15 @@ def may_write(host: Host, group: ServiceGroup, member_id: str) -> bool:
     return member is not None and permits.is_permitted(host.ring, member, str(group))
 
 
-def list_differences(
-    host: Host, declaration: Declaration, hosts: Sequence[FleetHost]
-) -> list[Finding]:
+def list_differences(view: FleetView) -> list[Finding]:
     """Return a finding for each differing electorate. Its `host` is the name of the group."""
-    findings = []
-    for name, declared in declaration.electors.items():
+    host, findings = view.host, []
+    for name, declared in view.declaration.electors.items():
         group = ServiceGroup.parse(name)
         if not electors.differs(declared, host.leases.list_elector_ids(group)):
             continue
         electorate = read_electorate(host, group, declared)
-        ring = build_ring_view(host, group, declaration, electorate, hosts)
+        ring = build_ring_view(view, group, electorate)
         if finding := electors.find_difference(name, declared, electorate, ring):
             findings.append(finding)
     return findings

@@ -1,9 +1,13 @@
 """The requests and replies with which a fleet's declaration is published and observed."""
 
+from typing import Final
+
 from msgspec import Struct
 
 from supervisor.base.control.messages import Duration, OperatorRole, Request
 from supervisor.features.fleet.core.declaration import Declaration
+from supervisor.features.fleet.core.outcome import Finding
+from supervisor.features.fleet.core.selection import OpenChange
 from supervisor.features.fleet.core.state import (
     Checkout,
     Convergence,
@@ -24,6 +28,8 @@ __all__ = [
     "PublishFleet",
 ]
 
+APPLY_AGAIN: Final = "update your copy of the fleet file, and apply it again"
+
 
 class FleetState(Struct, kw_only=True):
     ring: str
@@ -31,10 +37,28 @@ class FleetState(Struct, kw_only=True):
     declaration: Declaration
     history: list[FleetRevision]
     hosts: list[FleetHost]
+    format: int = 1  # The newest format of the fleet's document that the responding host writes.
+    findings: list[Finding] = []  # How groups and changes differ from the declaration.
+    open_changes: list[OpenChange] = []
 
 
 class GetFleet(Request[FleetState], tag="fleet state"):
     required_role = OperatorRole.VIEW
+
+
+class StageConfigs(Request[None], tag="fleet stage"):
+    """Hand the responding host the configurations that the next `PublishFleet` names."""
+
+    required_role = OperatorRole.ADMINISTER
+    texts: list[str]
+
+
+class GroupRequest(Struct, frozen=True, kw_only=True, omit_defaults=True):
+    """What a file gives a group besides its spec."""
+
+    config_hash: str  # The hash of a staged text, or of the one that the group has.
+    release: str | None = None  # The release against which it was validated, if any.
+    seen_version: int = 0  # The version of the configuration with which the file was compared.
 
 
 class PublishFleet(Request[int], tag="fleet publish"):
@@ -46,10 +70,13 @@ class PublishFleet(Request[int], tag="fleet publish"):
     summary: str = ""
     dry_run: bool = False
     checkout: Checkout | None = None  # It is recorded in the history.
+    groups: dict[str, GroupRequest] | None = None  # None if the client is older than format 2.
+    retry: bool = False  # Whether to try the changes again that were rolled back.
+    replaced_services: tuple[str, ...] = ()  # The removed services whose ports others need.
 
 
 class AwaitFleet(Request[None], tag="fleet outcome"):
-    """Wait until all hosts have converged, and the groups have their declared configurations."""
+    """Wait until the fleet matches a revision."""
 
     required_role = OperatorRole.VIEW
     revision: int
@@ -62,6 +89,7 @@ class FleetStatus(Struct, kw_only=True):
     groups: list[GroupStatus]
     undeclared: list[str]  # The groups that run although the file does not declare them.
     history: list[FleetRevision]
+    drift: list[str] = []  # The differences that belong to no declared service.
 
 
 class GetFleetStatus(Request[FleetStatus], tag="fleet status"):

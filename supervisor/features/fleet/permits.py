@@ -1,22 +1,28 @@
 """Give the hosts that a signed declaration pins the permits for their services.
 
 The permits travel in the document, so a host that is off collects them later. They are also
-recorded in each group's table, from which later operator lists carry them.
+recorded in each group's table, from which later operator lists carry them. The operator also signs
+each step of a change in advance, so that the hosts of its group can carry it out on their own.
 """
 
 from __future__ import annotations
 
-from collections.abc import Iterator
+from collections.abc import Iterable, Iterator
 from typing import Final
 
+from hart.ident import Ident
 from supervisor.api.host import Host
+from supervisor.cluster.rollout.core import document
+from supervisor.features.fleet.core.change import GroupStep
 from supervisor.features.fleet.core.declaration import Declaration
 from supervisor.features.fleet.core.document import Content
+from supervisor.features.fleet.core.releases import follows_channel
 from supervisor.gossip.engine.core.record_exchange import has_left
 from supervisor.gossip.keys.identity import member_id
 from supervisor.gossip.record_types import departed_key
 from supervisor.model.lock.scopes import FLEET_KEY, PERMIT_PREFIX, get_key_group
-from supervisor.model.spec.spec import Strategy
+from supervisor.model.spec.spec import ServiceGroup, ServiceSpec, Strategy
+from supervisor.ring.lock.core import progress
 from supervisor.ring.lock.core.authority import list_recorded_groups, read_authority
 from supervisor.ring.lock.core.progress import claim_key
 from supervisor.ring.lock.core.proofs import Approval, Intent
@@ -67,21 +73,64 @@ def sign(host: Host, declaration: Declaration, before: Content) -> tuple[Approva
 async def record(host: Host, declaration: Declaration, before: Declaration) -> None:
     """Store in the groups' tables who may run them, and whether they follow their channels."""
     entitled, formerly = list_entitled(host, declaration), list_entitled(host, before)
-    follows_channel = {}
+    delegations = {}
     for service in declaration.services.values():
         spec = service.parse()
         if spec.policy.approve or (spec.strategy is Strategy.ROLLING and not spec.ident.is_full):
-            follows_channel[str(spec.service_group)] = not spec.policy.approve
+            delegations[str(spec.service_group)] = not spec.policy.approve
     for group in sorted({*entitled, *formerly}):
         stored = read_authority(host.ring.lock.trust, host.records, group)
         keys = entitled.get(group, set())
         changed = stored.change(
             add=sorted(keys),
             remove=formerly.get(group, set()) - keys,
-            follows_channel=follows_channel.get(group),
+            follows_channel=delegations.get(group),
         )
         if changed != stored:
             await host.ring.put(*changed.build_shard(host.records), expect=None)
+
+
+def approve_step(
+    host: Host, step: GroupStep, spec: ServiceSpec | None, earlier: Iterable[GroupStep]
+) -> Approval:
+    """Sign in advance the rollouts with which a group's hosts carry out a step, or undo it.
+
+    The approval has its own range of revisions, above those of the `earlier` steps.
+    """
+    group = ServiceGroup.parse(step.group)
+    key = document.key_of(group)
+    if (signer := host.ring.prover.find_signer(key)) is None:
+        raise host.ring.prover.build_denial(key)
+    record, rollout = host.records.get(key), host.rollouts.get_rollout(group)
+    revisions = [record.version.major if record is not None else 0]
+    revisions += [
+        other.approval.intent.revision
+        for other in earlier
+        if other.group == step.group and other.approval is not None
+    ]
+    states = [rollout.target, rollout.base] if rollout is not None else []
+    versions = {step.config.version, step.base_config.version, *(item.config for item in states)}
+    named = [Ident.parse(text) for text in (step.release, step.base_release) if text is not None]
+    known = {*named, *(item.release for item in states if item.release is not None)}
+    known.update(member.pkg for member in host.census.members(group))
+    allowed = [f"config:{version}" for version in versions if version is not None]
+    allowed += [f"{progress.RELEASE}{release}" for release in known if release.is_full]
+    is_delegated = spec is not None and follows_channel(spec) and not spec.policy.approve
+    if is_delegated or not named or not all(release.is_full for release in named):
+        allowed.append(progress.ANY_RELEASE)  # Each host checks the release against its channel.
+    releases = tuple(str(release) for release in named if release.is_full)
+    revision = progress.get_next_range(max(revisions))
+    return signer.approve(Intent(key, revision, tuple(sorted(allowed)), releases))
+
+
+def is_approval_usable(host: Host, step: GroupStep) -> bool:
+    """Return whether hosts may still begin a step, or the operator has to sign it again."""
+    if not host.records.is_locked:
+        return True
+    if step.approval is None or not host.ring.lock.trust.is_approved(step.approval):
+        return False
+    record = host.records.get(step.approval.intent.key)
+    return record is None or record.version.major < step.approval.intent.revision
 
 
 def collect(host: Host, content: Content) -> None:

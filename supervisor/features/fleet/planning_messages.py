@@ -1,13 +1,11 @@
 """The requests with which `stead apply` examines a ring."""
 
-from typing import Final
-
 from msgspec import Struct
 
 from supervisor.base.control.messages import OperatorRole, Request
-
-# The configuration keys that may hold the address on which a service listens.
-ADDRESS_KEYS: Final = ("listen", "bind", "address", "host")
+from supervisor.features.fleet.core.comparison import Standing
+from supervisor.features.fleet.core.declaration import ConfigScope
+from supervisor.features.fleet.core.selection import GroupEdit
 
 
 class SecretFacts(Struct, kw_only=True):
@@ -32,6 +30,11 @@ class GroupFacts(Struct, kw_only=True):
     version: int = 0
     config: str | None = ""  # None if it cannot be read.
     author: str = ""
+    file_keys: list[list[str]] = []  # The paths of the keys that a fleet file has set.
+    spec: str | None = None  # None unless the declaration has the group's service.
+    release: str | None = None  # None if it has no members, or if they disagree.
+    standing: Standing | None = None  # None if the declaration does not have the group.
+    freeze: str = ""  # The description of a freeze that applies to it.
 
 
 class RoleKey(Struct, kw_only=True):
@@ -50,7 +53,6 @@ class RingFacts(Struct, kw_only=True):
     role_keys: dict[str, RoleKey] = {}
     reader_keys: dict[str, str] = {}  # The public key of every reader of a secret, by its ID.
     missing_hosts_reason: str = ""  # Why some running hosts may not be in this host's ring.
-    follows_electors: bool = False  # Whether the responding host knows declared electors.
 
 
 class InspectRing(Request[RingFacts], tag="fleet inspect"):
@@ -63,7 +65,7 @@ class GroupDraft(Struct, kw_only=True):
 
     spec: str = ""  # Empty if the file only configures the group.
     config: str = ""
-    declared_version: int = 0  # The version of the configuration that the file has last set.
+    scope: ConfigScope | None = None  # None if the draft does not come from a file.
 
 
 class GroupVerdict(Struct, kw_only=True):
@@ -71,11 +73,14 @@ class GroupVerdict(Struct, kw_only=True):
     error: str = ""
     unchecked_reason: str = ""  # Why the package could not be read.
     ports: list[int] = []
-    default_addresses: dict[str, str] = {}  # The package's defaults for ADDRESS_KEYS.
+    default_addresses: dict[str, str] = {}  # The package's defaults for the keys with an address.
     listening_members: list[str] = []  # The members that already serve with these ports.
     secret_keys: list[str] = []
     declared_keys: list[str] = []
-    rolled_back_version: int = 0  # The version as which this configuration was rolled back.
+    release: str | None = None  # None if the group keeps its release, or its hosts choose one.
+    edit: GroupEdit | None = None
+    effects: list[str] = []  # What the responding host's member does with the configuration.
+    rolled_back_version: int = 0  # Only older clients read this version of a held configuration.
 
 
 class CheckGroups(Request[dict[str, GroupVerdict]], tag="fleet check"):

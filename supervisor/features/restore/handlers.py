@@ -64,6 +64,7 @@ from supervisor.features.restore.messages import (
     StartRestore,
 )
 from supervisor.features.restore.recorder import list_job_groups
+from supervisor.model.groups.stages import assign_stages
 from supervisor.model.spec.spec import ServiceGroup
 from supervisor.ring.write_retry import retry_on_stale_write
 

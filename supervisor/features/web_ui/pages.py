@@ -237,12 +237,14 @@ async def show_home(context: PageContext) -> Page:
         "attention": "1" if host_filter.needs_attention else "",
         "from": "",  # The template appends the offset.
     }
+    fleet_status = await context.send(GetFleetStatus())
     return "home.html", {
         "incidents": incidents[:HOME_ROWS],
         "more_incidents": len(incidents[HOME_ROWS:]),
         "lately": recent_changes[:HOME_ROWS],
         "ring": host.ring.name,
-        "declared": (await context.send(GetFleetStatus())).groups,
+        "declared": fleet_status.groups,
+        "other_drift": fleet_status.drift,
         "projects": [service for service, _, _ in await load_projects(host)],
         "totals": overview.compute_totals(summaries, host.census),
         "zones": sorted({line.zone for line in summaries if line.zone}),

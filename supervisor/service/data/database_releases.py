@@ -9,6 +9,7 @@ from __future__ import annotations
 
 from hart.ident import Ident
 from hart.installed.tree import InstalledPackage, InstalledTree
+from hart.root import Root
 from hart.runtime.database_data import SERVER_NAMES, opens_data
 
 
@@ -29,3 +30,11 @@ def find_release_for_data(
         if opens_data(tree.root, package.ident, data_dir)
     )
     return next(matches, newest)
+
+
+def is_refusing_data(root: Root, service: str, release: Ident, running: Ident) -> bool:
+    """Return whether a release is known to refuse the data that the running one has opened."""
+    if release.name not in SERVER_NAMES or not root.package(release).is_dir():
+        return False
+    data_dir = root.service(service) / "data"
+    return opens_data(root, running, data_dir) and not opens_data(root, release, data_dir)

@@ -36,6 +36,15 @@ class DeclaredElectors(Struct, frozen=True, kw_only=True, omit_defaults=True):
     base_version: int = 0  # The version of the electorate to which the file was applied, if any.
 
 
+class ConfigScope(Struct, frozen=True, kw_only=True, omit_defaults=True):
+    """The keys of a group's configuration that the file owns."""
+
+    # Whether the file has a [config] table for the group, or None if an older Stead has applied it.
+    has_table: bool | None = False
+    kept: tuple[tuple[str, ...], ...] = ()  # The paths of the keys in [keep].
+    secret_keys: tuple[str, ...] = ()
+
+
 class Declaration(Struct, frozen=True, kw_only=True, omit_defaults=True):
     """The part of a fleet file that has no other document in the ring."""
 
@@ -46,12 +55,24 @@ class Declaration(Struct, frozen=True, kw_only=True, omit_defaults=True):
     depot_authority: str = ""  # The PEM certificate that hosts trust for that depot alone.
     origin_keys: tuple[str, ...] = ()  # The texts of the trusted public keys.
     users: tuple[str, ...] = ()
-    config_versions: dict[str, int] = {}  # The version that the file has set, by group.
+    config_scopes: dict[str, ConfigScope] = {}  # For each group that the file configures.
+    # The version that has the file's settings, and its hash, by group. The publisher sets them.
+    config_versions: dict[str, int] = {}
+    config_hashes: dict[str, str] = {}
     secret_names: dict[str, str] = {}  # The [secret] table of each GROUP:KEY.
     electors: dict[str, DeclaredElectors] = {}  # By group.
     reader_roles: dict[str, tuple[str, ...]] = {}  # The roles that read each group's secrets.
     withdrawn_webhook_stamp: float = 0.0  # The stamp of a webhook that the file no longer declares.
     former_hosts: tuple[str, ...] = ()  # The IDs of removed hosts that are members or readers.
+
+    def list_groups(self) -> list[str]:
+        """Return the groups of the services, and those that the file only configures."""
+        groups = {str(service.parse().service_group) for service in self.services.values()}
+        return sorted(groups.union(self.config_scopes))
+
+    def find_service(self, group: str) -> DeclaredService | None:
+        service = self.services.get(group.partition(".")[0])
+        return service if service and str(service.parse().service_group) == group else None
 
     def list_roles(self, member_id: str, claimed_roles: Iterable[str] = ()) -> list[str]:
         """Return the roles that are pinned to a member, and those that it claims."""

@@ -1,30 +1,40 @@
-"""The ring document that holds a fleet's declaration, its history and its permits."""
+"""The ring document that holds a fleet's declaration, its changes, its history and its permits.
+
+Writing a revision of this document is the only write of `stead apply` that takes effect. Everything
+else follows from it on the hosts. Format 1 had no changes (see first_format.py), and older
+versions of Stead refuse format 2.
+"""
 
 from __future__ import annotations
 
 import zlib
-from collections.abc import Collection, Mapping
 from functools import lru_cache
 from typing import Final, TypeVar
 
 from msgspec import Struct
-from msgspec.structs import replace
 
 from steadlib.errors import FormatError, LimitError
 from steadlib.limits import KIB, MIB, RING_CONFIG_MAX
 from steadlib.messages import from_plain, to_plain
 from steadlib.wire import decode, encode
-from supervisor.features.fleet.core.declaration import Declaration
+from supervisor.features.fleet.core.change import Change
+from supervisor.features.fleet.core.declaration import Declaration, parse_spec
+from supervisor.features.fleet.core.first_format import (
+    FirstContent,
+    SpecChange,
+    with_unknown_scopes,
+)
 from supervisor.features.fleet.core.state import Checkout, FleetRevision
 from supervisor.features.fleet.core.validation import SUBJECT, validate
 from supervisor.gossip.messages import Record
 from supervisor.gossip.records.digest import hash16
 from supervisor.gossip.records.records import Records
 from supervisor.model.lock.scopes import FLEET_KEY
+from supervisor.model.spec.spec import ServiceGroup
 from supervisor.ring.lock.core.proofs import Approval
 
 T = TypeVar("T")
-FORMAT: Final = 1
+FORMAT: Final = 2
 # The rest of the record is for the lineage, and for the proof that a conflict record includes.
 BODY_MAX: Final = RING_CONFIG_MAX - 6 * KIB
 UNPACKED_MAX: Final = MIB
@@ -34,22 +44,32 @@ ANCESTORS_KEPT: Final = 256
 ID_SIZE: Final = 6
 
 
-class SpecChange(Struct, frozen=True, omit_defaults=True):
-    """The last change to a service's spec."""
+class GroupMove(Struct, frozen=True):
+    """The arrival of a service in a group. Until it has moved, the service has `former_spec`."""
 
-    id: str
-    fallback: str = ""  # The last good spec before the change.
-    rejection: str = ""  # Why the change was undone, if that was known at a later publication.
+    former_spec: str
+    revision: int  # The revision of the fleet that has asked for the move.
 
 
 class Content(Struct, frozen=True, kw_only=True, omit_defaults=True):
-    """The compressed part of the document."""
+    """The compressed part of the document.
+
+    Attributes:
+        ancestry: The IDs of this revision and its ancestors, newest first.
+        changes: The changes that had not succeeded when the revision was published, and its own.
+        base_specs: The spec for those versions of a group's configuration that include none.
+        moves: The groups into which a service has been moved.
+        edited_services: The services that this revision has edited.
+        replaced_services: The removed services that stop first, because others need their ports.
+    """
 
     declaration: Declaration = Declaration()
-    ancestry: tuple[bytes, ...] = ()  # The IDs of this revision and its ancestors, newest first.
-    changes: dict[str, SpecChange] = {}
-    changed_services: tuple[str, ...] = ()
-    changed_configs: tuple[str, ...] = ()
+    ancestry: tuple[bytes, ...] = ()
+    changes: tuple[Change, ...] = ()
+    base_specs: dict[str, str] = {}
+    moves: dict[str, GroupMove] = {}
+    edited_services: tuple[str, ...] = ()
+    replaced_services: tuple[str, ...] = ()
     earlier: tuple[FleetRevision, ...] = ()
     permits: tuple[Approval, ...] = ()
 
@@ -73,6 +93,12 @@ class Document(Struct, frozen=True):
     revision: int = 0
     content: Content = Content()
     history: tuple[FleetRevision, ...] = ()  # Oldest first.
+    # Only in format 1: the last change to each service's spec.
+    spec_changes: dict[str, SpecChange] | None = None
+
+    @property
+    def format(self) -> int:
+        return 1 if self.spec_changes is not None else FORMAT
 
 
 NO_DOCUMENT: Final = Document()
@@ -110,11 +136,14 @@ def _parse_record(record: Record) -> Document:
         raise FormatError(
             SUBJECT, "was published by a newer version of Stead", next="upgrade Stead on this host"
         )
-    content = unpack(body.content, Content)
-    validate(content.declaration)
-    if not content.id or content.changes.keys() != content.declaration.services.keys():
-        raise FormatError(SUBJECT, "is incomplete")
-    services = list(content.changed_services)
+    spec_changes = None
+    if body.format == FORMAT:
+        content = unpack(body.content, Content)
+    else:
+        first = unpack(body.content, FirstContent)
+        content, spec_changes = _upgrade(first), first.changes
+    _validate_content(content)
+    services = list(content.edited_services)
     latest = FleetRevision(
         revision=revision,
         by=body.by,
@@ -123,7 +152,33 @@ def _parse_record(record: Record) -> Document:
         services=services,
         checkout=body.checkout,
     )
-    return Document(revision, content, (*content.earlier, latest))
+    return Document(revision, content, (*content.earlier, latest), spec_changes)
+
+
+def _upgrade(first: FirstContent) -> Content:
+    if first.changes.keys() != first.declaration.services.keys():
+        raise FormatError(SUBJECT, "is incomplete")
+    return Content(
+        declaration=with_unknown_scopes(first.declaration),
+        ancestry=first.ancestry,
+        edited_services=first.changed_services,
+        earlier=first.earlier,
+        permits=first.permits,
+    )
+
+
+def _validate_content(content: Content) -> None:
+    """Raise InputError for anything that would make a host fail while it follows the revision."""
+    if not content.id:
+        raise FormatError(SUBJECT, "is incomplete")
+    validate(content.declaration)
+    specs = [*content.base_specs.values(), *(move.former_spec for move in content.moves.values())]
+    for change in content.changes:
+        specs += [service.spec for service in change.retained_services.values()]
+        for step in change.steps:
+            ServiceGroup.parse(step.group)
+    for text in specs:
+        parse_spec(text)
 
 
 def encode_document(
@@ -145,40 +200,16 @@ def encode_document(
     return body
 
 
-def revise(
-    parent: Document,
-    declaration: Declaration,
-    revision: int,
-    rejections: Mapping[str, str],
-    proven: Collection[str],
-) -> Content:
-    """Return the content of the next revision, without permits.
-
-    `rejections` has the reasons of the undone changes by their IDs. `proven` names the services
-    whose current spec works on some host.
-    """
+def revise(parent: Document, declaration: Declaration, revision: int) -> Content:
+    """Return the content of the next revision, without changes or permits."""
     before = parent.content.declaration
     revision_id = hash16(parent.content.id, encode([revision, to_plain(declaration)]))[:ID_SIZE]
-    changes = {}
-    for name, service in declaration.services.items():
-        change_id = f"{name}@{revision_id.hex()}"
-        if (last := parent.content.changes.get(name)) is None:
-            changes[name] = SpecChange(change_id)
-        elif service.parse() == before.services[name].parse():
-            changes[name] = replace(last, rejection=rejections.get(last.id, ""))
-        elif last.fallback and (last.id in rejections or name not in proven):
-            changes[name] = SpecChange(change_id, last.fallback)
-        else:
-            changes[name] = SpecChange(change_id, before.services[name].spec)
+    names = sorted({*before.services, *declaration.services})
     return Content(
         declaration=declaration,
         ancestry=(revision_id, *parent.content.ancestry)[:ANCESTORS_KEPT],
-        changes=changes,
-        changed_services=_list_changed(before.services, declaration.services),
-        changed_configs=_list_changed(before.config_versions, declaration.config_versions),
+        edited_services=tuple(
+            name for name in names if before.services.get(name) != declaration.services.get(name)
+        ),
         earlier=parent.history[1 - HISTORY_KEPT :],
     )
-
-
-def _list_changed(before: Mapping[str, object], after: Mapping[str, object]) -> tuple[str, ...]:
-    return tuple(name for name in sorted({*before, *after}) if before.get(name) != after.get(name))

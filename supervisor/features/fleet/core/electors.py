@@ -20,7 +20,8 @@ adopted the previous one, and that the writer reaches a majority. The order is:
 
 1. An unreachable elector that is no longer declared leaves, which makes the majority safer.
 2. A declared elector joins, once it is reachable.
-3. A reachable elector leaves, once it has unloaded the service that it loses and no longer leads.
+3. A reachable elector leaves, once the fleet's change has succeeded, and once it has unloaded the
+   service that it loses and no longer leads.
    Only an elector can hand its lease over, so an earlier removal would leave the group without a
    leader until the lease expires.
 """
@@ -59,6 +60,7 @@ class RingView(Struct, frozen=True, kw_only=True):
     informed: frozenset[str]  # The reachable hosts that follow no other revision.
     unloading: frozenset[str] = frozenset()  # They lose the group's service, but still have it.
     writers: tuple[str, ...] = ()  # The hosts that may write the electorate, in order of rank.
+    has_pending_change: bool = False  # Whether a change of the fleet has yet to succeed.
 
     def name(self, members: Collection[str]) -> str:
         return summarize_names(sorted(self.names.get(member, member[:8]) for member in members))
@@ -158,6 +160,8 @@ def _decide_removal(
 ) -> Decision:
     """Choose among the reachable electors that are no longer declared."""
     current = electorate.members
+    if ring.has_pending_change:
+        return Wait("waiting for the groups to change", Kind.QUEUED)
     # While a departing elector remains, the leader would add a successor for each one that leaves.
     candidates = (surplus & electorate.departing) or surplus
     remaining = current - {min(candidates)}

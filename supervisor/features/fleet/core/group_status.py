@@ -2,13 +2,13 @@
 
 from __future__ import annotations
 
-from collections.abc import Mapping, Sequence
+from collections.abc import Sequence
 
 from msgspec.structs import replace
 
 from supervisor.features.fleet.core.declaration import Declaration
-from supervisor.features.fleet.core.outcome import Finding, describe, list_findings
-from supervisor.features.fleet.core.state import FleetHost, GroupStatus
+from supervisor.features.fleet.core.outcome import Finding, Kind, describe, list_findings
+from supervisor.features.fleet.core.state import Convergence, FleetHost, GroupStatus
 from supervisor.model.groups.census import Census
 from supervisor.model.lifecycle.events import UP_STATES
 from supervisor.model.verdict import PROCESS_FAILURES, judge_member
@@ -19,13 +19,9 @@ def build_group_status(
     declaration: Declaration,
     hosts: Sequence[FleetHost],
     census: Census,
-    changed_configs: Mapping[str, str],
-    electorates: Sequence[Finding] = (),
+    group_findings: Sequence[Finding],
 ) -> GroupStatus:
-    """Describe the service `name`. `changed_configs` has the configurations' drift, by group.
-
-    `electorates` has the findings about the electorates of all groups.
-    """
+    """Describe the service `name`. `group_findings` has the findings that are not about hosts."""
     service = declaration.services[name]
     spec, roles = service.parse(), set(service.roles)
     group = str(spec.service_group)
@@ -46,9 +42,7 @@ def build_group_status(
     ]
     findings = list_findings(replace(declaration, services={name: service}, hosts=listed), involved)
     drift = describe(findings)
-    if group in changed_configs:
-        drift.append(changed_configs[group])
-    drift += [finding.text for finding in electorates if finding.host == group]
+    drift += [finding.text for finding in group_findings if finding.host in (group, name)]
     leader = census.leader(group)
     must_serve = spec.should_run and not spec.is_job
     return GroupStatus(
@@ -62,3 +56,19 @@ def build_group_status(
         drift=drift,
         matches=not drift and (declared <= healthy or not must_serve),
     )
+
+
+def describe_other_drift(
+    declaration: Declaration, hosts: Sequence[FleetHost], group_findings: Sequence[Finding]
+) -> list[str]:
+    """Describe the differences that belong to no declared service, such as a removed one."""
+    specs = [service.parse() for service in declaration.services.values()]
+    subjects = {*(spec.name for spec in specs), *(str(spec.service_group) for spec in specs)}
+    findings = [finding for finding in group_findings if finding.host not in subjects]
+    findings += [
+        Finding(Kind.NOTICE, f"{name}: {status.reason}", host.name)
+        for host in hosts
+        for name, status in host.services.items()
+        if host.is_reachable and name not in subjects and status.state is not Convergence.CONVERGED
+    ]
+    return describe(findings)

@@ -1,52 +1,54 @@
-"""Judge a revision by the reports of all hosts."""
+"""Judge a revision by what keeps the fleet from matching it.
+
+Each such obstacle is a *finding*. Its kind says whether waiting can help, and which exit code
+`stead apply` has if it cannot. This module derives the findings about hosts from their reports, and
+drift.py adds those about groups and changes.
+"""
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterator, Sequence
+from collections.abc import Iterator, Sequence
 from enum import IntEnum, auto
 from typing import Final
 
 from msgspec import Struct
-from msgspec.structs import replace
 
+from steadlib.errors import ErrorCode
 from steadlib.listing import summarize_names
 from supervisor.features.fleet.core.declaration import Declaration
 from supervisor.features.fleet.core.state import Convergence, FleetHost, FleetService
-from supervisor.model.groups.census import Census
-from supervisor.model.groups.change_outcome import ChangeOutcome, ChangeState
-from supervisor.model.spec.spec import ServiceGroup
+from supervisor.model.groups.change_outcome import ChangeCodes, ChangeOutcome, ChangeState
 
 # How long an obstacle must last to end the wait. Each host retries at least once in this time.
 PATIENCE_S: Final = 20.0
-NOT_SERVING: Final = FleetService(
-    state=Convergence.PENDING, reason="is not serving, or waits to restart"
-)
 
 
 class Kind(IntEnum):
     """A reason why a fleet has not converged. The first kind decides the outcome."""
 
     UNDOING = auto()
-    UNDONE = auto()
     FAILED = auto()
     BLOCKED = auto()
     PENDING = auto()
     UNREACHABLE = auto()
     TOO_OLD = auto()
     MANUAL = auto()
+    QUEUED = auto()  # A step waits for an earlier one, which has its own finding.
+    UNDONE = auto()  # This decides the exit code, but only after the wait for everything else.
     NOTICE = auto()
 
 
 # The state of the change before and after PATIENCE_S.
 STATES: Final = {
     Kind.UNDOING: (ChangeState.FAILING, ChangeState.FAILING),
-    Kind.UNDONE: (ChangeState.ROLLED_BACK, ChangeState.ROLLED_BACK),
     Kind.FAILED: (ChangeState.FAILING, ChangeState.FAILED),
     Kind.BLOCKED: (ChangeState.PENDING, ChangeState.UNCONFIRMED),
     Kind.PENDING: (ChangeState.PENDING, ChangeState.PENDING),
     Kind.UNREACHABLE: (ChangeState.UNCONFIRMED, ChangeState.UNCONFIRMED),
     Kind.TOO_OLD: (ChangeState.UNCONFIRMED, ChangeState.UNCONFIRMED),
     Kind.MANUAL: (ChangeState.UNCONFIRMED, ChangeState.UNCONFIRMED),
+    Kind.QUEUED: (ChangeState.PENDING, ChangeState.PENDING),
+    Kind.UNDONE: (ChangeState.ROLLED_BACK, ChangeState.ROLLED_BACK),
     Kind.NOTICE: (ChangeState.APPLIED, ChangeState.APPLIED),
 }
 
@@ -54,35 +56,9 @@ STATES: Final = {
 class Finding(Struct, frozen=True, order=True):
     kind: Kind
     text: str
-    host: str  # For a service without any host, this is the name of the service.
+    host: str  # For a finding that is not about a host, this names the group or the service.
     next_step: str = ""
-
-
-def require_serving(
-    declaration: Declaration,
-    hosts: Sequence[FleetHost],
-    list_serving: Callable[[ServiceGroup], list[str]],
-) -> None:
-    """Count a service that has its declared spec as pending while it does not serve."""
-    converged = FleetService(state=Convergence.CONVERGED)
-    for name, service in declaration.services.items():
-        spec = service.parse()
-        if spec.is_job or not spec.should_run:
-            continue
-        serving = set(list_serving(spec.service_group))
-        for host in hosts:
-            if host.services.get(name) == converged and host.member_id not in serving:
-                host.services[name] = NOT_SERVING
-
-
-def explain_failures(declaration: Declaration, hosts: Sequence[FleetHost], census: Census) -> None:
-    """Give the cause for each service that does not serve because it has failed."""
-    by_id = {host.member_id: host.services for host in hosts}
-    for name, service in declaration.services.items():
-        for member in census.reachable_members(service.parse().service_group):
-            services = by_id.get(member.sys.member_id, {})
-            if member.failure is not None and services.get(name) == NOT_SERVING:
-                services[name] = replace(NOT_SERVING, reason=member.failure.reason)
+    is_about_config: bool = False  # Whether only a group's configuration was rolled back.
 
 
 def list_findings(declaration: Declaration, hosts: Sequence[FleetHost]) -> list[Finding]:
@@ -110,7 +86,7 @@ def _examine_host(declaration: Declaration, host: FleetHost) -> Iterator[Finding
             Kind.UNREACHABLE if is_needed else Kind.NOTICE, "unreachable", host.name, hint
         )
     elif not host.is_supported:
-        text, hint = "Stead is too old for a fleet file", "upgrade Stead on that host"
+        text, hint = "Stead is too old for this fleet file", "upgrade Stead on that host"
         yield Finding(Kind.TOO_OLD if is_needed else Kind.NOTICE, text, host.name, hint)
     elif host.problem:
         kind = Kind.FAILED if is_needed else Kind.NOTICE
@@ -128,11 +104,9 @@ def _examine_host(declaration: Declaration, host: FleetHost) -> Iterator[Finding
 
 def _classify(service: FleetService, *, is_assigned: bool) -> Kind:
     if service.state is Convergence.FAILED:
-        return Kind.UNDONE if service.is_undone else Kind.FAILED
+        return Kind.FAILED
     if service.state is Convergence.PENDING:
-        if service.is_blocked:
-            return Kind.BLOCKED
-        return Kind.UNDOING if service.is_undone else Kind.PENDING
+        return Kind.BLOCKED if service.is_blocked else Kind.PENDING
     return Kind.MANUAL if service.state is Convergence.MANUAL and is_assigned else Kind.NOTICE
 
 
@@ -157,10 +131,20 @@ def judge(subject: str, findings: Sequence[Finding], lasted_s: float) -> ChangeO
     if not findings:
         return ChangeOutcome(ChangeState.APPLIED, subject)
     early, late = STATES[findings[0].kind]
+    state = late if lasted_s >= PATIENCE_S else early
+    undone = [finding for finding in findings if finding.kind is Kind.UNDONE]
+    if undone:
+        is_waiting = state in (ChangeState.PENDING, ChangeState.FAILING)
+        state = ChangeState.FAILING if is_waiting else ChangeState.ROLLED_BACK
+    kinds = sorted({finding.kind for finding in findings} - {Kind.NOTICE})
+    kinds.sort(key=lambda kind: kind is not Kind.UNDONE)  # The cause stands first.
     lines, hosts = [], {}
-    for kind in sorted({finding.kind for finding in findings} - {Kind.NOTICE}):
+    for kind in kinds:
         similar = [finding for finding in findings if finding.kind is kind]
         lines += describe(similar)[:3]
         hosts[kind.name.lower()] = sorted({finding.host for finding in similar})
-    state = late if lasted_s >= PATIENCE_S else early
-    return ChangeOutcome(state, subject, "; ".join(lines), findings[0].next_step, data=hosts)
+    codes = ChangeCodes()
+    if undone and all(finding.is_about_config for finding in undone):
+        codes = ChangeCodes(rolled_back=ErrorCode.CONFIG_ROLLED_BACK)
+    next_step = (undone or findings)[0].next_step
+    return ChangeOutcome(state, subject, "; ".join(lines), next_step, codes=codes, data=hosts)

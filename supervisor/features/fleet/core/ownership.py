@@ -1,53 +1,44 @@
-"""Decide which services of a host belong to the declaration, and which spec each should have."""
+"""What a host remembers about the services that it manages for the fleet's declaration.
+
+- A host changes only a service that it has loaded or adopted, and only while no operator has
+  changed its settings. An operator's start or stop is not such a change, and holds until the file
+  changes the desired state.
+- A host unloads a service only for a descendant of a revision that assigned it. An absent, older or
+  concurrent declaration therefore unloads nothing.
+"""
 
 from __future__ import annotations
 
 import dataclasses
-from collections.abc import Mapping
 
 from msgspec import Struct
 
-from hart.ident import Ident
 from supervisor.cli.host.host_plan import plan_service_steps
 from supervisor.features.fleet.core.declaration import parse_spec
 from supervisor.features.fleet.core.document import Content
-from supervisor.model.lifecycle.last_good import with_settings
 from supervisor.model.spec.spec import ServiceSpec
 
 
-class Target(Struct, frozen=True):
-    """A spec that a host should have, and the ID of the attempt to reach it."""
+class Switch(Struct, frozen=True, kw_only=True):
+    """The spec, release and configuration that a service is switching to.
 
-    id: str
+    They are stored in separate files. The switch is therefore saved first, so that the next
+    supervisor completes it after a crash, and no process starts with only a part of it.
+    """
+
     spec: str
-    is_rollback: bool = False
-
-
-class Trial(Struct, frozen=True, omit_defaults=True):
-    """A spec that has been written, but has not served for its health-check period yet."""
-
-    target_id: str
-    previous: str = ""  # The spec that it has replaced.
-    was_serving: bool = False
-    is_decisive: bool = False  # Whether a failure undoes the change on all hosts.
-
-
-class Failure(Struct, frozen=True):
-    """A target that has failed on this host, and the spec to which the host returns."""
-
-    target_id: str
-    reason: str
-    previous: str
+    release: str | None
+    config: int | None
+    config_hash: str
 
 
 class Managed(Struct, frozen=True, omit_defaults=True):
     """A service that the host has loaded or adopted for the declaration."""
 
-    spec: str
+    spec: str  # The declared text of the spec that it has.
     assigned_in: bytes  # The ID of a revision that has assigned it to this host.
-    trial: Trial | None = None
-    failure: Failure | None = None
-    former_release: str = ""  # The release that the last change of the ident has replaced.
+    is_starting: bool = False  # Whether a start that no rollout watches has yet to succeed.
+    switch: Switch | None = None
 
 
 class Memory(Struct, frozen=True, kw_only=True, omit_defaults=True):
@@ -57,9 +48,10 @@ class Memory(Struct, frozen=True, kw_only=True, omit_defaults=True):
     ancestry: tuple[bytes, ...] = ()
     claimed_roles: tuple[str, ...] = ()
     depot: tuple[str, str] = ("", "")  # The URL and the CA certificate.
-    retired_hosts: tuple[bytes, ...] = ()
+    origin_keys: tuple[str, ...] = ()  # The texts of the keys that it trusts for the declaration.
+    retired_hosts: tuple[bytes, ...] = ()  # The lost members that have left the file.
     services: dict[str, Managed] = {}
-    rejections: dict[str, str] = {}
+    rejections: dict[str, str] = {}  # See first_format.py.
 
     def is_ahead_of(self, content: Content) -> bool:
         return content.id in self.ancestry[1:]
@@ -77,28 +69,6 @@ def expects_hosts(name: str, content: Content) -> bool:
     return name in declaration.list_services(roles)
 
 
-def choose_target(
-    name: str, content: Content, rejections: Mapping[str, str], failure: Failure | None
-) -> tuple[Target, str]:
-    """Return the spec to run, and the reason if that is not the declared one."""
-    change = content.changes[name]
-    target, reason = Target(change.id, content.declaration.services[name].spec), ""
-    if change.id in rejections:
-        target = Target(f"{change.id} undone", change.fallback, is_rollback=True)
-        reason = rejections[change.id]
-    if failure is not None and failure.target_id == target.id:
-        return Target("", failure.previous, is_rollback=True), reason or failure.reason
-    return target, reason
-
-
-def find_release_to_restore(target: Target, managed: Managed | None) -> Ident | None:
-    """Return the release to which a rollback returns, if the undone change has replaced one."""
-    if not target.is_rollback or managed is None or not managed.former_release:
-        return None
-    release = Ident.parse(managed.former_release)
-    return release if release.satisfies(parse_spec(target.spec).ident) else None
-
-
 def has_settings(current: ServiceSpec, wanted: ServiceSpec) -> bool:
     """Return whether a service has a spec's settings, whether or not it is stopped."""
     wanted = dataclasses.replace(wanted, desired=current.desired)
@@ -106,24 +76,13 @@ def has_settings(current: ServiceSpec, wanted: ServiceSpec) -> bool:
 
 
 def is_untouched(managed: Managed, current: ServiceSpec) -> bool:
-    """Return whether no operator has changed a service's settings.
-
-    During a trial, the last supervisor may have exited before the write or after a rollback.
-    """
-    written = parse_spec(managed.spec)
-    candidates = [written]
-    if managed.trial is not None and managed.trial.previous:
-        previous = parse_spec(managed.trial.previous)
-        restored = with_settings(written, previous)
-        candidates += [previous, restored, dataclasses.replace(restored, ident=previous.ident)]
-    return any(has_settings(current, candidate) for candidate in candidates)
+    """Return whether no operator has changed a service's settings."""
+    return managed.switch is not None or has_settings(current, parse_spec(managed.spec))
 
 
-def build_spec(target: Target, managed: Managed | None, current: ServiceSpec | None) -> ServiceSpec:
-    """Return the spec to write. An operator's start or stop holds until the file changes it."""
-    wanted = parse_spec(target.spec)
-    if current is None or managed is None:
-        return wanted
+def build_spec(text: str, managed: Managed, current: ServiceSpec) -> ServiceSpec:
+    """Return the spec that a managed service gets for a declared text."""
+    wanted = parse_spec(text)
     if wanted.desired is parse_spec(managed.spec).desired:
         wanted = dataclasses.replace(wanted, desired=current.desired)
     share_data = wanted.share_data or current.share_data

@@ -1,4 +1,8 @@
-"""The facts in which hosts report their convergence, and the changes that they have undone."""
+"""The facts in which each host reports how it follows the fleet's declaration.
+
+A report names the revision that the host follows, and the status of each of its services. A second
+fact says why the host cannot start a step of a change.
+"""
 
 from __future__ import annotations
 
@@ -12,7 +16,8 @@ from msgspec import Struct
 from steadlib.errors import InputError
 from steadlib.limits import KIB
 from supervisor.features.fleet.core.declaration import parse_spec
-from supervisor.features.fleet.core.document import Content, unpack
+from supervisor.features.fleet.core.document import Content, Document, unpack
+from supervisor.features.fleet.core.first_format import REJECTIONS_FACT, REJECTIONS_KEY
 from supervisor.features.fleet.core.state import Convergence, FleetHost, FleetService
 from supervisor.gossip.membership.members import RingMember
 from supervisor.gossip.messages import MemberHealth, MemberId
@@ -20,9 +25,7 @@ from supervisor.gossip.record_types import fact_prefix
 from supervisor.gossip.records.records import Records
 
 REPORT_FACT: Final = "fleet"
-REJECTIONS_FACT: Final = "fleet-rejections"
-# A copy of that fact for snapshots. A locked ring does not let hosts write it.
-REJECTIONS_KEY: Final = "ring/fleet/rejections"
+OBSTACLES_FACT: Final = "fleet-obstacles"
 UNPACKED_MAX: Final = 128 * KIB
 NOT_RECEIVED: Final = FleetService(
     state=Convergence.PENDING, reason="the host has not received the declaration"
@@ -36,11 +39,12 @@ NO_PERMIT: Final = FleetService(
 
 
 class Report(Struct, frozen=True, kw_only=True, omit_defaults=True):
+    format: int = 1  # The newest format of the fleet's document that the host can read.
     revision: int = 0
     revision_id: bytes = b""
     claimed_roles: tuple[str, ...] = ()
     services: dict[str, FleetService] = {}
-    problem: str = ""
+    problem: str = ""  # Why the host cannot follow the declaration at all.
 
 
 def read_report(records: Records, member: MemberId) -> Report | None:
@@ -56,39 +60,54 @@ def _parse_report(body: bytes) -> Report:
         return Report(problem="its report is unreadable")
 
 
-def read_rejections(records: Records, content: Content) -> dict[str, str]:
-    """Return why current changes were undone, by their IDs. Only permitted hosts have a say."""
-    changes = content.changes.values()
-    rejections = {change.id: change.rejection for change in changes if change.rejection}
-    fallbacks = {change.id: change.fallback for change in changes if change.fallback}
-    members = sorted(records.find_members_with_fact(REJECTIONS_FACT)) if fallbacks else []
+def read_obstacles(records: Records, member: MemberId) -> dict[str, FleetService]:
+    """Return why a host cannot make the moves that are due, by the IDs of their steps."""
+    fact = records.get(fact_prefix(member) + OBSTACLES_FACT)
+    with suppress(InputError):
+        if fact is not None and fact.body is not None:
+            return unpack(fact.body, dict[str, FleetService], UNPACKED_MAX)
+    return {}
+
+
+def read_rejections(records: Records, document: Document) -> dict[str, str]:
+    """Return why specs of a document in format 1 were undone, by service.
+
+    Only a host with a permit for the service's group has a say.
+    """
+    changes = {
+        name: change for name, change in (document.spec_changes or {}).items() if change.fallback
+    }
+    rejections = {name: change.rejection for name, change in changes.items() if change.rejection}
+    members = sorted(records.find_members_with_fact(REJECTIONS_FACT)) if changes else []
     keys = [REJECTIONS_KEY, *(fact_prefix(member) + REJECTIONS_FACT for member in members)]
     for record in filter(None, map(records.get, keys)):
         with suppress(InputError):
             reasons = unpack(record.body or b"", dict[str, str], UNPACKED_MAX)
-            for change_id in sorted((reasons.keys() & fallbacks.keys()) - rejections.keys()):
-                group = str(parse_spec(fallbacks[change_id]).service_group)
-                if record.key == REJECTIONS_KEY or records.may_run(record.author, group):
-                    rejections[change_id] = reasons[change_id]
+            for name, change in changes.items():
+                group = str(parse_spec(change.fallback).service_group)
+                has_say = record.key == REJECTIONS_KEY or records.may_run(record.author, group)
+                if change.id in reasons and has_say:
+                    rejections.setdefault(name, reasons[change.id])
     return rejections
 
 
 def _list_unpermitted(
     records: Records, member: RingMember, content: Content, report: Report
 ) -> Iterator[str]:
-    """Yield the services for which a locked ring does not believe a host's progress."""
+    """Yield the services for which a locked ring does not believe a host's result."""
     for name, status in report.services.items() if records.is_locked else ():
         service = content.declaration.services.get(name)
-        if service is not None and (status.state is Convergence.CONVERGED or status.is_on_trial):
+        if service is not None and status.state in (Convergence.CONVERGED, Convergence.FAILED):
             group = str(service.parse().service_group)
             if not records.may_run(member.announcement.public_key, group):
                 yield name
 
 
 def iter_hosts(
-    records: Records, members: Iterable[RingMember], content: Content
+    records: Records, members: Iterable[RingMember], document: Document
 ) -> Iterator[FleetHost]:
     """Yield the ring's members with their services. A departed one counts only if it is pinned."""
+    content = document.content
     pinned = {host.member_id: host.roles for host in content.declaration.hosts.values()}
     for member in members:
         member_id = member.id.hex()
@@ -97,20 +116,24 @@ def iter_hosts(
         published = read_report(records, member.id)
         report = published or Report()
         roles = sorted({*pinned.get(member_id, ()), *report.claimed_roles})
-        services = dict.fromkeys(content.declaration.list_services(roles), NOT_RECEIVED)
+        assigned = content.declaration.list_services(roles)
+        services = dict.fromkeys(assigned, NOT_RECEIVED)
         is_current = report.revision_id == content.id
         if is_current:
             services |= report.services
-            services |= dict.fromkeys(
-                _list_unpermitted(records, member, content, report), NO_PERMIT
-            )
+            unpermitted = _list_unpermitted(records, member, content, report)
+            services |= {name: NO_PERMIT for name in unpermitted if name in assigned}
         else:  # It may have services to unload.
             services |= dict.fromkeys(report.services, NOT_RECEIVED)
+        if published is None:  # A host that has only just joined has no facts at all.
+            is_supported = not records.facts_of(member.id)
+        else:
+            is_supported = not content.id or report.format >= document.format
         yield FleetHost(
             name=member.announcement.name,
             member_id=member_id,
             is_reachable=member.health <= MemberHealth.SUSPECT,
-            is_supported=published is not None or not records.facts_of(member.id),
+            is_supported=is_supported,
             is_current=is_current,
             roles=roles,
             claimed_roles=list(report.claimed_roles),

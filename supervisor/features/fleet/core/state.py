@@ -16,7 +16,7 @@ class Convergence(StrEnum):
 
     CONVERGED = "converged"
     PENDING = "pending"
-    FAILED = "failed"  # The declared spec failed or was undone.
+    FAILED = "failed"  # The service cannot be loaded or started.
     STOPPED = "stopped"  # An operator has stopped the service.
     MANUAL = "manual"  # An operator has loaded or changed the service by hand.
 
@@ -26,15 +26,15 @@ class FleetService(Struct, frozen=True, kw_only=True, omit_defaults=True):
     reason: str = ""
     next_step: str = ""
     is_blocked: bool = False  # Whether the host is retrying, as it does for a missing package.
-    is_undone: bool = False  # Whether the host has returned, or is returning, to an earlier spec.
-    is_on_trial: bool = False  # Whether a restart for a new spec may still fail.
+    is_outdated: bool = False  # Whether it has an earlier spec that no rollout will replace.
+    version: int | None = None  # The version of the configuration that a rollout has given it.
 
 
 class FleetHost(Struct, kw_only=True):
     name: str
     member_id: str
     is_reachable: bool
-    is_supported: bool  # Whether its version of Stead follows declarations.
+    is_supported: bool  # Whether its version of Stead can follow the declaration.
     is_current: bool = True  # Whether it follows the current revision.
     problem: str = ""  # Why it cannot follow the declaration at all.
     roles: list[str] = []  # Its pinned and claimed roles.

@@ -33,7 +33,7 @@ def validate(declaration: Declaration) -> None:
         raise FormatError("the fleet's depot", "is not an HTTP or HTTPS URL without credentials")
     if "PRIVATE KEY" in declaration.depot_authority:
         raise FormatError("the depot's CA certificate", "contains a private key")
-    for group in declaration.config_versions:
+    for group in (*declaration.config_versions, *declaration.config_scopes):
         ServiceGroup.parse(group)
 
 

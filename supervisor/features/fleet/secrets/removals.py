@@ -129,7 +129,7 @@ class Removals:
         )
 
     def _list_hosts(self, document: Document) -> dict[str, FleetHost]:
-        hosts = reports.iter_hosts(self._host.records, self._host.ring.members, document.content)
+        hosts = reports.iter_hosts(self._host.records, self._host.ring.members, document)
         return {host.member_id: host for host in hosts}
 
     def _is_own_turn(

@@ -6,7 +6,7 @@ from steadlib.cli.invocation import use_relay
 from steadlib.errors import LimitError
 from steadlib.limits import CONTROL_FRAME_MAX
 from supervisor.base.control.client import check_request_size, ignore, send_raw
-from supervisor.ring.remote_commands import client as remote
+from supervisor.ring.remote_commands import client
 
 REQUEST = {"command": "config apply", "text": "x" * CONTROL_FRAME_MAX}
 
@@ -30,12 +30,12 @@ def test_the_control_socket_gets_no_oversized_request(tmp_path):
 
 @pytest.mark.parametrize("target", ["h2", "https://gateway.invalid"])
 def test_another_host_gets_no_oversized_request(tmp_path, monkeypatch, target):
-    monkeypatch.setattr(remote, "create_connection", fail_if_called)
-    environ = {remote.TOKEN_VARIABLE: "token"}
+    monkeypatch.setattr(client, "create_connection", fail_if_called)
+    environ = {client.TOKEN_VARIABLE: "token"}
     with pytest.raises(LimitError):
-        remote.run_on_host(target, REQUEST, tmp_path / "control.sock", environ, ignore, ignore)
+        client.run_on_host(target, REQUEST, tmp_path / "control.sock", environ, ignore, ignore)
 
 
 def test_the_ssh_relay_gets_no_oversized_request(tmp_path):
     with use_relay("fleet.toml", fail_if_called), pytest.raises(LimitError):
-        remote.run_on_host("h2", REQUEST, tmp_path / "control.sock", {}, ignore, ignore)
+        client.run_on_host("h2", REQUEST, tmp_path / "control.sock", {}, ignore, ignore)

@@ -18,6 +18,7 @@ from tests.support.sim.fleet.checkers import BudgetChecker
 from tests.support.sim.fleet.commands import configure, list_conflicts, list_incidents, run
 from tests.support.sim.fleet.declarations import (
     FATAL,
+    FATAL_INTERVAL_S,
     apply,
     crash_fatal_specs,
     declare_service,
@@ -148,7 +149,8 @@ def test_a_bad_change_stops_and_is_undone_everywhere(fleet, spares, policy):
     fleet.add_host(roles=("web",))
     expect_rollback(first, declare(names=["web"], update=policy, **FATAL))
     fleet.until_serving()
-    assert len(victims) == spares + 1
+    # With a short health-check period, the next host begins before the process crashes.
+    assert len(victims) == spares + (2 if policy else 1)
     assert set(map(read_interval, fleet.hosts)) == {None}
     apply(first, declare(health_check_interval=5))
     assert set(map(read_interval, fleet.hosts)) == {5}
@@ -337,27 +339,31 @@ def test_a_locked_ring_permits_pinned_hosts_only(fleet, tmp_path, monkeypatch):
     fleet.until_serving(release=fleet.publish("t/web/2"))
 
 
-def test_a_long_stop_during_a_trial_undoes_nothing(fleet):
+def test_a_stop_during_a_rollout_undoes_it_until_a_retry(fleet):
     (host,) = start(fleet, 1)
     publish(host, declare(health_check_interval=5))
     fleet.wait(4)
     run(host, "svc", "stop", "web")
     fleet.wait(400)
     run(host, "svc", "start", "web")
-    apply(host, declare(health_check_interval=5))
+    expect_rollback(host, declare(health_check_interval=5))
+    apply(host, declare(health_check_interval=5), retry=True)
+    assert read_interval(host) == 5
 
 
-def test_a_host_that_fails_an_established_change_rolls_back_alone(fleet):
-    first, _, late = start(fleet, 3)
+def test_a_host_that_fails_an_established_change_fails_alone(fleet):
+    first, second, late = start(fleet, 3)
     crash_fatal_specs(fleet, spares=2)
     fleet.isolate(late)
     fleet.wait(60)
     publish(first, declare(**FATAL))
+    fleet.wait(10)
+    run(first, "rollout", "skip", "web.default", "h3")
     fleet.wait(60)
     fleet.heal()
     fleet.wait(120)
     assert list_states(first) == ["converged", "converged", "failed"]
-    assert late.serves()
+    assert list(map(read_interval, (first, second))) == [FATAL_INTERVAL_S] * 2
 
 
 def test_a_leader_group_restarts_for_a_new_spec(fleet):
@@ -379,9 +385,11 @@ def test_a_replaced_elector_does_not_count_against_the_majority(fleet):
     fleet.wait(5)
     run(first, "lease", "electorate", "web.default", "h1", "h2", "h3")
     apply(first, declare(fleet.hosts, **settings))
+    lost_id = lost.internals.sys.member_id
     lost.power_off()
     fleet.wait(60)
-    apply(first, declare(fleet.hosts[:3], health_check_interval=5, **settings))
+    changed = declare(fleet.hosts[:3], health_check_interval=5, **settings)
+    apply(first, replace(changed, former_hosts=(lost_id,)))
     assert list(map(read_interval, fleet.hosts[:3])) == [5] * 3
 
 
@@ -407,7 +415,7 @@ def test_only_another_claim_ends_a_claimed_role(fleet):
 def test_hosts_with_a_role_get_the_keys_the_users_and_the_depot(fleet, monkeypatch):
     host, bystander = fleet.add_hosts(2)
     key, users = generate_signing_pair("acme", "20260101000000").public, []
-    monkeypatch.setattr("supervisor.features.fleet.converger.add_user", users.append)
+    monkeypatch.setattr("supervisor.features.fleet.host_setup.add_user", users.append)
     host.internals.can_switch_user = bystander.internals.can_switch_user = True
     url = "https://depot.example.org"
     apply(
@@ -426,24 +434,24 @@ def test_a_service_that_cannot_be_installed_is_an_incident_until_it_is_removed(f
     fleet.until("the incident closes", lambda: not list_incidents(host))
 
 
-def test_only_the_first_apply_watches_a_good_configuration(fleet):
+def test_only_the_first_apply_of_an_older_client_watches_a_good_configuration(fleet):
     (host,) = start(fleet, 1)
     configure(host, 'word = "second"')
     declaration = replace(declare(), config_versions={"web.default": 1})
     for is_watched in (True, False):
         began_at = fleet.now
-        apply(host, declaration)
+        apply(host, declaration, groups=None)
         assert (fleet.now - began_at >= TRIAL_S) is is_watched
 
 
 @pytest.mark.parametrize("strategy", ["none", "rolling"])
-def test_every_apply_reports_a_configuration_that_was_rolled_back(fleet, strategy):
+def test_every_apply_of_an_older_client_reports_a_rolled_back_configuration(fleet, strategy):
     (host,) = start(fleet, 1, update_strategy=strategy)
     configure(host, "crash = true")
     declaration = replace(declare(update_strategy=strategy), config_versions={"web.default": 1})
     for _ in range(2):
         with pytest.raises(ServiceError):
-            apply(host, declaration)
+            apply(host, declaration, groups=None)
         fleet.wait(30)
 
 

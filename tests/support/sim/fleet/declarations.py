@@ -26,12 +26,13 @@ def read_state(host):
 
 def publish(host, declaration: Declaration, **fields):
     fields.setdefault("expected_revision", read_state(host).revision)
+    fields.setdefault("groups", {})  # Each group keeps its configuration.
     return host.send_command("fleet publish", declaration=to_plain(declaration), **fields)
 
 
-def apply(host, declaration):
+def apply(host, declaration, **fields):
     """Publish a declaration, and return its revision once the fleet has converged."""
-    revision = publish(host, declaration)
+    revision = publish(host, declaration, **fields)
     host.send_command("fleet outcome", revision=revision, wait_s=500)
     return revision
 

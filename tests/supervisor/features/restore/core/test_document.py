@@ -9,6 +9,7 @@ import dataclasses
 
 from msgspec.structs import replace
 
+from supervisor.model.groups.stages import assign_stages
 from supervisor.cluster.rollout.core.document import Result
 from supervisor.cluster.rollout.core.steps import RevisionId
 from supervisor.features.restore.core.document import (

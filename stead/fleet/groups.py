@@ -1,0 +1,230 @@
+"""Plan what happens to each group of a fleet file: its release, its configuration and its spec.
+
+A host of the ring has compared each group with the file, and has chosen its release (see
+verdicts.py). The rules in supervisor/features/fleet/core/selection.py then say which groups change.
+All steps of one group take effect together, in one rollout. This module performs no I/O.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Mapping
+
+from msgspec import Struct
+
+from hart.config.secret_reference import references
+from hart.toml import loads
+from stead.fleet.configuration import list_secret_keys, read_config
+from stead.fleet.fleet_file import FleetFile
+from stead.fleet.placement import find_last_authors, name_hosts, place_services
+from stead.fleet.ring import RingState
+from stead.fleet.steps import Step
+from steadlib.listing import summarize_names
+from supervisor.cli.host.host_plan import (
+    AppliedConfig,
+    diff_config,
+    diff_fields,
+    get_non_default_fields,
+)
+from supervisor.features.fleet.core.comparison import Standing, is_same_config
+from supervisor.features.fleet.core.declaration import Declaration, parse_spec
+from supervisor.features.fleet.core.outcome import Finding
+from supervisor.features.fleet.core.selection import GroupEdit, Selection, Treatment, select_groups
+from supervisor.features.fleet.messages import GroupRequest
+from supervisor.features.fleet.planning_messages import GroupVerdict
+from supervisor.model.groups.config import hash_text
+from supervisor.model.messages.config_view import KeyChange
+from supervisor.model.spec.spec import ReconcileAction, reconcile
+
+# The verb and the reason of the step for a spec, by what the new spec does to a running service.
+SPEC_STEPS = {
+    ReconcileAction.REPLACE: ("restart", "its settings differ; the hosts take turns"),
+    ReconcileAction.START: ("start", "its desired state is up"),
+    ReconcileAction.STOP: ("stop", "its desired state is down"),
+}
+
+
+class GroupPlan(Struct, frozen=True, kw_only=True):
+    """The plan for all groups.
+
+    Attributes:
+        requests: What the request to publish says about each group.
+        new_configs: The configurations that the ring does not have, by group.
+        findings: The differences in the ring that the steps leave as they are.
+    """
+
+    steps: list[Step]
+    requests: dict[str, GroupRequest]
+    new_configs: dict[str, str]
+    findings: list[Finding]
+    notes: list[str]
+
+
+def plan_groups(
+    fleet: FleetFile,
+    declaration: Declaration,
+    state: RingState,
+    verdicts: Mapping[str, GroupVerdict],
+    *,
+    retry: bool,
+) -> GroupPlan:
+    groups = declaration.list_groups()
+    edits = {name: _find_edit(declaration, state, name, verdicts[name]) for name in groups}
+    selection = select_groups(edits, state.fleet.open_changes, retry=retry)
+    planner = GroupPlanner(fleet, declaration, state, verdicts)
+    steps, notes = list(_plan_retries(state, selection, retry=retry)), []
+    for name, treatment in selection.treatments.items():
+        facts = state.get_group(name)
+        if treatment is Treatment.CHANGE:
+            steps += planner.plan_change(name)
+            if facts.freeze and facts.members:
+                notes.append(f"the change of {name} will wait: {facts.freeze}")
+        elif edits[name].is_edited and facts.standing is Standing.UNDONE:
+            steps.append(Step("keep", name, "the file now has the settings that it runs with"))
+    configs = {name: _choose_text(state, name, verdicts[name]) for name in groups}
+    return GroupPlan(
+        steps=steps,
+        requests={
+            name: GroupRequest(
+                config_hash=hash_text(configs[name]),
+                release=verdicts[name].release,
+                seen_version=state.get_group(name).version,
+            )
+            for name in groups
+        },
+        new_configs={
+            name: text for name, text in configs.items() if text != state.get_group(name).config
+        },
+        findings=_list_remaining_findings(state, edits, selection),
+        notes=notes,
+    )
+
+
+def _find_edit(
+    declaration: Declaration, state: RingState, name: str, verdict: GroupVerdict
+) -> GroupEdit:
+    if verdict.edit is not None:
+        return verdict.edit
+    # A host with an older version of Stead compares nothing, and cannot publish a change either.
+    before, after = (item.find_service(name) for item in (state.fleet.declaration, declaration))
+    differs = (before and before.parse()) != (after and after.parse())
+    differs |= not is_same_config(state.get_group(name).config or "", verdict.config)
+    return GroupEdit(standing=None, is_edited=differs, differs=differs)
+
+
+def _choose_text(state: RingState, name: str, verdict: GroupVerdict) -> str:
+    stored = state.get_group(name).config
+    return stored if stored and is_same_config(stored, verdict.config) else verdict.config
+
+
+def _plan_retries(state: RingState, selection: Selection, *, retry: bool) -> Iterator[Step]:
+    for change in state.fleet.open_changes:
+        subject = f"the change of {summarize_names(change.groups)}"
+        if change.is_expired:
+            yield Step("sign", subject, "its signature no longer fits the ring")
+        elif change.has_failed and retry and change.id in selection.taken_over:
+            yield Step("retry", subject, "it has failed")
+
+
+def _list_remaining_findings(
+    state: RingState, edits: Mapping[str, GroupEdit], selection: Selection
+) -> list[Finding]:
+    resolved = set(state.fleet.declaration.list_groups()) - edits.keys()
+    for name, treatment in selection.treatments.items():
+        if treatment is Treatment.CHANGE or edits[name].is_edited:
+            resolved.add(name)
+    for change in state.fleet.open_changes:
+        if change.id in selection.taken_over:
+            resolved.update(change.groups, change.removals)
+    return [finding for finding in state.fleet.findings if finding.host not in resolved]
+
+
+class GroupPlanner:
+    """The steps that show how a changing group differs from what it runs."""
+
+    def __init__(
+        self,
+        fleet: FleetFile,
+        declaration: Declaration,
+        state: RingState,
+        verdicts: Mapping[str, GroupVerdict],
+    ) -> None:
+        self._fleet, self._declaration = fleet, declaration
+        self._state, self._verdicts = state, verdicts
+        self._old_hosts = place_services(state.fleet.declaration, state)
+        self._new_hosts = place_services(declaration, state)
+        self._authors = find_last_authors(state)
+
+    def plan_change(self, group: str) -> list[Step]:
+        steps = [*self._plan_config(group), *self._plan_spec(group), *self._plan_release(group)]
+        facts = self._state.get_group(group)
+        if not steps and facts.standing is Standing.DRIFTED:
+            reason = "some of its hosts have an earlier spec"
+            steps.append(Step("restart", group, reason, self._state.name_members(facts.members)))
+        return steps
+
+    def _plan_config(self, group: str) -> Iterator[Step]:
+        facts, verdict = self._state.get_group(group), self._verdicts[group]
+        if facts.config is not None and is_same_config(facts.config, verdict.config):
+            return
+        before, after = read_config(facts), loads(verdict.config, thing=group)
+        secret_keys = {key.key for key in list_secret_keys(self._fleet, group)}
+        visibility = AppliedConfig(  # All values stay hidden unless the package is known.
+            version=facts.version,
+            table=before,
+            secret_keys=frozenset(secret_keys.union(verdict.secret_keys)),
+            declared_keys=frozenset(verdict.declared_keys),
+            has_local_service=not verdict.unchecked_reason,
+        )
+        changes = diff_config(before, after, visibility)
+        problem = "cannot be read" if facts.config is None else "differs"
+        reasons = [f"version {facts.version} {problem}" if facts.version else "it has none yet"]
+        reasons += [f"effect: {effect}" for effect in verdict.effects]
+        drops_secret = bool(references(before).keys() - references(after).keys())
+        if drops_secret:
+            reasons.append("a secret is no longer used")
+        yield Step(
+            "configure",
+            group,
+            "; ".join(reasons),
+            self._state.name_members(facts.members),
+            changes,
+            facts.author if any(change.before is not None for change in changes) else "",
+            undoes_manual_change=facts.standing in (None, Standing.DRIFTED),
+            is_removal=drops_secret or self._may_drop_kept_values(group),
+        )
+
+    def _may_drop_kept_values(self, group: str) -> bool:
+        """Return whether a table is deleted whose `[keep]` entry an older Stead did not record."""
+        old_scope = self._state.fleet.declaration.config_scopes.get(group)
+        new_scope = self._declaration.config_scopes.get(group)
+        has_table = new_scope is not None and new_scope.has_table
+        return old_scope is not None and old_scope.has_table is None and not has_table
+
+    def _plan_spec(self, group: str) -> Iterator[Step]:
+        name, service = group.partition(".")[0], self._declaration.find_service(group)
+        declared = self._state.fleet.declaration.services.get(name)
+        if service is None or declared is None:
+            return
+        current = self._state.get_group(declared.parse().service_group).spec
+        before, after = parse_spec(current or declared.spec), service.parse()
+        if changes := tuple(diff_fields(*map(get_non_default_fields, (before, after)))):
+            default = ("change", "no restart is needed")
+            action, reason = SPEC_STEPS.get(reconcile(before, after).action, default)
+            if leaves_group := before.service_group != after.service_group:
+                reason += f"; the configuration of {before.service_group} no longer applies"
+            author, hosts = self._authors.get(name, ""), self._name_staying_hosts(name)
+            yield Step(action, name, reason, hosts, changes, author, is_removal=leaves_group)
+
+    def _plan_release(self, group: str) -> Iterator[Step]:
+        facts, release = self._state.get_group(group), self._verdicts[group].release
+        service = self._declaration.find_service(group)
+        if service is None or not facts.members or release in (None, facts.release):
+            return
+        if not service.parse().ident.is_full:  # Otherwise the spec's step names the release.
+            name, change = service.parse().name, KeyChange("release", facts.release, release)
+            reason = "the edited settings belong to another release"
+            yield Step("update", name, reason, self._name_staying_hosts(name), (change,))
+
+    def _name_staying_hosts(self, name: str) -> tuple[str, ...]:
+        hosts = self._old_hosts.get(name, set()) & self._new_hosts[name]
+        return name_hosts(hosts, self._declaration, self._state)

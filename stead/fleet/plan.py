@@ -1,0 +1,130 @@
+"""Plan a fleet file: a pure function from the file and the ring's state to steps.
+
+The modules for hosts, secrets, groups and electors each plan their part. This module puts the parts
+in the order in which they are shown, and completes the declaration that carries them out.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+
+from msgspec import Struct
+from msgspec.structs import replace
+
+from stead.fleet import placement
+from stead.fleet.checks import check_hosts, list_replaced_services, warn_about_loopback_binds
+from stead.fleet.electors import plan_electors
+from stead.fleet.fleet_file import FleetFile
+from stead.fleet.groups import GroupPlan, plan_groups
+from stead.fleet.placement import HostSetup
+from stead.fleet.ring import RingState
+from stead.fleet.secrets.inputs import Inputs
+from stead.fleet.secrets.plan import SecretPlan, plan_secrets
+from stead.fleet.secrets.rotation import warn_about_outages
+from stead.fleet.steps import Step
+from supervisor.features.fleet.core.declaration import Declaration
+from supervisor.features.fleet.core.outcome import describe
+from supervisor.features.fleet.planning_messages import GroupVerdict
+
+
+class PlanInputs(Struct, frozen=True, kw_only=True):
+    """Everything that the plan depends on.
+
+    Attributes:
+        declaration: The file's declaration, with its hosts identified.
+        verdicts: What a host of the ring has found out about each group.
+        retry: Whether to try the changes again that were rolled back.
+    """
+
+    fleet: FleetFile
+    state: RingState
+    setup: HostSetup
+    declaration: Declaration
+    verdicts: Mapping[str, GroupVerdict]
+    secrets: Inputs
+    retry: bool = False
+
+
+class FleetPlan(Struct, frozen=True, kw_only=True):
+    """The steps that apply a file.
+
+    Attributes:
+        replaced_services: The removed services that stop first, because others need their ports.
+        has_unchecked_groups: Whether the package of a group could not be read.
+        drift: The differences that no step resolves.
+    """
+
+    state: RingState
+    declaration: Declaration
+    groups: GroupPlan
+    secrets: SecretPlan
+    replaced_services: tuple[str, ...]
+    has_unchecked_groups: bool
+    steps: list[Step]
+    drift: list[str]
+    notes: list[str]
+
+
+def build_plan(inputs: PlanInputs) -> FleetPlan:
+    """Return the plan, or raise an error if the file cannot be applied to this ring."""
+    fleet, state, new, verdicts = inputs.fleet, inputs.state, inputs.declaration, inputs.verdicts
+    old = state.fleet.declaration
+    secrets = plan_secrets(inputs.secrets)
+    groups = plan_groups(fleet, new, state, verdicts, retry=inputs.retry)
+    electors = plan_electors(fleet, new, state)
+    check_hosts(fleet, new, state, verdicts)
+    steps = [
+        *placement.plan_settings(old, new),
+        *placement.plan_hosts(fleet, new, state, inputs.setup),
+        *secrets.first_steps,
+        *groups.steps,
+        *electors.steps,
+        *placement.plan_services(new, state),
+        *secrets.last_steps,
+    ]
+    if steps:
+        new = replace(new, electors=electors.electors)
+    else:
+        # Version 0.4.0 declared no electors or readers. That alone is no reason for a revision.
+        reader_roles = new.reader_roles if old.reader_roles else {}
+        new = replace(new, electors=old.electors, reader_roles=reader_roles)
+    replaced_services = list_replaced_services(new, state, verdicts)
+    unchecked = _warn_about_unchecked_groups(inputs)
+    findings = sorted([*placement.list_host_findings(new, state), *groups.findings])
+    return FleetPlan(
+        state=state,
+        declaration=new,
+        groups=groups,
+        secrets=secrets,
+        replaced_services=replaced_services,
+        has_unchecked_groups=bool(unchecked),
+        steps=steps,
+        drift=[*describe(findings), *secrets.drift],
+        notes=[
+            *secrets.notes,
+            *electors.notes,
+            *unchecked,
+            *groups.notes,
+            *map(_warn_about_replacement, replaced_services),
+            *warn_about_loopback_binds(fleet, new, state, verdicts),
+            *warn_about_outages(secrets.inputs, verdicts),
+        ],
+    )
+
+
+def _warn_about_unchecked_groups(inputs: PlanInputs) -> list[str]:
+    # Hosts trust a new depot only after the publication.
+    old, new = inputs.state.fleet.declaration, inputs.declaration
+    is_depot_new = new.depot_authority != old.depot_authority
+    return [
+        f"{group} is not validated yet: {'the depot is new' if is_depot_new else reason}"
+        for group in new.list_groups()
+        if (reason := inputs.verdicts[group].unchecked_reason)
+    ]
+
+
+def _warn_about_replacement(name: str) -> str:
+    return (
+        f"{name} stops first, because another service needs its port, and does not return if the "
+        "change fails"
+    )

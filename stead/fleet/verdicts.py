@@ -1,0 +1,65 @@
+"""Have a host of the ring validate a file's groups, and send it their configurations.
+
+A request has a size limit that the configurations of a large fleet exceed, so they go in batches.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Mapping
+from typing import Final
+
+from stead.fleet.fleet_file import FleetFile
+from stead.fleet.ring import Ring
+from steadlib.errors import ConfigError
+from steadlib.limits import GROUP_CONFIG_MAX
+from supervisor.features.fleet.messages import StageConfigs
+from supervisor.features.fleet.planning_messages import CheckGroups, GroupDraft, GroupVerdict
+
+BATCH_BYTES: Final = GROUP_CONFIG_MAX  # This leaves room for escapes and for the origin keys.
+
+
+def split_by_size(texts: Mapping[str, str]) -> Iterator[list[str]]:
+    """Yield the keys of the texts in batches. A batch exceeds the limit only with a single text."""
+    batch: list[str] = []
+    size = 0
+    for name, text in texts.items():
+        if batch and size + len(text.encode()) > BATCH_BYTES:
+            yield batch
+            batch, size = [], 0
+        batch.append(name)
+        size += len(text.encode())
+    if batch:
+        yield batch
+
+
+def fetch_verdicts(
+    ring: Ring,
+    drafts: Mapping[str, GroupDraft],
+    *,
+    depot_url: str = "",
+    origin_keys: tuple[str, ...] = (),
+) -> dict[str, GroupVerdict]:
+    verdicts: dict[str, GroupVerdict] = {}
+    for names in split_by_size({name: item.spec + item.config for name, item in drafts.items()}):
+        batch = {name: drafts[name] for name in names}
+        reply = ring.send(CheckGroups(drafts=batch, depot_url=depot_url, origin_keys=origin_keys))
+        verdicts.update(reply)
+    return verdicts
+
+
+def stage_configs(ring: Ring, configs: Mapping[str, str]) -> None:
+    for names in split_by_size(configs):
+        ring.send(StageConfigs(texts=[configs[name] for name in names]))
+
+
+def require_valid(
+    fleet: FleetFile, drafts: Mapping[str, GroupDraft], verdicts: Mapping[str, GroupVerdict]
+) -> None:
+    """Raise ConfigError for the first invalid group, and name its tables."""
+    for group, draft in drafts.items():
+        if error := verdicts[group].error:
+            tables = [f"[service.{group.partition('.')[0]}]"] if draft.spec else []
+            if draft.config or not draft.spec:
+                tables.append(f'[config."{group}"]')
+            place = f"{fleet.source} {' with '.join(tables)}"
+            raise ConfigError(place, error, next="correct the file and apply it again")

@@ -1,0 +1,205 @@
+"""Make the moves that are due for the fleet's changes, in the groups that this host belongs to.
+
+core/change.py says which moves are due, and step_rollouts.py writes them. Every host of a group may
+make its moves, so a change continues without the host that published it. The hosts try in the order
+of their IDs. If two write at once, the ring keeps one of two rollouts with the same ID.
+
+A step begins only once all members of its group follow the revision. They then trust its keys, and
+none of them runs a version of Stead that would switch to only a part of the step.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from typing import Final, assert_never
+
+from steadlib.errors import ConflictError, DeniedError, InputError, SteadError
+from steadlib.listing import summarize_names
+from supervisor.api.host import Host
+from supervisor.base import clock
+from supervisor.base.condition import ChangeWatch
+from supervisor.base.part import HostPart
+from supervisor.cluster.rollout.core.fleet_mark import StepState
+from supervisor.features.fleet.core.change import ChangeProgress, Move, StepProgress
+from supervisor.features.fleet.core.document import pack, read_document
+from supervisor.features.fleet.core.outcome import PATIENCE_S
+from supervisor.features.fleet.core.reports import OBSTACLES_FACT
+from supervisor.features.fleet.core.starts import Start, judge_start
+from supervisor.features.fleet.core.state import Convergence, FleetService
+from supervisor.features.fleet.core.statuses import build_blocked, build_pending
+from supervisor.features.fleet.fleet_view import FleetView
+from supervisor.features.fleet.memory import MemoryFile
+from supervisor.features.fleet.step_rollouts import StepRollouts
+from supervisor.model.spec.spec import ServiceGroup
+from supervisor.ring.permits import lacks_permit
+
+POLL_S: Final = 0.5  # The interval between checks while one of this host's groups has a move.
+TAKEOVER_S: Final = 3.0  # How long each host has for a move, before the next one tries too.
+RETRY_S: Final = 5.0  # The delay after an error, such as a package that the depot lacks.
+JOIN_S: Final = 60.0  # How long a rollout waits for new hosts to join the group.
+
+
+class ChangeDriver(HostPart):
+    name = "fleet changes"
+
+    def __init__(self, host: Host, memory: MemoryFile) -> None:
+        self._host, self._memory = host, memory
+        # The next three are keyed by the ID of a step and its move.
+        self._due_since: dict[tuple[str, Move], float] = {}
+        self._retry_at: dict[tuple[str, Move], float] = {}
+        self._obstacles: dict[tuple[str, Move], FleetService] = {}
+        self._failing_since: dict[str, float] = {}  # By the ID of a step.
+
+    def facts(self) -> Mapping[str, bytes]:
+        obstacles = {step_id: status for (step_id, _), status in self._obstacles.items()}
+        return {OBSTACLES_FACT: pack(obstacles)} if obstacles else {}
+
+    async def run(self) -> None:
+        host = self._host
+        changes = ChangeWatch(host.sync.services_notified)
+        while not host.shutdown_reason:
+            changes.consume_if_due()
+            facts = self.facts()
+            if host.sync.is_initial_sync_complete and not host.sync.waiting_reason:
+                await self._make_moves()
+            if self.facts() != facts:
+                host.ring.publish()
+            await changes.wait_until_due(clock.now() + POLL_S if self._due_since else None)
+
+    def _read_view(self) -> FleetView | None:
+        """Return the view, unless this host has nothing to do for any change."""
+        try:
+            document = read_document(self._host.records)
+        except InputError:
+            return None
+        content = document.content
+        is_followed = content.ancestry == self._memory.current.ancestry
+        if not content.changes or not is_followed or self._host.ring.departure_reason:
+            return None
+        return FleetView(self._host, document)
+
+    async def _make_moves(self) -> None:
+        view = self._read_view()
+        due = {}
+        for change in view.changes if view is not None else ():
+            moves = change.list_moves()
+            for progress in change.steps:
+                move = moves.get(progress.step.group)
+                if move is not None and view is not None and self._belongs_to(view, progress):
+                    due[progress.step.id, move] = change, progress
+        self._forget_all_but(set(due))
+        for key, (change, progress) in due.items():
+            view = self._read_view()  # An earlier move may have taken a while.
+            if view is None or view.find_step(progress.step.group) != (change, progress):
+                continue
+            turn_at = self._due_since.setdefault(key, clock.now())
+            turn_at += TAKEOVER_S * self._count_hosts_ahead(view, progress)
+            if clock.now() >= max(turn_at, self._retry_at.get(key, 0.0)):
+                await self._try_move(view, change, progress, key[1])
+
+    def _forget_all_but(self, keys: set[tuple[str, Move]]) -> None:
+        for table in (self._due_since, self._retry_at, self._obstacles):
+            for key in table.keys() - keys:
+                del table[key]
+        for step_id in self._failing_since.keys() - {step_id for step_id, _ in keys}:
+            del self._failing_since[step_id]
+
+    def _belongs_to(self, view: FleetView, progress: StepProgress) -> bool:
+        host, group = self._host, progress.step.group
+        return host.sys.member_id in view.list_group_hosts(group) and not lacks_permit(
+            host.ring, group
+        )
+
+    def _count_hosts_ahead(self, view: FleetView, progress: StepProgress) -> int:
+        return sorted(view.list_group_hosts(progress.step.group)).index(self._host.sys.member_id)
+
+    async def _try_move(
+        self, view: FleetView, change: ChangeProgress, progress: StepProgress, move: Move
+    ) -> None:
+        key = progress.step.id, move
+        obstacle = self._find_obstacle(view, progress, move)
+        if obstacle is None:
+            try:
+                await self._make_move(view, change, progress, move)
+            except DeniedError:
+                reason = "has changed since the operator signed this step, or the signer has left"
+                obstacle = build_blocked(reason, "apply the file again")
+            except SteadError as error:
+                if not (isinstance(error, ConflictError) and "stale" in error.data):
+                    obstacle = build_blocked(str(error), error.next)
+            if obstacle is not None:
+                self._retry_at[key] = clock.now() + RETRY_S
+        if obstacle is None:
+            self._obstacles.pop(key, None)
+        else:
+            self._obstacles[key] = obstacle
+
+    def _find_obstacle(
+        self, view: FleetView, progress: StepProgress, move: Move
+    ) -> FleetService | None:
+        host, group = self._host, ServiceGroup.parse(progress.step.group)
+        rollout = host.rollouts.get_rollout(group)
+        if rollout and rollout.mark and rollout.mark.revision > view.document.revision:
+            return build_pending("waiting for a newer revision of the fleet")
+        if move not in (Move.BEGIN, Move.RETURN):
+            return None
+        if reason := host.rollouts.describe_outdated(group):
+            return build_blocked(reason, f"stead rollout status {group}")
+        if host.rollouts.must_queue_requests(group):
+            return build_pending("waiting for an earlier rollout to roll back")
+        return self._find_unready_hosts(view, progress) if move is Move.BEGIN else None
+
+    def _find_unready_hosts(self, view: FleetView, progress: StepProgress) -> FleetService | None:
+        group = ServiceGroup.parse(progress.step.group)
+        member_ids = {member.sys.member_id for member in view.list_members(group)}
+        members = [member for member in view.hosts if member.member_id in member_ids]
+        if too_old := [member.name for member in members if not member.is_supported]:
+            reason = f"waiting for an upgrade of Stead on {summarize_names(too_old)}"
+            return build_blocked(reason, "stead sup upgrade")
+        late = [member.name for member in members if member.is_reachable and not member.is_current]
+        if late:
+            return build_pending(f"waiting for {summarize_names(late)} to follow the revision")
+        joining = [
+            member.name
+            for member in view.list_assigned(group.service)
+            if member.member_id not in member_ids
+            and member.services[group.service].state is Convergence.PENDING
+            and not member.services[group.service].is_blocked
+        ]
+        waited_s = clock.now() - self._due_since[progress.step.id, Move.BEGIN]
+        if members and joining and waited_s < JOIN_S and not progress.step.is_addition:
+            return build_pending(f"waiting for {summarize_names(joining)} to join the group")
+        return None
+
+    async def _make_move(
+        self, view: FleetView, change: ChangeProgress, progress: StepProgress, move: Move
+    ) -> None:
+        rollouts = StepRollouts(view, change.change, progress.step)
+        match move:
+            case Move.BEGIN:
+                await rollouts.begin()
+            case Move.WATCH:
+                await rollouts.skip_lost(self._memory.current.retired_hosts)
+            case Move.CONFIRM:
+                await self._confirm(view, progress, rollouts)
+            case Move.CANCEL:
+                await rollouts.cancel(change.describe_failure())
+            case Move.RETURN:
+                await rollouts.undo(change.describe_failure(), progress.reason)
+            case _:
+                assert_never(move)
+
+    async def _confirm(
+        self, view: FleetView, progress: StepProgress, rollouts: StepRollouts
+    ) -> None:
+        """Record that a group has started, or that it has kept failing to."""
+        step = progress.step
+        verdict = judge_start(view.list_start_statuses(step.group))
+        if verdict.start is not Start.FAILING:
+            self._failing_since.pop(step.id, None)
+        if verdict.start is Start.SUCCEEDED:
+            await rollouts.record(StepState.DONE)
+        elif verdict.start is Start.FAILING:
+            failing_since = self._failing_since.setdefault(step.id, clock.now())
+            if clock.now() - failing_since >= PATIENCE_S:
+                await rollouts.record(StepState.FAILED, verdict.reason)

@@ -1,0 +1,179 @@
+"""A change of the fleet: the steps with which one edit of the file reaches its service groups.
+
+A change has one step for each group that the edit affects. A step is an ordinary rollout of the
+group's release, configuration and spec. The hosts of the group start it themselves, and record its
+state in the group's rollout document, so a change needs no controller.
+
+- Steps are arranged in stages, by the binds of their groups. A step begins when all earlier stages
+  are done. A step whose group has no hosts delays nothing.
+- If a step fails, no further update begins, and the running ones are cancelled. The groups that
+  have changed then return to their bases, in the reverse order.
+- An addition, which starts a group that did not run, is made even if the change fails. It never
+  returns.
+- Whatever the edit removes is retained until all steps are done.
+"""
+
+from __future__ import annotations
+
+from enum import Enum, auto
+
+from msgspec import Struct
+
+from supervisor.cluster.rollout.core.fleet_mark import StepState
+from supervisor.model.groups.config import ConfigId
+from supervisor.ring.lock.core.proofs import Approval
+
+
+class GroupStep(Struct, frozen=True, kw_only=True, omit_defaults=True):
+    """One group's part in a change.
+
+    Attributes:
+        id: The ID of the step, and of its rollout.
+        config: The version of the group's configuration to roll out, which includes the spec.
+        release: The release to roll out, or None to keep the group's. An ident that is not fully
+            qualified is looked up in the channel when the step begins.
+        base_config, base_release: The state to which the group returns if the change fails.
+        may_return: Whether that state is known to work.
+        is_ahead: Whether an unfinished earlier change had already moved the group from its base.
+        approval: In a locked ring, the operator's signature for the step's rollouts.
+    """
+
+    id: str
+    group: str
+    stage: int
+    config: ConfigId
+    release: str | None = None
+    base_config: ConfigId
+    base_release: str | None = None
+    is_addition: bool = False
+    may_return: bool = True
+    is_ahead: bool = False
+    approval: Approval | None = None
+
+
+class RetainedService(Struct, frozen=True):
+    """A service that some hosts lose, with the spec and the roles that it had."""
+
+    spec: str
+    roles: tuple[str, ...]
+
+
+class Change(Struct, frozen=True, kw_only=True, omit_defaults=True):
+    id: str
+    revision: int  # The revision of the fleet that has made the change.
+    steps: tuple[GroupStep, ...] = ()
+    retained_services: dict[str, RetainedService] = {}
+    retained_keys: tuple[str, ...] = ()  # The texts of the origin keys that the edit removes.
+
+    def list_removals(self) -> list[str]:
+        """Return the names under which the retained services and keys are reported."""
+        return [*self.retained_services, *(["origin_keys"] if self.retained_keys else [])]
+
+
+class Move(Enum):
+    """What a host of the group has to do for a step."""
+
+    BEGIN = auto()  # Start the step's rollout.
+    WATCH = auto()  # Let the rollout skip lost hosts that have left the file.
+    CONFIRM = auto()  # Record whether the group has started.
+    CANCEL = auto()  # Abort the rollout, because another step has failed.
+    RETURN = auto()  # Start a rollout to the step's base.
+
+
+# The moves of a due step while no step has failed. The other states need none.
+FORWARD_MOVES = {
+    StepState.WAITING: Move.BEGIN,
+    StepState.STARTING: Move.CONFIRM,
+    StepState.RUNNING: Move.WATCH,
+}
+FAILURE_STATES = frozenset(
+    {StepState.FAILED, StepState.RETURNING, StepState.RETURNED, StepState.STAYS}
+)
+
+
+class StepProgress(Struct, frozen=True, kw_only=True):
+    """The state of a step. `reason` says why it has failed, or why its group stays."""
+
+    step: GroupStep
+    state: StepState
+    reason: str = ""
+    has_hosts: bool = True
+    has_left_base: bool = False  # Whether the group's last good state differs from the base.
+
+    @property
+    def is_passed(self) -> bool:
+        """Whether the next stage may begin."""
+        is_unstarted = self.state in (StepState.WAITING, StepState.STARTING)
+        return self.state is StepState.DONE or (is_unstarted and not self.has_hosts)
+
+    @property
+    def is_unsettled(self) -> bool:
+        """Whether the group has yet to come to rest, if the change has failed."""
+        return self.must_return or self.state in (StepState.RUNNING, StepState.RETURNING)
+
+    @property
+    def must_return(self) -> bool:
+        """Whether the group has yet to begin its return, if the change has failed."""
+        if not (self.step.may_return and self.has_left_base and self.has_hosts):
+            return False
+        if self.state is StepState.WAITING:
+            return self.step.is_ahead
+        return self.state in (StepState.STARTING, StepState.DONE, StepState.FAILED)
+
+
+class ChangeProgress(Struct, frozen=True):
+    change: Change
+    steps: tuple[StepProgress, ...]
+
+    @property
+    def has_failed(self) -> bool:
+        return any(progress.state in FAILURE_STATES for progress in self.steps)
+
+    @property
+    def is_complete(self) -> bool:
+        """Whether the hosts may carry out the change's removals."""
+        return all(progress.is_passed for progress in self.steps)
+
+    @property
+    def is_done(self) -> bool:
+        return all(progress.state is StepState.DONE for progress in self.steps)
+
+    @property
+    def is_returning(self) -> bool:
+        """Whether the change has failed, and a group has yet to return to its base."""
+        return self.has_failed and any(progress.is_unsettled for progress in self.steps)
+
+    def describe_failure(self) -> str:
+        """Return the cause of the failure, preferring a step that failed by itself."""
+        failed = [
+            progress
+            for progress in self.steps
+            if progress.reason and progress.state is not StepState.STAYS
+        ]
+        # The reason of a cancelled step quotes the one that it was cancelled for.
+        first = min(failed, key=lambda progress: len(progress.reason), default=None)
+        return f"{first.step.group} {first.reason}" if first else "another group has failed"
+
+    def list_moves(self) -> dict[str, Move]:
+        """Return what is due now, by group."""
+        choose = self._choose_return if self.has_failed else self._choose_advance
+        moves = {progress.step.group: choose(progress) for progress in self.steps}
+        return {group: move for group, move in moves.items() if move is not None}
+
+    def _choose_advance(self, progress: StepProgress) -> Move | None:
+        earlier = (other for other in self.steps if other.step.stage < progress.step.stage)
+        if progress.state is StepState.WAITING and not all(other.is_passed for other in earlier):
+            return None
+        return FORWARD_MOVES.get(progress.state)
+
+    def _choose_return(self, progress: StepProgress) -> Move | None:
+        if progress.state is StepState.RUNNING:
+            return Move.CANCEL
+        if progress.state is StepState.RETURNING:
+            return Move.WATCH
+        if progress.must_return:
+            later = (other for other in self.steps if other.step.stage > progress.step.stage)
+            return None if any(other.is_unsettled for other in later) else Move.RETURN
+        if progress.step.is_addition and not self.is_returning:
+            return FORWARD_MOVES.get(progress.state)
+        return None

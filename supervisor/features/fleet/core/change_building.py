@@ -1,0 +1,114 @@
+"""Build the changes that a new revision of the fleet carries.
+
+- The groups that the edit affects form one change, whose stages follow their binds.
+- A group without hosts gets a change of its own. Its step may begin much later, and must not undo
+  the other groups then.
+- A removal belongs to the new change, and waits for its success. If a group of an earlier,
+  unfinished change may still bind the removed service, the removal waits for that change too.
+- The earlier changes that the new one does not take over continue as they are.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Collection, Mapping, Sequence
+
+from msgspec import Struct
+from msgspec.structs import replace
+
+from supervisor.features.fleet.core.change import Change, GroupStep, RetainedService
+from supervisor.features.fleet.core.declaration import Declaration, parse_spec
+from supervisor.features.fleet.core.ordering import Direction, arrange_stages
+
+
+class StepDraft(Struct, frozen=True, kw_only=True):
+    """A step that has no stage yet."""
+
+    step: GroupStep
+    direction: Direction
+    has_hosts: bool
+
+
+class Removals(Struct, frozen=True):
+    """The services that some hosts lose, and the origin keys that all of them lose."""
+
+    services: dict[str, RetainedService] = {}
+    keys: tuple[str, ...] = ()
+
+
+def find_removals(
+    old: Declaration, new: Declaration, taken_over: Sequence[Change], *, at_once: Collection[str]
+) -> Removals:
+    """Return what an edit removes, and what the changes that it takes over have yet to remove.
+
+    The services in `at_once` are left out, because they must stop before anything else changes.
+    """
+    services = {
+        name: RetainedService(service.spec, service.roles)
+        for name, service in old.services.items()
+        if _loses_hosts(name, old, new)
+    }
+    keys = list(old.origin_keys)
+    for change in taken_over:
+        keys += change.retained_keys
+        for name, retained in change.retained_services.items():
+            roles = {*retained.roles, *services.get(name, retained).roles}
+            services[name] = replace(services.get(name, retained), roles=tuple(sorted(roles)))
+    return Removals(
+        {name: services[name] for name in sorted(services) if name not in at_once},
+        tuple(key for key in dict.fromkeys(keys) if key not in new.origin_keys),
+    )
+
+
+def _loses_hosts(name: str, old: Declaration, new: Declaration) -> bool:
+    roles = set(old.services[name].roles)
+    if name not in new.services or not roles.issubset(new.services[name].roles):
+        return True
+    return any(
+        name not in new.list_services(new.list_roles(host.member_id))
+        for host in old.hosts.values()
+        if host.member_id and not roles.isdisjoint(host.roles)
+    )
+
+
+def build_changes(
+    *,
+    change_id: str,
+    revision: int,
+    drafts: Sequence[StepDraft],
+    removals: Removals,
+    continuing: Sequence[Change],
+    binds: Mapping[str, frozenset[str]],
+) -> tuple[Change, ...]:
+    """Return all changes of a revision. `binds` has what each group binds, before or after."""
+    changes = [_add_bound_removals(change, removals, binds) for change in continuing]
+    with_hosts = [draft for draft in drafts if draft.has_hosts]
+    if with_hosts:
+        stages = arrange_stages({draft.step.group: draft.direction for draft in with_hosts}, binds)
+        steps = [replace(draft.step, stage=stages[draft.step.group]) for draft in with_hosts]
+        changes.append(
+            Change(
+                id=change_id,
+                revision=revision,
+                steps=tuple(sorted(steps, key=lambda step: (step.stage, step.group))),
+                retained_services=removals.services,
+                retained_keys=removals.keys,
+            )
+        )
+    changes += [
+        Change(id=draft.step.id, revision=revision, steps=(draft.step,))
+        for draft in drafts
+        if not draft.has_hosts
+    ]
+    return tuple(changes)
+
+
+def _add_bound_removals(
+    change: Change, removals: Removals, binds: Mapping[str, frozenset[str]]
+) -> Change:
+    bound = {group for step in change.steps for group in binds.get(step.group, ())}
+    needed = {
+        name: service
+        for name, service in removals.services.items()
+        if str(parse_spec(service.spec).service_group) in bound
+    }
+    return replace(change, retained_services=needed | change.retained_services)

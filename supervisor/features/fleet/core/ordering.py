@@ -1,0 +1,56 @@
+"""Arrange the groups of a change in stages.
+
+- New groups come first, unless they bind a group that is being updated.
+- A group comes after the groups that it binds, also through groups that do not change.
+- If every update returns a group to an earlier state, the edit is a revert. The updates then go in
+  the reverse order, so that the fleet passes only through combinations that it has run before.
+- Groups that stop come last.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from enum import Enum, auto
+
+from supervisor.model.groups.stages import assign_stages, find_dependencies
+
+
+class Direction(Enum):
+    ADD = auto()
+    UPDATE = auto()
+    REVERT = auto()
+    STOP = auto()
+
+
+def arrange_stages(
+    directions: Mapping[str, Direction], binds: Mapping[str, frozenset[str]]
+) -> dict[str, int]:
+    """Return the stage of each group. `binds` has the groups that each group binds."""
+    updates = {
+        group
+        for group, direction in directions.items()
+        if direction in (Direction.UPDATE, Direction.REVERT)
+    }
+    additions = {group for group, direction in directions.items() if direction is Direction.ADD}
+    is_revert = all(directions[group] is Direction.REVERT for group in updates)
+    dependent_additions = {
+        group for group in additions if find_dependencies(binds, group) & updates
+    }
+    if is_revert and not dependent_additions:
+        binds = _reverse(binds)
+    stages = assign_stages(binds, sorted(updates | dependent_additions))
+    last_stage = max(stages.values(), default=0) + 1
+    for group, direction in directions.items():
+        if direction is Direction.STOP:
+            stages[group] = last_stage
+        elif group not in stages:
+            stages[group] = 0
+    return stages
+
+
+def _reverse(binds: Mapping[str, frozenset[str]]) -> dict[str, frozenset[str]]:
+    clients: dict[str, set[str]] = {}
+    for client, servers in binds.items():
+        for server in servers:
+            clients.setdefault(server, set()).add(client)
+    return {server: frozenset(groups) for server, groups in clients.items()}

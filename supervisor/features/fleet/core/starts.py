@@ -1,0 +1,42 @@
+"""Judge the start of a group for which no rollout checks the members, such as a new service.
+
+The start has succeeded once no host is still starting, and at least one has a working service. A
+host that fails while others serve does not fail the change, because the fault may be its own.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from enum import Enum, auto
+
+from msgspec import Struct
+
+from supervisor.features.fleet.core.state import Convergence, FleetService
+
+
+class Start(Enum):
+    PENDING = auto()
+    FAILING = auto()
+    SUCCEEDED = auto()
+
+
+class StartVerdict(Struct, frozen=True):
+    start: Start
+    reason: str = ""
+
+
+def judge_start(statuses: Mapping[str, FleetService]) -> StartVerdict:
+    """Judge a start by the service's status on each reachable host, by the hosts' names."""
+    failures = {
+        name: status.reason
+        for name, status in statuses.items()
+        if status.state is Convergence.FAILED
+    }
+    pending = [status for status in statuses.values() if status.state is Convergence.PENDING]
+    working_count = len(statuses) - len(failures) - len(pending)
+    if working_count and all(status.is_blocked for status in pending):
+        return StartVerdict(Start.SUCCEEDED)
+    if failures and not working_count:
+        name = min(failures)
+        return StartVerdict(Start.FAILING, f"failed on {name}: {failures[name]}")
+    return StartVerdict(Start.PENDING)

@@ -1,0 +1,172 @@
+"""Give a managed service the spec that belongs to its group's state, when a rollout switches it.
+
+This is the fleet's side of cluster/rollout/declared.py. A service that was loaded or changed by
+hand keeps its own spec, and follows only the group's release and configuration.
+
+- A switch is saved before any part of it is made, and is completed before the next start.
+- A service whose `group` has changed is moved by a rollout of its new group.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+
+from msgspec.structs import replace
+
+from hart.ident import Ident
+from hart.installed.tree import InstalledPackage
+from steadlib.errors import InputError, NotFoundError, SteadError
+from supervisor.api.commands.services import admission
+from supervisor.api.host import Host
+from supervisor.base.control.client import ignore
+from supervisor.cluster.rollout.core.target import RolloutTarget
+from supervisor.cluster.rollout.declared import DeclaredSpecs
+from supervisor.features.fleet.core import ownership, reports
+from supervisor.features.fleet.core.declaration import parse_spec
+from supervisor.features.fleet.core.document import NO_DOCUMENT, Document, read_document
+from supervisor.features.fleet.core.ownership import Managed, Switch
+from supervisor.features.fleet.core.state import Convergence
+from supervisor.features.fleet.group_states import GroupStates
+from supervisor.features.fleet.memory import MemoryFile
+from supervisor.model.groups.census import GroupMember
+from supervisor.model.groups.turns import RolloutRole
+from supervisor.model.lifecycle.order import NotYetError
+from supervisor.model.spec.spec import BindingMode, ServiceGroup, ServiceSpec, select_binds
+from supervisor.service.instance import Service
+from supervisor.service.manager import reconcile_all
+
+
+class DeclaredServices(DeclaredSpecs):
+    """`is_awaiting_step` says whether a new group's state has yet to be written."""
+
+    def __init__(
+        self, host: Host, memory: MemoryFile, is_awaiting_step: Callable[[ServiceGroup], bool]
+    ) -> None:
+        self._host, self._memory = host, memory
+        self._is_awaiting_step = is_awaiting_step
+
+    def _read_document(self) -> Document:
+        try:
+            return read_document(self._host.records)
+        except InputError:
+            return NO_DOCUMENT  # The versions of a configuration have their specs all the same.
+
+    def _read_states(self) -> GroupStates:
+        return GroupStates(self._host, self._read_document())
+
+    def _find_managed(self, service: Service) -> Managed | None:
+        managed = self._memory.current.services.get(service.name)
+        return managed if managed and ownership.is_untouched(managed, service.spec) else None
+
+    def _find_switch(
+        self, managed: Managed, group: ServiceGroup, state: RolloutTarget
+    ) -> Switch | None:
+        states, spec = self._read_states(), managed.spec
+        if (resolved := states.resolve(group, state)) is not None:
+            spec, state = resolved.spec, resolved.state
+        elif states.find_config(group, state) is None:
+            return None
+        release = str(state.release) if state.release is not None else None
+        return Switch(
+            spec=spec, release=release, config=state.config, config_hash=state.config_hash
+        )
+
+    def find_spec(
+        self, service: Service, group: ServiceGroup, state: RolloutTarget
+    ) -> ServiceSpec | None:
+        if (managed := self._find_managed(service)) is None:
+            return service.spec
+        if (switch := self._find_switch(managed, group, state)) is None:
+            return None
+        return ownership.build_spec(switch.spec, managed, service.spec)
+
+    async def check(
+        self, service: Service, spec: ServiceSpec, package: InstalledPackage, state: RolloutTarget
+    ) -> None:
+        host, metadata = self._host, package.metadata
+        await admission.check_changed_role(host, spec)
+        config = self._read_states().find_config(spec.service_group, state)
+        await admission.admit(host, spec, package.ident, ignore, document=config)
+        if (
+            not service.serving
+            or not spec.should_run
+            or spec.binding_mode is not BindingMode.STRICT
+        ):
+            return
+        # The service could not start again while a new bind has no member.
+        used_binds = select_binds(spec, {*metadata.binds, *metadata.binds_optional}).binds
+        for bind in sorted(set(used_binds) - set(service.spec.binds)):
+            if not host.census.serving_members(bind.group):
+                raise NotFoundError(f"bind {bind}", "has no serving member yet")
+
+    def switch(
+        self, service: Service, group: ServiceGroup, state: RolloutTarget, reason: str
+    ) -> bool:
+        if (managed := self._find_managed(service)) is None:
+            return super().switch(service, group, state, reason)
+        if (switch := self._find_switch(managed, group, state)) is None:
+            return False
+        is_watched = self._host.rollout_driver.get_role(group) is RolloutRole.SWITCHING
+        is_starting = managed.is_starting or not (is_watched or service.serving)
+        self._memory.save_service(
+            service.name, replace(managed, switch=switch, is_starting=is_starting)
+        )
+        return self.complete_switch(service, reason)
+
+    def complete_switch(self, service: Service, reason: str) -> bool:
+        """Carry out a saved switch, and return whether none is left. This can be repeated."""
+        managed = self._memory.current.services.get(service.name)
+        if managed is None or (switch := managed.switch) is None:
+            return True
+        spec = ownership.build_spec(switch.spec, managed, service.spec)
+        if spec != service.spec:
+            service.forget_rollbacks()
+            self._host.specs.write(spec)
+            reconcile_all(self._host)
+        if spec != service.spec:  # The process has yet to be adopted, or the host is stopping.
+            return False
+        release = Ident.parse_full(switch.release) if switch.release is not None else None
+        choice = service.records.current.choice
+        if choice is not None and choice.release == release and choice.fallback_release is None:
+            release = None  # This keeps the quarantine of a release that has failed on this host.
+        service.switch_for_rollout(release, switch.config, switch.config_hash, reason)
+        if service.records.write_error:
+            return False
+        self._memory.save_service(service.name, replace(managed, spec=switch.spec, switch=None))
+        self._host.sync.notify_services_soon()
+        return True
+
+    def before_start(self, service: Service) -> None:
+        subject, group = f"service {service.name}", service.spec.service_group
+        try:
+            is_switched = self.complete_switch(service, "completing an interrupted update")
+        except SteadError as error:
+            raise NotYetError(subject, f"cannot complete its update: {error}") from None
+        if not is_switched:
+            raise NotYetError(subject, "is waiting for its update to be saved")
+        if service.records.current.choice is None and self._find_managed(service) is not None:
+            state = self._host.rollouts.get_desired_state(group)
+            if self._is_awaiting_step(group) or self.find_spec(service, group, state) is None:
+                raise NotYetError(subject, f"is waiting for the configuration of {group}")
+
+    def find_destination(self, service: Service) -> ServiceGroup | None:
+        declared = self._read_document().content.declaration.services.get(service.name)
+        group = declared.parse().service_group if declared is not None else None
+        if group is None or group == service.spec.service_group or not self._find_managed(service):
+            return None
+        states = self._read_states()
+        is_move = str(group) in self._read_document().content.moves
+        return group if is_move and not states.is_awaiting_move(group) else None
+
+    def list_arriving(self, group: ServiceGroup) -> list[GroupMember]:
+        content = self._read_document().content
+        move = content.moves.get(str(group))
+        if move is None or content.declaration.find_service(str(group)) is None:
+            return []
+        members = self._host.census.members(parse_spec(move.former_spec).service_group)
+        return [member for member in members if self._is_managed_on(member)]
+
+    def _is_managed_on(self, member: GroupMember) -> bool:
+        report = reports.read_report(self._host.records, bytes.fromhex(member.sys.member_id))
+        status = report.services.get(member.group.service) if report is not None else None
+        return status is not None and status.state is not Convergence.MANUAL

@@ -1,0 +1,167 @@
+"""List everything that keeps the fleet from matching its declaration.
+
+`stead fleet status`, the dashboard, the plan of `stead apply` and its wait all use this list. It
+has findings about hosts (see core/outcome.py), about the steps of changes (see core/change.py),
+about groups that differ (see core/comparison.py), about electorates, and about concurrent applies.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from typing import Final
+
+from supervisor.api.commands.deploy_view import get_situation
+from supervisor.cluster.rollout.core.document import Mode, Rollout
+from supervisor.cluster.rollout.core.fleet_mark import StepState
+from supervisor.cluster.rollout.core.status import UNREACHABLE_BLOCKS_S
+from supervisor.cluster.rollout.core.steps import ACTIVE_STEPS, RolloutStep
+from supervisor.features.fleet import electors
+from supervisor.features.fleet.core import outcome, reports
+from supervisor.features.fleet.core.change import ChangeProgress, Move, StepProgress
+from supervisor.features.fleet.core.comparison import Standing
+from supervisor.features.fleet.core.outcome import Finding, Kind
+from supervisor.features.fleet.core.starts import Start, judge_start
+from supervisor.features.fleet.fleet_view import FleetView
+from supervisor.gossip.concurrency.conflicts import list_open_conflicts
+from supervisor.model.lock.scopes import FLEET_KEY
+from supervisor.model.messages.deploy import RolloutState
+from supervisor.model.spec.spec import ServiceGroup
+
+RETRY_HINT: Final = "correct the file and apply it, or repeat the command with --retry"
+
+
+def list_findings(view: FleetView) -> list[Finding]:
+    """Return all findings, most important first."""
+    host_findings = outcome.list_findings(view.declaration, view.settled_hosts)
+    return sorted([*host_findings, *list_group_findings(view), *electors.list_differences(view)])
+
+
+def list_group_findings(view: FleetView) -> list[Finding]:
+    """Return the findings that are not about a single host."""
+    findings: list[Finding] = []
+    for change in view.changes:
+        findings += _examine_change(view, change)
+    for group in view.declaration.list_groups():
+        findings += _examine_group(view, group)
+    for conflict in list_open_conflicts(view.host.records):
+        if conflict.key == FLEET_KEY:
+            hint = (
+                f"apply the right file, and run stead ring resolve {conflict.id[:8]} --keep current"
+            )
+            text = f"a concurrent apply was lost, and may have had effects; next: {hint}"
+            findings.append(Finding(Kind.NOTICE, text, "the fleet", hint))
+    return sorted(findings)
+
+
+def _examine_group(view: FleetView, group: str) -> Iterator[Finding]:
+    comparison, found = view.compare(group), view.find_step(group)
+    version = view.declaration.config_versions.get(group, 0)
+    is_about_config = comparison.has_other_config and not comparison.has_other_spec
+    if comparison.standing is Standing.DRIFTED and comparison.has_other_spec:
+        yield Finding(Kind.MANUAL, "its settings differ from the file", group, "apply it again")
+    elif comparison.standing is Standing.DRIFTED and comparison.has_other_config:
+        text = f"the configuration differs from the file's version {version}"
+        yield Finding(Kind.MANUAL, text, group, "apply the file again")
+    elif comparison.standing is Standing.UNDONE:
+        if found is not None and found[0].has_failed:
+            text = _describe_failed_step(*found)
+        elif reason := view.states.rejections.get(group.partition(".")[0]):
+            text = f"rolled back: {reason}"
+        else:
+            text = f"rolled back from the file's version {version}"
+        yield Finding(Kind.UNDONE, text, group, RETRY_HINT, is_about_config)
+
+
+def _describe_failed_step(change: ChangeProgress, progress: StepProgress) -> str:
+    cause = change.describe_failure()
+    if cause.startswith(f"{progress.step.group} "):
+        return f"rolled back: {progress.reason}"
+    culprit = cause.partition(" ")[0]
+    has_begun = progress.state is not StepState.WAITING or progress.step.is_ahead
+    outcome_text = "rolled back" if has_begun else "not changed"
+    return f"{outcome_text}, because {culprit} has failed"
+
+
+def _examine_change(view: FleetView, change: ChangeProgress) -> Iterator[Finding]:
+    moves, is_holding = change.list_moves(), view.is_holding(change)
+    for progress in change.steps:
+        group = progress.step.group
+        if progress.state is StepState.STAYS:
+            text = f"keeps its new state, because it cannot go back: {progress.reason}"
+            yield Finding(Kind.UNDONE if is_holding else Kind.NOTICE, text, group, RETRY_HINT)
+        elif progress.is_passed:
+            continue
+        elif change.has_failed and progress.is_unsettled:
+            yield Finding(Kind.UNDOING, _describe_return(view, progress), group, _hint(group))
+        elif group in moves:
+            yield from _examine_move(view, change, progress, moves[group])
+        elif progress.state is StepState.WAITING and not change.has_failed:
+            yield Finding(Kind.QUEUED, "waiting for other groups to change", group)
+    if is_holding and not change.is_returning:
+        yield from _examine_held_removals(view, change)
+
+
+def _examine_held_removals(view: FleetView, change: ChangeProgress) -> Iterator[Finding]:
+    groups = (progress.step.group for progress in change.steps)
+    is_explained = any(view.compare(group).standing is Standing.UNDONE for group in groups)
+    cause = "its change has failed" if is_explained else change.describe_failure()
+    for subject in change.change.list_removals():
+        yield Finding(Kind.UNDONE, f"stays as it was, because {cause}", subject, RETRY_HINT)
+
+
+def _describe_return(view: FleetView, progress: StepProgress) -> str:
+    rollout = view.host.rollouts.get_rollout(ServiceGroup.parse(progress.step.group))
+    if rollout is None or not rollout.open:
+        return "waiting to roll back"
+    return f"rolling back: {get_situation(view.host, rollout).reason}"
+
+
+def _examine_move(
+    view: FleetView, change: ChangeProgress, progress: StepProgress, move: Move
+) -> Iterator[Finding]:
+    group = progress.step.group
+    rollout = view.host.rollouts.get_rollout(ServiceGroup.parse(group))
+    if move is Move.WATCH and rollout is not None:
+        yield _examine_rollout(view, rollout)
+        return
+    host_ids = sorted(view.list_group_hosts(group))
+    for member_id in host_ids:
+        obstacles = reports.read_obstacles(view.host.records, bytes.fromhex(member_id))
+        if (obstacle := obstacles.get(progress.step.id)) is not None:
+            kind = Kind.BLOCKED if obstacle.is_blocked else Kind.PENDING
+            yield Finding(kind, obstacle.reason, group, obstacle.next_step or _hint(group))
+            return
+    statuses = view.list_start_statuses(group)
+    verdict = judge_start(statuses)
+    has_other_parts = len(change.steps) > 1 or bool(change.change.retained_services)
+    may_undo = (has_other_parts or progress.step.may_return) and not change.has_failed
+    if move is Move.CONFIRM and verdict.start is Start.FAILING and may_undo:
+        yield Finding(Kind.UNDOING, verdict.reason, group, _hint(group))
+    elif not statuses:
+        yield Finding(Kind.QUEUED, "waiting for its hosts", group, "stead ring members")
+    elif move is Move.BEGIN or verdict.start is Start.SUCCEEDED:
+        yield Finding(Kind.PENDING, "starting", group, _hint(group))
+
+
+def _examine_rollout(view: FleetView, rollout: Rollout) -> Finding:
+    group, rollouts = str(rollout.group), view.host.rollouts
+    situation, progress = get_situation(view.host, rollout), rollouts.progress(rollout)
+    member_reports = progress.reports.values()
+    is_active = any(report.step in ACTIVE_STEPS for report in member_reports)
+    # A prepared member gives a reason only if a freeze, a window or an alarm delays its turn.
+    is_forbidden = any(item.step is RolloutStep.PREPARED and item.reason for item in member_reports)
+    unreachable_s = max(progress.view.unreachable_s.values(), default=0.0)
+    is_stopped = rollout.mode is Mode.PAUSED or situation.state is RolloutState.HALTED
+    if progress.is_rolling_back:
+        kind = Kind.UNDOING
+    elif progress.exceeds_failure_budget:
+        kind = Kind.FAILED
+    elif is_stopped or (not is_active and (is_forbidden or unreachable_s >= UNREACHABLE_BLOCKS_S)):
+        kind = Kind.BLOCKED
+    else:
+        kind = Kind.PENDING
+    return Finding(kind, f"{situation.state}: {situation.reason}", group, _hint(group))
+
+
+def _hint(group: str) -> str:
+    return f"stead rollout status {group}"

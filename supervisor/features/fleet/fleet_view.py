@@ -1,0 +1,254 @@
+"""One host's view of the fleet at one moment: its hosts, its changes and its groups' standing.
+
+The view only gathers what the ring has stored. The rules are in core/change.py and
+core/comparison.py. It caches what it has read, so create a new one for each decision.
+"""
+
+from __future__ import annotations
+
+from functools import cached_property
+
+from steadlib.errors import InputError
+from supervisor.api.host import Host
+from supervisor.base.control.client import ProgressCallback
+from supervisor.base.control.progress import warning
+from supervisor.cluster.rollout.core.fleet_mark import StepState
+from supervisor.features.fleet.core import reports
+from supervisor.features.fleet.core.change import ChangeProgress, GroupStep, StepProgress
+from supervisor.features.fleet.core.comparison import (
+    Comparison,
+    GroupRecord,
+    Standing,
+    compare_group,
+)
+from supervisor.features.fleet.core.declaration import ConfigScope, parse_spec
+from supervisor.features.fleet.core.document import Document, read_document
+from supervisor.features.fleet.core.selection import OpenChange
+from supervisor.features.fleet.core.serving import Expectation, require_serving
+from supervisor.features.fleet.core.state import FleetHost, FleetService
+from supervisor.features.fleet.core.statuses import CONVERGED
+from supervisor.features.fleet.group_states import NO_CONFIG, GroupStates
+from supervisor.features.fleet.permits import is_approval_usable
+from supervisor.model.groups.census import GroupMember
+from supervisor.model.groups.config import NO_REVISION, ConfigId
+from supervisor.model.lock.scopes import FLEET_KEY
+from supervisor.model.spec.spec import ServiceGroup
+
+
+def read_replaceable(host: Host, say: ProgressCallback) -> Document:
+    """Return the document. An unreadable one counts as empty, so that it can be replaced."""
+    try:
+        return read_document(host.records)
+    except InputError as error:
+        say(warning(f"this host ignores the stored declaration: {error}"))
+        return Document(host.records.history(FLEET_KEY)[0].version.major)
+
+
+class FleetView:
+    def __init__(self, host: Host, document: Document) -> None:
+        self.host, self.document = host, document
+        self.content, self.declaration = document.content, document.content.declaration
+        self.states = GroupStates(host, document)
+        self._records: dict[str, GroupRecord] = {}
+
+    # --- Hosts
+
+    @cached_property
+    def hosts(self) -> list[FleetHost]:
+        hosts = reports.iter_hosts(self.host.records, self.host.ring.members, self.document)
+        return sorted(hosts, key=lambda member: (member.name, member.member_id))
+
+    @cached_property
+    def _hosts_by_service(self) -> dict[str, list[FleetHost]]:
+        hosts_by_service: dict[str, list[FleetHost]] = {}
+        for member in self.hosts:
+            for name in self.declaration.list_services(member.roles):
+                hosts_by_service.setdefault(name, []).append(member)
+        return hosts_by_service
+
+    def list_assigned(self, name: str) -> list[FleetHost]:
+        """Return the reachable hosts that have one of a service's roles."""
+        return [member for member in self._hosts_by_service.get(name, ()) if member.is_reachable]
+
+    def list_statuses(self, name: str) -> list[FleetService]:
+        """Return a service's status on those of its reachable hosts that can follow the file."""
+        return [member.services[name] for member in self.list_assigned(name) if member.is_supported]
+
+    def list_members(self, group: ServiceGroup) -> list[GroupMember]:
+        """Return the members of a group, including those that have yet to move into it."""
+        return [*self.host.census.members(group), *self.host.rollouts.declared.list_arriving(group)]
+
+    def list_group_hosts(self, group: str) -> set[str]:
+        """Return the IDs of the reachable hosts that run a group, or are assigned to it."""
+        parsed = ServiceGroup.parse(group)
+        host_ids = {item.sys.member_id for item in self.list_members(parsed) if item.is_reachable}
+        if self.declaration.find_service(group) is not None:
+            host_ids.update(member.member_id for member in self.list_assigned(parsed.service))
+        return host_ids
+
+    def list_start_statuses(self, group: str) -> dict[str, FleetService]:
+        """Return how far each reachable host has come with a group's desired state, by name."""
+        parsed = ServiceGroup.parse(group)
+        if self.declaration.find_service(group) is None:
+            members = self.host.census.reachable_members(parsed)
+            return {member.sys.hostname: CONVERGED for member in members}
+        return {
+            member.name: member.services[parsed.service]
+            for member in self.settled_hosts
+            if member.is_reachable
+            and member.is_supported
+            and parsed.service in self.declaration.list_services(member.roles)
+        }
+
+    @cached_property
+    def settled_hosts(self) -> list[FleetHost]:
+        """The hosts, where a service counts as converged only if it serves its group's state."""
+        expectations = {}
+        for name, service in self.declaration.services.items():
+            good = self.states.find_good_service(name)
+            group = good.group if good is not None else service.parse().service_group
+            spec = parse_spec(good.spec) if good is not None else service.parse()
+            rollout = self.host.rollouts.get_rollout(service.parse().service_group)
+            if rollout is not None and rollout.open and rollout.mark is not None:
+                continue  # The rollout checks its members.
+            is_selected = (
+                rollout is not None and rollout.mark is not None and rollout.group == group
+            )
+            expectations[name] = Expectation(
+                version=rollout.desired.config if rollout and is_selected else None,
+                must_serve=spec.should_run and not spec.is_job,
+                members=self.host.census.reachable_members(group),
+            )
+        return require_serving(self.hosts, self.declaration, expectations, self.list_retained())
+
+    def has_hosts(self, group: str) -> bool:
+        """Return whether any host runs a group, or is expected to."""
+        if self.list_members(ServiceGroup.parse(group)):
+            return True
+        if (service := self.declaration.find_service(group)) is None:
+            return False
+        listed_roles = {role for host in self.declaration.hosts.values() for role in host.roles}
+        has_listed_host = not listed_roles.isdisjoint(service.roles)
+        return has_listed_host or bool(self.list_assigned(group.partition(".")[0]))
+
+    # --- Changes
+
+    @cached_property
+    def changes(self) -> list[ChangeProgress]:
+        return [
+            ChangeProgress(change, tuple(map(self._read_progress, change.steps)))
+            for change in self.content.changes
+        ]
+
+    @cached_property
+    def _steps_by_group(self) -> dict[str, tuple[ChangeProgress, StepProgress]]:
+        return {step.step.group: (change, step) for change in self.changes for step in change.steps}
+
+    def find_step(self, group: str) -> tuple[ChangeProgress, StepProgress] | None:
+        return self._steps_by_group.get(group)
+
+    def _read_progress(self, step: GroupStep) -> StepProgress:
+        group = ServiceGroup.parse(step.group)
+        rollout = self.host.rollouts.get_rollout(group)
+        mark = rollout.settled_mark if rollout is not None else None
+        state, reason = StepState.WAITING, ""
+        if rollout is not None and mark is not None and mark.step_id == step.id:
+            state, reason = mark.state, mark.reason
+            progress = self.host.rollouts.progress(rollout) if rollout.open else None
+            # A rollback that has halted may never end, and must not delay the other groups.
+            if state is StepState.RUNNING and progress is not None and progress.is_rollback_halted:
+                state, reason = StepState.FAILED, progress.describe_rollback_cause()
+        good_config = self.states.get_good_state(group).config_id
+        return StepProgress(
+            step=step,
+            state=state,
+            reason=reason,
+            has_hosts=self.has_hosts(step.group),
+            has_left_base=good_config.version not in (NO_REVISION, step.base_config.version),
+        )
+
+    def list_retained(self) -> set[str]:
+        """Return the services that no host may unload yet."""
+        incomplete = (progress.change for progress in self.changes if not progress.is_complete)
+        return {name for change in incomplete for name in change.retained_services}
+
+    def is_holding(self, progress: ChangeProgress) -> bool:
+        """Return whether a failed change keeps the fleet from matching the file."""
+        change = progress.change
+        if not progress.has_failed:
+            return False
+        if change.list_removals():
+            return True
+        return any(self.compare(step.group).standing is Standing.UNDONE for step in change.steps)
+
+    @property
+    def has_pending_change(self) -> bool:
+        """Whether a change has yet to succeed, so that the removal of access must wait."""
+        return any(
+            self.is_holding(progress) if progress.has_failed else not progress.is_complete
+            for progress in self.changes
+        )
+
+    def list_open_changes(self) -> list[OpenChange]:
+        """Return the changes that the next revision must keep or take over."""
+        return [
+            self._summarize(progress)
+            for progress in self.changes
+            if not progress.is_done
+            and (not progress.has_failed or self.is_holding(progress) or progress.list_moves())
+        ]
+
+    def _summarize(self, progress: ChangeProgress) -> OpenChange:
+        begun_states = (StepState.STARTING, StepState.RUNNING, StepState.DONE)
+        waiting = [step.step for step in progress.steps if step.state is StepState.WAITING]
+        return OpenChange(
+            id=progress.change.id,
+            groups=tuple(step.group for step in progress.change.steps),
+            begun_groups=tuple(
+                step.step.group
+                for step in progress.steps
+                if step.state in begun_states or step.must_return or step.step.is_addition
+            ),
+            removals=tuple(progress.change.list_removals()),
+            has_failed=progress.has_failed,
+            is_expired=not progress.has_failed
+            and not all(is_approval_usable(self.host, step) for step in waiting),
+        )
+
+    # --- Groups
+
+    @cached_property
+    def declared_groups(self) -> frozenset[str]:
+        return frozenset(self.declaration.list_groups())
+
+    def compare(self, group: str) -> Comparison:
+        return compare_group(self.read_record(group))
+
+    def read_record(self, group: str) -> GroupRecord:
+        if group not in self._records:
+            self._records[group] = self._read_record(group)
+        return self._records[group]
+
+    def _read_record(self, name: str) -> GroupRecord:
+        group, declaration = ServiceGroup.parse(name), self.declaration
+        service, configs = declaration.find_service(name), self.host.group_configs
+        version = declaration.config_versions.get(name, NO_REVISION)
+        declared_id = ConfigId(version, declaration.config_hashes.get(name, ""))
+        change, step = self.find_step(name) or (None, None)
+        has_failed = change is not None and change.has_failed
+        is_unfinished = step is not None and step.state in (StepState.WAITING, StepState.RUNNING)
+        is_addition = step is not None and step.step.is_addition
+        statuses = self.list_statuses(group.service) if service is not None else []
+        return GroupRecord(
+            scope=declaration.config_scopes.get(name, ConfigScope()),
+            declared_spec=service.spec if service is not None else None,
+            declared_version=version,
+            declared_config=configs.find(group, declared_id) if version else NO_CONFIG,
+            current_spec=self.states.find_current_spec(group.service),
+            current_config=self.states.get_current_config(group),
+            earlier_configs=[item for item in configs.list_stored(group) if item.version < version],
+            is_changing=is_unfinished and (is_addition or not has_failed),
+            is_in_failed_change=has_failed,
+            is_returning=has_failed and step is not None and step.is_unsettled,
+            has_outdated_hosts=any(status.is_outdated for status in statuses),
+        )

@@ -1,0 +1,219 @@
+"""Validate the groups of a fleet file, and choose the release that each of them will run.
+
+core/releases.py lists the possible releases, and the first one that accepts the group's spec and
+configuration is chosen. If a release's package cannot be read, it is chosen unvalidated, and the
+group's hosts validate it before they switch. No package is installed, and no key becomes trusted.
+"""
+
+from __future__ import annotations
+
+from contextlib import suppress
+from pathlib import Path
+from tempfile import TemporaryDirectory
+
+from msgspec.structs import replace
+
+from hart.config.secret_reference import RING, references, refuse_other_groups
+from hart.ident import Ident
+from hart.keys.cache import KeyCache, KeyKind, parse_key
+from hart.metafiles import Metadata
+from hart.toml import dumps
+from steadlib.errors import ConfigError, InputError, NotFoundError, SteadError, UsageError
+from supervisor.api.commands.configuration import config_store
+from supervisor.api.commands.handlers import handler
+from supervisor.api.commands.services import admission
+from supervisor.api.host import Host
+from supervisor.base.control.client import ProgressCallback, ignore
+from supervisor.features.fleet.core.comparison import Standing, is_same_spec, read_table
+from supervisor.features.fleet.core.releases import GroupState, follows_channel, list_candidates
+from supervisor.features.fleet.fleet_view import FleetView, read_replaceable
+from supervisor.features.fleet.group_edits import WantedGroup, compare_edit
+from supervisor.features.fleet.planning_messages import CheckGroups, GroupVerdict
+from supervisor.features.fleet.release_settings import ReleaseSettings
+from supervisor.model.groups.config import ConfigDocument, parse_document
+from supervisor.model.secrets import sealed
+from supervisor.model.spec.spec import ServiceGroup, ServiceSpec, check_binds
+from supervisor.model.template_rendering.disclosure import Disclosure
+from supervisor.model.template_rendering.release import refuse_non_finite
+
+
+@handler()
+async def check_groups(
+    host: Host, request: CheckGroups, _: ProgressCallback
+) -> dict[str, GroupVerdict]:
+    view, verdicts = FleetView(host, read_replaceable(host, ignore)), {}
+    for name, draft in request.drafts.items():
+        try:
+            verdicts[name] = await GroupCheck(view, name, request).run()
+        except (InputError, UsageError) as error:
+            verdicts[name] = GroupVerdict(config=draft.config, error=error.cause)
+    return verdicts
+
+
+class GroupCheck:
+    """The check of one draft. It raises InputError or UsageError for an invalid one."""
+
+    def __init__(self, view: FleetView, name: str, request: CheckGroups) -> None:
+        self._view, self._host, self._request = view, view.host, request
+        self._group, self._draft = ServiceGroup.parse(name), request.drafts[name]
+        document = parse_document(self._group, 1, self._draft.config.encode())
+        self._config = document.parse_table(self._group)
+        refuse_non_finite(self._config, name)
+        refuse_other_groups(self._config, name)
+        self._spec = ServiceSpec.parse(self._draft.spec, thing=name) if self._draft.spec else None
+        self._history = view.states.read_history(self._group)
+        self._current = self._history[-1]
+        self._current_config = read_table(self._current.config)
+        self._serving = [item.sys.member_id for item in self._host.census.serving_members(name)]
+        self._packages: dict[Ident, Metadata] = {}
+
+    async def run(self) -> GroupVerdict:
+        view, draft, name = self._view, self._draft, str(self._group)
+        running = await self._find_running_settings()
+        verdict = await self._choose_release(running)
+        record = view.read_record(name)
+        scope = draft.scope or record.scope
+        wanted = WantedGroup(name=name, spec=draft.spec or None, config=verdict.config, scope=scope)
+        edit = compare_edit(view, wanted)
+        is_held = edit.standing is Standing.UNDONE and not edit.is_edited
+        keeps_release = verdict.release in (None, str(self._current.release))
+        is_only_config = keeps_release and is_same_spec(self._current.spec, wanted.spec)
+        is_predictable = draft.scope is not None and edit.differs and is_only_config and not is_held
+        return replace(
+            verdict,
+            edit=edit,
+            effects=await self._predict_effects(verdict.config) if is_predictable else [],
+            rolled_back_version=record.declared_version if is_held else 0,
+        )
+
+    # --- Choosing a release
+
+    async def _find_running_settings(self) -> ReleaseSettings | None:
+        members = self._host.census.reachable_members(self._group)
+        release = self._current.release or (members[0].pkg if members else None)
+        if release is not None:
+            with suppress(SteadError):
+                return ReleaseSettings(await self._read_package(release))
+        return None
+
+    async def _choose_release(self, running: ReleaseSettings | None) -> GroupVerdict:
+        if self._spec is None:
+            if running is None:
+                reason = f"{self._group}: has no members, or their package cannot be read"
+                return GroupVerdict(config=self._draft.config, unchecked_reason=reason)
+            return self._validate(running, running)
+        errors: list[InputError | UsageError] = []
+        candidates = await self._list_candidates(self._spec, running)
+        for ident in candidates:
+            try:
+                metadata = await self._read_package(ident)
+            except SteadError as error:
+                is_optional = ident not in (self._current.release, candidates[-1])
+                if errors or (is_optional and isinstance(error, NotFoundError)):
+                    continue
+                verdict = GroupVerdict(config=self._draft.config, unchecked_reason=str(error))
+                return replace(verdict, release=self._name_release(ident, ident))
+            try:
+                verdict = self._validate(ReleaseSettings(metadata), running)
+            except (InputError, UsageError) as error:
+                errors.append(error)
+            else:
+                return replace(verdict, release=self._name_release(ident, metadata.ident))
+        raise errors[0]
+
+    def _name_release(self, candidate: Ident, release: Ident) -> str | None:
+        """Return the release for the step. Each host of a new group takes the newest by itself."""
+        is_new = self._current.release is None and not self._view.list_members(self._group)
+        return None if is_new and not candidate.is_full else str(release)
+
+    async def _list_candidates(
+        self, spec: ServiceSpec, running: ReleaseSettings | None
+    ) -> list[Ident]:
+        config = running.convert(self._config) if running is not None else self._config
+        wanted = GroupState(release=None, spec=self._draft.spec, config=dumps(config))
+        needs_edit = False
+        if running and follows_channel(spec) and not self._current.has_settings_of(wanted):
+            with suppress(SteadError):
+                newest = ReleaseSettings(await self._read_package(spec.ident))
+                needs_edit = newest.needs_edit(running, self._current_config, self._config)
+                needs_edit = needs_edit or self._lacks_binds(newest.metadata)
+        return list_candidates(wanted, self._history, does_newest_need_edit=needs_edit)
+
+    def _lacks_binds(self, metadata: Metadata) -> bool:
+        """Return whether a release needs a bind that the group's present spec does not have."""
+        if self._current.spec is None:
+            return False
+        present = ServiceSpec.parse(self._current.spec, thing=str(self._group)).binds
+        return not {bind.name for bind in present}.issuperset(metadata.binds)
+
+    async def _read_package(self, ident: Ident) -> Metadata:
+        if ident not in self._packages:
+            self._packages[ident] = await self._fetch_package(ident)
+        return self._packages[ident]
+
+    async def _fetch_package(self, ident: Ident) -> Metadata:
+        installed = self._host.installed_packages.find(ident)
+        if installed is not None and ident.is_full:
+            return installed.metadata
+        try:
+            return await self._download_package(ident)
+        except SteadError:
+            if installed is None:
+                raise
+            return installed.metadata
+
+    async def _download_package(self, ident: Ident) -> Metadata:
+        depots, spec = self._host.depots, self._spec or ServiceSpec(ident=ident)
+        with TemporaryDirectory(prefix="stead-check-") as directory:
+            keys = KeyCache(Path(directory, "keys"))
+            for entry in depots.keys.list():
+                if entry.kind is KeyKind.SIGNING_PUBLIC:
+                    with suppress(SteadError):
+                        keys.store(depots.keys.public(entry.key))
+            for text in self._request.origin_keys:
+                keys.store(parse_key(text))
+            url = spec.url or self._request.depot_url or None
+            return await depots.fetch_metadata(url, ident, spec.channel, keys, Path(directory))
+
+    # --- Validating against a release
+
+    def _validate(self, release: ReleaseSettings, running: ReleaseSettings | None) -> GroupVerdict:
+        if self._spec is not None:
+            check_binds(self._spec, release.metadata.binds)
+            admission.check_balancers(self._spec, release.metadata.exports)
+        config = release.convert(self._config)
+        problems = release.list_problems(config)
+        if self._serving:
+            # A required key that is already missing must come from each host's own settings.
+            known = (running or release).list_problems(self._current_config)
+            problems = [item for item in problems if not (item.is_missing and item in known)]
+        if problems:
+            summary = "; ".join(f"{problem.key}: {problem.message}" for problem in problems[:5])
+            raise ConfigError(str(self._group), summary)
+        ports = release.list_ports(config)
+        keeps_ports = ports == (running or release).list_ports(self._current_config)
+        return GroupVerdict(
+            config=dumps(config),
+            ports=ports,
+            default_addresses=release.default_addresses,
+            listening_members=self._serving if keeps_ports else [],
+            secret_keys=sorted(release.schema.secrets()) if release.schema else [],
+            declared_keys=sorted(release.schema.declared()) if release.schema else [],
+        )
+
+    async def _predict_effects(self, config: str) -> list[str]:
+        """Render a configuration for this host's member of the group, if it has one."""
+        host, group = self._host, self._group
+        stored = {f"{group}/{name}" for name in sealed.list_secret_names(host.records, str(group))}
+        used = references(read_table(config)).values()
+        if any(secret.source == RING and secret.name not in stored for secret in used):
+            return []  # The command has yet to store the value.
+        document = ConfigDocument(host.group_configs.current_version(group) + 1, config)
+        await config_store.read_secrets(host, group, document)
+        return [
+            config_store.predict_effect(host, service, document, Disclosure.UNMARKED)
+            .to_row()
+            .effect
+            for service in config_store.list_local_services(host, group)
+            if service.serving
+        ]

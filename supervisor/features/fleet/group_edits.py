@@ -1,0 +1,53 @@
+"""Compare the settings that a file gives one group with the declaration, and with what runs.
+
+`stead apply` plans with this comparison, and the host that publishes the file repeats it.
+"""
+
+from __future__ import annotations
+
+from msgspec import Struct
+
+from supervisor.features.fleet.core.comparison import is_edited, is_same_config, is_same_spec
+from supervisor.features.fleet.core.declaration import ConfigScope
+from supervisor.features.fleet.core.selection import GroupEdit
+from supervisor.features.fleet.fleet_view import FleetView
+from supervisor.model.spec.spec import ServiceGroup
+
+
+class WantedGroup(Struct, frozen=True, kw_only=True):
+    """A group as a file describes it."""
+
+    name: str
+    spec: str | None  # None if the file only configures the group.
+    config: str
+    scope: ConfigScope
+
+    @property
+    def group(self) -> ServiceGroup:
+        return ServiceGroup.parse(self.name)
+
+
+def compare_edit(view: FleetView, wanted: WantedGroup) -> GroupEdit:
+    record = view.read_record(wanted.name)
+    is_declared = wanted.name in view.declared_groups
+    is_same_kind = is_declared and (record.declared_spec is None) == (wanted.spec is None)
+    current = record.current_config
+    has_other_config = bool(current.read_error) or not is_same_config(current.text, wanted.config)
+    return GroupEdit(
+        standing=view.compare(wanted.name).standing if is_declared else None,
+        is_edited=not is_same_kind or is_edited(record, wanted.spec, wanted.config, wanted.scope),
+        differs=has_other_config or record.has_outdated_hosts or _has_other_spec(view, wanted),
+    )
+
+
+def is_new_service(view: FleetView, wanted: WantedGroup) -> bool:
+    """Return whether no host has the group's service, by the declaration or by hand."""
+    is_known = view.read_record(wanted.name).current_spec is not None
+    return wanted.spec is not None and not is_known and not view.list_members(wanted.group)
+
+
+def _has_other_spec(view: FleetView, wanted: WantedGroup) -> bool:
+    record = view.read_record(wanted.name)
+    # A service that was loaded by hand has the spec of an earlier file, or none.
+    current_spec = record.current_spec or record.current_config.spec or None
+    return is_new_service(view, wanted) or not is_same_spec(current_spec, wanted.spec)

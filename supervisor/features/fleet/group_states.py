@@ -1,0 +1,198 @@
+"""Read the release, configuration and spec of a fleet's groups from this host's copy of the ring.
+
+A group's rollout document names its release and a version of its configuration. The spec of that
+state is the first of these that exists:
+
+1. If the service has yet to move into the group, its former spec.
+2. The spec that the version includes.
+3. The group's *base spec*, which it had before its first version with a spec.
+4. The spec in the declaration.
+"""
+
+from __future__ import annotations
+
+from functools import cached_property
+
+from msgspec import Struct
+
+from hart.ident import Ident
+from steadlib.errors import NotFoundError
+from supervisor.api.host import Host
+from supervisor.cluster.rollout.core.document import Result
+from supervisor.cluster.rollout.core.target import RolloutTarget
+from supervisor.features.fleet.core.declaration import parse_spec
+from supervisor.features.fleet.core.document import Document
+from supervisor.features.fleet.core.releases import GroupState
+from supervisor.features.fleet.core.reports import read_rejections
+from supervisor.model.groups.config import NO_REVISION, ConfigDocument
+from supervisor.model.spec.spec import ServiceGroup
+
+NO_CONFIG = ConfigDocument(NO_REVISION, "")
+OUTSIDE = RolloutTarget(
+    None, NO_REVISION
+)  # The state of a group that its service has yet to enter.
+
+
+class ServiceState(Struct, frozen=True):
+    """A state of a group, and the spec that its service has in that state."""
+
+    group: ServiceGroup
+    state: RolloutTarget
+    spec: str
+
+
+class GroupStates:
+    """A reader for one revision of the fleet. Create a new one for each use."""
+
+    def __init__(self, host: Host, document: Document) -> None:
+        self._host, self._document = host, document
+        self._content = document.content
+
+    @cached_property
+    def rejections(self) -> dict[str, str]:
+        """Why an older version of Stead has undone a service's declared spec, by service."""
+        return read_rejections(self._host.records, self._document)
+
+    # --- Configuration
+
+    def find_config(self, group: ServiceGroup, state: RolloutTarget) -> ConfigDocument | None:
+        """Return the configuration of a state, or None if it has not reached this host."""
+        try:
+            candidates = self._host.group_configs.candidates(
+                group, pinned_version=state.config, pinned_hash=state.config_hash
+            )
+        except NotFoundError:
+            return None
+        return candidates[0] or NO_CONFIG
+
+    def get_current_config(self, group: ServiceGroup) -> ConfigDocument:
+        """Return the configuration that is in effect or is being rolled out."""
+        try:
+            return self._host.proposer.latest_config(group) or NO_CONFIG
+        except NotFoundError as error:
+            version = self._host.group_configs.current_version(group)
+            return ConfigDocument(version, "", read_error=error.cause)
+
+    # --- Specs
+
+    def find_spec(self, group: ServiceGroup, state: RolloutTarget) -> str | None:
+        """Return the spec of a state, or None if this host does not know it."""
+        move = self._content.moves.get(str(group))
+        if move is not None and state.config == NO_REVISION:
+            return move.former_spec
+        if (config := self.find_config(group, state)) is None:
+            return None
+        return config.spec or self.find_base_spec(group)
+
+    def find_base_spec(self, group: ServiceGroup) -> str | None:
+        """Return the spec of the group's versions that include none."""
+        name = group.service
+        if (base_spec := self._content.base_specs.get(str(group))) is not None:
+            return base_spec
+        if name in self.rejections and self._document.spec_changes is not None:
+            return self._document.spec_changes[name].fallback
+        declared_spec = self._find_declared_spec(name)
+        is_in_group = declared_spec and parse_spec(declared_spec).service_group == group
+        return declared_spec if is_in_group else None
+
+    def _find_declared_spec(self, name: str) -> str | None:
+        if (service := self._content.declaration.services.get(name)) is not None:
+            return service.spec
+        retained = (change.retained_services.get(name) for change in self._content.changes)
+        return next((service.spec for service in retained if service is not None), None)
+
+    def is_awaiting_move(self, group: ServiceGroup) -> bool:
+        """Return whether the rollout that moves a service into a group has yet to begin."""
+        if (move := self._content.moves.get(str(group))) is None:
+            return False
+        rollout = self._host.rollouts.get_rollout(group)
+        return rollout is None or rollout.mark is None or rollout.mark.revision < move.revision
+
+    # --- Services
+
+    def get_good_state(self, group: ServiceGroup) -> RolloutTarget:
+        """Return the state in which a new member of a group starts."""
+        if self.is_awaiting_move(group):
+            return OUTSIDE
+        return self._host.rollouts.get_desired_state(group)
+
+    def get_current_state(self, group: ServiceGroup) -> RolloutTarget:
+        """Return the state that a group has or is being rolled out to."""
+        if self.is_awaiting_move(group):
+            return OUTSIDE
+        return self._host.rollouts.get_active_target(group) or self.get_good_state(group)
+
+    def find_good_service(self, name: str) -> ServiceState | None:
+        """Return how a new instance of a service starts, or None if that is not known yet."""
+        if (group := self._find_declared_group(name)) is None:
+            return None
+        return self.resolve(group, self.get_good_state(group))
+
+    def find_current_spec(self, name: str) -> str | None:
+        """Return the spec that a declared service has or is being rolled out to."""
+        if (group := self._find_declared_group(name)) is None:
+            return None
+        current = self.resolve(group, self.get_current_state(group))
+        return current.spec if current is not None else None
+
+    def resolve(self, group: ServiceGroup, state: RolloutTarget) -> ServiceState | None:
+        """Return what a state means for a service, which may still be in its former group."""
+        if (spec := self.find_spec(group, state)) is None:
+            return None
+        former_group = parse_spec(spec).service_group
+        if former_group == group:
+            return ServiceState(group, state, spec)
+        former = self._host.rollouts.get_desired_state(former_group)
+        state = RolloutTarget(state.release or former.release, former.config, former.config_hash)
+        return ServiceState(former_group, state, spec)
+
+    def _find_declared_group(self, name: str) -> ServiceGroup | None:
+        spec = self._find_declared_spec(name)
+        return parse_spec(spec).service_group if spec is not None else None
+
+    # --- Releases
+
+    def find_good_release(self, group: ServiceGroup) -> Ident | None:
+        """Return the release that a group runs, or would return to if its rollout failed."""
+        rollout = self._host.rollouts.get_rollout(group)
+        if rollout is not None and rollout.open and rollout.base.release is not None:
+            return rollout.base.release
+        running = {member.pkg for member in self._host.census.reachable_members(group)}
+        if len(running) == 1:
+            return running.pop()
+        return rollout.desired.release if rollout is not None else None
+
+    def find_current_release(self, group: ServiceGroup) -> Ident | None:
+        """Return the release that a group runs or is being rolled out to."""
+        target = self._host.rollouts.get_active_target(group)
+        return (target.release if target is not None else None) or self.find_good_release(group)
+
+    def read_history(self, group: ServiceGroup) -> list[GroupState]:
+        """Return the good states that a group has had, oldest first, and then its current one.
+
+        `group` may be the one that a declared service is about to move into.
+        """
+        current_spec = self.find_current_spec(group.service)
+        present = parse_spec(current_spec).service_group if current_spec is not None else group
+        states: list[RolloutTarget] = []
+        revisions = self._host.rollouts.revisions(present)
+        for rollout in sorted(revisions, key=lambda revision: revision.revision_id):
+            states += [
+                rollout.base,
+                rollout.target if rollout.result is Result.DONE else rollout.base,
+            ]
+        history = [
+            GroupState(
+                release=state.release, spec=self.find_spec(present, state), config=config.text
+            )
+            for index, state in enumerate(states)
+            if state not in states[max(0, index - 1) : index]
+            and (config := self.find_config(present, state)) is not None
+        ]
+        config = self.get_current_config(group)
+        current = GroupState(
+            release=self.find_current_release(present),
+            spec=current_spec or config.spec or None,
+            config=config.text,
+        )
+        return [*history, current]

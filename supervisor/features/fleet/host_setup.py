@@ -1,0 +1,65 @@
+"""Give this host the origin keys, the users and the depot of the fleet's declaration.
+
+- Only a host with a role gets them.
+- A key that the file has removed stops being trusted once its change has succeeded, because a group
+  that returns to its old release may need it. Keys that the file never declared are left alone.
+- Users are never removed, because they own data.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Sequence
+
+from hart.keys.cache import KeyKind, parse_key
+from steadlib.files import translate_os_errors
+from supervisor.api.host import Host
+from supervisor.cli.systemd.host_setup import add_user
+from supervisor.features.fleet.core.declaration import Declaration
+from supervisor.features.fleet.fleet_view import FleetView
+from supervisor.features.fleet.memory import MemoryFile
+
+
+class HostSetup:
+    def __init__(self, host: Host, memory: MemoryFile) -> None:
+        self._host, self._memory = host, memory
+        self._inputs: object = None  # The inputs of the last setup that has succeeded.
+        host.depots.use_declared(*memory.current.depot)
+
+    async def update(self, view: FleetView, *, has_role: bool) -> None:
+        """Follow the declaration, or raise SteadError."""
+        declaration, memory = view.declaration, self._memory
+        incomplete = (progress.change for progress in view.changes if not progress.is_complete)
+        retained_keys = (key for change in incomplete for key in change.retained_keys)
+        keys = tuple(dict.fromkeys((*declaration.origin_keys, *retained_keys)))
+        inputs = (view.content.id, keys, has_role)
+        if inputs == self._inputs:
+            return
+        if declaration.services:  # A declaration without services may have been truncated.
+            removed = [text for text in memory.current.origin_keys if text not in keys]
+            await asyncio.to_thread(self._remove_keys, removed)
+            kept = (text for text in memory.current.origin_keys if text in keys)
+            memory.save(origin_keys=tuple(kept))
+        if has_role:
+            memory.save(origin_keys=tuple(dict.fromkeys((*memory.current.origin_keys, *keys))))
+            await asyncio.to_thread(self._add_keys_and_users, keys, declaration)
+            if declaration.services or declaration.depot_url:
+                memory.save(depot=(declaration.depot_url, declaration.depot_authority))
+                self._host.depots.use_declared(*memory.current.depot)
+        self._inputs = inputs
+
+    def _add_keys_and_users(self, keys: Sequence[str], declaration: Declaration) -> None:
+        for text in keys:
+            self._host.depots.keys.store(parse_key(text.encode(), thing="an origin key"))
+        if self._host.can_switch_user:
+            for user in declaration.users:
+                add_user(user)
+
+    def _remove_keys(self, texts: Sequence[str]) -> None:
+        directory = self._host.depots.keys.path
+        for text in texts:
+            name = parse_key(text.encode(), thing="an origin key").key
+            if (directory / name.file_name(KeyKind.SIGNING_SECRET)).exists():
+                continue  # This host signs packages with the key, so the file does not own it.
+            with translate_os_errors(directory):
+                (directory / name.file_name(KeyKind.SIGNING_PUBLIC)).unlink(missing_ok=True)

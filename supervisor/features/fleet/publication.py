@@ -1,0 +1,215 @@
+"""Turn an applied file into the next revision of the fleet's document.
+
+core/selection.py decides which groups change, step_drafts.py prepares their steps, and
+core/change_building.py arranges them. This module collects the results, together with the specs
+that the hosts need while a group has yet to change (see group_states.py).
+"""
+
+from __future__ import annotations
+
+from collections.abc import Mapping, Sequence
+from typing import Final
+
+from msgspec.structs import replace
+
+from supervisor.features.fleet import permits
+from supervisor.features.fleet.core.change import Change
+from supervisor.features.fleet.core.change_building import (
+    Removals,
+    StepDraft,
+    build_changes,
+    find_removals,
+)
+from supervisor.features.fleet.core.declaration import ConfigScope, Declaration, parse_spec
+from supervisor.features.fleet.core.document import FORMAT, Content, Document, GroupMove, revise
+from supervisor.features.fleet.core.first_format import has_same_first_fields
+from supervisor.features.fleet.core.selection import Treatment, select_groups
+from supervisor.features.fleet.fleet_view import FleetView
+from supervisor.features.fleet.group_edits import WantedGroup, compare_edit, is_new_service
+from supervisor.features.fleet.messages import PublishFleet
+from supervisor.features.fleet.step_drafts import StepPreparation, get_config_id
+from supervisor.gossip.records.digest import hash16
+from supervisor.model.groups.config import ConfigId
+from supervisor.model.spec.spec import ServiceGroup
+
+STEP_ID_BYTES: Final = 8
+
+
+class Publication:
+    """One request to publish.
+
+    `view` shows the fleet before the request, and `groups` has all groups of the file. Those in
+    `forced` get a step even if they already have the wanted settings.
+    """
+
+    def __init__(
+        self,
+        view: FleetView,
+        request: PublishFleet,
+        groups: Mapping[str, WantedGroup],
+        forced: Sequence[str] = (),
+    ) -> None:
+        self._view, self._request, self._groups = view, request, groups
+        self._edits = {name: compare_edit(view, wanted) for name, wanted in groups.items()}
+        for name in forced:
+            self._edits[name] = replace(self._edits[name], is_edited=True, differs=True)
+        self._open_changes = view.list_open_changes()
+        self._selection = select_groups(self._edits, self._open_changes, retry=request.retry)
+        self.changing = [
+            name
+            for name, treatment in sorted(self._selection.treatments.items())
+            if treatment is Treatment.CHANGE
+        ]
+
+    @property
+    def is_unchanged(self) -> bool:
+        """Whether the stored revision already says what the file says."""
+        view, declaration = self._view, self._request.declaration
+        if not view.content.id or self.changing or self._selection.taken_over:
+            return False
+        if any(edit.is_edited for edit in self._edits.values()):
+            return False
+        if view.document.format < FORMAT:
+            return has_same_first_fields(declaration, view.declaration)
+        return _select_file_fields(declaration) == _select_file_fields(view.declaration)
+
+    async def build_content(self, revision: int, releases: Mapping[str, str | None]) -> Content:
+        """Store the versions that the steps roll out, and return the revision's content."""
+        view = self._view
+        preparations = {name: StepPreparation(view, self._groups[name]) for name in self.changing}
+        configs = {name: self._find_kept_config(name) for name in self._groups}
+        for name, preparation in preparations.items():
+            configs[name] = await preparation.store_config(self._request.by)
+        stored = {name: configs[name] for name in sorted(configs) if configs[name].version}
+        declaration = replace(
+            self._request.declaration,
+            config_versions={name: config.version for name, config in stored.items()},
+            config_hashes={name: config.hash for name, config in stored.items()},
+        )
+        content = revise(view.document, declaration, revision)
+        next_view = FleetView(view.host, Document(revision, content))
+        drafts = [
+            preparation.build_draft(
+                hash16(content.id, name.encode())[:STEP_ID_BYTES].hex(),
+                configs[name],
+                releases[name],
+                has_hosts=preparation.is_move or next_view.has_hosts(name),
+            )
+            for name, preparation in preparations.items()
+            if preparation.needs_step
+        ]
+        changes = self._build_changes(content, revision, list(map(self._sign, drafts)))
+        moves = self._list_moves(revision, preparations)
+        return replace(
+            content,
+            changes=changes,
+            moves=moves,
+            base_specs=self._list_base_specs(changes, moves, drafts),
+            replaced_services=self._request.replaced_services,
+        )
+
+    def _find_kept_config(self, name: str) -> ConfigId:
+        """Return the version that stands for a group that gets no new step."""
+        declaration = self._view.declaration
+        if self._selection.treatments[name] is Treatment.KEEP:
+            return get_config_id(self._view.read_record(name).current_config)
+        version = declaration.config_versions.get(name, 0)
+        return ConfigId(version, declaration.config_hashes.get(name, ""))
+
+    def _sign(self, draft: StepDraft) -> StepDraft:
+        host = self._view.host
+        if not host.records.is_locked:
+            return draft
+        spec = self._groups[draft.step.group].spec
+        earlier = (step for change in self._view.content.changes for step in change.steps)
+        approval = permits.approve_step(
+            host, draft.step, parse_spec(spec) if spec else None, earlier
+        )
+        return replace(draft, step=replace(draft.step, approval=approval))
+
+    def _build_changes(
+        self, content: Content, revision: int, drafts: Sequence[StepDraft]
+    ) -> tuple[Change, ...]:
+        view, request, taken_over = self._view, self._request, self._selection.taken_over
+        open_ids = {change.id for change in self._open_changes}
+        earlier = [progress for progress in view.changes if progress.change.id in open_ids]
+        unfinished = [
+            progress.change
+            for progress in earlier
+            if progress.change.id in taken_over and not progress.is_complete
+        ]
+        removals = Removals()
+        if request.groups is not None:  # An older client does not say which services stop first.
+            removals = find_removals(
+                view.declaration, content.declaration, unfinished, at_once=request.replaced_services
+            )
+        return build_changes(
+            change_id=content.id.hex(),
+            revision=revision,
+            drafts=drafts,
+            removals=removals,
+            continuing=[item.change for item in earlier if item.change.id not in taken_over],
+            binds=self._list_binds(),
+        )
+
+    def _list_binds(self) -> dict[str, frozenset[str]]:
+        """Return the groups that each group binds now, or will bind."""
+        census = self._view.host.census
+        binds = {
+            name: {group for member in census.members(name) for group in member.binds}
+            for name in census.groups
+        }
+        for name, wanted in self._groups.items():
+            good = self._view.states.find_good_service(wanted.group.service)
+            for spec in filter(None, (wanted.spec, good.spec if good is not None else None)):
+                binds.setdefault(name, set()).update(bind.group for bind in parse_spec(spec).binds)
+        return {name: frozenset(groups) for name, groups in binds.items()}
+
+    def _list_moves(
+        self, revision: int, preparations: Mapping[str, StepPreparation]
+    ) -> dict[str, GroupMove]:
+        declaration = self._request.declaration
+        moves = {
+            name: move
+            for name, move in self._view.content.moves.items()
+            if declaration.find_service(name) is not None
+        }
+        for name, preparation in preparations.items():
+            former_spec = self._view.read_record(name).current_spec
+            if preparation.is_move and former_spec is not None:
+                moves[name] = GroupMove(former_spec, revision)
+        return dict(sorted(moves.items()))
+
+    def _list_base_specs(
+        self, changes: Sequence[Change], moves: Mapping[str, GroupMove], drafts: Sequence[StepDraft]
+    ) -> dict[str, str]:
+        """Record the spec of the versions that include none, if the declared one may differ."""
+        view, states = self._view, self._view.states
+        specs = dict(view.content.base_specs)
+        groups = {str(parse_spec(move.former_spec).service_group) for move in moves.values()}
+        groups.update(
+            draft.step.group
+            for draft in drafts
+            if not is_new_service(view, self._groups[draft.step.group])
+        )
+        groups.update(name for name in self._groups if name.partition(".")[0] in states.rejections)
+        for name in groups - specs.keys():
+            group, wanted = ServiceGroup.parse(name), self._groups.get(name)
+            good = states.find_config(group, view.host.rollouts.get_desired_state(group))
+            spec = states.find_base_spec(group) or (wanted.spec if wanted is not None else None)
+            if spec is not None and (good is None or not good.spec):
+                specs[name] = spec
+        services = {*self._request.declaration.services}
+        services.update(*(change.retained_services for change in changes))
+        return {name: specs[name] for name in sorted(specs) if name.partition(".")[0] in services}
+
+
+def _select_file_fields(declaration: Declaration) -> Declaration:
+    """Return a declaration without what the publisher adds, and without empty scopes."""
+    scopes = declaration.config_scopes
+    return replace(
+        declaration,
+        config_scopes={name: scope for name, scope in scopes.items() if scope != ConfigScope()},
+        config_versions={},
+        config_hashes={},
+    )

@@ -1,0 +1,193 @@
+"""Handle the requests that publish a fleet file.
+
+A request has a size limit, so the client first sends the groups' configurations on their own. This
+host holds them in memory, and the request to publish names them by their hashes.
+
+- A file that the ring already has publishes nothing, whichever revision the client has seen.
+- Otherwise the request is refused if the fleet, or a group that it changes, has changed since the
+  client made its plan.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import ssl
+from collections.abc import Mapping
+from typing import Final
+
+from msgspec.structs import replace
+
+from steadlib.errors import ConflictError, DeniedError, FormatError
+from steadlib.limits import FACT_NAME_MAX, SERVICES_MAX
+from supervisor.api.commands.configuration.config_change import build_conflict_error
+from supervisor.api.commands.handlers import handler
+from supervisor.api.commands.services import admission
+from supervisor.api.host import Host
+from supervisor.base import clock
+from supervisor.base.control.client import ProgressCallback, ignore
+from supervisor.base.part import HostPart
+from supervisor.base.text import one_line
+from supervisor.features.fleet import first_client, permits
+from supervisor.features.fleet.converger import Converger
+from supervisor.features.fleet.core.declaration import ConfigScope, Declaration
+from supervisor.features.fleet.core.document import Content, encode_document, revise
+from supervisor.features.fleet.core.validation import SUBJECT, validate
+from supervisor.features.fleet.fleet_view import FleetView, read_replaceable
+from supervisor.features.fleet.group_edits import WantedGroup
+from supervisor.features.fleet.messages import APPLY_AGAIN, PublishFleet, StageConfigs
+from supervisor.features.fleet.publication import Publication
+from supervisor.model.groups.config import hash_text
+from supervisor.model.lock.scopes import FLEET_KEY
+from supervisor.model.spec.spec import ServiceGroup
+
+SUMMARY_MAX: Final = 200
+STAGED_MAX: Final = 4 * SERVICES_MAX  # The oldest texts are dropped beyond this number.
+
+
+class Publisher(HostPart):
+    """The configurations that clients have sent, and the lock that one publication holds."""
+
+    name = "fleet publisher"
+
+    def __init__(self) -> None:
+        self.lock = asyncio.Lock()
+        self._staged: dict[str, str] = {}  # By hash, oldest first.
+
+    def stage(self, text: str) -> None:
+        self._staged.pop(hash_text(text), None)
+        self._staged[hash_text(text)] = text
+        if len(self._staged) > STAGED_MAX:
+            del self._staged[next(iter(self._staged))]
+
+    def find_staged(self, text_hash: str) -> str | None:
+        return self._staged.get(text_hash)
+
+
+@handler()
+async def stage_configs(host: Host, request: StageConfigs, _: ProgressCallback) -> None:
+    for text in request.texts:
+        host.parts[Publisher].stage(text)
+
+
+@handler()
+async def publish_fleet(host: Host, request: PublishFleet, say: ProgressCallback) -> int:
+    check_declaration(request.declaration, say)
+    await admission.await_ring(host, say)
+    async with host.parts[Publisher].lock:
+        view = FleetView(host, read_replaceable(host, ignore))
+        request = replace(request, by=one_line(request.by, FACT_NAME_MAX))
+        if request.dry_run:
+            revision = choose_revision(view, request.declaration)
+            encode_body(revise(view.document, request.declaration, revision), request)
+            return revision
+        if request.groups is None:
+            declaration = first_client.complete_declaration(request.declaration, view.declaration)
+            request = replace(request, declaration=declaration)
+        revision = await publish(view, request)
+        if host.records.is_locked:
+            await permits.record(host, request.declaration, view.declaration)
+        return revision
+
+
+def check_declaration(declaration: Declaration, say: ProgressCallback) -> None:
+    validate(declaration)
+    for service in declaration.services.values():
+        admission.check_policy(service.parse(), say)
+    if declaration.depot_authority:
+        try:
+            ssl.create_default_context(cadata=declaration.depot_authority)
+        except (ssl.SSLError, TypeError):
+            raise FormatError("the depot's CA certificate", "is not in PEM format") from None
+
+
+async def publish(view: FleetView, request: PublishFleet) -> int:
+    """Write a revision unless the ring has the file, and return the current revision."""
+    host, parent = view.host, view.document
+    if request.groups is None:
+        groups = first_client.read_groups(view, request.declaration)
+        forced = first_client.list_reconfigured(view, request.declaration)
+    else:
+        groups, forced = read_groups(view, request), []
+    publication = Publication(view, request, groups, forced)
+    signed = permits.sign(host, request.declaration, view.content) if host.records.is_locked else ()
+    # If the ring has lost a revision, the hosts that have followed it ignore its ancestors.
+    is_lost = any(
+        member.is_reachable and member.revision > parent.revision for member in view.hosts
+    )
+    if publication.is_unchanged and signed == view.content.permits and not is_lost:
+        return parent.revision
+    if not publication.is_unchanged:
+        require_planned_state(view, request, publication)
+    revision = choose_revision(view, request.declaration)
+    try:
+        content = await publication.build_content(revision, list_releases(view, request, groups))
+    except DeniedError:
+        if request.groups is None:
+            raise first_client.build_denial() from None
+        raise
+    body = encode_body(replace(content, permits=signed), request)
+    await host.ring.put(FLEET_KEY, body, expect=parent.revision, revision=revision, requested=True)
+    host.journal.write("ring", "fleet", f"published revision {revision} of the declaration")
+    host.sync.notify_services_soon()
+    return revision
+
+
+def read_groups(view: FleetView, request: PublishFleet) -> dict[str, WantedGroup]:
+    declaration, requests, groups = request.declaration, request.groups or {}, {}
+    for name in declaration.list_groups():
+        current = view.read_record(name).current_config
+        text: str | None = current.values_text
+        if name in requests and requests[name].config_hash != hash_text(current.values_text):
+            text = view.host.parts[Publisher].find_staged(requests[name].config_hash)
+        if text is None:
+            raise build_conflict_error(ServiceGroup.parse(name), current.version)
+        service = declaration.find_service(name)
+        groups[name] = WantedGroup(
+            name=name,
+            spec=service.spec if service is not None else None,
+            config=text,
+            scope=declaration.config_scopes.get(name, ConfigScope()),
+        )
+    return groups
+
+
+def list_releases(
+    view: FleetView, request: PublishFleet, groups: Mapping[str, WantedGroup]
+) -> dict[str, str | None]:
+    requests = request.groups or {}
+    return {
+        name: requests[name].release
+        if name in requests
+        else first_client.choose_release(view, item)
+        for name, item in groups.items()
+    }
+
+
+def require_planned_state(view: FleetView, request: PublishFleet, publication: Publication) -> None:
+    """Raise ConflictError if the fleet is no longer what the client has planned with."""
+    revision = view.document.revision
+    if request.expected_revision != revision:
+        cause = f"is at revision {revision}, not {request.expected_revision}"
+        raise ConflictError(SUBJECT, cause, next=APPLY_AGAIN, current=revision)
+    for name, group in (request.groups or {}).items():
+        version = view.read_record(name).current_config.version
+        if name in publication.changing and version != group.seen_version:
+            raise build_conflict_error(ServiceGroup.parse(name), version)
+
+
+def choose_revision(view: FleetView, declaration: Declaration) -> int:
+    """Return a number above every revision that this host or one of the groups has followed."""
+    host = view.host
+    revisions = [view.document.revision, host.parts[Converger].memory.current.revision]
+    for name in declaration.list_groups():
+        rollout = host.rollouts.get_rollout(ServiceGroup.parse(name))
+        if rollout is not None and rollout.mark is not None:
+            revisions.append(rollout.mark.revision)
+    return max(revisions) + 1
+
+
+def encode_body(content: Content, request: PublishFleet) -> bytes:
+    summary = one_line(request.summary, SUMMARY_MAX)
+    return encode_document(
+        content, by=request.by, at=clock.wall(), summary=summary, checkout=request.checkout
+    )

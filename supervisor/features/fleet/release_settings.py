@@ -1,0 +1,63 @@
+"""What a release's package says about its configuration: its defaults, its schema and its ports."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from typing import Any, Final
+
+from hart.config.declared_types import convert_to_declared_types
+from hart.config.layers import merge
+from hart.config.schema import Problem, Schema
+from hart.metafiles import Metadata
+from hart.toml import loads
+from supervisor.base.text import flatten_table
+from supervisor.model.groups.web_table import WEB_KEY, has_web_table, without_web_table
+from supervisor.model.template_rendering.disclosure import exported_ports, parse_port
+
+# The configuration keys that may hold the address on which a service listens.
+ADDRESS_KEYS: Final = ("listen", "bind", "address", "host")
+
+Config = Mapping[str, Any]
+
+
+class ReleaseSettings:
+    def __init__(self, metadata: Metadata) -> None:
+        self.metadata = metadata
+        self.defaults = loads(metadata.default_config, thing="default.toml")
+        subject = f"config.schema.json of {metadata.ident}"
+        self.schema = Schema.load(metadata.schema, thing=subject) if metadata.schema else None
+
+    @property
+    def default_addresses(self) -> dict[str, str]:
+        return {key: str(self.defaults[key]) for key in ADDRESS_KEYS if key in self.defaults}
+
+    def convert(self, config: Config) -> dict[str, Any]:
+        """Return a configuration with the types that the schema declares."""
+        return convert_to_declared_types(config, self.schema) if self.schema else dict(config)
+
+    def list_problems(self, config: Config) -> list[Problem]:
+        if self.schema is None:
+            return []
+        merged = merge(self.defaults, config)
+        if has_web_table(merged) and WEB_KEY not in {*self.schema.keys(), *self.defaults}:
+            merged = without_web_table(merged)
+        return self.schema.check(self.convert(merged))
+
+    def list_ports(self, config: Config) -> list[int]:
+        exported = exported_ports(self.metadata, merge(self.defaults, config))
+        return sorted({*filter(None, map(parse_port, flatten_table(merge(*exported)).values()))})
+
+    def needs_edit(self, running: ReleaseSettings, current: Config, edited: Config) -> bool:
+        """Return whether an edit is meant for this release rather than for the running one."""
+        known = running.list_problems(current)
+        if any(problem not in known for problem in self.list_problems(current)):
+            return True
+        added = flatten_table(edited).keys() - flatten_table(current).keys()
+        return any(self._knows(key) and not running._knows(key) for key in added)
+
+    def _knows(self, key: str) -> bool:
+        """Return whether the defaults or the schema mention a dotted key, or a table above it."""
+        known = set(flatten_table(self.defaults))
+        if self.schema is not None:
+            known |= self.schema.keys() | self.schema.declared()
+        return any(key == name or key.startswith(f"{name}.") for name in known)

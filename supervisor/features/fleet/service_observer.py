@@ -1,0 +1,126 @@
+"""Observe one service of this host, for the state table in core/service_states.py."""
+
+from __future__ import annotations
+
+from collections.abc import Collection
+
+from supervisor.cluster.rollout.core.fleet_mark import StepState
+from supervisor.cluster.rollout.core.target import RolloutTarget
+from supervisor.features.fleet.core import ownership
+from supervisor.features.fleet.core.change import Move
+from supervisor.features.fleet.core.declaration import parse_spec
+from supervisor.features.fleet.core.ownership import Managed
+from supervisor.features.fleet.core.service_states import Observation
+from supervisor.features.fleet.core.state import Convergence
+from supervisor.features.fleet.fleet_view import FleetView
+from supervisor.model.groups.turns import RolloutRole
+from supervisor.model.spec.spec import ServiceGroup, ServiceSpec
+from supervisor.ring.permits import lacks_permit
+
+
+def observe_service(
+    view: FleetView, name: str, managed: Managed | None, assigned: Collection[str]
+) -> Observation:
+    """Observe a service. Raise FormatError if its spec file is unreadable."""
+    host, is_assigned = view.host, name in assigned
+    spec = host.specs.get(name)
+    if spec is None:
+        return Observation(
+            is_assigned=is_assigned,
+            is_unloading=name in host.services,
+            is_due=is_assigned and is_due(view, name),
+        )
+    is_untouched = managed is not None and ownership.is_untouched(managed, spec)
+    if not is_assigned:
+        return Observation(
+            is_loaded=True,
+            was_managed=managed is not None,
+            is_untouched=is_untouched,
+            is_retained=name in view.list_retained(),
+            is_removed=managed is not None and ownership.may_unload(managed, view.content),
+            lacks_successor=managed is not None and _lacks_successor(view, spec),
+        )
+    expected = find_expected_spec(view, spec)
+    has_expected_spec = expected is not None and ownership.has_settings(spec, parse_spec(expected))
+    should_run = parse_spec(managed.spec).should_run if managed is not None else spec.should_run
+    return Observation(
+        is_assigned=True,
+        is_loaded=True,
+        was_managed=managed is not None,
+        is_untouched=is_untouched,
+        has_expected_spec=has_expected_spec,
+        is_behind=expected is None or _is_behind(view, spec),
+        is_starting=managed is not None and managed.is_starting,
+        is_stopped_by_hand=should_run and not spec.should_run,
+        is_started_by_hand=spec.should_run and not should_run,
+    )
+
+
+def find_expected_spec(view: FleetView, spec: ServiceSpec) -> str | None:
+    """Return the spec that belongs to a service's version of the configuration, if it is known."""
+    service = view.host.services.get(spec.name)
+    record = service.records.current if service is not None else None
+    if record is not None and record.pin is not None:
+        state = RolloutTarget(None, record.pin, record.pin_hash)
+        if (expected := view.states.find_spec(spec.service_group, state)) is not None:
+            return expected
+    good = view.states.find_good_service(spec.name)
+    return good.spec if good is not None else None
+
+
+def is_due(view: FleetView, name: str) -> bool:
+    """Return whether a host may load a service, because its group's state will not change first."""
+    if (good := view.states.find_good_service(name)) is None:
+        return False
+    declared = view.declaration.services.get(name)
+    group = declared.parse().service_group if declared is not None else good.group
+    if not is_awaiting_step(view, group):
+        return True
+    # In a locked ring, a host may get its permit only after it has loaded the service.
+    return lacks_permit(view.host.ring, str(group)) and _is_step_due(view, group)
+
+
+def is_awaiting_step(view: FleetView, group: ServiceGroup) -> bool:
+    """Return whether a step is about to decide the state in which a group's first member starts."""
+    if (found := view.find_step(str(group))) is None:
+        return False
+    _, progress = found
+    if progress.state is not StepState.WAITING or view.list_members(group):
+        return False
+    return progress.step.is_addition or _is_step_due(view, group)
+
+
+def _is_step_due(view: FleetView, group: ServiceGroup) -> bool:
+    found = view.find_step(str(group))
+    return found is not None and found[0].list_moves().get(str(group)) is Move.BEGIN
+
+
+def _is_behind(view: FleetView, spec: ServiceSpec) -> bool:
+    host = view.host
+    good, service = view.states.find_good_service(spec.name), host.services.get(spec.name)
+    rollout = host.rollouts.get_rollout(good.group) if good is not None else None
+    if good is None or service is None or rollout is None or rollout.mark is None:
+        return False
+    groups = (good.group, spec.service_group)
+    if any(host.rollout_driver.get_role(group) is not RolloutRole.NONE for group in groups):
+        return False
+    if spec.service_group != good.group:
+        declared = view.declaration.services.get(spec.name)
+        return declared is None or declared.parse().service_group != spec.service_group
+    if service.records.current.choice is None:
+        return False  # Its first start takes the group's state.
+    running = host.rollout_driver.get_local_member(good.group).get_running_state()
+    return not good.state.has_same_config(running)
+
+
+def _lacks_successor(view: FleetView, spec: ServiceSpec) -> bool:
+    if not spec.should_run or spec.is_job or not is_moving(view, spec.name):
+        return False
+    return all(
+        status.state is not Convergence.CONVERGED for status in view.list_statuses(spec.name)
+    )
+
+
+def is_moving(view: FleetView, name: str) -> bool:
+    """Return whether other hosts are to run a service that this host loses."""
+    return bool(view.list_assigned(name)) or ownership.expects_hosts(name, view.content)

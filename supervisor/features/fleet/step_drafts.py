@@ -1,0 +1,202 @@
+"""Prepare one group's step for a new revision: its target, its base and its direction.
+
+The target's configuration and spec are stored as a version that only a rollout can select. Storing
+it therefore changes nothing that runs, even if the revision is never published.
+"""
+
+from __future__ import annotations
+
+from msgspec.structs import replace
+
+from hart.ident import Ident
+from steadlib.errors import LimitError
+from steadlib.limits import RING_CONFIG_MAX
+from supervisor.api.commands.configuration.config_store import refuse_to_evict_active_version
+from supervisor.base import clock
+from supervisor.cluster.rollout.core.fleet_mark import StepState
+from supervisor.features.fleet.core.change import GroupStep, StepProgress
+from supervisor.features.fleet.core.change_building import StepDraft
+from supervisor.features.fleet.core.comparison import is_same_config, is_same_spec
+from supervisor.features.fleet.core.declaration import parse_spec
+from supervisor.features.fleet.core.ordering import Direction
+from supervisor.features.fleet.core.releases import GroupState, is_going_back
+from supervisor.features.fleet.core.state import Convergence
+from supervisor.features.fleet.fleet_view import FleetView
+from supervisor.features.fleet.group_edits import WantedGroup, is_new_service
+from supervisor.model.groups.config import (
+    NO_REVISION,
+    ConfigDocument,
+    ConfigId,
+    make_config_key,
+    parse_document,
+)
+
+
+def get_config_id(document: ConfigDocument) -> ConfigId:
+    return document.id if document.version else ConfigId(NO_REVISION)
+
+
+class StepPreparation:
+    """`view` shows the fleet before the new revision."""
+
+    def __init__(self, view: FleetView, wanted: WantedGroup) -> None:
+        self._view, self._host, self._wanted = view, view.host, wanted
+        self._group, self._record = wanted.group, view.read_record(wanted.name)
+        current_spec = self._record.current_spec if wanted.spec is not None else None
+        self._current_spec = parse_spec(current_spec) if current_spec is not None else None
+        found = view.find_step(wanted.name)
+        self._earlier: StepProgress | None = found[1] if found is not None else None
+
+    # --- The target
+
+    @property
+    def is_move(self) -> bool:
+        """Whether the service enters the group from another one."""
+        return self._current_spec is not None and self._current_spec.service_group != self._group
+
+    @property
+    def needs_step(self) -> bool:
+        """Whether a host can carry out a step. Otherwise, the version applies when it is stored."""
+        return self._wanted.spec is not None or bool(self._view.list_members(self._group))
+
+    async def store_config(self, author: str) -> ConfigId:
+        """Return a version with the wanted configuration and spec, which may be a new one."""
+        host, group, wanted = self._host, self._group, self._wanted
+        if (stored := self._find_equal_version()) is not None:
+            return get_config_id(stored)
+        newest_version = host.group_configs.current_version(group)
+        document = replace(
+            parse_document(group, newest_version + 1, wanted.config.encode()),
+            author=author,
+            applied_at=clock.wall(),
+            reason="stead apply",
+            uses_rollout=self.needs_step,
+            is_declared=True,
+            is_from_table=bool(wanted.scope.has_table),
+        ).with_spec(wanted.spec or self._record.current_config.spec)
+        body = document.encode_body()
+        if len(body) > RING_CONFIG_MAX:
+            raise LimitError(
+                f"the configuration of {group}",
+                f"has {len(body)} bytes with its spec, but the limit is {RING_CONFIG_MAX}",
+                next=f"move large values into a file: stead file upload {group} FILE",
+            )
+        if host.records.is_locked:  # Elsewhere, the members store a pruned version again.
+            refuse_to_evict_active_version(host, group, document)
+        await host.ring.put(make_config_key(group), body, expect=newest_version)
+        message = f"version {document.version} stored for a change of the fleet"
+        host.journal.write("config", str(group), message, by=author)
+        return document.id
+
+    def _find_equal_version(self) -> ConfigDocument | None:
+        """Find a version that the group has, or that an earlier attempt has stored."""
+        if self._record.has_outdated_hosts or self.is_move:
+            return None  # Only a new version makes the hosts switch.
+        states, group = self._view.states, self._group
+        known = [
+            self._record.current_config,
+            states.find_config(group, states.get_good_state(group)),
+        ]
+        newest = self._host.group_configs.current(group)
+        if newest is not None and newest.is_declared and self.needs_step:
+            known.append(newest)
+        return next((item for item in known if item and self._has_wanted_settings(item)), None)
+
+    def _has_wanted_settings(self, document: ConfigDocument) -> bool:
+        wanted = self._wanted
+        if document.read_error or not is_same_config(document.text, wanted.config):
+            return False
+        if wanted.spec is None:
+            return True
+        if not document.version and wanted.name in self._view.content.moves:
+            return False  # This stands for the service's former group.
+        spec = document.spec or self._view.states.find_base_spec(self._group)
+        return spec is not None and is_same_spec(spec, wanted.spec)
+
+    # --- The step
+
+    def build_draft(
+        self, step_id: str, config: ConfigId, release: str | None, *, has_hosts: bool
+    ) -> StepDraft:
+        """`release` is the one against which the configuration was validated."""
+        is_addition, good_release = self._is_addition(), self._find_good_release()
+        rollout = self._host.rollouts.get_rollout(self._group)
+        is_at_rest = (rollout is None or not rollout.open) and not self._inherits_base()
+        keeps_release = is_at_rest and not is_addition and release == str(good_release)
+        step = GroupStep(
+            id=step_id,
+            group=self._wanted.name,
+            stage=0,
+            config=config,
+            release=None if keeps_release else release,
+            base_config=self._find_good_config(),
+            base_release=str(good_release) if good_release is not None else None,
+            is_addition=is_addition,
+            may_return=not is_addition and self._is_working(),
+        )
+        if self._earlier is not None and self._inherits_base():
+            step = replace(
+                step,
+                base_config=self._earlier.step.base_config,
+                base_release=self._earlier.step.base_release,
+                may_return=True,
+                is_ahead=True,
+            )
+        direction = Direction.ADD if is_addition else self._find_direction(release)
+        return StepDraft(step=step, direction=direction, has_hosts=has_hosts)
+
+    def _inherits_base(self) -> bool:
+        """Return whether a change that has not succeeded has moved the group from its base."""
+        found = self._view.find_step(self._wanted.name)
+        if found is None or found[0].is_done:
+            return False
+        progress = found[1]
+        is_moved = progress.has_left_base and progress.step.may_return
+        return progress.must_return or (is_moved and progress.is_unsettled)
+
+    def _is_addition(self) -> bool:
+        wanted, current, earlier = self._wanted, self._current_spec, self._earlier
+        if wanted.spec is None:
+            return False
+        if earlier is not None and earlier.step.is_addition and earlier.state is not StepState.DONE:
+            return True
+        if current is None:
+            return is_new_service(self._view, wanted)
+        return parse_spec(wanted.spec).should_run and not current.should_run and not self.is_move
+
+    def _is_working(self) -> bool:
+        """Return whether the group's present state is worth returning to."""
+        group = self._current_spec.service_group if self._current_spec else self._group
+        if self._host.census.serving_members(group) or not self._view.list_members(group):
+            return True
+        statuses = self._view.list_statuses(group.service) if self._current_spec else []
+        return any(item.state in (Convergence.CONVERGED, Convergence.STOPPED) for item in statuses)
+
+    def _find_good_config(self) -> ConfigId:
+        states = self._view.states
+        state = states.get_good_state(self._group)
+        if self.is_move or (
+            state.config == NO_REVISION and self._wanted.name in self._view.content.moves
+        ):
+            return ConfigId(NO_REVISION)
+        document = states.find_config(self._group, state)
+        if document is None:
+            return ConfigId(state.config or NO_REVISION, state.config_hash)
+        return get_config_id(document)
+
+    def _find_good_release(self) -> Ident | None:
+        group = self._current_spec.service_group if self._current_spec else self._group
+        return self._view.states.find_good_release(group)
+
+    def _find_direction(self, release: str | None) -> Direction:
+        wanted = self._wanted
+        was_running = self._current_spec is not None and self._current_spec.should_run
+        if wanted.spec is not None and was_running and not parse_spec(wanted.spec).should_run:
+            return Direction.STOP
+        state = GroupState(
+            release=Ident.parse(release) if release is not None else None,
+            spec=wanted.spec,
+            config=wanted.config,
+        )
+        is_revert = is_going_back(state, self._view.states.read_history(self._group))
+        return Direction.REVERT if is_revert else Direction.UPDATE

@@ -1,0 +1,76 @@
+"""Wait until the fleet matches a revision, or until it is clear that it will not.
+
+The wait only observes. drift.py lists what is missing, and core/outcome.py judges the list. The
+hosts carry out the change, and undo it, whether or not anybody waits.
+"""
+
+from __future__ import annotations
+
+from math import inf
+from typing import Final
+
+from supervisor.api.host import Host
+from supervisor.api.waiter import QUIET_WAIT_S, wait_for_change
+from supervisor.base import clock
+from supervisor.base.control.client import ProgressCallback
+from supervisor.base.control.progress import warning
+from supervisor.features.fleet import drift
+from supervisor.features.fleet.core import outcome
+from supervisor.features.fleet.core.document import read_document
+from supervisor.features.fleet.core.outcome import Finding, Kind
+from supervisor.features.fleet.fleet_view import FleetView
+from supervisor.features.fleet.messages import APPLY_AGAIN, AwaitFleet
+from supervisor.model.groups.change_outcome import ChangeOutcome, ChangeState
+
+PAUSE_PER_HOST_S: Final = 0.002  # A waiting command reads the reports of a large ring less often.
+
+
+class FleetWatch:
+    """The observer of one revision."""
+
+    def __init__(self, host: Host, revision: int, say: ProgressCallback) -> None:
+        self._host, self._revision, self._say = host, revision, say
+        self._progress, self._quiet_until = "", clock.now() + QUIET_WAIT_S
+        self._revision_id = b""
+        self._kind_since: dict[Kind, float] = {}
+        self.findings: list[Finding] = []
+        self._outcome, self._due_at = ChangeOutcome(ChangeState.PENDING), -inf
+
+    def observe(self) -> ChangeOutcome:
+        if clock.now() >= self._due_at:
+            self._outcome = self._judge()
+            self._due_at = clock.now() + PAUSE_PER_HOST_S * len(self._host.ring.members)
+        progress = (
+            outcome.summarize_progress(self.findings) if clock.now() >= self._quiet_until else ""
+        )
+        if progress and progress != self._progress:
+            self._progress, self._quiet_until = progress, clock.now() + QUIET_WAIT_S
+            self._say(progress)
+        return self._outcome
+
+    def _judge(self) -> ChangeOutcome:
+        subject = f"revision {self._revision} of the fleet"
+        document = read_document(self._host.records)
+        if document.revision < self._revision:
+            return ChangeOutcome(ChangeState.PENDING, subject, "has not reached this host")
+        self._revision_id = self._revision_id or document.content.id
+        if (document.revision, document.content.id) != (self._revision, self._revision_id):
+            reason = "was replaced by another change"
+            return ChangeOutcome(ChangeState.SUPERSEDED, subject, reason, APPLY_AGAIN)
+        self.findings = drift.list_findings(FleetView(self._host, document))
+        kind, now = self.findings[0].kind if self.findings else Kind.NOTICE, clock.now()
+        self._kind_since = {kind: self._kind_since.get(kind, now)}
+        return outcome.judge(subject, self.findings, now - self._kind_since[kind])
+
+
+async def wait_for_revision(host: Host, request: AwaitFleet, say: ProgressCallback) -> None:
+    """Return once the fleet matches the revision, or raise the outcome's error."""
+    watch = FleetWatch(host, request.revision, say)
+    try:
+        await wait_for_change(
+            host, watch.observe, request.wait_s, say, reports_progress=False, recovery_s=inf
+        )
+    finally:
+        for line in outcome.describe([item for item in watch.findings if item.kind is Kind.NOTICE]):
+            if line not in request.known_drift:
+                say(warning(line))
