@@ -63,6 +63,9 @@ class Rule(StrEnum):
     OPERATORS = "operators"
     ROLES = "roles"
     NO_STALE_UNLOAD = "no stale unload"
+    WHOLE_CHANGE = "whole change"
+    WHOLE_FLEET = "whole fleet"
+    OUTCOME = "outcome"
 
 
 class ViolationError(AssertionError):

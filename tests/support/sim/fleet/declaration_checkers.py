@@ -9,6 +9,7 @@ from unittest.mock import patch
 
 from supervisor.features.fleet.core.declaration import Declaration
 from supervisor.features.fleet.core.document import read_document
+from supervisor.features.fleet.core.outcome import Kind
 from supervisor.model.storage.spec_store import SpecDir
 from tests.support.sim.fleet.checkers import CONVERGENCE_POLL_S, CONVERGENCE_S, Rule, ViolationError
 from tests.support.sim.fleet.declarations import FATAL_INTERVAL_S, read_interval, read_state
@@ -95,7 +96,9 @@ class DeclarationChecker:
             yield "the hosts have different declarations"
         current = self.get_current(hosts[0])
         displaced = set(self._applies.values()) - set(current.iter_ancestry())
-        reports = {member.name: member.services for member in read_state(hosts[0]).hosts}
+        state = read_state(hosts[0])
+        reports = {member.name: member.services for member in state.hosts}
+        undone = {finding.host for finding in state.findings if finding.kind is Kind.UNDONE}
         # A service that has moved to a lost host stays where it is.
         pinned = {role for item in current.declaration.hosts.values() for role in item.roles}
         stranded = set(current.declaration.list_services(pinned))
@@ -108,10 +111,12 @@ class DeclarationChecker:
                     yield f"{host} has not settled {name}: {status}"
                 elif name not in declared:
                     is_contested = any(name in item.list_services(host) for item in displaced)
-                    if not is_contested or status.state != "manual":
+                    is_kept = is_contested and status.state == "manual"
+                    if not is_kept and name not in undone:
                         yield f"{host} still runs {name}: {status}"
                 else:
                     wanted = current.declaration.services[name].parse().health_check_interval_s
                     actual = read_interval(host, name)
-                    if actual == FATAL_INTERVAL_S or (actual != wanted and not status.is_undone):
+                    is_undone = f"{name}.default" in undone
+                    if actual == FATAL_INTERVAL_S or (actual != wanted and not is_undone):
                         yield f"{host} runs {name} with {actual} instead of {wanted}: {status}"

@@ -12,6 +12,8 @@ import os
 import sys
 import tempfile
 import traceback
+from collections.abc import Iterator
+from contextlib import contextmanager
 from dataclasses import dataclass
 from functools import partial
 from pathlib import Path
@@ -58,6 +60,14 @@ class Outcome:
         )
 
 
+@contextmanager
+def create_directory() -> Iterator[Path]:
+    """Create a temporary directory for a fleet, in memory if possible."""
+    parent = MEMORY_DIRECTORY if os.access(MEMORY_DIRECTORY, os.W_OK) else None
+    with tempfile.TemporaryDirectory(prefix="stead-fleet-", dir=parent) as directory:
+        yield Path(directory)
+
+
 def run_seed(
     seed: int, *, is_varied: bool = True, may_lock: bool = True, is_declared: bool = False
 ) -> Outcome:
@@ -74,14 +84,10 @@ def run_seed(
     lock = LockSetup.choose(Random(f"lock {seed}")) if is_varied and may_lock else None
     if lock is not None:
         setup = lock.adapt(setup)
-    parent = MEMORY_DIRECTORY if os.access(MEMORY_DIRECTORY, os.W_OK) else None
     error = None
-    with (
-        tempfile.TemporaryDirectory(prefix="stead-fleet-", dir=parent) as directory,
-        pytest.MonkeyPatch.context() as monkeypatch,
-    ):
+    with create_directory() as directory, pytest.MonkeyPatch.context() as monkeypatch:
         try:
-            with simulated_fleet(Path(directory), seed=seed, snapshot=setup.has_snapshot) as fleet:
+            with simulated_fleet(directory, seed=seed, snapshot=setup.has_snapshot) as fleet:
                 if is_declared:
                     people = OperatorAccounts(Path(directory, "people"), monkeypatch)
                     scenario = DeclarationScenario(fleet, setup, rng, people)

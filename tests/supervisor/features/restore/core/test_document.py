@@ -9,7 +9,6 @@ import dataclasses
 
 from msgspec.structs import replace
 
-from supervisor.model.groups.stages import assign_stages
 from supervisor.cluster.rollout.core.document import Result
 from supervisor.cluster.rollout.core.steps import RevisionId
 from supervisor.features.restore.core.document import (
@@ -20,6 +19,7 @@ from supervisor.features.restore.core.document import (
     find_intervening_rollout,
     parse_restore,
 )
+from supervisor.model.groups.stages import assign_stages
 from tests.support.rollouts.history_records import (
     GROUP,
     make_history_record,

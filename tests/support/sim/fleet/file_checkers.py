@@ -1,0 +1,131 @@
+"""Compare a simulated fleet with its files, from the processes and the disks of its hosts.
+
+The expected state depends on one file alone. A fleet that matches it after any history of edits
+therefore equals a fleet that has only ever had that file.
+"""
+
+from __future__ import annotations
+
+from collections import defaultdict
+from collections.abc import Iterator
+from dataclasses import replace
+
+from hart.keys.format import parse_key
+from hart.toml import dumps
+from supervisor.features.fleet.core.comparison import read_table
+from supervisor.features.fleet.core.declaration import parse_spec
+from supervisor.features.notifications.message import SECRETS_GROUP, URL_SECRET_NAME
+from supervisor.model.secrets import sealed
+from supervisor.model.spec.spec import ServiceGroup
+from tests.support.sim.fleet.checkers import Rule, ViolationError
+from tests.support.sim.fleet.file_generator import SERVICES, FleetFile, ServiceFile
+from tests.support.sim.fleet.fleet import Fleet
+from tests.support.sim.fleet.host import FleetHost
+from tests.support.sim.fleet.service import Process
+
+
+def read_process_state(host: FleetHost, process: Process) -> tuple[object, ...]:
+    """Return a process's counterpart of `ServiceFile.state`, with its host's present spec."""
+    spec = parse_spec((host.root.sup / f"specs/{process.service}.spec").read_text())
+    config = process.config
+    has_secret = config["password"] != "none"
+    return config["release"], config["word"], has_secret, spec.health_check_interval_s, spec.group
+
+
+class WholeChangeChecker:
+    """Checks that every process starts with a release, configuration and spec of one file."""
+
+    def __init__(self, fleet: Fleet) -> None:
+        self._fleet = fleet
+        self._states = defaultdict[str, set[tuple[object, ...]]](set)
+        fleet.on_start.append(self._check_start)
+
+    def allow(self, file: FleetFile) -> None:
+        for name, service in file.services.items():
+            self._states[name].add(service.state)
+
+    def _check_start(self, process: Process) -> None:
+        host = next(host for host in self._fleet.hosts if host.name == process.host)
+        if not (host.root.sup / f"specs/{process.service}.spec").exists():
+            return  # The service was unloaded while the process was being spawned.
+        if (state := read_process_state(host, process)) not in self._states[process.service]:
+            description = f"{host} starts {process.service} with {state}, which no file has"
+            self._fleet.fail(ViolationError(Rule.WHOLE_CHANGE, description))
+
+
+def iter_differences(fleet: Fleet, file: FleetFile) -> Iterator[str]:
+    """Yield how a fleet differs from a file that has been applied successfully."""
+    for name in SERVICES:
+        yield from _compare_service(fleet, file, name, file.list_hosts(name))
+        if name in file.services:
+            yield from _compare_access(fleet, file, file.services[name])
+    yield from _compare_keys(fleet, file.origin_keys)
+    for host in fleet.hosts:
+        webhook = sealed.get_stored_secret(host.internals.records, SECRETS_GROUP, URL_SECRET_NAME)
+        if (webhook is not None) != file.has_alerts:
+            yield f"{host} has the webhook {webhook}"
+
+
+def iter_differences_after_failure(fleet: Fleet, old: FleetFile, new: FleetFile) -> Iterator[str]:
+    """Yield how a fleet differs from the old file together with the new file's additions."""
+    for name in SERVICES:
+        before, after = old.services.get(name), new.services.get(name)
+        is_started = before and after and before.mode == "down" and after.mode != "down"
+        is_addition = before is None or (is_started and before.group == after.group)
+        hosts = old.list_hosts(name) | new.list_hosts(name)
+        yield from _compare_service(fleet, new if is_addition else old, name, hosts)
+    yield from _compare_keys(fleet, (*old.origin_keys, *new.origin_keys))
+
+
+def _compare_service(fleet: Fleet, file: FleetFile, name: str, hosts: set[str]) -> Iterator[str]:
+    for host in fleet.hosts:
+        loaded, process = host.internals.services.get(name), host.process(name)
+        if host.name not in hosts:
+            if loaded is not None or process is not None:
+                yield f"{host} still has {name}"
+            continue
+        service = file.services[name]
+        wanted = parse_spec(dumps(file.build_spec_table(name)))
+        if loaded is None or replace(loaded.spec, other={}) != wanted:
+            yield f"{host} has {name} as {loaded and loaded.spec.render()!r}"
+        elif service.mode == "down" and process is not None:
+            yield f"{host} runs {name}, which is declared as down"
+        elif service.mode == "up" and not service.is_bad and not _is_waiting(file, service):
+            if not host.serves(name):
+                yield f"{host} does not serve {name}"
+            elif (state := read_process_state(host, process)) != service.state:
+                yield f"{host} runs {name} with {state} instead of {service.state}"
+        yield from _compare_table(host, service)
+
+
+def _is_waiting(file: FleetFile, service: ServiceFile) -> bool:
+    """Return whether a service may be unable to start, because it binds a bad addition."""
+    return file.is_bad and "binds" in file.build_spec_table(service.name)
+
+
+def _compare_table(host: FleetHost, service: ServiceFile) -> Iterator[str]:
+    document = host.internals.proposer.latest_config(ServiceGroup.parse(service.group))
+    table = read_table(document.text if document is not None else "")
+    has_secret = table.pop("password", None) is not None
+    if (table, has_secret) != (service.table or {}, service.has_secret):
+        yield f"{host} has the configuration {document and document.text!r} for {service.group}"
+
+
+def _compare_access(fleet: Fleet, file: FleetFile, service: ServiceFile) -> Iterator[str]:
+    hosts = file.list_hosts(service.name)
+    wanted = {host.internals.sys.member_id for host in fleet.hosts if host.name in hosts}
+    observer, group = fleet.hosts[0].internals, ServiceGroup.parse(service.group)
+    if service.has_leader and set(observer.leases.list_elector_ids(group)) != wanted:
+        yield f"{group} has other electors than {sorted(hosts)}"
+    if service.has_secret:
+        secret = sealed.get_stored_secret(observer.records, service.group, "password")
+        if secret is None or {reader.hex() for reader in secret.get_reader_ids()} != wanted:
+            yield f"the secret of {group} has other readers than {sorted(hosts)}"
+
+
+def _compare_keys(fleet: Fleet, texts: tuple[str, ...]) -> Iterator[str]:
+    wanted = {str(parse_key(text).key) for text in texts}
+    for host in fleet.hosts:
+        names = {str(entry.key) for entry in host.internals.depots.keys.list()}
+        if (trusted := {name for name in names if name[:2] in ("a-", "b-")}) != wanted:
+            yield f"{host} trusts {sorted(trusted)} instead of {sorted(wanted)}"

@@ -1,0 +1,257 @@
+"""Generate fleet files from a seed, and edit them as a team would.
+
+Every edit of a service gives its release, its `word` or its spec a number that no other edit has.
+A running process therefore shows from which file each of its parts comes.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from dataclasses import dataclass, field, replace
+from itertools import count
+from random import Random
+from typing import Any, Final
+
+from hart.keys.format import generate_signing_pair
+from hart.toml import dumps
+from tests.support.sim.fleet.fleet import RING, TIMESTAMP, Fleet
+from tests.support.sim.fleet.service import CRASHES, DEFAULTS
+
+SERVICES: Final = ("db", "api", "web", "cache")
+SERVERS: Final = {"api": "db", "web": "api"}  # The service that each client may bind.
+ROLES: Final = ("front", "back")
+DEFAULT_WORD: Final = "first"
+# Settings that may be combined freely. `health_check_interval` holds the number of the spec.
+SETTINGS: Final[Mapping[str, tuple[Any, ...]]] = {
+    "update_strategy": ("rolling", "at-once"),
+    "update_condition": ("track-channel",),
+    "binding_mode": ("relaxed",),
+    "drain": (1, 2),
+    "shutdown_timeout": (5,),
+    "restart_after": (3,),
+    "hook_timeouts": ({"init": 60},),
+    "jobs": ("once",),
+    "new_privileges": (True,),
+}
+POLICIES: Final = ({}, {}, {"max_unavailable": 2}, {"canary": 1}, {"deadline": "2m"})
+
+
+@dataclass(frozen=True, kw_only=True)
+class ServiceFile:
+    """Everything that a file says about one service."""
+
+    name: str
+    roles: tuple[str, ...]
+    spec_number: int
+    version: int | None = None  # None if the ident names no release, which gives version 1.
+    group_name: str = "default"
+    table: Mapping[str, Any] | None = None  # Its [config] table.
+    keeps_note: bool = False
+    has_secret: bool = False
+    binds_server: bool = False
+    has_leader: bool = False
+    mode: str = "up"  # Or "down", or "job".
+    settings: Mapping[str, Any] = field(default_factory=dict)
+    is_bad: bool = False  # Whether its processes crash.
+
+    @property
+    def group(self) -> str:
+        return f"{self.name}.{self.group_name}"
+
+    @property
+    def state(self) -> tuple[object, ...]:
+        """The parts that must always start together."""
+        word = (self.table or {}).get("word", DEFAULT_WORD)
+        release = f"t/{self.name}/{self.version or 1}/{TIMESTAMP}"
+        return release, word, self.has_secret, self.spec_number, self.group_name
+
+
+@dataclass(frozen=True, kw_only=True)
+class FleetFile:
+    hosts: Mapping[str, tuple[str, ...]]
+    services: Mapping[str, ServiceFile]
+    origin_keys: tuple[str, ...] = ()
+    users: tuple[str, ...] = ()
+    has_alerts: bool = False
+    has_spare_role: bool = False
+
+    @property
+    def is_bad(self) -> bool:
+        return any(service.is_bad for service in self.services.values())
+
+    def list_hosts(self, name: str) -> set[str]:
+        roles = self.services[name].roles if name in self.services else ()
+        return {host for host, held in self.hosts.items() if set(held) & set(roles)}
+
+    def build_spec_table(self, name: str) -> dict[str, Any]:
+        service = self.services[name]
+        pin = f"/{service.version}/{TIMESTAMP}" if service.version else ""
+        table = {
+            "ident": f"t/{name}{pin}",
+            "group": service.group_name,
+            "health_check_interval": service.spec_number,
+            **service.settings,
+        }
+        if service.binds_server and SERVERS.get(name) in self.services:
+            table["binds"] = [f"db:{self.services[SERVERS[name]].group}"]
+        if service.has_leader:
+            table["topology"] = "leader"
+        if service.mode == "down":
+            table["desired_state"] = "down"
+        if service.mode == "job":
+            table["every"] = "1h"
+        return table
+
+    def render(self) -> str:
+        settings = {"origin_keys": list(self.origin_keys), "users": list(self.users)}
+        document: dict[str, Any] = {
+            "fleet": {"name": RING, "alerts": self.has_alerts, **settings},
+            "hosts": {host: list(roles) for host, roles in self.hosts.items()},
+            "role": {role: {} for role in (*ROLES, *["spare"] * self.has_spare_role)},
+            **{name: {} for name in ("service", "config", "keep", "secret")},
+        }
+        for name, service in self.services.items():
+            document["service"][name] = {**self.build_spec_table(name), "roles": [*service.roles]}
+            if service.table is not None:
+                document["config"][service.group] = dict(service.table)
+                if service.keeps_note:
+                    document["keep"][service.group] = ["note"]
+            if service.has_secret:
+                document["secret"][name] = {"keys": [f"{service.group}:password"], "generate": True}
+        return dumps({name: table for name, table in document.items() if table})
+
+
+class FileEditor:
+    """The author of a fleet's files. It also publishes the releases that they name."""
+
+    def __init__(self, fleet: Fleet, rng: Random) -> None:
+        self._fleet, self._rng = fleet, rng
+        self._numbers = count(100)
+        self._keys = [generate_signing_pair(name, TIMESTAMP).public.text() for name in "ab"]
+        self._has_leader = rng.random() < 0.5
+        for name in SERVICES:
+            self._publish(name, 1)
+
+    def _publish(self, name: str, version: int, files: Mapping[str, str] | None = None) -> None:
+        defaults = DEFAULTS.replace("8080", str(8080 + SERVICES.index(name)))
+        files = {"default.toml": defaults, **(files or {})}
+        channel = "stable" if version == 1 else "unstable"
+        self._fleet.publish(f"t/{name}/{version}", files, channel=channel)
+
+    def create_file(self) -> FleetFile:
+        first, second, third = (host.name for host in self._fleet.hosts)
+        hosts = {first: ROLES, second: ("front",), third: ("back",)}
+        names = sorted(self._rng.sample(SERVICES, self._rng.choice((2, 2, 3))))
+        return self._edit_settings(
+            FleetFile(hosts=hosts, services={name: self._create_service(name) for name in names})
+        )
+
+    def edit(self, file: FleetFile, *, is_bad: bool = False) -> FleetFile:
+        """Return a file with a few edits. A bad one makes one service crash."""
+        rng, services = self._rng, dict(file.services)
+        for name in rng.sample(SERVICES, rng.randint(1, 3)):
+            if name not in services:
+                services[name] = self._create_service(name)
+            elif len(services) > 1 and rng.random() < 0.15:
+                del services[name]
+            else:
+                services[name] = self._edit_service(services[name])
+        running = sorted(name for name, service in services.items() if service.mode == "up")
+        if is_bad and running:
+            name = rng.choice(running)
+            services[name] = self._break_service(services[name])
+        file = replace(file, services=services)
+        return self._edit_settings(file) if rng.random() < 0.4 else file
+
+    def repair(self, file: FleetFile) -> FleetFile:
+        """Correct a bad file, and keep its other edits."""
+        services = {
+            name: replace(service, is_bad=False, version=None, table=self._create_table())
+            if service.is_bad
+            else service
+            for name, service in file.services.items()
+        }
+        return replace(file, services=services)
+
+    def _create_table(self) -> dict[str, Any]:
+        optional = {"level": self._rng.randrange(3), "pool": {"size": self._rng.randrange(3)}}
+        kept = {key: value for key, value in optional.items() if self._rng.random() < 0.5}
+        return {"word": f"w{next(self._numbers)}", **kept}
+
+    def _choose_roles(self) -> tuple[str, ...]:
+        return self._rng.choice((("front",), ("back",), ROLES))
+
+    def _create_service(self, name: str) -> ServiceFile:
+        has_leader = name == "db" and self._has_leader
+        service = ServiceFile(
+            name=name,
+            roles=ROLES if has_leader else self._choose_roles(),
+            spec_number=next(self._numbers),
+            has_leader=has_leader,
+            binds_server=True,
+        )
+        return self._edit_service(self._edit_spec(service))
+
+    def _edit_spec(self, service: ServiceFile) -> ServiceFile:
+        rng = self._rng
+        settings = {
+            key: rng.choice(values) for key, values in SETTINGS.items() if rng.random() < 0.3
+        }
+        settings["update"] = {"min_healthy_time": "2s", **rng.choice(POLICIES)}
+        return replace(service, spec_number=next(self._numbers), settings=settings)
+
+    def _edit_service(self, service: ServiceFile) -> ServiceFile:
+        rng = self._rng
+        edits = {
+            "spec": 3,
+            "release": 3,
+            "table": 3,
+            "no table": 1,
+            "unpin": 1,
+            "secret": 1.5,
+            "bind": 1,
+            "roles": 1,
+            "group": 1.0 * (service.name in ("web", "cache")),
+            "mode": 2.0 * (service.name == "cache"),
+        }
+        for edit in rng.choices(list(edits), list(edits.values()), k=rng.randint(1, 3)):
+            service = self._make_edit(service, edit)
+        return service
+
+    def _make_edit(self, service: ServiceFile, edit: str) -> ServiceFile:
+        rng = self._rng
+        if edit == "spec":
+            return self._edit_spec(service)
+        if edit == "release":
+            self._publish(service.name, version := next(self._numbers))
+            return replace(service, version=version)
+        changes: dict[str, dict[str, Any]] = {
+            "table": {"table": self._create_table(), "keeps_note": rng.random() < 0.2},
+            "no table": {"table": None},
+            "unpin": {"version": None},
+            "secret": {"has_secret": not service.has_secret},
+            "bind": {"binds_server": not service.binds_server},
+            "roles": {"roles": self._choose_roles()},
+            "group": {"group_name": "blue" if service.group_name == "default" else "default"},
+            "mode": {"mode": rng.choice(("up", "up", "down", "job"))},
+        }
+        return replace(service, **changes[edit])
+
+    def _break_service(self, service: ServiceFile) -> ServiceFile:
+        if self._rng.random() < 0.5:
+            return replace(service, is_bad=True, table={**self._create_table(), "crash": True})
+        self._publish(service.name, version := next(self._numbers), CRASHES)
+        return replace(service, is_bad=True, version=version)
+
+    def _edit_settings(self, file: FleetFile) -> FleetFile:
+        rng, hosts = self._rng, dict(file.hosts)
+        # The first host keeps both roles, so every service has a host and every secret a reader.
+        hosts[rng.choice(sorted(hosts)[1:])] = rng.choice((*[ROLES] * 2, ("front",), ("back",)))
+        return replace(
+            file,
+            hosts=hosts,
+            origin_keys=tuple(key for key in self._keys if rng.random() < 0.5),
+            users=rng.choice(((), ("app",))),
+            has_alerts=rng.random() < 0.3,
+            has_spare_role=rng.random() < 0.3,
+        )

@@ -1,0 +1,238 @@
+"""Apply a series of generated fleet files with `stead apply`, with or without faults.
+
+Each file and its successor are a pair. Without a fault, the fleet must then equal the successor if
+the command succeeds, and otherwise the predecessor together with the successor's additions. With a
+fault, the hosts must reach one of these two states by themselves, and a later command must succeed.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterable
+from contextlib import suppress
+from random import Random
+from typing import Any, Final
+from unittest.mock import patch
+
+import pytest
+
+import stead
+from supervisor.cli import options
+from tests.support.ring.operator_keys import OperatorAccounts
+from tests.support.sim.fleet.checkers import CONVERGENCE_S, Rule, ViolationError
+from tests.support.sim.fleet.declarations import read_state
+from tests.support.sim.fleet.file_checkers import (
+    WholeChangeChecker,
+    iter_differences,
+    iter_differences_after_failure,
+)
+from tests.support.sim.fleet.file_generator import FileEditor, FleetFile
+from tests.support.sim.fleet.fleet import Fleet
+from tests.support.sim.fleet.host import FleetHost
+from tests.support.sim.fleet.locked_ring import lock
+
+PAIRS: Final = 5  # The number of pairs in a history without faults.
+REQUESTS_MAX: Final = 9  # A command is killed before or after one of its first requests.
+SETTLE_S: Final = 10.0  # The time in which removals follow a command's end.
+WEBHOOK: Final = {"STEAD_SECRET_ALERTS": "https://alerts.example.org/hook"}
+
+
+class CommandKilled(BaseException):
+    """The end of the command's process, which none of its handlers sees."""
+
+
+class FileScenario:
+    def __init__(
+        self, fleet: Fleet, rng: Random, people: OperatorAccounts, monkeypatch: pytest.MonkeyPatch
+    ) -> None:
+        self.fleet, self.rng, self._people = fleet, rng, people
+        self._checker = WholeChangeChecker(fleet)
+        main = stead.main
+
+        def run_with_webhook(arguments: list[str]) -> int:
+            with patch.dict("os.environ", WEBHOOK):
+                return main(arguments)
+
+        monkeypatch.setattr(stead, "main", run_with_webhook)
+        self._editor = FileEditor(fleet, rng)
+        fleet.add_hosts(3)
+        fleet.wait(5)
+
+    def run(self, *, has_faults: bool) -> None:
+        if self.rng.random() < 0.2:
+            self.fleet.note("scenario", "locks the ring")
+            lock(self.fleet.hosts[0], self._people)
+        file = self._editor.create_file()
+        self._apply_successfully(file)
+        if has_faults:
+            episodes = [self._kill_command, *[self._disturb_change] * 3]
+            episodes += [self._edit_during_change, self._edit_in_partition]
+            episode = self.rng.choice(episodes)
+            self.fleet.note("scenario", episode.__name__.replace("_", " ").strip())
+            self._recover(episode(file))
+        else:
+            self._apply_pairs(file)
+
+    # --- Commands
+
+    def _apply(self, file: FleetFile, *arguments: str, host: FleetHost | None = None) -> int:
+        host = host or self.fleet.hosts[0]
+        self._checker.allow(file)
+        self.fleet.note("operator", f"applies on {host} with {arguments}")
+        self.fleet.write_log("operator", f"|\n{file.render()}")
+        result = host.stead("apply", "-", "--yes", *arguments, stdin=file.render())
+        self.fleet.note("operator", f"gets exit code {result.returncode}")
+        self.fleet.write_log("operator", f"|\n{result.stdout}{result.stderr}")
+        return result.returncode
+
+    def _require_code(self, code: int, *expected: int) -> None:
+        if code not in expected:
+            raise ViolationError(Rule.OUTCOME, f"apply exits with {code} instead of {expected}")
+
+    def _apply_successfully(self, file: FleetFile, *arguments: str) -> None:
+        self._require_code(self._apply(file, *arguments), 0)
+        self._await(lambda: iter_differences(self.fleet, file), SETTLE_S)
+
+    def _await(self, list_differences: Callable[[], Iterable[str]], within_s: float) -> None:
+        deadline = self.fleet.now + within_s
+        while difference := next(iter(list_differences()), ""):
+            if self.fleet.now >= deadline:
+                raise ViolationError(Rule.WHOLE_FLEET, difference)
+            self.fleet.wait(1.0)
+
+    def _pause(self, longest_s: float) -> None:
+        self.fleet.wait(longest_s * self.rng.random() ** 2)
+
+    # --- Pairs
+
+    def _apply_pairs(self, good: FleetFile) -> None:
+        """Apply edits and reverts. A bad file is reverted or repaired by the next one."""
+        earlier, bad = good, None
+        for _ in range(PAIRS):
+            if bad is not None:
+                file = self.rng.choice((good, self._editor.repair(bad)))
+            elif earlier != good and self.rng.random() < 0.25:
+                file = earlier
+            else:
+                file = self._editor.edit(good, is_bad=self.rng.random() < 0.3)
+            if file.is_bad:
+                self._apply_in_vain(good, file)
+                bad = file
+            else:
+                self._apply_successfully(file)
+                earlier, good, bad = good, file, None
+        if bad is None:
+            self._require_code(self._apply(good, "--dry-run"), 0)
+
+    def _apply_in_vain(self, good: FleetFile, bad: FleetFile) -> None:
+        self._require_code(self._apply(bad), 11)
+        self._await(lambda: iter_differences_after_failure(self.fleet, good, bad), SETTLE_S)
+
+    # --- Episodes, each of which returns the last file that it has applied
+
+    def _create_edit(self, file: FleetFile) -> FleetFile:
+        return self._editor.edit(file, is_bad=self.rng.random() < 0.35)
+
+    def _kill_command(self, old: FleetFile) -> FleetFile:
+        fleet, new = self.fleet, self._create_edit(old)
+        fleet.wait(SETTLE_S)
+        remaining, send = self.rng.randrange(2, 2 * REQUESTS_MAX), options.send
+        revision, process_count = read_state(fleet.hosts[0]).revision, len(fleet.processes)
+
+        def pass_kill_point() -> None:
+            nonlocal remaining
+            if (remaining := remaining - 1) < 0:
+                raise CommandKilled
+
+        def send_until_killed(*arguments: Any, **keywords: Any) -> Any:
+            pass_kill_point()
+            reply = send(*arguments, **keywords)
+            pass_kill_point()
+            return reply
+
+        with patch.object(options, "send", send_until_killed), suppress(CommandKilled):
+            self._apply(new)
+        if read_state(fleet.hosts[0]).revision == revision:
+            fleet.wait(30.0)
+            if len(fleet.processes) != process_count:
+                raise ViolationError(Rule.FAILED_COMMAND, "an unpublished file starts a process")
+            self._await(lambda: self._compare_services(old), 0.0)
+        return new
+
+    def _compare_services(self, file: FleetFile) -> Iterable[str]:
+        return iter_differences_after_failure(self.fleet, file, file)
+
+    def _disturb_change(self, old: FleetFile) -> FleetFile:
+        new = self._create_edit(old)
+        self._require_code(self._apply(new, "--wait", "0"), 0)
+        for _ in range(self.rng.randint(1, 3)):
+            self._pause(15.0)
+            self._cause_fault()
+
+        def list_differences() -> list[str]:
+            if not all(host.is_up for host in self.fleet.hosts):
+                return ["a host is down"]
+            undone = list(iter_differences_after_failure(self.fleet, old, new))
+            return undone if new.is_bad or not undone else list(self._compare_services(new))
+
+        self._await(list_differences, CONVERGENCE_S)
+        return new
+
+    def _cause_fault(self) -> None:
+        fleet, host = self.fleet, self.rng.choice(self.fleet.hosts)
+        match self.rng.choice(("kill", "kill", "power cut", "partition", "packet loss")):
+            case "kill":
+                host.kill_supervisor()
+            case "power cut":
+                host.power_off()
+                self._pause(30.0)
+                host.power_on()
+            case "partition":
+                fleet.isolate(host)
+                self._pause(60.0)
+                fleet.heal()
+            case _:
+                fleet.network.loss, fleet.network.reorder = 0.3, 0.2
+                self._pause(30.0)
+                fleet.heal()
+
+    def _edit_during_change(self, old: FleetFile) -> FleetFile:
+        first = self._create_edit(old)
+        self._require_code(self._apply(first, "--wait", "0"), 0)
+        self._pause(25.0)
+        second = self.rng.choice((old, self._create_edit(self._editor.repair(first))))
+        self._require_code(self._apply(second, "--wait", "0"), 0, 6, 11)
+        self._pause(15.0)
+        return second
+
+    def _edit_in_partition(self, old: FleetFile) -> FleetFile:
+        """Apply two files that do not know of each other."""
+        fleet = self.fleet
+        isolated = self.rng.choice(fleet.hosts[1:])
+        fleet.isolate(isolated)
+        self._pause(30.0)
+        self._apply(self._create_edit(old), "--wait", "0", host=isolated)
+        new = self._create_edit(old)
+        self._apply(new, "--wait", "0")
+        self._pause(60.0)
+        fleet.heal()
+        fleet.wait(30.0)
+        return new
+
+    def _recover(self, file: FleetFile) -> None:
+        """Require that a good file applies, once the faults have ended."""
+        fleet, file = self.fleet, self._editor.repair(file)
+        fleet.until("all hosts are up", lambda: all(host.is_up for host in fleet.hosts))
+        fleet.wait(15.0)
+        # An earlier attempt may be about to fail because of the fault.
+        if self._apply(file, "--retry") == 11:
+            self._apply(file, "--retry")
+        self._unload_kept_services(file)
+        self._apply_successfully(file)
+
+    def _unload_kept_services(self, file: FleetFile) -> None:
+        """Unload what the loser of two concurrent applies has loaded, as the warning advises."""
+        for member in read_state(self.fleet.hosts[0]).hosts:
+            host = next(host for host in self.fleet.hosts if host.name == member.name)
+            for name, status in member.services.items():
+                if status.state == "manual" and host.name not in file.list_hosts(name):
+                    host.stead("svc", "unload", name)

@@ -1,0 +1,68 @@
+"""Apply random series of fleet files to simulated fleets, and check the results.
+
+python -m tests.support.sim.fleet.file_seeds --count 300 --jobs 2
+python -m tests.support.sim.fleet.file_seeds --pairs --count 100 --jobs 2
+python -m tests.support.sim.fleet.file_seeds --seed 17 --log
+"""
+
+from __future__ import annotations
+
+import gc
+import sys
+import traceback
+from functools import partial
+from random import Random
+from typing import Final
+
+import pytest
+
+from tests.support.ring.operator_keys import OperatorAccounts
+from tests.support.sim import seed_runner
+from tests.support.sim.fleet.file_scenario import FileScenario
+from tests.support.sim.fleet.fleet import simulated_fleet
+from tests.support.sim.fleet.seeds import create_directory
+
+MODULE: Final = "tests.support.sim.fleet.file_seeds"
+
+
+def run_seed(seed: int, *, has_faults: bool) -> tuple[Exception | None, list[str]]:
+    """Return the violation, if there is one, and the log."""
+    with create_directory() as directory, pytest.MonkeyPatch.context() as monkeypatch:
+        try:
+            with simulated_fleet(directory, seed=seed) as fleet:
+                people = OperatorAccounts(directory / "people", monkeypatch)
+                rng = Random(f"files {seed} {has_faults}")
+                FileScenario(fleet, rng, people, monkeypatch).run(has_faults=has_faults)
+        except Exception as failure:  # noqa: BLE001  Every failure must name its seed.
+            return failure, fleet.log
+    return None, fleet.log
+
+
+def describe_failure(seed: int, *, has_faults: bool) -> str:
+    """Return the report of a seed that fails, or "" if it passes."""
+    error, _ = run_seed(seed, has_faults=has_faults)
+    if error is None:
+        return ""
+    summary, option = str(error).partition("\n")[0], "" if has_faults else " --pairs"
+    return f"seed {seed}: {summary}\nreplay: python -m {MODULE}{option} --seed {seed} --log"
+
+
+def main(arguments: list[str]) -> int:
+    parser = seed_runner.create_parser(MODULE, "Apply random fleet files, with random faults.")
+    parser.add_argument("--log", action="store_true", help="with --seed, print all journals")
+    parser.add_argument("--pairs", action="store_true", help="apply five edits without faults")
+    options = parser.parse_args(arguments)
+    gc.freeze()  # The imported modules would slow down every full collection.
+    has_faults = not options.pairs
+    if options.seed is None:
+        return seed_runner.run_many(options, partial(describe_failure, has_faults=has_faults))
+    error, log = run_seed(options.seed, has_faults=has_faults)
+    if options.log:
+        print("\n".join(log))
+    if error is not None:
+        traceback.print_exception(error)
+    return int(error is not None)
+
+
+if __name__ == "__main__":
+    sys.exit(main(sys.argv[1:]))
