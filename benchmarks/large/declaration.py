@@ -27,7 +27,7 @@ from benchmarks.ring_sim import create_settled_ring
 from supervisor.features.fleet.core.declaration import Declaration, DeclaredHost
 from supervisor.features.fleet.core.document import NO_DOCUMENT, encode_document, pack, revise
 from supervisor.features.fleet.core.reports import REPORT_FACT, Report
-from supervisor.features.fleet.service_driver import CONVERGED
+from supervisor.features.fleet.core.statuses import CONVERGED
 from supervisor.gossip.messages import Effect, RecordAccepted, SendDatagram, WriteFrame
 from supervisor.model.lock.scopes import FLEET_KEY
 from tests.support.sim.fleet.declarations import apply, declare_service
@@ -50,7 +50,7 @@ def declare(names: list[str], hosts: list[Host]) -> Declaration:
 
 
 def encode_declaration(names: list[str], hosts: list[Host]) -> bytes:
-    content = revise(NO_DOCUMENT, declare(names, hosts), 1, {}, ())
+    content = revise(NO_DOCUMENT, declare(names, hosts), 1)
     return encode_document(content, by="ann", at=0.0, summary="")
 
 

@@ -4,6 +4,7 @@ from types import SimpleNamespace
 
 import pytest
 
+from stead.fleet.apply import run_plan
 from stead.fleet.electors import choose_instances, explain_delay, plan_electors
 from stead.fleet.fleet_file import parse_fleet_file
 from stead.fleet.placement import HostSetup, build_declaration
@@ -47,7 +48,7 @@ def test_a_minority_changes_nothing():
     assert not explain_delay(set("abc"), set("abx"), build_state("abx"))
 
 
-def plan(listed, *, current, declared="", follows_electors=True, **settings):
+def plan(listed, *, current, declared="", **settings):
     """Plan a file with the `listed` hosts for a ring of a, b and c."""
     service = {"ident": "t/db", "roles": ["db"], "topology": "leader", **settings}
     document = {"hosts": {host: ["db"] for host in listed}, "service": {"db": service}}
@@ -61,9 +62,7 @@ def plan(listed, *, current, declared="", follows_electors=True, **settings):
         ring="", revision=1, declaration=Declaration(electors=previous), history=[], hosts=[]
     )
     groups = {GROUP: GroupFacts(electors=list(current), electorate_version=4)}
-    facts = RingFacts(
-        member_id="a", now=0, is_locked=False, groups=groups, follows_electors=follows_electors
-    )
+    facts = RingFacts(member_id="a", now=0, is_locked=False, groups=groups)
     state = RingState(stored, facts, members)
     return plan_electors(fleet, build_declaration(fleet, state, HostSetup()), state)
 
@@ -96,6 +95,11 @@ def test_an_empty_list_withdraws_the_declared_electors():
 
 
 def test_a_supervisor_that_would_ignore_the_electors_is_refused():
-    assert not plan("ab", current="ab", follows_electors=False).steps
+    fleet_plan = SimpleNamespace(
+        steps=plan("abc", current="ab").steps,
+        state=SimpleNamespace(fleet=SimpleNamespace(format=1)),
+        secrets=SimpleNamespace(obstacles=[], rotations=[]),
+    )
+    assert not plan("ab", current="ab").steps
     with pytest.raises(ConflictError):
-        plan("abc", current="ab", follows_electors=False)
+        run_plan(ring=None, plan=fleet_plan, options=None)  # It must refuse before any request.

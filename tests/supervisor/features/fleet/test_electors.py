@@ -105,6 +105,15 @@ def test_a_leader_leaves_only_after_it_has_unloaded_or_handed_over():
     assert (stages, type(decision), decision.leader) == (["abcd", "acd"], HandOver, "a")
 
 
+@pytest.mark.parametrize(
+    ("lost", "expected", "kind"), [("", ["abcd"], Kind.QUEUED), ("c", ["ab", "abd"], None)]
+)
+def test_a_pending_change_delays_only_the_removal_of_a_reachable_elector(lost, expected, kind):
+    ring = replace(build_ring(lost=lost), has_pending_change=True)
+    stages, decision = follow("abd", build_electorate("abc"), ring)
+    assert (stages, decision and decision.kind) == (expected, kind)
+
+
 def test_only_one_side_of_a_partition_writes():
     subsets = list_subsets("abcd")
     for side in subsets[:-1]:

@@ -1,22 +1,18 @@
 """How the states of all hosts add up to the outcome of a revision."""
 
-from types import SimpleNamespace
-
 import pytest
 from msgspec.structs import replace
 
+from steadlib.errors import ErrorCode
 from supervisor.features.fleet.core.declaration import Declaration, DeclaredHost
-from supervisor.features.fleet.core.group_status import build_group_status
+from supervisor.features.fleet.core.group_status import build_group_status, describe_other_drift
 from supervisor.features.fleet.core.outcome import (
-    NOT_SERVING,
     PATIENCE_S,
     Finding,
     Kind,
     describe,
-    explain_failures,
     judge,
     list_findings,
-    require_serving,
     summarize_progress,
 )
 from supervisor.features.fleet.core.state import Convergence, FleetHost, FleetService, GroupStatus
@@ -27,6 +23,7 @@ from tests.support.ring.records import PEER, WEB, member
 from tests.support.sim.fleet.declarations import declare_service
 
 DECLARATION = Declaration(services={"web": declare_service("web")})
+EDITED = Finding(Kind.MANUAL, "edited", str(WEB))
 
 
 def make_host(state="converged", **fields):
@@ -48,9 +45,7 @@ def make_host(state="converged", **fields):
         (replace(make_host(), problem="no space"), "failed", ChangeState.FAILED),
         (replace(make_host(), is_current=False), "pending", ChangeState.PENDING),
         (make_host("failed"), "failed", ChangeState.FAILED),
-        (make_host("failed", is_undone=True), "undone", ChangeState.ROLLED_BACK),
         (make_host("pending"), "pending", ChangeState.PENDING),
-        (make_host("pending", is_undone=True), "undoing", ChangeState.FAILING),
         (make_host("pending", is_blocked=True), "blocked", ChangeState.UNCONFIRMED),
         (make_host("manual"), "manual", ChangeState.UNCONFIRMED),
     ],
@@ -76,17 +71,32 @@ def test_a_host_without_roles_does_not_hold_up_a_revision(trouble):
     assert judge("fleet", findings, 0).state is ChangeState.APPLIED
 
 
-def test_a_service_has_converged_only_while_it_serves():
-    serving, silent = make_host(), replace(make_host(), member_id="other")
-    require_serving(DECLARATION, [serving, silent], {WEB: [serving.member_id]}.get)
-    assert serving == make_host()
-    assert silent.services == {"web": NOT_SERVING}
+@pytest.mark.parametrize(
+    ("kinds", "state"),
+    [
+        ([Kind.UNDOING], ChangeState.FAILING),
+        ([Kind.QUEUED], ChangeState.PENDING),
+        ([Kind.UNDONE], ChangeState.ROLLED_BACK),
+        ([Kind.PENDING, Kind.UNDONE], ChangeState.FAILING),
+        ([Kind.UNREACHABLE, Kind.UNDONE], ChangeState.ROLLED_BACK),
+    ],
+)
+def test_a_rollback_decides_the_outcome_after_the_wait_for_everything_else(kinds, state):
+    findings = [Finding(kind, "cause", str(WEB)) for kind in kinds]
+    assert judge("fleet", findings, PATIENCE_S).state is state
+
+
+def test_only_a_rollback_of_configurations_alone_has_their_error_code():
+    config = Finding(Kind.UNDONE, "cause", "db.default", is_about_config=True)
+    spec = Finding(Kind.UNDONE, "cause", "web.default")
+    assert judge("fleet", [config], 0).codes.rolled_back is ErrorCode.CONFIG_ROLLED_BACK
+    assert judge("fleet", [config, spec], 0).codes.rolled_back is not ErrorCode.CONFIG_ROLLED_BACK
 
 
 def test_a_group_matches_if_all_declared_hosts_serve():
     host, running, group = make_host(), member(state="ready"), str(WEB)
     census = Census(groups={group: (running,)}, leaders={group: (host.member_id, 1)})
-    assert build_group_status("web", DECLARATION, [host], census, {}) == GroupStatus(
+    assert build_group_status("web", DECLARATION, [host], census, []) == GroupStatus(
         group=group,
         declared=1,
         running=1,
@@ -97,17 +107,10 @@ def test_a_group_matches_if_all_declared_hosts_serve():
         drift=[],
         matches=True,
     )
-    assert not build_group_status("web", DECLARATION, [host], Census(), {}).matches
+    assert not build_group_status("web", DECLARATION, [host], Census(), []).matches
     larger = replace(DECLARATION, hosts={"h2": DeclaredHost(("web",))})
-    status = build_group_status("web", larger, [host], census, {group: "edited"})
+    status = build_group_status("web", larger, [host], census, [EDITED])
     assert (status.declared, len(status.drift), status.matches) == (2, 2, False)
-
-
-def test_a_service_that_does_not_serve_is_explained_by_its_failure():
-    host = replace(make_host(), services={"web": NOT_SERVING})
-    crashed = member(failure=SimpleNamespace(reason="it crashed"))
-    explain_failures(DECLARATION, [host], Census(groups={str(WEB): (crashed,)}))
-    assert host.services == {"web": replace(NOT_SERVING, reason="it crashed")}
 
 
 @pytest.mark.parametrize(
@@ -158,9 +161,7 @@ def test_a_service_that_is_declared_as_stopped_need_not_serve():
     )
     converged = FleetService(state=Convergence.CONVERGED)
     host = replace(make_host(), services={"db": converged, "web": converged})
-    require_serving(declaration, [host], lambda _: [])
-    assert host.services == {"db": converged, "web": NOT_SERVING}
-    assert build_group_status("db", declaration, [host], Census(), {}).matches
+    assert build_group_status("db", declaration, [host], Census(), []).matches
 
 
 def test_a_groups_status_shows_only_its_own_drift():
@@ -172,7 +173,9 @@ def test_a_groups_status_shows_only_its_own_drift():
     running = member(state="ready", serving=False, update_blocked_reason="quarantine")
     census = Census(groups={str(WEB): (member(state="down"), running)})
     hosts = [make_host("failed", reason="crash"), bystander]
-    status = build_group_status("web", declaration, hosts, census, {str(WEB): "edited"})
+    status = build_group_status(
+        "web", declaration, hosts, census, [EDITED, replace(EDITED, host="cache.default")]
+    )
     assert (status.declared, status.running, status.healthy, status.held_back) == (
         1,
         1,
@@ -180,3 +183,12 @@ def test_a_groups_status_shows_only_its_own_drift():
         "quarantine",
     )
     assert status.drift == [*describe(list_findings(DECLARATION, hosts[:1])), "edited"]
+
+
+def test_drift_that_belongs_to_no_declared_service_is_listed_separately():
+    kept = FleetService(state=Convergence.MANUAL, reason="kept")
+    host = replace(make_host(), services={"web": kept, "cache": kept})
+    findings = [EDITED, Finding(Kind.UNDONE, "held", "origin_keys")]
+    removal, service = describe_other_drift(DECLARATION, [host], findings)
+    assert_mentions(removal, "origin_keys", "held")
+    assert_mentions(service, "h1", "cache", "kept")

@@ -4,15 +4,16 @@ import pytest
 from msgspec.structs import replace
 
 from supervisor.features.fleet.core.declaration import Declaration, DeclaredHost
-from supervisor.features.fleet.core.document import Content, SpecChange, pack
+from supervisor.features.fleet.core.document import Content, Document, pack
+from supervisor.features.fleet.core.first_format import REJECTIONS_FACT, REJECTIONS_KEY, SpecChange
 from supervisor.features.fleet.core.reports import (
     NO_PERMIT,
     NOT_RECEIVED,
-    REJECTIONS_FACT,
-    REJECTIONS_KEY,
+    OBSTACLES_FACT,
     REPORT_FACT,
     Report,
     iter_hosts,
+    read_obstacles,
     read_rejections,
 )
 from supervisor.features.fleet.core.state import Convergence, FleetHost, FleetService
@@ -24,13 +25,13 @@ from tests.support.ring.records import ME, PEER, RING, fact, make_record_store, 
 from tests.support.sim.fleet.declarations import declare_service
 
 WEB = declare_service("web")
-CONTENT = Content(
-    declaration=Declaration(services={"web": WEB}),
-    ancestry=(b"new", b"old"),
-    changes={"web": SpecChange("web@new", fallback=WEB.spec)},
-)
+CONTENT = Content(declaration=Declaration(services={"web": WEB}), ancestry=(b"new", b"old"))
+DOCUMENT = Document(2, CONTENT)
+FIRST_DOCUMENT = replace(DOCUMENT, spec_changes={"web": SpecChange("web@new", fallback=WEB.spec)})
 CONVERGED = FleetService(state=Convergence.CONVERGED)
-REPORT = Report(revision=2, revision_id=b"new", claimed_roles=("web",), services={"web": CONVERGED})
+REPORT = Report(
+    format=2, revision=2, revision_id=b"new", claimed_roles=("web",), services={"web": CONVERGED}
+)
 
 
 class RingLock:
@@ -42,7 +43,7 @@ class RingLock:
         return (public_key, group) == (ME.public_key, "web.default")
 
 
-def list_hosts(key, report, health=MemberHealth.SUSPECT, content=CONTENT, name=REPORT_FACT):
+def list_hosts(key, report, health=MemberHealth.SUSPECT, document=DOCUMENT, name=REPORT_FACT):
     records = make_record_store([fact(key, name, pack(report))])
     records.set_guard(RingLock())
     announcement = announce(
@@ -55,7 +56,7 @@ def list_hosts(key, report, health=MemberHealth.SUSPECT, content=CONTENT, name=R
         port=9638,
         name="h1",
     )
-    return list(iter_hosts(records, [RingMember(key.id, announcement, health, 0)], content))
+    return list(iter_hosts(records, [RingMember(key.id, announcement, health, 0)], document))
 
 
 @pytest.mark.parametrize(("key", "service"), [(ME, CONVERGED), (PEER, NO_PERMIT)])
@@ -84,18 +85,18 @@ def test_a_departed_host_that_is_not_listed_is_omitted():
     assert list_hosts(ME, REPORT, MemberHealth.DEPARTED) == []
 
 
-@pytest.mark.parametrize(("key", "rejections"), [(ME, {"web@new": "crash"}), (PEER, {})])
-def test_only_a_permitted_host_undoes_the_current_change(key, rejections):
+@pytest.mark.parametrize(("key", "rejections"), [(ME, {"web": "crash"}), (PEER, {})])
+def test_only_a_permitted_host_undoes_the_current_change_of_format_1(key, rejections):
     body = pack({"web@new": "crash", "web@old": "hang"})
     records = make_record_store([fact(key, REJECTIONS_FACT, body)])
     records.set_guard(RingLock())
-    assert read_rejections(records, CONTENT) == rejections
+    assert read_rejections(records, FIRST_DOCUMENT) == rejections
 
 
 def test_a_rejection_outlives_its_host_and_an_unreadable_report():
     records = make_record_store([fact(PEER, REJECTIONS_FACT, b"damaged")])
     put(records, REJECTIONS_KEY, pack({"web@new": "crash"}))
-    assert read_rejections(records, CONTENT) == {"web@new": "crash"}
+    assert read_rejections(records, FIRST_DOCUMENT) == {"web": "crash"}
 
 
 def test_a_problem_and_an_unreadable_report_are_passed_on():
@@ -104,16 +105,46 @@ def test_a_problem_and_an_unreadable_report_are_passed_on():
         assert_mentions(list_hosts(ME, report)[0].problem)
 
 
-def test_a_host_needs_no_permit_to_report_a_failure_or_an_undeclared_service():
-    services = {"web": FleetService(state=Convergence.FAILED), "db": CONVERGED}
+def test_a_failure_needs_a_permit_because_it_can_undo_a_change():
+    report = replace(REPORT, services={"web": FleetService(state=Convergence.FAILED)})
+    assert list_hosts(ME, report)[0].services == report.services
+    assert list_hosts(PEER, report)[0].services == {"web": NO_PERMIT}
+
+
+def test_a_host_needs_no_permit_to_report_a_wait_or_an_undeclared_service():
+    services = {"web": FleetService(state=Convergence.PENDING), "db": CONVERGED}
     assert list_hosts(PEER, replace(REPORT, services=services))[0].services == services
 
 
 def test_a_listed_host_keeps_its_roles_after_it_has_departed():
     declaration = Declaration(hosts={"h1": DeclaredHost(("db",), ME.id.hex())})
-    (host,) = list_hosts(ME, REPORT, MemberHealth.DEPARTED, Content(declaration=declaration))
+    document = Document(2, Content(declaration=declaration))
+    (host,) = list_hosts(ME, REPORT, MemberHealth.DEPARTED, document)
     assert (host.roles, host.is_reachable) == (["db", "web"], False)
 
 
 def test_a_host_that_publishes_only_other_facts_is_too_old():
     assert not list_hosts(ME, REPORT, name="host")[0].is_supported
+
+
+@pytest.mark.parametrize(("document", "is_supported"), [(FIRST_DOCUMENT, True), (DOCUMENT, False)])
+def test_a_host_is_too_old_for_a_format_that_it_cannot_read(document, is_supported):
+    (host,) = list_hosts(ME, replace(REPORT, format=1), document=document)
+    assert host.is_supported is is_supported
+
+
+def test_a_stored_rejection_needs_no_report_and_ends_with_format_1():
+    changes = {"web": SpecChange("web@new", WEB.spec, rejection="crash")}
+    records = make_record_store()
+    assert read_rejections(records, replace(DOCUMENT, spec_changes=changes)) == {"web": "crash"}
+    put(records, REJECTIONS_KEY, pack({"web@new": "crash"}))
+    assert read_rejections(records, DOCUMENT) == {}
+
+
+@pytest.mark.parametrize(
+    ("body", "obstacles"),
+    [(pack({"step": NO_PERMIT}), {"step": NO_PERMIT}), (b"damaged", {}), (None, {})],
+    ids=["readable", "damaged", "withdrawn"],
+)
+def test_only_readable_obstacles_count(body, obstacles):
+    assert read_obstacles(make_record_store([fact(ME, OBSTACLES_FACT, body)]), ME.id) == obstacles

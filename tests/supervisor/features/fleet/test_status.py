@@ -4,7 +4,7 @@ import json
 
 import pytest
 
-from supervisor.features.fleet.core.declaration import Declaration, DeclaredHost
+from supervisor.features.fleet.core.declaration import ConfigScope, Declaration, DeclaredHost
 from supervisor.features.fleet.core.document import Document, encode_document, revise
 from supervisor.model.lock.scopes import FLEET_KEY
 from tests.support.gateway.control_client import create_operator_token
@@ -35,7 +35,7 @@ def test_stops_changed_configurations_and_lost_hosts_show_as_drift(tmp_path):
             Declaration(
                 services={"web": declare_service("web")},
                 hosts=pin([first, second], "web"),
-                config_versions={"web.default": 1},
+                config_scopes={"web.default": ConfigScope(has_table=True)},
             ),
         )
         assert read_status(bystander) == (0, 2, 2, 2, 0)
@@ -60,7 +60,7 @@ async def test_the_first_page_shows_the_declared_groups(tmp_path):
     async with serve_gateway(tmp_path) as (host, gateway):
         token = create_operator_token(host)
         assert 'id="declared"' not in await fetch_page(gateway, token, "/")
-        content = revise(Document(0), declaration, 1, {}, set())
+        content = revise(Document(0), declaration, 1)
         host.ring.put(FLEET_KEY, encode_document(content, by="ann", at=0, summary=""))
         text = await fetch_page(gateway, token, "/")
         assert 'href="/groups/web.default"' in text
