@@ -7,6 +7,7 @@ from __future__ import annotations
 import pytest
 from hypothesis import given
 from hypothesis import strategies as st
+from msgspec.structs import replace
 
 from steadlib.errors import FormatError, InputError, LimitError, NotFoundError
 from steadlib.limits import GROUP_CONFIG_MAX, RING_CONFIG_KEPT, RING_CONFIG_MAX
@@ -15,6 +16,7 @@ from supervisor.model.groups.config import (
     ConfigDocument,
     GroupConfigs,
     make_config_key,
+    parse_body,
     parse_document,
     parse_record,
 )
@@ -185,3 +187,34 @@ def test_candidates_after_rollouts_overflow_the_history() -> None:
     ] == [newest]
     with pytest.raises(NotFoundError, match="is not in the history"):
         groups.candidates(WEB, pinned_version=1)
+
+
+SPEC, OTHER_SPEC = 'ident = "t/web/1"\n', 'ident = "t/web/2"\n'
+
+
+@pytest.mark.parametrize("text", ["", "port = 1", "port = 1\n", "[db]\nport = 1 # spec\n\n"])
+def test_a_spec_changes_the_hash_of_a_document_but_not_its_values(text: str) -> None:
+    plain = ConfigDocument(1, text)
+    first, second = plain.with_spec(SPEC), plain.with_spec(OTHER_SPEC)
+    assert len({plain.id, first.id, second.id}) == 3
+    assert (first.spec, first.values_text) == (SPEC, text)
+    assert first.parse_table(WEB) == plain.parse_table(WEB)
+    assert (first.with_spec(OTHER_SPEC), first.with_spec("")) == (second, plain)
+
+
+def test_a_spec_does_not_count_towards_the_limit_of_a_configuration() -> None:
+    largest = parse_document(WEB, 1, b"#" * GROUP_CONFIG_MAX)
+    assert largest.with_spec(SPEC).parse_table(WEB) == {}
+
+
+@pytest.mark.parametrize("is_from_table", [False, True])
+def test_a_declared_document_survives_encoding(is_from_table: bool) -> None:
+    plain = ConfigDocument(1, "port = 1", is_declared=True, is_from_table=is_from_table)
+    document = plain.with_spec(SPEC)
+    assert parse_body(1, document.encode_body()) == document
+
+
+@pytest.mark.parametrize("fields", [{"spec": OTHER_SPEC}, {"spec": 1}, {"text": "port = 1"}])
+def test_a_spec_that_the_text_does_not_name_is_never_used(fields: dict[str, object]) -> None:
+    tampered = replace(ConfigDocument(1, "port = 1").with_spec(SPEC), **fields)
+    assert parse_body(1, tampered.encode_body()).spec == ""

@@ -1,0 +1,23 @@
+"""Build the inputs of the planner of `stead apply`: a file, and a ring with one host."""
+
+from stead.fleet.fleet_file import parse_fleet_file
+from stead.fleet.ring import RingState
+from supervisor.features.fleet.messages import FleetHost, FleetState
+from supervisor.features.fleet.planning_messages import RingFacts
+
+GROUP = "web.default"
+
+
+def build_file(settings=None, **tables):
+    """Return a file in which the host h1 runs the service web with these settings."""
+    service = {"ident": "t/web", "roles": ["web"], **(settings or {})}
+    return parse_fleet_file({"hosts": {"h1": ["web"]}, "service": {"web": service}, **tables}, "-")
+
+
+def build_ring_state(declaration, groups, **fields):
+    host = FleetHost(name="h1", member_id="h1", is_reachable=True, is_supported=True, roles=["web"])
+    fleet = FleetState(
+        ring="", revision=1, declaration=declaration, history=[], hosts=[host], format=2, **fields
+    )
+    facts = RingFacts(member_id="h1", now=0, is_locked=False, groups=groups)
+    return RingState(fleet, facts, {"h1": host})
