@@ -15,6 +15,7 @@ SOURCES = (
     "supervisor/gossip/concurrency/*.py",
     # Fleet convergence
     "supervisor/features/fleet/core/*.py",
+    "supervisor/features/fleet/secrets/rules.py",
     # Signature checks
     "hart/artifact.py",
     "hart/evidence/bundle.py",

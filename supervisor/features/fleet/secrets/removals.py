@@ -53,9 +53,9 @@ class Removals:
     async def step(self, document: Document) -> bool:
         """Carry out the due removals, and return whether more may become due soon."""
         host, declaration = self._host, document.content.declaration
-        if host.records.is_locked:
-            return False
         previously_due, self._due_since = self._due_since, {}
+        if host.records.is_locked or host.parts[Converger].has_pending_change:
+            return False
         is_waiting = await self._stop_alerts(document, previously_due)
         own_roles = declaration.list_roles(host.sys.member_id)
         for group, roles in declaration.reader_roles.items():
@@ -142,9 +142,8 @@ class Removals:
         """Note that a removal is due, and return whether this host should carry it out now."""
         host = self._host
         reachable = [peer for peer in self._list_hosts(document).values() if peer.is_reachable]
-        is_outdated = any(peer.revision > document.revision for peer in reachable)
-        if is_outdated or host.parts[Converger].has_pending_change:
-            return False
+        if any(peer.revision > document.revision for peer in reachable):
+            return False  # This host's declaration is outdated.
         self._due_since[group] = previously_due.get(group, clock.now())
         able = [bytes.fromhex(peer.member_id) for peer in reachable if peer.member_id in writers]
         delay_s = SETTLE_S + start_delay_s(host.ring.identity.key.id, b"", able)
