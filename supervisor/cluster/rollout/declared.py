@@ -12,7 +12,7 @@ from typing import TYPE_CHECKING
 if TYPE_CHECKING:
     from hart.installed.tree import InstalledPackage
     from supervisor.cluster.rollout.core.target import RolloutTarget
-    from supervisor.model.groups.census import GroupMember
+    from supervisor.model.groups.census import Census, GroupMember
     from supervisor.model.spec.spec import ServiceGroup, ServiceSpec
     from supervisor.service.instance import Service
 
@@ -42,6 +42,16 @@ class DeclaredSpecs:
     def find_destination(self, service: Service) -> ServiceGroup | None:
         """Return the other group whose rollout moves this service, if there is one."""
         return None
+
+    def list_participants(self, group: ServiceGroup, census: Census) -> list[GroupMember]:
+        """Return the members that a rollout updates: with the arriving, without the leaving."""
+        leaving = self.list_leaving(group)
+        members = [*census.members(group), *self.list_arriving(group)]
+        return [member for member in members if member.sys.member_id not in leaving]
+
+    def list_leaving(self, group: ServiceGroup) -> frozenset[str]:
+        """Return the IDs of the members that take no part in rollouts, as they will be unloaded."""
+        return frozenset()
 
     def list_arriving(self, group: ServiceGroup) -> list[GroupMember]:
         """Return the members of other groups that a rollout of this group moves into it."""

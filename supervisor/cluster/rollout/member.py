@@ -493,6 +493,11 @@ class LocalMember:
             return mismatch_reason, explain_opt_out(
                 service.spec, rollout.desired, is_first_start=is_first_start
             )
+        is_behind = not rollout.desired.matches(self.get_running_state())
+        if is_behind and self.host.sys.member_id in self._observed.declared.list_leaving(
+            self.group
+        ):
+            return mismatch_reason, "the fleet's declaration removes the service from this host"
         if (desired_spec := self.find_spec(rollout.desired)) is None:
             return mismatch_reason, ""
         running = self.get_running_state()

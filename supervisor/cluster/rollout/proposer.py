@@ -537,7 +537,7 @@ class Proposer:
         self, group: ServiceGroup, *, include_waiting: bool = True
     ) -> list[RolloutCandidate]:
         """Return the group's known members, including a stranded service on this host."""
-        members = [*self._sync.census.members(group), *self.observed.declared.list_arriving(group)]
+        members = self.observed.declared.list_participants(group, self._sync.census)
         is_fleet_group = self.observed.is_fleet_group(group)
         leader_id, _ = self.observed.leases.leader(group) or ("", 0)
         candidates = [

@@ -5,6 +5,8 @@ hand keeps its own spec, and follows only the group's release and configuration.
 
 - A switch is saved before any part of it is made, and is completed before the next start.
 - A service whose `group` has changed is moved by a rollout of its new group.
+- A host that is losing a service keeps it as it is, because it gets none of the group's new
+  secrets. If the change fails, the host follows the group's rollouts again.
 """
 
 from __future__ import annotations
@@ -22,9 +24,11 @@ from supervisor.base.control.client import ignore
 from supervisor.cluster.rollout.core.target import RolloutTarget
 from supervisor.cluster.rollout.declared import DeclaredSpecs
 from supervisor.features.fleet.core import ownership, reports
+from supervisor.features.fleet.core.change import FAILURE_STATES
 from supervisor.features.fleet.core.declaration import parse_spec
-from supervisor.features.fleet.core.document import NO_DOCUMENT, Document, read_document
+from supervisor.features.fleet.core.document import NO_DOCUMENT, Content, Document, read_document
 from supervisor.features.fleet.core.ownership import Managed, Switch
+from supervisor.features.fleet.core.reports import Report
 from supervisor.features.fleet.core.state import Convergence
 from supervisor.features.fleet.group_states import GroupStates
 from supervisor.features.fleet.memory import MemoryFile
@@ -166,7 +170,35 @@ class DeclaredServices(DeclaredSpecs):
         members = self._host.census.members(parse_spec(move.former_spec).service_group)
         return [member for member in members if self._is_managed_on(member)]
 
+    def list_leaving(self, group: ServiceGroup) -> frozenset[str]:
+        content = self._read_document().content
+        service = content.declaration.find_service(str(group))
+        if service is None or self._is_held(content, group.service):
+            return frozenset()
+        members = [*self._host.census.members(group), *self.list_arriving(group)]
+        pinned = {host.member_id: host.roles for host in content.declaration.hosts.values()}
+        return frozenset(
+            member.sys.member_id
+            for member in members
+            if set(service.roles).isdisjoint(pinned.get(member.sys.member_id, ()))
+            and set(service.roles).isdisjoint(self._read_report(member).claimed_roles)
+            and self._is_managed_on(member)
+        )
+
+    def _is_held(self, content: Content, name: str) -> bool:
+        """Return whether a failed change keeps a service on the hosts that were to lose it."""
+        changes = (change for change in content.changes if name in change.retained_services)
+        for step in (step for change in changes for step in change.steps):
+            rollout = self._host.rollouts.get_rollout(ServiceGroup.parse(step.group))
+            mark = rollout.settled_mark if rollout is not None else None
+            if mark is not None and mark.step_id == step.id and mark.state in FAILURE_STATES:
+                return True
+        return False
+
+    def _read_report(self, member: GroupMember) -> Report:
+        member_id = bytes.fromhex(member.sys.member_id)
+        return reports.read_report(self._host.records, member_id) or Report()
+
     def _is_managed_on(self, member: GroupMember) -> bool:
-        report = reports.read_report(self._host.records, bytes.fromhex(member.sys.member_id))
-        status = report.services.get(member.group.service) if report is not None else None
+        status = self._read_report(member).services.get(member.group.service)
         return status is not None and status.state is not Convergence.MANUAL

@@ -8,13 +8,15 @@ from __future__ import annotations
 
 from functools import cached_property
 
+from msgspec.structs import replace
+
 from steadlib.errors import InputError
 from supervisor.api.host import Host
 from supervisor.base.control.client import ProgressCallback
 from supervisor.base.control.progress import warning
 from supervisor.cluster.rollout.core.fleet_mark import StepState
 from supervisor.features.fleet.core import reports
-from supervisor.features.fleet.core.change import ChangeProgress, GroupStep, StepProgress
+from supervisor.features.fleet.core.change import Change, ChangeProgress, GroupStep, StepProgress
 from supervisor.features.fleet.core.comparison import (
     Comparison,
     GroupRecord,
@@ -75,8 +77,8 @@ class FleetView:
         return [member.services[name] for member in self.list_assigned(name) if member.is_supported]
 
     def list_members(self, group: ServiceGroup) -> list[GroupMember]:
-        """Return the members of a group, including those that have yet to move into it."""
-        return [*self.host.census.members(group), *self.host.rollouts.declared.list_arriving(group)]
+        """Return the members of a group, with the arriving ones and without the leaving ones."""
+        return self.host.rollouts.declared.list_participants(group, self.host.census)
 
     def list_group_hosts(self, group: str) -> set[str]:
         """Return the IDs of the reachable hosts that run a group, or are assigned to it."""
@@ -123,22 +125,18 @@ class FleetView:
 
     def has_hosts(self, group: str) -> bool:
         """Return whether any host runs a group, or is expected to."""
-        if self.list_members(ServiceGroup.parse(group)):
+        parsed, service = ServiceGroup.parse(group), self.declaration.find_service(group)
+        if service is None:
+            return bool(self.list_members(parsed))
+        if any(set(host.roles) & set(service.roles) for host in self.declaration.hosts.values()):
             return True
-        if (service := self.declaration.find_service(group)) is None:
-            return False
-        listed_roles = {role for host in self.declaration.hosts.values() for role in host.roles}
-        has_listed_host = not listed_roles.isdisjoint(service.roles)
-        return has_listed_host or bool(self.list_assigned(group.partition(".")[0]))
+        return bool(self.list_members(parsed) or self.list_assigned(parsed.service))
 
     # --- Changes
 
     @cached_property
     def changes(self) -> list[ChangeProgress]:
-        return [
-            ChangeProgress(change, tuple(map(self._read_progress, change.steps)))
-            for change in self.content.changes
-        ]
+        return [self._read_change(change) for change in self.content.changes]
 
     @cached_property
     def _steps_by_group(self) -> dict[str, tuple[ChangeProgress, StepProgress]]:
@@ -147,7 +145,13 @@ class FleetView:
     def find_step(self, group: str) -> tuple[ChangeProgress, StepProgress] | None:
         return self._steps_by_group.get(group)
 
-    def _read_progress(self, step: GroupStep) -> StepProgress:
+    def _read_change(self, change: Change) -> ChangeProgress:
+        progress = ChangeProgress(change, tuple(map(self._read_state, change.steps)))
+        if progress.is_done:  # The rest costs a pass over the hosts, and no longer matters.
+            return progress
+        return ChangeProgress(change, tuple(map(self._add_group_facts, progress.steps)))
+
+    def _read_state(self, step: GroupStep) -> StepProgress:
         group = ServiceGroup.parse(step.group)
         rollout = self.host.rollouts.get_rollout(group)
         mark = rollout.settled_mark if rollout is not None else None
@@ -158,11 +162,13 @@ class FleetView:
             # A rollback that has halted may never end, and must not delay the other groups.
             if state is StepState.RUNNING and progress is not None and progress.is_rollback_halted:
                 state, reason = StepState.FAILED, progress.describe_rollback_cause()
-        good_config = self.states.get_good_state(group).config_id
-        return StepProgress(
-            step=step,
-            state=state,
-            reason=reason,
+        return StepProgress(step=step, state=state, reason=reason)
+
+    def _add_group_facts(self, progress: StepProgress) -> StepProgress:
+        step = progress.step
+        good_config = self.states.get_good_state(ServiceGroup.parse(step.group)).config_id
+        return replace(
+            progress,
             has_hosts=self.has_hosts(step.group),
             has_left_base=good_config.version not in (NO_REVISION, step.base_config.version),
         )

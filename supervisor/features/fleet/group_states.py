@@ -4,7 +4,7 @@ A group's rollout document names its release and a version of its configuration.
 state is the first of these that exists:
 
 1. If the service has yet to move into the group, its former spec.
-2. The spec that the version includes.
+2. The spec that the version includes or names.
 3. The group's *base spec*, which it had before its first version with a spec.
 4. The spec in the declaration.
 """
@@ -82,7 +82,10 @@ class GroupStates:
             return move.former_spec
         if (config := self.find_config(group, state)) is None:
             return None
-        return config.spec or self.find_base_spec(group)
+        if config.spec or not config.spec_hash:
+            return config.spec or self.find_base_spec(group)
+        originals = (item for item in self._host.group_configs.list_all(group) if item.spec)
+        return next((item.spec for item in originals if item.spec_hash == config.spec_hash), None)
 
     def find_base_spec(self, group: ServiceGroup) -> str | None:
         """Return the spec of the group's versions that include none."""

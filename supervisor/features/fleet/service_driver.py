@@ -13,6 +13,7 @@ from supervisor.api.commands.services.svc_wait import StartWatch
 from supervisor.api.host import Host
 from supervisor.base.control.client import ignore
 from supervisor.cluster.rollout.core.decision import RolloutAction
+from supervisor.cluster.rollout.core.target import RolloutTarget
 from supervisor.features.fleet import service_observer
 from supervisor.features.fleet.core.declaration import parse_spec
 from supervisor.features.fleet.core.ownership import Managed
@@ -118,6 +119,9 @@ class ServiceDriver:
                 assert self._managed is not None
                 self._memory.save_service(self._name, replace(self._managed, assigned_in=b""))
                 return None
+            case Action.REWRITE:
+                self._rewrite(view)
+                return None
             case Action.WATCH_START:
                 return self._watch_start(view)
             case Action.WATCH_ROLLOUT:
@@ -149,6 +153,13 @@ class ServiceDriver:
         self._log(f"follows revision {view.document.revision} of the fleet's declaration")
         load_admitted(self._host, spec, package, ignore)
         return None
+
+    def _rewrite(self, view: FleetView) -> None:
+        good, service = view.states.find_good_service(self._name), self._host.services[self._name]
+        assert good is not None
+        state = RolloutTarget(None, good.state.config, good.state.config_hash)
+        reason = f"{state} is the desired state of {good.group}"
+        self._host.rollouts.declared.switch(service, good.group, state, reason)
 
     def _watch_start(self, view: FleetView) -> FleetService | None:
         service, managed = self._host.services.get(self._name), self._managed

@@ -8,6 +8,7 @@ from supervisor.cluster.rollout.core.fleet_mark import StepState
 from supervisor.cluster.rollout.core.target import RolloutTarget
 from supervisor.features.fleet.core import ownership
 from supervisor.features.fleet.core.change import Move
+from supervisor.features.fleet.core.comparison import is_same_spec
 from supervisor.features.fleet.core.declaration import parse_spec
 from supervisor.features.fleet.core.ownership import Managed
 from supervisor.features.fleet.core.service_states import Observation
@@ -43,12 +44,14 @@ def observe_service(
     expected = find_expected_spec(view, spec)
     has_expected_spec = expected is not None and ownership.has_settings(spec, parse_spec(expected))
     should_run = parse_spec(managed.spec).should_run if managed is not None else spec.should_run
+    has_earlier_spec = managed is not None and not is_same_spec(managed.spec, expected)
     return Observation(
         is_assigned=True,
         is_loaded=True,
         was_managed=managed is not None,
         is_untouched=is_untouched,
         has_expected_spec=has_expected_spec,
+        is_outdated_before_start=has_earlier_spec and _has_never_started(view, spec),
         is_behind=expected is None or _is_behind(view, spec),
         is_starting=managed is not None and managed.is_starting,
         is_stopped_by_hand=should_run and not spec.should_run,
@@ -60,12 +63,18 @@ def find_expected_spec(view: FleetView, spec: ServiceSpec) -> str | None:
     """Return the spec that belongs to a service's version of the configuration, if it is known."""
     service = view.host.services.get(spec.name)
     record = service.records.current if service is not None else None
-    if record is not None and record.pin is not None:
+    if record is not None and record.pin is not None and not _has_never_started(view, spec):
         state = RolloutTarget(None, record.pin, record.pin_hash)
         if (expected := view.states.find_spec(spec.service_group, state)) is not None:
             return expected
     good = view.states.find_good_service(spec.name)
     return good.spec if good is not None else None
+
+
+def _has_never_started(view: FleetView, spec: ServiceSpec) -> bool:
+    service = view.host.services.get(spec.name)
+    is_in_rollout = view.host.rollout_driver.get_role(spec.service_group) is not RolloutRole.NONE
+    return service is not None and service.records.current.choice is None and not is_in_rollout
 
 
 def is_due(view: FleetView, name: str) -> bool:

@@ -113,6 +113,12 @@ class ConfigDocument(Struct, frozen=True):
         """The text without the comment that identifies the spec."""
         return SPEC_COMMENT.sub("", self.text)
 
+    @property
+    def spec_hash(self) -> str:
+        """The hash of the spec that the text names. An older host copies it without the spec."""
+        comment = SPEC_COMMENT.search(self.text)
+        return comment["hash"] if comment is not None else ""
+
     def with_spec(self, spec: str) -> ConfigDocument:
         """Return this document with another spec, or without one if `spec` is empty."""
         comment = f"\n# spec {hash_text(spec)}\n" if spec else ""

@@ -51,17 +51,26 @@ def find_removals(
     for change in taken_over:
         keys += change.retained_keys
         for name, retained in change.retained_services.items():
-            roles = {*retained.roles, *services.get(name, retained).roles}
-            services[name] = replace(services.get(name, retained), roles=tuple(sorted(roles)))
+            is_restored = name not in old.services and _has_roles(new, name, retained.roles)
+            if not is_restored:
+                services[name] = _unite(services.get(name, retained), retained)
     return Removals(
         {name: services[name] for name in sorted(services) if name not in at_once},
         tuple(key for key in dict.fromkeys(keys) if key not in new.origin_keys),
     )
 
 
+def _unite(service: RetainedService, other: RetainedService) -> RetainedService:
+    return replace(service, roles=tuple(sorted({*service.roles, *other.roles})))
+
+
+def _has_roles(declaration: Declaration, name: str, roles: Collection[str]) -> bool:
+    return name in declaration.services and set(roles).issubset(declaration.services[name].roles)
+
+
 def _loses_hosts(name: str, old: Declaration, new: Declaration) -> bool:
     roles = set(old.services[name].roles)
-    if name not in new.services or not roles.issubset(new.services[name].roles):
+    if not _has_roles(new, name, roles):
         return True
     return any(
         name not in new.list_services(new.list_roles(host.member_id))
@@ -107,8 +116,8 @@ def _add_bound_removals(
 ) -> Change:
     bound = {group for step in change.steps for group in binds.get(step.group, ())}
     needed = {
-        name: service
+        name: _unite(service, change.retained_services.get(name, service))
         for name, service in removals.services.items()
         if str(parse_spec(service.spec).service_group) in bound
     }
-    return replace(change, retained_services=needed | change.retained_services)
+    return replace(change, retained_services=change.retained_services | needed)

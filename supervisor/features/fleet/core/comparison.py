@@ -4,7 +4,8 @@ This is the only such comparison. `stead fleet status` and the dashboard show it
 `stead apply` plans with it and waits for it.
 
 A group has a spec and a configuration. The file owns the spec of a declared service, the keys of a
-`[config]` table except those in `[keep]`, and the keys of its secrets. Other keys are not compared.
+`[config]` table except those in `[keep]`, and the keys of its secrets. Other keys are compared
+only in a failed change, because that may have been meant to remove them.
 """
 
 from __future__ import annotations

@@ -1,9 +1,10 @@
 """Arrange the groups of a change in stages.
 
-- New groups come first, unless they bind a group that is being updated.
-- A group comes after the groups that it binds, also through groups that do not change.
+- New groups come first and start together, unless they bind a group that is being updated.
+- Any other group comes after the groups that it binds, also through groups that do not change.
 - If every update returns a group to an earlier state, the edit is a revert. The updates then go in
   the reverse order, so that the fleet passes only through combinations that it has run before.
+  That is impossible if a new group stands between two of them.
 - Groups that stop come last.
 """
 
@@ -36,9 +37,14 @@ def arrange_stages(
     dependent_additions = {
         group for group in additions if find_dependencies(binds, group) & updates
     }
-    if is_revert and not dependent_additions:
-        binds = _reverse(binds)
-    stages = assign_stages(binds, sorted(updates | dependent_additions))
+    is_needed_first = any(
+        find_dependencies(binds, group) & dependent_additions for group in updates
+    )
+    if is_revert and not is_needed_first:
+        stages = assign_stages(_reverse(binds), sorted(updates))
+        stages |= dict.fromkeys(dependent_additions, max(stages.values(), default=0) + 1)
+    else:
+        stages = assign_stages(binds, sorted(updates | dependent_additions))
     last_stage = max(stages.values(), default=0) + 1
     for group, direction in directions.items():
         if direction is Direction.STOP:

@@ -135,6 +135,7 @@ def judge(subject: str, findings: Sequence[Finding], lasted_s: float) -> ChangeO
     undone = [finding for finding in findings if finding.kind is Kind.UNDONE]
     if undone:
         is_waiting = state in (ChangeState.PENDING, ChangeState.FAILING)
+        is_waiting &= findings[0].kind is not Kind.QUEUED  # It is queued behind the failure.
         state = ChangeState.FAILING if is_waiting else ChangeState.ROLLED_BACK
     kinds = sorted({finding.kind for finding in findings} - {Kind.NOTICE})
     kinds.sort(key=lambda kind: kind is not Kind.UNDONE)  # The cause stands first.

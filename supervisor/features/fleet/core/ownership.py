@@ -71,7 +71,8 @@ def expects_hosts(name: str, content: Content) -> bool:
 
 def has_settings(current: ServiceSpec, wanted: ServiceSpec) -> bool:
     """Return whether a service has a spec's settings, whether or not it is stopped."""
-    wanted = dataclasses.replace(wanted, desired=current.desired)
+    if wanted.desired is not current.desired:
+        wanted = dataclasses.replace(wanted, desired=current.desired)
     return current == wanted or not list(plan_service_steps(current, wanted))
 
 
@@ -83,6 +84,8 @@ def is_untouched(managed: Managed, current: ServiceSpec) -> bool:
 def build_spec(text: str, managed: Managed, current: ServiceSpec) -> ServiceSpec:
     """Return the spec that a managed service gets for a declared text."""
     wanted = parse_spec(text)
+    if wanted == current and text == managed.spec:
+        return current
     if wanted.desired is parse_spec(managed.spec).desired:
         wanted = dataclasses.replace(wanted, desired=current.desired)
     share_data = wanted.share_data or current.share_data

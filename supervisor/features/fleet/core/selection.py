@@ -4,7 +4,8 @@
 
 - A group changes if it differs from the file.
 - An unfinished or failed change is left as it is, unless the file edits or removes one of its
-  groups. The new change then takes over all of its groups and its removals.
+  groups. The new change then takes over all of its groups and its removals. It also takes over an
+  unfinished change if one of its groups has drifted since its step.
 - The groups of a failed change are otherwise held: they keep their old state until the operator
   retries. So is a group that an operator has rolled back.
 """
@@ -77,10 +78,10 @@ def select_groups(
 def _is_taken_over(change: OpenChange, edits: Mapping[str, GroupEdit], *, retry: bool) -> bool:
     if change.is_expired or (change.has_failed and retry):
         return True
-    return any(
-        group not in edits or edits[group].is_edited or edits[group].standing is Standing.DRIFTED
-        for group in change.groups
-    )
+    if any(group not in edits or edits[group].is_edited for group in change.groups):
+        return True
+    has_drifted = any(edits[group].standing is Standing.DRIFTED for group in change.groups)
+    return has_drifted and not change.has_failed
 
 
 def _treat_alone(edit: GroupEdit, *, retry: bool) -> Treatment:

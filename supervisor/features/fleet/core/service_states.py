@@ -29,6 +29,7 @@ class Observation(Struct, frozen=True, kw_only=True):
     was_managed: bool = False  # The host has loaded or adopted it for the declaration.
     is_untouched: bool = False  # No operator has changed its settings since then.
     has_expected_spec: bool = False  # Its spec belongs to its version of the configuration.
+    is_outdated_before_start: bool = False  # No rollout can switch it, as it has no release yet.
     is_behind: bool = False  # The group's last rollout has ended without it.
     is_starting: bool = False  # It has yet to serve for a health-check period.
     is_stopped_by_hand: bool = False
@@ -44,6 +45,7 @@ class State(Enum):
     CHANGED_BY_HAND = auto()
     STOPPED_BY_HAND = auto()
     STARTED_BY_HAND = auto()
+    OUTDATED_BEFORE_START = auto()
     BEHIND = auto()
     OUTDATED = auto()
     STARTING = auto()
@@ -60,6 +62,7 @@ class Action(Enum):
     LOAD = auto()  # Install and validate its package, and write its spec.
     ADOPT = auto()  # Manage it from now on.
     DISOWN = auto()  # Never unload it, unless a later revision assigns it again.
+    REWRITE = auto()  # Give it its group's spec and configuration at once.
     WATCH_START = auto()
     WATCH_ROLLOUT = auto()
     UNLOAD = auto()  # Wait for its clients to leave, and remove its spec.
@@ -89,6 +92,7 @@ RULES: Final = {
         Action.NONE, Convergence.STOPPED, "was stopped by an operator", "start"
     ),
     State.STARTED_BY_HAND: Rule(Action.NONE, MANUAL, "was started by hand", "stop"),
+    State.OUTDATED_BEFORE_START: Rule(Action.REWRITE, PENDING, "catching up with its group"),
     State.BEHIND: Rule(Action.WATCH_ROLLOUT, PENDING, "catching up with its group"),
     State.OUTDATED: Rule(Action.NONE, Convergence.FAILED, "has an earlier spec than its group"),
     State.STARTING: Rule(Action.WATCH_START, PENDING, "starting"),
@@ -115,6 +119,8 @@ def _classify_assigned(seen: Observation) -> State:
         return State.MISSING if seen.is_due else State.NOT_DUE
     if not seen.was_managed or not seen.is_untouched:
         return State.ADOPTABLE if seen.has_expected_spec else State.CHANGED_BY_HAND
+    if seen.is_outdated_before_start:
+        return State.OUTDATED_BEFORE_START
     if seen.is_behind:
         return State.BEHIND
     if not seen.has_expected_spec:

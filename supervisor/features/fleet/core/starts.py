@@ -33,7 +33,9 @@ def judge_start(statuses: Mapping[str, FleetService]) -> StartVerdict:
         if status.state is Convergence.FAILED
     }
     pending = [status for status in statuses.values() if status.state is Convergence.PENDING]
-    working_count = len(statuses) - len(failures) - len(pending)
+    # A service that an operator has stopped or changed says nothing against a failure.
+    proving = (Convergence.CONVERGED,) if failures else set(Convergence) - {Convergence.PENDING}
+    working_count = sum(status.state in proving for status in statuses.values())
     if working_count and all(status.is_blocked for status in pending):
         return StartVerdict(Start.SUCCEEDED)
     if failures and not working_count:
