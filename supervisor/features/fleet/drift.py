@@ -89,10 +89,10 @@ def _examine_change(view: FleetView, change: ChangeProgress) -> Iterator[Finding
         if progress.state is StepState.STAYS:
             text = f"keeps its new state, because it cannot go back: {progress.reason}"
             yield Finding(Kind.UNDONE if is_holding else Kind.NOTICE, text, group, RETRY_HINT)
-        elif progress.is_passed:
-            continue
         elif change.has_failed and progress.is_unsettled:
             yield Finding(Kind.UNDOING, _describe_return(view, progress), group, _hint(group))
+        elif progress.is_passed:
+            continue
         elif group in moves:
             yield from _examine_move(view, change, progress, moves[group])
         elif progress.state is StepState.WAITING and not change.has_failed:

@@ -90,6 +90,8 @@ def _compare_service(fleet: Fleet, file: FleetFile, name: str, hosts: set[str]) 
             yield f"{host} has {name} as {loaded and loaded.spec.render()!r}"
         elif service.mode == "down" and process is not None:
             yield f"{host} runs {name}, which is declared as down"
+        elif loaded.is_unloading:
+            yield f"{host} is unloading {name}"
         elif service.mode == "up" and not service.is_bad and not _is_waiting(file, service):
             if not host.serves(name):
                 yield f"{host} does not serve {name}"

@@ -90,6 +90,7 @@ class FileScenario:
 
     def _apply_successfully(self, file: FleetFile, *arguments: str) -> None:
         self._require_code(self._apply(file, *arguments), 0)
+        self._await(lambda: self._compare_services(file), 0.0)
         self._await(lambda: iter_differences(self.fleet, file), SETTLE_S)
 
     def _await(self, list_differences: Callable[[], Iterable[str]], within_s: float) -> None:
@@ -125,7 +126,7 @@ class FileScenario:
 
     def _apply_in_vain(self, good: FleetFile, bad: FleetFile) -> None:
         self._require_code(self._apply(bad), 11)
-        self._await(lambda: iter_differences_after_failure(self.fleet, good, bad), SETTLE_S)
+        self._await(lambda: iter_differences_after_failure(self.fleet, good, bad), 0.0)
 
     # --- Episodes, each of which returns the last file that it has applied
 
