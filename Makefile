@@ -126,6 +126,8 @@ SEEDS ?= 2000
 fleet-seeds: $(READY)
 	@$(BIN)/python -m tests.support.sim.fleet.seeds --count $(SEEDS) --jobs 2
 	@$(BIN)/python -m tests.support.sim.fleet.seeds --count $(SEEDS) --jobs 2 --declared
+	@$(BIN)/python -m tests.support.sim.fleet.file_seeds --count $(SEEDS) --jobs 2
+	@$(BIN)/python -m tests.support.sim.fleet.file_seeds --count $(SEEDS) --jobs 2 --pairs
 
 rollouts: $(READY)
 	@$(BIN)/python benchmarks/rollouts.py --count $(COUNT)

@@ -11,7 +11,7 @@ from tests.support.sim.fleet.seeds import run_seed
 pytestmark = pytest.mark.simulation
 PLANTED_BUGS = {
     Rule.BUDGET: (Turn, "reserve", lambda *_: True),
-    Rule.ROLES: (ServiceDriver, "_remove", lambda *_: None),
+    Rule.ROLES: (ServiceDriver, "_unload", lambda *_: None),
     Rule.NO_STALE_UNLOAD: (ownership, "may_unload", lambda *_: True),
 }
 

@@ -147,7 +147,9 @@ class ServiceDriver:
             if name in assigned and name not in self._host.services:
                 return build_pending(f"waiting for {name} to be loaded")
         for name in view.content.replaced_services:
-            if name in self._host.services and name in self._memory.current.services:
+            replaced = self._host.services.get(name)
+            is_leaving = name in self._memory.current.services and name not in assigned
+            if replaced is not None and (is_leaving or replaced.is_unloading):
                 return build_pending(f"waiting for {name} to be unloaded")
         self._memory.save_service(self._name, Managed(good.spec, view.content.id, is_starting=True))
         self._log(f"follows revision {view.document.revision} of the fleet's declaration")

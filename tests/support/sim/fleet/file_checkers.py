@@ -59,7 +59,7 @@ def iter_differences(fleet: Fleet, file: FleetFile) -> Iterator[str]:
         yield from _compare_service(fleet, file, name, file.list_hosts(name))
         if name in file.services:
             yield from _compare_access(fleet, file, file.services[name])
-    yield from _compare_keys(fleet, file.origin_keys)
+    yield from compare_keys(fleet, file.origin_keys)
     for host in fleet.hosts:
         webhook = sealed.get_stored_secret(host.internals.records, SECRETS_GROUP, URL_SECRET_NAME)
         if (webhook is not None) != file.has_alerts:
@@ -67,14 +67,13 @@ def iter_differences(fleet: Fleet, file: FleetFile) -> Iterator[str]:
 
 
 def iter_differences_after_failure(fleet: Fleet, old: FleetFile, new: FleetFile) -> Iterator[str]:
-    """Yield how a fleet differs from the old file together with the new file's additions."""
+    """Yield how the services differ from the old file together with the new file's additions."""
     for name in SERVICES:
         before, after = old.services.get(name), new.services.get(name)
         is_started = before and after and before.mode == "down" and after.mode != "down"
         is_addition = before is None or (is_started and before.group == after.group)
         hosts = old.list_hosts(name) | new.list_hosts(name)
         yield from _compare_service(fleet, new if is_addition else old, name, hosts)
-    yield from _compare_keys(fleet, (*old.origin_keys, *new.origin_keys))
 
 
 def _compare_service(fleet: Fleet, file: FleetFile, name: str, hosts: set[str]) -> Iterator[str]:
@@ -125,7 +124,7 @@ def _compare_access(fleet: Fleet, file: FleetFile, service: ServiceFile) -> Iter
             yield f"the secret of {group} has other readers than {sorted(hosts)}"
 
 
-def _compare_keys(fleet: Fleet, texts: tuple[str, ...]) -> Iterator[str]:
+def compare_keys(fleet: Fleet, texts: tuple[str, ...]) -> Iterator[str]:
     wanted = {str(parse_key(text).key) for text in texts}
     for host in fleet.hosts:
         names = {str(entry.key) for entry in host.internals.depots.keys.list()}

@@ -22,6 +22,7 @@ from tests.support.sim.fleet.checkers import CONVERGENCE_S, Rule, ViolationError
 from tests.support.sim.fleet.declarations import read_state
 from tests.support.sim.fleet.file_checkers import (
     WholeChangeChecker,
+    compare_keys,
     iter_differences,
     iter_differences_after_failure,
 )
@@ -127,6 +128,7 @@ class FileScenario:
     def _apply_in_vain(self, good: FleetFile, bad: FleetFile) -> None:
         self._require_code(self._apply(bad), 11)
         self._await(lambda: iter_differences_after_failure(self.fleet, good, bad), 0.0)
+        self._await(lambda: compare_keys(self.fleet, good.origin_keys + bad.origin_keys), SETTLE_S)
 
     # --- Episodes, each of which returns the last file that it has applied
 

@@ -1,0 +1,204 @@
+"""One edit of a fleet file is one change. The tests run `stead apply` on a simulated fleet."""
+
+import json
+
+import pytest
+
+from tests.support.sim.fleet.commands import run
+from tests.support.sim.fleet.fleet import simulated_fleet
+from tests.support.sim.fleet.fleet_files import apply, plan
+from tests.support.sim.fleet.service import CRASHES, DEFAULTS
+
+pytestmark = pytest.mark.simulation
+NEEDS_LEVEL = {
+    "config.schema.json": json.dumps({"additionalProperties": True, "required": ["level"]})
+}
+
+
+@pytest.fixture
+def fleet(tmp_path):
+    with simulated_fleet(tmp_path) as fleet:
+        fleet.publish("t/web/1")
+        for port, name in enumerate(("db", "cache"), start=5000):
+            fleet.publish(f"t/{name}/1", {"default.toml": DEFAULTS.replace("8080", str(port))})
+        fleet.add_hosts(2)
+        fleet.wait(5)
+        yield fleet
+
+
+def declare(name, config=None, *, ident="", settings="", policy=""):
+    """Return the tables of a service that runs on both hosts."""
+    ident = ident or f"t/{name}"
+    table = "" if config is None else f'[config."{name}.default"]\n{config}\n'
+    return (
+        f'[service.{name}]\nident = "{ident}"\nroles = ["app"]\n{settings}\n'
+        f'[service.{name}.update]\nmin_healthy_time = "2s"\n{policy}\n{table}'
+    )
+
+
+def build_file(*services):
+    return '[hosts]\nh1 = ["app"]\nh2 = ["app"]\n' + "".join(services)
+
+
+def build_tiers(db_word, web_config, *others):
+    web = declare("web", web_config, settings='binds = ["db:db.default"]')
+    return build_file(declare("db", f'word = "{db_word}"'), web, *others)
+
+
+def list_starts(fleet, since):
+    return [(process.service, process.config["word"]) for process in fleet.processes[since:]]
+
+
+def serves(fleet, name, **config):
+    return all(host.serves(name, **config) for host in fleet.hosts)
+
+
+def crash_starts(fleet, name, word):
+    """Crash the service's future processes that have this word."""
+
+    def examine(process):
+        if (process.service, process.config["word"]) == (name, word):
+            host = next(host for host in fleet.hosts if host.name == process.host)
+            fleet.world.after(0.5, lambda: process.ended_at or host.exit(name, code=1))
+
+    fleet.on_start.append(examine)
+
+
+def read_config(fleet, name):
+    return json.loads(run(fleet.hosts[0], "config", "show", f"{name}.default", "--json"))
+
+
+@pytest.mark.parametrize("strategy", ["none", "rolling", "at-once"])
+def test_a_channels_release_comes_with_its_setting_and_leaves_with_it(fleet, strategy):
+    settings = f'update_strategy = "{strategy}"'
+    before = build_file(declare("web", 'word = "old"', settings=settings))
+    after = build_file(declare("web", 'word = "new"\nlevel = 1', settings=settings))
+    apply(fleet, before)
+    old, new = fleet.processes[0].config["release"], fleet.publish("t/web/2", NEEDS_LEVEL)
+    fleet.wait(90)
+    count = len(fleet.processes)
+    apply(fleet, after)
+    chosen = old if strategy == "none" else new
+    assert serves(fleet, "web", release=chosen, word="new")
+    apply(fleet, before)
+    fleet.wait(90)
+    started = [(item.config["release"], item.config["word"]) for item in fleet.processes[count:]]
+    assert started == [(chosen, "new")] * 2 + [(old, "old")] * 2
+
+
+def test_groups_change_in_the_order_of_their_binds_and_revert_in_the_other(fleet):
+    before, after = build_tiers("d1", 'word = "w1"'), build_tiers("d2", 'word = "w2"')
+    apply(fleet, before)
+    count = len(fleet.processes)
+    apply(fleet, after)
+    changed_count = len(fleet.processes)
+    apply(fleet, before)
+    starts = list_starts(fleet, count)
+    assert starts.index(("db", "d2")) < starts.index(("web", "w2"))
+    reverted = list_starts(fleet, changed_count)
+    assert reverted.index(("web", "w1")) < reverted.index(("db", "d1"))
+    assert serves(fleet, "db", word="d1")
+    assert serves(fleet, "web", word="w1")
+
+
+def test_a_failed_change_is_held_while_other_edits_apply(fleet):
+    apply(fleet, build_tiers("d1", 'word = "w1"', declare("cache", 'word = "c1"')))
+    apply(fleet, build_tiers("d2", "crash = true", declare("cache", 'word = "c1"')), code=11)
+    assert serves(fleet, "db", word="d1")
+    count = len(fleet.processes)
+    unrelated = build_tiers("d2", "crash = true", declare("cache", 'word = "c2"'))
+    apply(fleet, unrelated, code=11)
+    apply(fleet, unrelated, "--wait", "0", code=11)
+    assert list_starts(fleet, count) == [("cache", "c2")] * 2
+    assert fleet.hosts[0].stead("fleet", "status", "--check").returncode == 12
+    apply(fleet, unrelated, "--retry", code=11)
+    assert ("db", "d2") in list_starts(fleet, count)
+    apply(fleet, build_tiers("d2", 'word = "w2"', declare("cache", 'word = "c2"')))
+    assert serves(fleet, "db", word="d2")
+    assert fleet.hosts[0].stead("fleet", "status", "--check").returncode == 0
+
+
+def test_a_group_whose_old_release_no_longer_starts_stays_and_is_named(fleet):
+    apply(fleet, build_tiers("d1", 'word = "w1"'))
+    crash_starts(fleet, "db", "d1")
+    result = apply(fleet, build_tiers("d2", "crash = true"), code=11)
+    assert serves(fleet, "db", word="d2")
+    assert serves(fleet, "web", word="w1")
+    assert "db.default" in result.stderr.partition("error:")[2]
+
+
+def test_a_freeze_and_an_approval_delay_a_version_in_the_file(fleet):
+    host, options = fleet.hosts[0], {"settings": 'update_strategy = "rolling"'}
+    options["policy"] = "approve = true"
+    apply(fleet, build_file(declare("web", **options)))
+    release, count = fleet.publish("t/web/2", channel="unstable"), len(fleet.processes)
+    pinned = build_file(declare("web", ident=release, **options))
+    run(host, "rollout", "freeze", "web.default")
+    apply(fleet, pinned, code=7)
+    run(host, "rollout", "unfreeze", "web.default")
+    apply(fleet, pinned, code=7)
+    assert len(fleet.processes) == count
+    run(host, "rollout", "resume", "web.default")
+    apply(fleet, pinned)
+    assert serves(fleet, "web", release=release)
+    assert release in run(host, "rollout", "history", "web.default")
+
+
+def test_a_deleted_table_takes_its_keys_and_leaves_the_others(fleet):
+    apply(fleet, build_file(declare("web", 'word = "declared"')))
+    run(fleet.hosts[0], "config", "apply", "web.default", "stubborn=false", "note=manual")
+    apply(fleet, build_file(declare("web")))
+    assert serves(fleet, "web", word="first")
+    assert "manual" in json.dumps(read_config(fleet, "web"))
+    apply(fleet, build_file(declare("web")), "--dry-run")
+
+
+def test_the_table_of_a_service_that_was_loaded_by_hand_is_applied_and_removed(fleet):
+    fleet.load("t/web")
+    fleet.until_serving()
+    without_table = build_file(declare("db"))
+    apply(fleet, without_table + '[config."web.default"]\nword = "declared"\n')
+    assert serves(fleet, "web", word="declared")
+    apply(fleet, without_table)
+    assert serves(fleet, "web", word="first")
+    apply(fleet, without_table, "--dry-run")
+
+
+def test_a_renamed_service_frees_its_port_first_and_its_data_stays_behind(fleet):
+    apply(fleet, build_file(declare("web")))
+    renamed = build_file(declare("site", ident="t/web"))
+    assert "site" in plan(fleet, renamed)["stop web"]["because"]
+    apply(fleet, renamed, "--yes")
+    for host in fleet.hosts:
+        old, new = (item for item in fleet.processes if item.host == host.name)
+        assert old.ended_at <= new.started_at
+
+
+def test_a_failed_change_keeps_what_it_removes_and_what_it_adds(fleet):
+    apply(fleet, build_file(declare("web"), declare("db")))
+    bad = fleet.publish("t/web/2", CRASHES, channel="unstable")
+    apply(fleet, build_file(declare("web", ident=bad), declare("cache")), "--yes", code=11)
+    assert all(serves(fleet, name) for name in ("web", "db", "cache"))
+    apply(fleet, build_file(declare("web"), declare("cache")), "--yes")
+    assert not any(host.process("db") for host in fleet.hosts)
+
+
+def test_a_change_that_failed_for_a_passing_reason_succeeds_only_with_a_retry(fleet):
+    apply(fleet, build_file(declare("web", 'word = "old"')))
+    edited = build_file(declare("web", 'word = "new"'))
+    crash_starts(fleet, "web", "new")
+    apply(fleet, edited, code=11)
+    fleet.on_start.clear()
+    apply(fleet, edited, code=11)
+    apply(fleet, edited, "--retry")
+    assert serves(fleet, "web", word="new")
+
+
+def test_configurations_that_exceed_one_request_are_applied(fleet):
+    names = [f"part{number}" for number in range(4)]
+    services = [
+        declare(name, f'port = {6000 + index}\ntext = "{name * 11_000}"', ident="t/web")
+        for index, name in enumerate(names)
+    ]
+    apply(fleet, build_file(*services))
+    assert all(serves(fleet, name) for name in names)
