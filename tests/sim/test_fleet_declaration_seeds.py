@@ -4,13 +4,13 @@ import pytest
 
 from supervisor.features.fleet.core import ownership
 from supervisor.features.fleet.service_driver import ServiceDriver
-from supervisor.service.turn import Turn
+from supervisor.features.fleet.step_rollouts import StepRollouts
 from tests.support.sim.fleet.checkers import Rule
 from tests.support.sim.fleet.seeds import run_seed
 
 pytestmark = pytest.mark.simulation
 PLANTED_BUGS = {
-    Rule.BUDGET: (Turn, "reserve", lambda *_: True),
+    Rule.BUDGET: (StepRollouts, "_choose_policy", lambda _, spec: spec.policy.as_single_batch()),
     Rule.ROLES: (ServiceDriver, "_unload", lambda *_: None),
     Rule.NO_STALE_UNLOAD: (ownership, "may_unload", lambda *_: True),
 }

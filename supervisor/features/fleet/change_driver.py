@@ -1,8 +1,11 @@
 """Make the moves that are due for the fleet's changes, in the groups that this host belongs to.
 
-core/change.py says which moves are due, and step_rollouts.py writes them. Every host of a group may
-make its moves, so a change continues without the host that published it. The hosts try in the order
-of their IDs. If two write at once, the ring keeps one of two rollouts with the same ID.
+A *change* applies one edit of the file, with a *step*, a rollout, for each affected group. A *move*
+is one write for a step: to begin it, to record its result, or to cancel or undo it after a failure.
+
+Every host of a group may make its moves, so a change continues without the host that published it.
+The hosts try in the order of their IDs. If two write at once, the ring keeps one of two rollouts
+with the same ID. A host that cannot make a move publishes the *obstacle* as a fact.
 
 A step begins only once all members of its group follow the revision. They then trust its keys, and
 none of them runs a version of Stead that would switch to only a part of the step.

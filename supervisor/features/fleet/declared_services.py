@@ -1,6 +1,8 @@
 """Give a managed service the spec that belongs to its group's state, when a rollout switches it.
 
-This is the fleet's side of cluster/rollout/declared.py. A service that was loaded or changed by
+A *state* is a release and a version of the group's configuration, which includes a spec. The
+rollout driver calls this class whenever it checks or switches to a state. A service is *managed* if
+this host has loaded or adopted it for the fleet's declaration. One that was loaded or changed by
 hand keeps its own spec, and follows only the group's release and configuration.
 
 - A switch is saved before any part of it is made, and is completed before the next start.

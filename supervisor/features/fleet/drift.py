@@ -1,8 +1,13 @@
 """List everything that keeps the fleet from matching its declaration.
 
-`stead fleet status`, the dashboard, the plan of `stead apply` and its wait all use this list. It
-has findings about hosts (see core/outcome.py), about the steps of changes (see core/change.py),
-about groups that differ (see core/comparison.py), about electorates, and about concurrent applies.
+`stead fleet status`, the dashboard, the plan of `stead apply` and its wait all use this list. Each
+entry is a *finding*, whose kind says whether waiting can help. There are findings about hosts,
+electorates, concurrent applies, and these:
+
+- A *change* applies one edit of the file, with a *step*, a rollout, for each affected group. A
+  *move* is what the group's hosts must do next for a step. If a step fails, the groups return to
+  their earlier states, and the change *holds* them and its removals until the file changes.
+- A group without an unfinished step may have been rolled back, or changed by hand.
 """
 
 from __future__ import annotations

@@ -1,7 +1,16 @@
 """One host's view of the fleet at one moment: its hosts, its changes and its groups' standing.
 
-The view only gathers what the ring has stored. The rules are in core/change.py and
-core/comparison.py. It caches what it has read, so create a new one for each decision.
+The view only gathers what the ring has stored, and caches it, so create one for each decision.
+
+- A *change* applies one edit of the file. It has a *step*, a rollout, for each affected group, and
+  a *mark* in the group's rollout document records the step's state. If a step fails, the groups
+  return to their *bases*, the states that they had before.
+- A change is *complete* once every step has succeeded or has no hosts to run on. Until then, it
+  *retains* what the edit removes, because a return would need it. It is *done* once every step has
+  succeeded.
+- A group's *good* state is the result of its last rollout, or the base of an open one.
+- A group's *standing* says whether it matches the declaration, is changing to it, was rolled back
+  from it (UNDONE), or has drifted.
 """
 
 from __future__ import annotations
@@ -152,6 +161,7 @@ class FleetView:
         return ChangeProgress(change, tuple(map(self._add_group_facts, progress.steps)))
 
     def _read_state(self, step: GroupStep) -> StepProgress:
+        """Read a step's state from its group's mark. Without its mark, a step has not begun."""
         group = ServiceGroup.parse(step.group)
         rollout = self.host.rollouts.get_rollout(group)
         mark = rollout.settled_mark if rollout is not None else None
@@ -165,6 +175,7 @@ class FleetView:
         return StepProgress(step=step, state=state, reason=reason)
 
     def _add_group_facts(self, progress: StepProgress) -> StepProgress:
+        """Add whether the group has hosts, and whether its good state differs from the base."""
         step = progress.step
         good_config = self.states.get_good_state(ServiceGroup.parse(step.group)).config_id
         return replace(
@@ -196,7 +207,7 @@ class FleetView:
         )
 
     def list_open_changes(self) -> list[OpenChange]:
-        """Return the changes that the next revision must keep or take over."""
+        """Return the changes that the next revision must continue, or replace with its own."""
         return [
             self._summarize(progress)
             for progress in self.changes
@@ -205,6 +216,7 @@ class FleetView:
         ]
 
     def _summarize(self, progress: ChangeProgress) -> OpenChange:
+        """Describe a change for the planner. In a locked ring, its signatures can expire."""
         begun_states = (StepState.STARTING, StepState.RUNNING, StepState.DONE)
         waiting = [step.step for step in progress.steps if step.state is StepState.WAITING]
         return OpenChange(
@@ -236,6 +248,7 @@ class FleetView:
         return self._records[group]
 
     def _read_record(self, name: str) -> GroupRecord:
+        """Collect a group's declared and current settings, and the state of its step."""
         group, declaration = ServiceGroup.parse(name), self.declaration
         service, configs = declaration.find_service(name), self.host.group_configs
         version = declaration.config_versions.get(name, NO_REVISION)

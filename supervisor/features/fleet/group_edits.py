@@ -1,6 +1,8 @@
 """Compare the settings that a file gives one group with the declaration, and with what runs.
 
-`stead apply` plans with this comparison, and the host that publishes the file repeats it.
+`stead apply` plans with this comparison, and the host that publishes the file repeats it. A group
+is *edited* if the file differs from the ring's declaration, and *differs* if the file differs from
+what the group runs. The two disagree after a change by hand or a rollback.
 """
 
 from __future__ import annotations

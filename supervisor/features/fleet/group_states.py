@@ -1,7 +1,10 @@
 """Read the release, configuration and spec of a fleet's groups from this host's copy of the ring.
 
-A group's rollout document names its release and a version of its configuration. The spec of that
-state is the first of these that exists:
+A *state* is a release and a version of the configuration. A group's *good* state is the result of
+its last rollout, or the base of an open one. Its *current* state is the target of an open rollout,
+or else the good one. A service *moves* if the file changes its `group`.
+
+The spec of a state is the first of these that exists:
 
 1. If the service has yet to move into the group, its former spec.
 2. The spec that the version includes or names.

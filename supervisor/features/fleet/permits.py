@@ -1,5 +1,8 @@
 """Give the hosts that a signed declaration pins the permits for their services.
 
+In a locked ring, a host may run a group only with a *permit*, which an operator has signed. An
+*intent* states what a signature allows, and an *approval* is a signed intent.
+
 The permits travel in the document, so a host that is off collects them later. They are also
 recorded in each group's table, from which later operator lists carry them. The operator also signs
 each step of a change in advance, so that the hosts of its group can carry it out on their own.

@@ -1,8 +1,14 @@
 """Turn an applied file into the next revision of the fleet's document.
 
-core/selection.py decides which groups change, step_drafts.py prepares their steps, and
-core/change_building.py arranges them. This module collects the results, together with the specs
-that the hosts need while a group has yet to change (see group_states.py).
+Each group that differs from the file gets a *step*, a rollout that its hosts will carry out. The
+steps form a *change*. An earlier change that is unfinished or has failed continues, unless the file
+edits one of its groups. The new change then *takes it over*.
+
+A step's version of the configuration includes the new spec. The revision also records two specs
+that no version includes, because a group keeps them until its step has succeeded:
+
+- The *base spec*, which the group had before a fleet file first changed it.
+- The former spec of a service that *moves* into another group.
 """
 
 from __future__ import annotations

@@ -1,4 +1,10 @@
-"""Carry out the action that core/service_states.py prescribes for one service of this host."""
+"""Load, adopt, watch or unload one service of this host, as the fleet's declaration requires.
+
+Each step observes the service, looks its action up in the state table, and carries that out. The
+host's memory records the services that it *manages*, which it has loaded or adopted. A new service
+starts in its group's *good* state, the release and configuration of the last successful rollout.
+Later changes reach it through rollouts, which this driver only watches.
+"""
 
 from __future__ import annotations
 

@@ -1,4 +1,12 @@
-"""Observe one service of this host, for the state table in core/service_states.py."""
+"""Observe one service of this host, for the state table in core/service_states.py.
+
+- A service is *assigned* if the host has one of its roles, and *managed* if the host has loaded or
+  adopted it for the declaration. It is *untouched* if no operator has changed its settings since.
+- A rollout *pins* a service to a version of its group's configuration, which includes a spec.
+- A group's *good* state is the release and the version with which a new member starts.
+- A *step* is the rollout with which an edit of the fleet file reaches a group. It is *due* once the
+  groups that must change first have done so.
+"""
 
 from __future__ import annotations
 

@@ -1,5 +1,9 @@
 """Prepare one group's step for a new revision: its target, its base and its direction.
 
+A step is the rollout that gives a group the file's settings. Its *base* is the state to which the
+group returns if any step of the change fails. That is normally the group's *good* state, the result
+of its last rollout. If the new change replaces one that has not succeeded, it is that one's base.
+
 The target's configuration and spec are stored as a version that only a rollout can select. Storing
 it therefore changes nothing that runs, even if the revision is never published.
 """

@@ -1,6 +1,9 @@
 """Write the rollouts with which a host begins, cancels or undoes one step of a change.
 
-Each of them is an ordinary rollout of the step's group, with a mark that records the step's state.
+A step brings one group from its *base*, the release and configuration from before an edit of the
+file, to the edited ones. The version of the configuration includes the spec. Each write here is an
+ordinary rollout of the group, with a *mark* that records the step's state. The group's *good*
+release is the one that it runs, or would return to if its open rollout failed.
 
 - A group with members gets an open rollout, to which freezes, windows and all checks apply.
 - If a group has no members, or will only have stopped ones, there is nothing to check. The step's

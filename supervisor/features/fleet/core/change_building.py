@@ -1,5 +1,9 @@
 """Build the changes that a new revision of the fleet carries.
 
+A *change* has a *step*, a rollout, for each group that an edit affects. It *retains* the removed
+services and origin keys until its steps have succeeded. A new change *takes over* an unfinished or
+failed one whose groups it edits.
+
 - The groups that the edit affects form one change, whose stages follow their binds.
 - A group without hosts gets a change of its own. Its step may begin much later, and must not undo
   the other groups then.

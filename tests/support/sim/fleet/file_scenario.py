@@ -83,6 +83,7 @@ class FileScenario:
         result = host.stead("apply", "-", "--yes", *arguments, stdin=file.render())
         self.fleet.note("operator", f"gets exit code {result.returncode}")
         self.fleet.write_log("operator", f"|\n{result.stdout}{result.stderr}")
+        self.fleet.wait(0.0)  # This raises a violation that the command has caught.
         return result.returncode
 
     def _require_code(self, code: int, *expected: int) -> None:

@@ -1,4 +1,10 @@
-"""Describe the ring's hosts, groups and secrets, with which `stead apply` compares a file."""
+"""Describe the ring's hosts, groups and secrets, with which `stead apply` compares a file.
+
+This module only reads, and planning_messages.py explains each field of its reply.
+
+A *role key* is a key pair that all AWS instances of one role share, so that a new instance can read
+the role's secrets. A member *proves* that it has one by signing with it.
+"""
 
 from __future__ import annotations
 
@@ -72,7 +78,7 @@ async def fetch_role_keys(
 
 
 def list_settled(host: Host, group: ServiceGroup) -> list[str]:
-    """Return the serving members, except those that still run with outdated files."""
+    """Return the serving members, except those that wait for a turn to restart with new files."""
     return [
         member.sys.member_id
         for member in host.census.serving_members(group)
@@ -112,10 +118,16 @@ def inspect_group(view: FleetView, group: ServiceGroup) -> GroupFacts:
 def list_file_keys(
     view: FleetView, group: ServiceGroup, standing: Standing | None
 ) -> list[KeyPath]:
+    """Return the keys of a group's configuration that go if the next file has no table for it.
+
+    `standing` says how the group compares with the declaration, and is None if that lacks it.
+    """
     record = view.read_record(str(group))
     if standing is not None:
+        # An unfinished or rolled back change leaves the group with the keys of an earlier file.
         is_behind = standing in (Standing.CHANGING, Standing.UNDONE)
         return list_declared_keys(record, is_behind=is_behind)
+    # A removed service keeps its members until the change that removes it has succeeded.
     is_retained = group.service in view.list_retained()
     if view.list_members(group) and not is_retained:
         return []  # Its service was loaded by hand, so the values are no longer the file's.
