@@ -68,8 +68,8 @@ def build_drafts(fleet: FleetFile, state: RingState, notes: list[str]) -> dict[s
         else:
             table = without_keys(read_config(facts), facts.file_keys)
             notes += _warn_about_unknown_keys(name, state, table)
-        for key in list_secret_keys(fleet, name):
-            table = merge(table, nest_value(key.key, build_reference(key)))
+        keys = list_secret_keys(fleet, name)
+        table = merge(table, *(nest_value(key.key, build_reference(key)) for key in keys))
         config, stored = dumps(table), facts.config or ""
         drafts[name] = GroupDraft(
             spec=specs[name].render() if name in specs else "",

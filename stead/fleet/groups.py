@@ -120,7 +120,7 @@ def _plan_retries(state: RingState, selection: Selection, *, retry: bool) -> Ite
     for change in state.fleet.open_changes:
         subject = f"the change of {summarize_names(change.groups)}"
         if change.is_expired:
-            yield Step("sign", subject, "its signature no longer fits the ring")
+            yield Step("renew", subject, "a group or a signer has changed since its publication")
         elif change.has_failed and retry and change.id in selection.taken_over:
             yield Step("retry", subject, "it has failed")
 

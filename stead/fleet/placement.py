@@ -14,6 +14,7 @@ from stead.fleet.fleet_file import DEPOT_ROLE, FleetFile
 from stead.fleet.ring import RingState
 from stead.fleet.steps import Step
 from steadlib.errors import ConflictError, SteadError
+from steadlib.listing import summarize_names
 from supervisor.cli.host.host_plan import diff_fields
 from supervisor.features.fleet.core.declaration import Declaration, DeclaredHost, DeclaredService
 from supervisor.features.fleet.core.outcome import Finding, list_findings
@@ -136,7 +137,10 @@ def plan_settings(old: Declaration, new: Declaration) -> Iterator[Step]:
         }
 
     if changes := tuple(diff_fields(list_settings(old), list_settings(new))):
-        yield Step("change", "fleet", "its settings differ", changes=changes)
+        reason, untrusted = "its settings differ", list_untrusted_origins(old, new)
+        if untrusted:
+            reason += f"; hosts can no longer install packages of {summarize_names(untrusted)}"
+        yield Step("change", "fleet", reason, changes=changes, is_removal=bool(untrusted))
     elif old.depot_authority != new.depot_authority:
         yield Step("change", "fleet", "the depot's certificate differs")
     for role in sorted({*old.roles, *new.roles}):
@@ -146,6 +150,13 @@ def plan_settings(old: Declaration, new: Declaration) -> Iterator[Step]:
             yield Step("add", f"role {role}", "is new")
         elif changes := tuple(diff_fields(old.roles[role], new.roles[role])):
             yield Step("change", f"role {role}", "its settings differ", changes=changes)
+
+
+def list_untrusted_origins(old: Declaration, new: Declaration) -> list[str]:
+    """Return the origins of declared services that lose their last declared key."""
+    before, after = ({parse_key(text).key.name for text in item.origin_keys} for item in (old, new))
+    used = {service.parse().ident.origin for service in new.services.values()}
+    return sorted(used & before - after)
 
 
 def plan_hosts(
@@ -202,16 +213,19 @@ def plan_services(new: Declaration, state: RingState) -> Iterator[Step]:
             if after - before:
                 reason += ", but are not copied to its new hosts"
             elif successor := find_successor(name, old, new):
-                reason += f", but are not copied to {successor}, which starts without data"
+                reason += f", but are not copied to {successor}"
             hosts = state.name_members(leaving)
             undoes = "" if new.services.get(name) == old.services[name] else author
             yield Step("stop", name, reason, hosts, undoes=undoes, is_removal=True)
         if name not in new.services:
             continue
         spec = ServiceSpec.parse(new.services[name].spec, thing=name)
-        if loaded := (after - before).intersection(state.get_group(spec.service_group).members):
+        loaded = (after - before).intersection(state.get_group(spec.service_group).members)
+        if returning := {host for host in loaded if name in state.members[host].services}:
+            yield Step("keep", name, "it is in the file again", state.name_members(returning))
+        if adopted := loaded - returning:
             reason = "was loaded by hand; it is left alone if its settings differ"
-            yield Step("adopt", name, reason, state.name_members(loaded))
+            yield Step("adopt", name, reason, state.name_members(adopted))
         if starting := after - before - loaded:
             action = "start" if spec.should_run else "load"
             yield Step(action, name, str(spec.ident), name_hosts(starting, new, state))

@@ -4,6 +4,7 @@
   still listed in the file. A listed host that is unreachable may return, so its value is kept.
 - Such a key gets a copy of the value that another key of its secret has, or had before a rename.
   That needs the control socket of a reader. Otherwise, the value comes from the operator.
+- A key that returns to a secret after a rotation counts as lacking a value.
 - A value is generated only if the secret has none, not even as plain text in a configuration.
 - A value that is in use is replaced only if it is lost, and that needs confirmation.
 - A stored value that nothing has ever used is left over from an interrupted command. It is
@@ -33,6 +34,7 @@ from stead.fleet.secrets.inputs import GroupAccess, Inputs
 from stead.fleet.steps import Step
 from steadlib.errors import SteadError, UnavailableError
 from supervisor.cli.host.host_plan import get_path
+from supervisor.features.fleet.planning_messages import SecretFacts
 from supervisor.features.notifications.message import SECRETS_GROUP
 from supervisor.ring.lock.core.trust import PERMIT_SECRET
 
@@ -79,6 +81,8 @@ class ValuePlanner:
         inputs = self._inputs
         stored = {key: facts for key in secret.keys if (facts := inputs.find_secret(key))}
         former = [key for key in self._list_former_keys(name, secret) if inputs.find_secret(key)]
+        for key in self._list_outdated_keys(name, stored, former):
+            del stored[key]
         used = [key for key in (*stored, *former) if inputs.is_in_use(key)]
         sources = [key for key in used if not self.is_lost(name, key)]
         keys = [key for key in secret.keys if key not in stored]
@@ -101,6 +105,24 @@ class ValuePlanner:
             if part
         )
         return Planned(actions=actions, obstacles=self._list_obstacles(name, value, keys))
+
+    def _list_outdated_keys(
+        self, name: str, stored: Mapping[SecretKey, SecretFacts], former: Sequence[SecretKey]
+    ) -> list[SecretKey]:
+        """Return the keys that come back to a secret whose value has changed without them."""
+        inputs, published = self._inputs, self._inputs.state.fleet.declaration.secret_names
+        stamps = [
+            facts.stamp
+            for key in (*stored, *former)
+            if str(key) in published and not self.is_lost(name, key)
+            if (facts := inputs.find_secret(key))
+        ]
+        return [
+            key
+            for key, facts in stored.items()
+            if str(key) not in published and stamps and facts.stamp < min(stamps)
+            if not self._get_setting(key)
+        ]
 
     def _needs_replacement(self, name: str, key: SecretKey) -> bool:
         return bool(self._access[key.group].hosts) and self.is_lost(name, key)
@@ -154,7 +176,8 @@ class ValuePlanner:
         """Return whether storing a value changes the fleet, even if nothing is published."""
         needs_no_reference = key.group == SECRETS_GROUP or key.key == PERMIT_SECRET
         is_referenced = self._get_setting(key) == _build_reference(key)
-        return needs_no_reference or is_referenced or self._inputs.is_in_use(key)
+        is_published = str(key) in self._inputs.state.fleet.declaration.secret_names
+        return needs_no_reference or is_referenced or is_published
 
     def _build_action(
         self,

@@ -19,6 +19,7 @@ from supervisor.cluster.rollout.core.alarms import FACT as ALARMS
 from supervisor.cluster.rollout.core.alarms import RolloutAlarmReading
 from supervisor.cluster.rollout.core.channel import choose_polling_member
 from supervisor.cluster.rollout.core.document import Rollout
+from supervisor.cluster.rollout.core.fleet_mark import FleetMark
 from supervisor.cluster.rollout.core.outdated import StoredState, is_outdated
 from supervisor.cluster.rollout.core.progress import NO_MEMBER, RolloutProgress, View
 from supervisor.cluster.rollout.core.proposal import RolloutCandidate, explain_opt_out
@@ -34,6 +35,7 @@ from supervisor.model.groups.census import GroupMember
 from supervisor.model.groups.config import ConfigId
 from supervisor.model.groups.fact_view import read_group_fact, read_host_fact
 from supervisor.model.groups.facts import HOST_FACT_NAME, HostVersion, read_version
+from supervisor.model.lock.scopes import FLEET_KEY
 from supervisor.model.spec.spec import ServiceGroup
 
 if TYPE_CHECKING:
@@ -51,6 +53,7 @@ class RevisionSummary(NamedTuple):
     alarms: tuple[str, ...]
     desired: RolloutTarget
     target: RolloutTarget
+    mark: FleetMark | None
 
 
 class ObservedRollouts:
@@ -196,12 +199,20 @@ class ObservedRollouts:
         rollout, read_error = document.read_or_none(record, group)
         if rollout is not None:
             rollout = self._restore_hashes(self._restore_alarms(rollout, record))
+            rollout = self._restore_mark(rollout)
         self._decoded_by_key[key] = (record, (rollout, read_error))
         if read_error:
             self.host.journal.write(
                 "change", str(group), f"cannot read the rollout: {read_error}", level="warning"
             )
         return rollout, read_error
+
+    def _restore_mark(self, rollout: Rollout) -> Rollout:
+        """Take the fleet's mark from an earlier revision, if an older host has dropped it."""
+        if rollout.mark is not None or self.host.records.get(FLEET_KEY) is None:
+            return rollout
+        marks = (summary.mark for summary in self._summarize_revisions(rollout.group))
+        return replace(rollout, mark=next(filter(None, marks), None))
 
     def _restore_hashes(self, rollout: Rollout) -> Rollout:
         """Take the configuration hashes that an older host has dropped from earlier revisions."""
@@ -395,7 +406,11 @@ class ObservedRollouts:
             if rollout is None:
                 return None
             return RevisionSummary(
-                rollout.id, rollout.policy.alarms, rollout.desired, rollout.target
+                rollout.id,
+                rollout.policy.alarms,
+                rollout.desired,
+                rollout.target,
+                rollout.settled_mark,
             )
 
         history = self.host.records.history(document.key_of(group))

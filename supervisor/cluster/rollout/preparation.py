@@ -146,7 +146,8 @@ class RolloutPreparation:
         if host.installed_packages.find(release) is None:
             self.waiting_for = f"downloading {release}"
         if (spec := self._declared.find_spec(service, self._group, target)) is None:
-            raise NotFoundError(f"configuration {target.config}", "has not reached this host")
+            subject = f"the spec of configuration {target.config}"
+            raise NotFoundError(subject, "has not reached this host, or is from no recent file")
         await check_release(host, spec, release)
         package = await host.depots.find_or_install(spec.url, release, channel=spec.channel)
         service.records.save(coming=release)  # Protect the release from garbage collection.

@@ -14,6 +14,7 @@ none of them runs a version of Stead that would switch to only a part of the ste
 from __future__ import annotations
 
 from collections.abc import Mapping
+from contextlib import suppress
 from typing import Final, assert_never
 
 from steadlib.errors import ConflictError, DeniedError, InputError, SteadError
@@ -40,6 +41,7 @@ POLL_S: Final = 0.5  # The interval between checks while one of this host's grou
 TAKEOVER_S: Final = 3.0  # How long each host has for a move, before the next one tries too.
 RETRY_S: Final = 5.0  # The delay after an error, such as a package that the depot lacks.
 JOIN_S: Final = 60.0  # How long a rollout waits for new hosts to join the group.
+DONE_KEPT: Final = 16  # The number of successful changes that a host remembers.
 
 
 class ChangeDriver(HostPart):
@@ -85,7 +87,7 @@ class ChangeDriver(HostPart):
         view = self._read_view()
         due = {}
         for change in view.changes if view is not None else ():
-            moves = change.list_moves()
+            moves = self._list_moves(change)
             for progress in change.steps:
                 move = moves.get(progress.step.group)
                 if move is not None and view is not None and self._belongs_to(view, progress):
@@ -99,6 +101,23 @@ class ChangeDriver(HostPart):
             turn_at += TAKEOVER_S * self._count_hosts_ahead(view, progress)
             if clock.now() >= max(turn_at, self._retry_at.get(key, 0.0)):
                 await self._try_move(view, change, progress, key[1])
+
+    def _list_moves(self, change: ChangeProgress) -> dict[str, Move]:
+        """Return the due moves that may need a write.
+
+        A change that this host has seen succeed is never undone, whatever a mark says later.
+        """
+        memory, change_id = self._memory.current, change.change.id
+        if change.is_done and change_id not in memory.done_changes:
+            with suppress(SteadError):
+                self._memory.save(done_changes=(*memory.done_changes, change_id)[-DONE_KEPT:])
+        if change.has_failed and change_id in memory.done_changes:
+            return {}
+        return {
+            group: move
+            for group, move in change.list_moves().items()
+            if move is not Move.WATCH or memory.retired_hosts
+        }
 
     def _forget_all_but(self, keys: set[tuple[str, Move]]) -> None:
         for table in (self._due_since, self._retry_at, self._obstacles):
@@ -126,7 +145,8 @@ class ChangeDriver(HostPart):
                 await self._make_move(view, change, progress, move)
             except DeniedError:
                 reason = "has changed since the operator signed this step, or the signer has left"
-                obstacle = build_blocked(reason, "apply the file again")
+                hint = "revert the edit" if change.has_failed else "apply the file again"
+                obstacle = build_blocked(reason, hint)
             except SteadError as error:
                 if not (isinstance(error, ConflictError) and "stale" in error.data):
                     obstacle = build_blocked(str(error), error.next)
@@ -142,7 +162,7 @@ class ChangeDriver(HostPart):
     ) -> FleetService | None:
         host, group = self._host, ServiceGroup.parse(progress.step.group)
         rollout = host.rollouts.get_rollout(group)
-        if rollout and rollout.mark and rollout.mark.revision > view.document.revision:
+        if rollout and rollout.mark and rollout.mark.is_newer_than(view.document.revision):
             return build_pending("waiting for a newer revision of the fleet")
         if move not in (Move.BEGIN, Move.RETURN):
             return None
@@ -150,7 +170,11 @@ class ChangeDriver(HostPart):
             return build_blocked(reason, f"stead rollout status {group}")
         if host.rollouts.must_queue_requests(group):
             return build_pending("waiting for an earlier rollout to roll back")
-        return self._find_unready_hosts(view, progress) if move is Move.BEGIN else None
+        if move is Move.RETURN:
+            return None
+        if view.is_overtaken(progress.step):
+            return build_blocked("was configured by hand after the apply", "apply the file again")
+        return self._find_unready_hosts(view, progress)
 
     def _find_unready_hosts(self, view: FleetView, progress: StepProgress) -> FleetService | None:
         group = ServiceGroup.parse(progress.step.group)

@@ -13,12 +13,14 @@ hand keeps its own spec, and follows only the group's release and configuration.
 
 from __future__ import annotations
 
+import dataclasses
 from collections.abc import Callable
 
 from msgspec.structs import replace
 
 from hart.ident import Ident
 from hart.installed.tree import InstalledPackage
+from hart.version import ident_key
 from steadlib.errors import InputError, NotFoundError, SteadError
 from supervisor.api.commands.services import admission
 from supervisor.api.host import Host
@@ -35,11 +37,29 @@ from supervisor.features.fleet.core.state import Convergence
 from supervisor.features.fleet.group_states import GroupStates
 from supervisor.features.fleet.memory import MemoryFile
 from supervisor.model.groups.census import GroupMember
+from supervisor.model.groups.config import hash_text
 from supervisor.model.groups.turns import RolloutRole
 from supervisor.model.lifecycle.order import NotYetError
-from supervisor.model.spec.spec import BindingMode, ServiceGroup, ServiceSpec, select_binds
+from supervisor.model.spec.spec import (
+    BindingMode,
+    ServiceGroup,
+    ServiceSpec,
+    Strategy,
+    select_binds,
+)
 from supervisor.service.instance import Service
 from supervisor.service.manager import reconcile_all
+
+
+def _hold_back_newer(service: Service, former: Ident) -> None:
+    """Keep a service that has gone back from taking the former release from its channel again."""
+    choice = service.records.current.choice
+    is_same_package = choice is not None and choice.release.family == former.family
+    if choice is not None and is_same_package and ident_key(choice.release) < ident_key(former):
+        reason = "a rollout has left it together with its settings"
+        service.records.try_save(
+            choice=dataclasses.replace(choice, quarantined=former, quarantine_reason=reason)
+        )
 
 
 class DeclaredServices(DeclaredSpecs):
@@ -71,6 +91,9 @@ class DeclaredServices(DeclaredSpecs):
         if (resolved := states.resolve(group, state)) is not None:
             spec, state = resolved.spec, resolved.state
         elif states.find_config(group, state) is None:
+            return None
+        is_own = spec == managed.spec or hash_text(spec) == managed.former_spec_hash
+        if not is_own and not states.may_run_spec(group, spec):
             return None
         release = str(state.release) if state.release is not None else None
         return Switch(
@@ -136,9 +159,13 @@ class DeclaredServices(DeclaredSpecs):
         if choice is not None and choice.release == release and choice.fallback_release is None:
             release = None  # This keeps the quarantine of a release that has failed on this host.
         service.switch_for_rollout(release, switch.config, switch.config_hash, reason)
+        if release is not None and choice is not None and spec.strategy is Strategy.AT_ONCE:
+            _hold_back_newer(service, choice.release)
         if service.records.write_error:
             return False
-        self._memory.save_service(service.name, replace(managed, spec=switch.spec, switch=None))
+        if switch.spec != managed.spec:
+            managed = replace(managed, spec=switch.spec, former_spec_hash=hash_text(managed.spec))
+        self._memory.save_service(service.name, replace(managed, switch=None))
         self._host.sync.notify_services_soon()
         return True
 

@@ -22,7 +22,7 @@ from supervisor.cluster.rollout.core.status import UNREACHABLE_BLOCKS_S
 from supervisor.cluster.rollout.core.steps import ACTIVE_STEPS, RolloutStep
 from supervisor.features.fleet import electors
 from supervisor.features.fleet.core import outcome, reports
-from supervisor.features.fleet.core.change import ChangeProgress, Move, StepProgress
+from supervisor.features.fleet.core.change import ChangeProgress, GroupStep, Move, StepProgress
 from supervisor.features.fleet.core.comparison import Standing
 from supervisor.features.fleet.core.outcome import Finding, Kind
 from supervisor.features.fleet.core.starts import Start, judge_start
@@ -95,7 +95,9 @@ def _examine_change(view: FleetView, change: ChangeProgress) -> Iterator[Finding
             text = f"keeps its new state, because it cannot go back: {progress.reason}"
             yield Finding(Kind.UNDONE if is_holding else Kind.NOTICE, text, group, RETRY_HINT)
         elif change.has_failed and progress.is_unsettled:
-            yield Finding(Kind.UNDOING, _describe_return(view, progress), group, _hint(group))
+            obstacle = _find_obstacle(view, progress.step) if group in moves else None
+            text = _describe_return(view, progress)
+            yield obstacle or Finding(Kind.UNDOING, text, group, _hint(group))
         elif progress.is_passed:
             continue
         elif group in moves:
@@ -129,13 +131,9 @@ def _examine_move(
     if move is Move.WATCH and rollout is not None:
         yield _examine_rollout(view, rollout)
         return
-    host_ids = sorted(view.list_group_hosts(group))
-    for member_id in host_ids:
-        obstacles = reports.read_obstacles(view.host.records, bytes.fromhex(member_id))
-        if (obstacle := obstacles.get(progress.step.id)) is not None:
-            kind = Kind.BLOCKED if obstacle.is_blocked else Kind.PENDING
-            yield Finding(kind, obstacle.reason, group, obstacle.next_step or _hint(group))
-            return
+    if (obstacle := _find_obstacle(view, progress.step)) is not None:
+        yield obstacle
+        return
     statuses = view.list_start_statuses(group)
     verdict = judge_start(statuses)
     has_other_parts = len(change.steps) > 1 or bool(change.change.retained_services)
@@ -146,6 +144,18 @@ def _examine_move(
         yield Finding(Kind.QUEUED, "waiting for its hosts", group, "stead ring members")
     elif move is Move.BEGIN or verdict.start is Start.SUCCEEDED:
         yield Finding(Kind.PENDING, "starting", group, _hint(group))
+
+
+def _find_obstacle(view: FleetView, step: GroupStep) -> Finding | None:
+    """Return why the group's hosts cannot make the move that is due, if one of them says so."""
+    for member_id in sorted(view.list_group_hosts(step.group)):
+        obstacles = reports.read_obstacles(view.host.records, bytes.fromhex(member_id))
+        if (obstacle := obstacles.get(step.id)) is not None:
+            kind = Kind.BLOCKED if obstacle.is_blocked else Kind.PENDING
+            return Finding(
+                kind, obstacle.reason, step.group, obstacle.next_step or _hint(step.group)
+            )
+    return None
 
 
 def _examine_rollout(view: FleetView, rollout: Rollout) -> Finding:

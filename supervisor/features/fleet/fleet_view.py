@@ -122,6 +122,7 @@ class FleetView:
             rollout = self.host.rollouts.get_rollout(service.parse().service_group)
             if rollout is not None and rollout.open and rollout.mark is not None:
                 continue  # The rollout checks its members.
+            # Once a fleet has changed a group, its rollouts select every member's version.
             is_selected = (
                 rollout is not None and rollout.mark is not None and rollout.group == group
             )
@@ -175,14 +176,25 @@ class FleetView:
         return StepProgress(step=step, state=state, reason=reason)
 
     def _add_group_facts(self, progress: StepProgress) -> StepProgress:
-        """Add whether the group has hosts, and whether its good state differs from the base."""
-        step = progress.step
-        good_config = self.states.get_good_state(ServiceGroup.parse(step.group)).config_id
-        return replace(
-            progress,
-            has_hosts=self.has_hosts(step.group),
-            has_left_base=good_config.version not in (NO_REVISION, step.base_config.version),
-        )
+        """Add whether the group has hosts, and where its good state is."""
+        step, group = progress.step, ServiceGroup.parse(progress.step.group)
+        version = self.states.get_good_state(group).config
+        rollout = self.host.rollouts.get_rollout(group)
+        has_left_base = version not in (None, NO_REVISION, step.base_config.version)
+        is_own_rollout = rollout is not None and rollout.id == step.id
+        if progress.state is StepState.FAILED and not (is_own_rollout or step.is_ahead):
+            has_left_base = False  # An operator has changed the group since the failure.
+        is_undone = version == step.base_config.version != step.config.version
+        if progress.state is StepState.DONE and is_undone:
+            progress = replace(progress, state=StepState.FAILED, reason="was rolled back by hand")
+        return replace(progress, has_hosts=self.has_hosts(step.group), has_left_base=has_left_base)
+
+    def is_overtaken(self, step: GroupStep) -> bool:
+        """Return whether a running group was configured by hand after a step was published."""
+        group = ServiceGroup.parse(step.group)
+        current = self.states.get_current_config(group)
+        is_manual = current.version > step.newest_version and not current.is_declared
+        return is_manual and bool(self.list_members(group))
 
     def list_retained(self) -> set[str]:
         """Return the services that no host may unload yet."""
@@ -216,7 +228,7 @@ class FleetView:
         ]
 
     def _summarize(self, progress: ChangeProgress) -> OpenChange:
-        """Describe a change for the planner. In a locked ring, its signatures can expire."""
+        """Describe a change for the planner. It has expired if a step can no longer begin."""
         begun_states = (StepState.STARTING, StepState.RUNNING, StepState.DONE)
         waiting = [step.step for step in progress.steps if step.state is StepState.WAITING]
         return OpenChange(
@@ -230,7 +242,10 @@ class FleetView:
             removals=tuple(progress.change.list_removals()),
             has_failed=progress.has_failed,
             is_expired=not progress.has_failed
-            and not all(is_approval_usable(self.host, step) for step in waiting),
+            and any(
+                self.is_overtaken(step) or not is_approval_usable(self.host, step)
+                for step in waiting
+            ),
         )
 
     # --- Groups

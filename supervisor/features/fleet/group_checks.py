@@ -122,7 +122,14 @@ class GroupCheck:
         raise errors[0]
 
     def _name_release(self, candidate: Ident, release: Ident) -> str | None:
-        """Return the release for the step. Each host of a new group takes the newest by itself."""
+        """Return the release for the step. Each host of a new group takes the newest by itself.
+
+        In a locked ring, that would need a signature for every release in the channel.
+        """
+        spec = self._spec
+        is_delegated = spec is not None and follows_channel(spec) and not spec.policy.approve
+        if self._host.records.is_locked and not is_delegated:
+            return str(release)
         is_new = self._current.release is None and not self._view.list_members(self._group)
         return None if is_new and not candidate.is_full else str(release)
 

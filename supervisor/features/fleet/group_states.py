@@ -107,6 +107,12 @@ class GroupStates:
         retained = (change.retained_services.get(name) for change in self._content.changes)
         return next((service.spec for service in retained if service is not None), None)
 
+    def may_run_spec(self, group: ServiceGroup, spec: str) -> bool:
+        """Return whether a host may take a spec. A locked ring requires an administrator's."""
+        if not self._host.records.is_locked or spec == self.find_base_spec(group):
+            return True
+        return self._content.approves_spec(str(group), spec)
+
     def is_awaiting_move(self, group: ServiceGroup) -> bool:
         """Return whether the rollout that moves a service into a group has yet to begin."""
         if (move := self._content.moves.get(str(group))) is None:

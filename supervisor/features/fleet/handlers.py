@@ -16,6 +16,7 @@ from supervisor.base.control.client import ProgressCallback, ignore
 from supervisor.features.fleet import drift, electors, group_checks, inspection, publisher  # noqa: F401
 from supervisor.features.fleet.core.document import FORMAT
 from supervisor.features.fleet.core.group_status import build_group_status, describe_other_drift
+from supervisor.features.fleet.core.outcome import Finding, Kind
 from supervisor.features.fleet.fleet_view import FleetView, read_replaceable
 from supervisor.features.fleet.messages import (
     AwaitFleet,
@@ -24,6 +25,7 @@ from supervisor.features.fleet.messages import (
     GetFleet,
     GetFleetStatus,
 )
+from supervisor.features.fleet.secrets.facts import list_diverged_secrets
 from supervisor.features.fleet.waiting import wait_for_revision
 from supervisor.model.spec.spec import ServiceGroup
 
@@ -54,6 +56,10 @@ async def get_status(host: Host, request: GetFleetStatus, say: ProgressCallback)
     declaration = view.declaration
     hosts = view.settled_hosts if declaration.services else []
     findings = [*drift.list_group_findings(view), *electors.list_differences(view)]
+    findings += [
+        Finding(Kind.NOTICE, f"its keys may differ; apply with --rotate {name}", f"secret {name}")
+        for name in list_diverged_secrets(host, declaration)
+    ]
     groups = [
         build_group_status(name, declaration, hosts, census, findings)
         for name in sorted(declaration.services)

@@ -127,9 +127,11 @@ def list_file_keys(
         # An unfinished or rolled back change leaves the group with the keys of an earlier file.
         is_behind = standing in (Standing.CHANGING, Standing.UNDONE)
         return list_declared_keys(record, is_behind=is_behind)
-    # A removed service keeps its members until the change that removes it has succeeded.
-    is_retained = group.service in view.list_retained()
-    if view.list_members(group) and not is_retained:
+    # A host reports the services that it manages, also while it has yet to unload them.
+    member_ids = {member.sys.member_id for member in view.list_members(group)}
+    if any(
+        item.member_id in member_ids and group.service not in item.services for item in view.hosts
+    ):
         return []  # Its service was loaded by hand, so the values are no longer the file's.
     # An earlier file has removed the service together with its table.
     return list_table_keys(record.current_config, view.host.group_configs.list_stored(group))

@@ -35,7 +35,7 @@ from supervisor.features.fleet.group_edits import WantedGroup, compare_edit, is_
 from supervisor.features.fleet.messages import PublishFleet
 from supervisor.features.fleet.step_drafts import StepPreparation, get_config_id
 from supervisor.gossip.records.digest import hash16
-from supervisor.model.groups.config import ConfigId
+from supervisor.model.groups.config import ConfigId, hash_text
 from supervisor.model.spec.spec import ServiceGroup
 
 STEP_ID_BYTES: Final = 8
@@ -102,7 +102,6 @@ class Publication:
                 has_hosts=preparation.is_move or next_view.has_hosts(name),
             )
             for name, preparation in preparations.items()
-            if preparation.needs_step
         ]
         changes = self._build_changes(content, revision, list(map(self._sign, drafts)))
         moves = self._list_moves(revision, preparations)
@@ -111,6 +110,11 @@ class Publication:
             changes=changes,
             moves=moves,
             base_specs=self._list_base_specs(changes, moves, drafts),
+            spec_hashes={
+                name: self._list_spec_hashes(name)
+                for name, wanted in self._groups.items()
+                if wanted.spec is not None
+            },
             replaced_services=self._request.replaced_services,
         )
 
@@ -185,6 +189,19 @@ class Publication:
             if preparation.is_move and former_spec is not None:
                 moves[name] = GroupMove(former_spec, revision)
         return dict(sorted(moves.items()))
+
+    def _list_spec_hashes(self, name: str) -> tuple[str, ...]:
+        """Return the specs to which a group may return: the last declared one, and its bases."""
+        view, group = self._view, ServiceGroup.parse(name)
+        versions = [view.states.get_good_state(group).config_id]
+        if (found := view.find_step(name)) is not None:
+            versions.append(found[1].step.base_config)
+        documents = (view.host.group_configs.find(group, version) for version in versions)
+        specs = [item.spec for item in documents if item is not None and item.spec]
+        if (declared := view.declaration.find_service(name)) is not None:
+            specs.append(declared.spec)
+        approved = (spec for spec in specs if view.content.approves_spec(name, spec))
+        return tuple(sorted(set(map(hash_text, approved))))
 
     def _list_base_specs(
         self, changes: Sequence[Change], moves: Mapping[str, GroupMove], drafts: Sequence[StepDraft]

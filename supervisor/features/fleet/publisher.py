@@ -13,11 +13,12 @@ from __future__ import annotations
 import asyncio
 import ssl
 from collections.abc import Mapping
+from contextlib import suppress
 from typing import Final
 
 from msgspec.structs import replace
 
-from steadlib.errors import ConflictError, DeniedError, FormatError
+from steadlib.errors import ConflictError, DeniedError, FormatError, SteadError
 from steadlib.limits import FACT_NAME_MAX, SERVICES_MAX
 from supervisor.api.commands.configuration.config_change import build_conflict_error
 from supervisor.api.commands.handlers import handler
@@ -29,6 +30,7 @@ from supervisor.base.part import HostPart
 from supervisor.base.text import one_line
 from supervisor.features.fleet import first_client, permits
 from supervisor.features.fleet.converger import Converger
+from supervisor.features.fleet.core.change import Move
 from supervisor.features.fleet.core.declaration import ConfigScope, Declaration
 from supervisor.features.fleet.core.document import Content, encode_document, revise
 from supervisor.features.fleet.core.validation import SUBJECT, validate
@@ -36,6 +38,7 @@ from supervisor.features.fleet.fleet_view import FleetView, read_replaceable
 from supervisor.features.fleet.group_edits import WantedGroup
 from supervisor.features.fleet.messages import APPLY_AGAIN, PublishFleet, StageConfigs
 from supervisor.features.fleet.publication import Publication
+from supervisor.features.fleet.step_rollouts import StepRollouts
 from supervisor.model.groups.config import hash_text
 from supervisor.model.lock.scopes import FLEET_KEY
 from supervisor.model.spec.spec import ServiceGroup
@@ -128,8 +131,25 @@ async def publish(view: FleetView, request: PublishFleet) -> int:
     body = encode_body(replace(content, permits=signed), request)
     await host.ring.put(FLEET_KEY, body, expect=parent.revision, revision=revision, requested=True)
     host.journal.write("ring", "fleet", f"published revision {revision} of the declaration")
+    await begin_steps_without_hosts(host)
     host.sync.notify_services_soon()
     return revision
+
+
+async def begin_steps_without_hosts(host: Host) -> None:
+    """Give the groups that no host runs their new state now, so that commands see it.
+
+    If this fails, the group's first host does it.
+    """
+    view = FleetView(host, read_replaceable(host, ignore))
+    for change in view.changes:
+        moves = change.list_moves()
+        for step in change.change.steps:
+            has_members = bool(view.list_members(ServiceGroup.parse(step.group)))
+            is_unattended = not has_members and not view.list_group_hosts(step.group)
+            if moves.get(step.group) is Move.BEGIN and is_unattended:
+                with suppress(SteadError):
+                    await StepRollouts(view, change.change, step).begin()
 
 
 def read_groups(view: FleetView, request: PublishFleet) -> dict[str, WantedGroup]:
@@ -181,7 +201,7 @@ def choose_revision(view: FleetView, declaration: Declaration) -> int:
     revisions = [view.document.revision, host.parts[Converger].memory.current.revision]
     for name in declaration.list_groups():
         rollout = host.rollouts.get_rollout(ServiceGroup.parse(name))
-        if rollout is not None and rollout.mark is not None:
+        if rollout and rollout.mark and rollout.mark.is_newer_than(revisions[0]):
             revisions.append(rollout.mark.revision)
     return max(revisions) + 1
 

@@ -28,6 +28,7 @@ from supervisor.features.fleet.core.service_states import RULES, Action, State, 
 from supervisor.features.fleet.core.state import Convergence, FleetService
 from supervisor.features.fleet.core.statuses import (
     CONVERGED,
+    build_blocked,
     build_pending,
     build_status,
     describe_error,
@@ -140,6 +141,8 @@ class ServiceDriver:
     def _load(self, view: FleetView, assigned: Collection[str]) -> FleetService | None:
         good = view.states.find_good_service(self._name)
         assert good is not None
+        if not view.states.may_run_spec(good.group, good.spec):
+            return build_blocked("its group has a spec from no recent file", "apply the file again")
         spec, package = parse_spec(good.spec), None
         self._was_awaiting_step = service_observer.is_awaiting_step(view, good.group)
         if not self._was_awaiting_step:  # Otherwise its first start installs the package.

@@ -52,14 +52,15 @@ def observe_service(
     expected = find_expected_spec(view, spec)
     has_expected_spec = expected is not None and ownership.has_settings(spec, parse_spec(expected))
     should_run = parse_spec(managed.spec).should_run if managed is not None else spec.should_run
-    has_earlier_spec = managed is not None and not is_same_spec(managed.spec, expected)
+    is_outdated = managed is not None and not is_same_spec(managed.spec, expected)
+    is_outdated = _has_never_started(view, spec) and (is_outdated or _has_other_pin(view, spec))
     return Observation(
         is_assigned=True,
         is_loaded=True,
         was_managed=managed is not None,
         is_untouched=is_untouched,
         has_expected_spec=has_expected_spec,
-        is_outdated_before_start=has_earlier_spec and _has_never_started(view, spec),
+        is_outdated_before_start=is_outdated,
         is_behind=expected is None or _is_behind(view, spec),
         is_starting=managed is not None and managed.is_starting,
         is_stopped_by_hand=should_run and not spec.should_run,
@@ -83,6 +84,12 @@ def _has_never_started(view: FleetView, spec: ServiceSpec) -> bool:
     service = view.host.services.get(spec.name)
     is_in_rollout = view.host.rollout_driver.get_role(spec.service_group) is not RolloutRole.NONE
     return service is not None and service.records.current.choice is None and not is_in_rollout
+
+
+def _has_other_pin(view: FleetView, spec: ServiceSpec) -> bool:
+    pin = view.host.services[spec.name].records.current.pin
+    good = view.states.find_good_service(spec.name)
+    return pin is not None and good is not None and good.state.config not in (None, pin)
 
 
 def is_due(view: FleetView, name: str) -> bool:

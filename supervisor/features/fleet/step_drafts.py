@@ -58,11 +58,6 @@ class StepPreparation:
         """Whether the service enters the group from another one."""
         return self._current_spec is not None and self._current_spec.service_group != self._group
 
-    @property
-    def needs_step(self) -> bool:
-        """Whether a host can carry out a step. Otherwise, the version applies when it is stored."""
-        return self._wanted.spec is not None or bool(self._view.list_members(self._group))
-
     async def store_config(self, author: str) -> ConfigId:
         """Return a version with the wanted configuration and spec, which may be a new one."""
         host, group, wanted = self._host, self._group, self._wanted
@@ -74,10 +69,12 @@ class StepPreparation:
             author=author,
             applied_at=clock.wall(),
             reason="stead apply",
-            uses_rollout=self.needs_step,
+            uses_rollout=True,
             is_declared=True,
             is_from_table=bool(wanted.scope.has_table),
-        ).with_spec(wanted.spec or self._record.current_config.spec)
+        ).with_spec_of(self._record.current_config)
+        if wanted.spec is not None:
+            document = document.with_spec(wanted.spec)
         body = document.encode_body()
         if len(body) > RING_CONFIG_MAX:
             raise LimitError(
@@ -102,7 +99,7 @@ class StepPreparation:
             states.find_config(group, states.get_good_state(group)),
         ]
         newest = self._host.group_configs.current(group)
-        if newest is not None and newest.is_declared and self.needs_step:
+        if newest is not None and newest.is_declared:
             known.append(newest)
         return next((item for item in known if item and self._has_wanted_settings(item)), None)
 
@@ -136,6 +133,7 @@ class StepPreparation:
             base_config=self._find_good_config(),
             base_release=str(good_release) if good_release is not None else None,
             is_addition=is_addition,
+            newest_version=self._host.group_configs.current_version(self._group),
             may_return=not is_addition and self._is_working(),
         )
         if self._earlier is not None and self._inherits_base():

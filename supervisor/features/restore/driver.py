@@ -353,6 +353,7 @@ class RestoreDriver(HostPart):
             group=group,
             body=text.encode(),
             replaces_all=True,
+            restores_spec=True,
             by=restore.by,
             reason=reason,
             privileged=True,

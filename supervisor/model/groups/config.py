@@ -58,7 +58,7 @@ from supervisor.model.spec.spec import ServiceGroup
 
 NO_REVISION: Final = 0  # The revision of a group that has no document.
 HASH_BYTES: Final = 12
-SPEC_COMMENT: Final = re.compile(r"\n# spec (?P<hash>[0-9a-f]{24})\n\Z")
+SPEC_COMMENT: Final = re.compile(r"(?:\n# spec (?P<hash>[0-9a-f]{24})\n)+\Z")
 SPEC_COMMENT_MAX: Final = 64  # The comment does not count towards the limit of a configuration.
 
 
@@ -74,6 +74,12 @@ class ConfigId(NamedTuple):
 
 def hash_text(text: str) -> str:
     return blake2b(text.encode(), digest_size=HASH_BYTES).hexdigest()
+
+
+def read_spec_hash(text: str) -> str:
+    """Return the hash of the spec that a configuration's text names, or ""."""
+    comment = SPEC_COMMENT.search(text)
+    return comment["hash"] if comment is not None else ""
 
 
 def parse_hash(value: object) -> str:
@@ -116,13 +122,19 @@ class ConfigDocument(Struct, frozen=True):
     @property
     def spec_hash(self) -> str:
         """The hash of the spec that the text names. An older host copies it without the spec."""
-        comment = SPEC_COMMENT.search(self.text)
-        return comment["hash"] if comment is not None else ""
+        return read_spec_hash(self.text)
 
     def with_spec(self, spec: str) -> ConfigDocument:
         """Return this document with another spec, or without one if `spec` is empty."""
         comment = f"\n# spec {hash_text(spec)}\n" if spec else ""
         return replace(self, text=self.values_text + comment, spec=spec)
+
+    def with_spec_of(self, other: ConfigDocument | None) -> ConfigDocument:
+        """Return this document with the spec that another one includes or names."""
+        if other is None:
+            return self.with_spec("")
+        comment = other.text.removeprefix(other.values_text)
+        return replace(self, text=self.values_text + comment, spec=other.spec)
 
     def parse_table(self, group: ServiceGroup) -> dict[str, Any]:
         """Parse the configuration. Raise FormatError or LimitError if it is invalid."""
@@ -217,10 +229,7 @@ def parse_body(version: int, raw: bytes) -> ConfigDocument:
 
 def _read_spec(text: str, spec: object) -> str:
     """Return a stored spec if the text names it, and otherwise an empty string."""
-    comment = SPEC_COMMENT.search(text)
-    if comment is None or not isinstance(spec, str) or comment["hash"] != hash_text(spec):
-        return ""
-    return spec
+    return spec if isinstance(spec, str) and read_spec_hash(text) == hash_text(spec) else ""
 
 
 def find_document(documents: Iterable[ConfigDocument], wanted: ConfigId) -> ConfigDocument | None:
@@ -295,6 +304,16 @@ class GroupConfigs:
         """Return the group's current document, or None if it has none."""
         record = self._records.get(make_config_key(group))
         return None if record is None or record.body is None else parse_record(record)
+
+    def find_published(self, group: ServiceGroup) -> ConfigDocument | None:
+        """Return the newest document, except for those that wait for a step of the fleet."""
+        current = self.current(group)
+        if current is None or not current.is_declared:
+            return current
+        selected, documents = self.list_selected(group), self.documents(group)
+        return next(
+            (item for item in documents if not item.is_declared or item.id in selected), None
+        )
 
     def current_version(self, group: ServiceGroup) -> int:
         """Return the version of the current document, or of its removal."""
@@ -376,4 +395,6 @@ def _select_usable(
     stored: Sequence[ConfigDocument], pinned: ConfigDocument | None
 ) -> list[ConfigDocument]:
     documents = _drop_displaced(stored if pinned is None else [pinned, *stored])
+    if pinned is not None and pinned.spec_hash:  # Values never run with another spec than theirs.
+        documents = [document for document in documents if document.spec_hash == pinned.spec_hash]
     return [document for document in documents if document is pinned or not document.uses_rollout]

@@ -308,7 +308,7 @@ def get_memberless_tables(census: Census, group_configs: GroupConfigs) -> dict[s
     for name in group_configs.list_group_names():
         if all(member.host_health is MemberHealth.DEPARTED for member in census.members(name)):
             with suppress(InputError):
-                document = group_configs.current(ServiceGroup.parse(name))
+                document = group_configs.find_published(ServiceGroup.parse(name))
                 if document is not None and (table := _parse_web_table(document.text)) is not None:
                     tables[name] = table
     return tables

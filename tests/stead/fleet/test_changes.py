@@ -4,10 +4,13 @@ import json
 
 import pytest
 
+from hart.keys.format import generate_signing_pair
 from tests.support.sim.fleet.commands import run
-from tests.support.sim.fleet.fleet import simulated_fleet
 from tests.support.sim.fleet.fleet_files import apply, plan
 from tests.support.sim.fleet.service import CRASHES, DEFAULTS
+from tests.support.sim.fleet.tiers import build_file, build_tiers, declare, fleet, serves
+
+__all__ = ["fleet"]  # Fixtures.
 
 pytestmark = pytest.mark.simulation
 NEEDS_LEVEL = {
@@ -15,42 +18,8 @@ NEEDS_LEVEL = {
 }
 
 
-@pytest.fixture
-def fleet(tmp_path):
-    with simulated_fleet(tmp_path) as fleet:
-        fleet.publish("t/web/1")
-        for port, name in enumerate(("db", "cache"), start=5000):
-            fleet.publish(f"t/{name}/1", {"default.toml": DEFAULTS.replace("8080", str(port))})
-        fleet.add_hosts(2)
-        fleet.wait(5)
-        yield fleet
-
-
-def declare(name, config=None, *, ident="", settings="", policy=""):
-    """Return the tables of a service that runs on both hosts."""
-    ident = ident or f"t/{name}"
-    table = "" if config is None else f'[config."{name}.default"]\n{config}\n'
-    return (
-        f'[service.{name}]\nident = "{ident}"\nroles = ["app"]\n{settings}\n'
-        f'[service.{name}.update]\nmin_healthy_time = "2s"\n{policy}\n{table}'
-    )
-
-
-def build_file(*services):
-    return '[hosts]\nh1 = ["app"]\nh2 = ["app"]\n' + "".join(services)
-
-
-def build_tiers(db_word, web_config, *others):
-    web = declare("web", web_config, settings='binds = ["db:db.default"]')
-    return build_file(declare("db", f'word = "{db_word}"'), web, *others)
-
-
 def list_starts(fleet, since):
     return [(process.service, process.config["word"]) for process in fleet.processes[since:]]
-
-
-def serves(fleet, name, **config):
-    return all(host.serves(name, **config) for host in fleet.hosts)
 
 
 def crash_starts(fleet, name, word):
@@ -202,3 +171,29 @@ def test_configurations_that_exceed_one_request_are_applied(fleet):
     ]
     apply(fleet, build_file(*services))
     assert all(serves(fleet, name) for name in names)
+
+
+def test_an_at_once_service_stays_on_the_release_that_a_revert_has_restored(fleet):
+    settings = 'update_strategy = "at-once"'
+    before = build_file(declare("web", "", settings=settings))
+    apply(fleet, before)
+    old = fleet.processes[0].config["release"]
+    new = fleet.publish("t/web/2", {"default.toml": DEFAULTS + "level = 0\n"})
+    apply(fleet, build_file(declare("web", "level = 1", settings=settings)))
+    assert serves(fleet, "web", release=new)
+    apply(fleet, before)
+    fleet.wait(150)
+    assert serves(fleet, "web", release=old)
+
+
+def test_a_job_that_a_host_has_never_run_follows_each_edit(fleet):
+    for word, period in (("a", "1h"), ("b", "2h"), ("c", "2h")):
+        settings = f'every = "{period}"\njobs = "once"'
+        apply(fleet, build_file(declare("web", f'word = "{word}"', settings=settings)))
+
+
+def test_removing_the_last_key_of_an_origin_in_use_needs_confirmation(fleet):
+    key = json.dumps(generate_signing_pair("t", "20260101000000").public.text())
+    text = build_file(declare("web"))
+    apply(fleet, f"[fleet]\norigin_keys = [{key}]\n{text}")
+    apply(fleet, text, code=6)

@@ -3,7 +3,7 @@
 The new values are merged into the document unless the request replaces it entirely. If no value
 differs, the current document is kept. A caller without access to secrets cannot add or move a
 secret reference, because the service could reveal the secret in its log. A new document inherits
-the spec of the current one, which only a fleet file changes.
+the spec of the current one, which only a fleet file or a restore changes.
 """
 
 from __future__ import annotations
@@ -47,6 +47,7 @@ class ConfigEdit(Struct, frozen=True, kw_only=True):
     by: str = ""  # The author.
     reason: str = ""  # The reason, for the history.
     restore_id: str = ""  # The rollout restore that makes this change, if any.
+    restores_spec: bool = False  # Whether `body` is an earlier version, whose spec returns too.
     privileged: bool = False  # Whether the change may add references to secrets.
     schema: Schema | None = None  # The schema of the group's package, if known.
     default_config: str = ""  # The default.toml of the group's package, if known.
@@ -79,9 +80,9 @@ def compose_document(
     refuse_non_finite(document.parse_table(group), str(group))
     if not edit.privileged:
         refuse_new_references(group, current_document, document)
-    if document is current_document:
+    if document is current_document or edit.restores_spec:
         return document
-    return document.with_spec(current_document.spec if current_document is not None else "")
+    return document.with_spec_of(current_document)
 
 
 def apply_edit(
@@ -105,7 +106,12 @@ def apply_edit(
         new_table = remove_keys(merge(base, new_table), edit.unset_keys, group)
     if current_document is not None and edit.version is None:
         is_readable = not current_document.read_error
-        if is_readable and dumps(new_table) == dumps(current_document.parse_table(group)):
+        keeps_spec = not edit.restores_spec or submitted.spec_hash == current_document.spec_hash
+        if (
+            is_readable
+            and keeps_spec
+            and dumps(new_table) == dumps(current_document.parse_table(group))
+        ):
             return current_document
     if edit.replaces_all or (not base and not edit.unset_keys):
         return document  # Nothing was merged, so keep the text as it was submitted.

@@ -17,6 +17,8 @@ from msgspec import Struct
 from steadlib.errors import InputError
 from steadlib.messages import from_plain
 
+REVISION_LEAD_MAX: Final = 1000
+
 
 class StepState(StrEnum):
     WAITING = "waiting"  # The step has not begun, so no mark has this state.
@@ -41,6 +43,10 @@ class FleetMark(Struct, frozen=True, kw_only=True, omit_defaults=True):
     revision: int  # The newest revision of the fleet that the writer knew.
     state: StepState
     reason: str = ""  # Why the step has failed or stays.
+
+    def is_newer_than(self, revision: int) -> bool:
+        """Return whether the writer knew a later revision. An implausible number is ignored."""
+        return revision < self.revision <= revision + REVISION_LEAD_MAX
 
 
 def parse_mark(value: object, subject: str) -> FleetMark | None:

@@ -39,6 +39,7 @@ from supervisor.cluster.rollout.core.document import (
     Rollout,
     RosterEntry,
 )
+from supervisor.cluster.rollout.core.fleet_mark import RESULTS, FleetMark
 from supervisor.cluster.rollout.core.progress import NO_MEMBER, RolloutProgress, View
 from supervisor.cluster.rollout.core.steps import LocalState
 from supervisor.cluster.rollout.core.target import ANY_STATE, RolloutTarget
@@ -273,8 +274,21 @@ def propose(
         author=by,
         proposal_reason=why,
         proposed_at=at,
-        mark=before.settled_mark if before is not None else None,
+        mark=_inherit_mark(before, merged_target, by) if before is not None else None,
     )
+
+
+def _inherit_mark(before: Rollout, target: RolloutTarget, author: str) -> FleetMark | None:
+    """Return the mark of a new rollout. A fleet's step has failed if this one backs out of it."""
+    mark = before.settled_mark
+    if mark is None or mark.state not in RESULTS:
+        return mark
+    is_earlier = (target.config or 0) < (before.target.config or 0)
+    if target.release == before.target.release and not is_earlier:
+        return mark
+    _, failure = RESULTS[mark.state]
+    reason = f"was replaced by a rollout of {author}"
+    return FleetMark(step_id=mark.step_id, revision=mark.revision, state=failure, reason=reason)
 
 
 def _has_proven_target(rollout: Rollout) -> bool:

@@ -35,6 +35,8 @@ class GroupStep(Struct, frozen=True, kw_only=True, omit_defaults=True):
         base_config, base_release: The state to which the group returns if the change fails.
         may_return: Whether that state is known to work.
         is_ahead: Whether an unfinished earlier change had already moved the group from its base.
+        newest_version: The group's newest version when the step was published. A later one is a
+            change by hand, which the step would overwrite.
         approval: In a locked ring, the operator's signature for the step's rollouts.
     """
 
@@ -48,6 +50,7 @@ class GroupStep(Struct, frozen=True, kw_only=True, omit_defaults=True):
     is_addition: bool = False
     may_return: bool = True
     is_ahead: bool = False
+    newest_version: int = 0
     approval: Approval | None = None
 
 
@@ -98,7 +101,7 @@ class StepProgress(Struct, frozen=True, kw_only=True):
     state: StepState
     reason: str = ""
     has_hosts: bool = True
-    has_left_base: bool = False  # Whether the group's last good state differs from the base.
+    has_left_base: bool = False  # Whether a change has moved the group's good state from the base.
 
     @property
     def is_passed(self) -> bool:

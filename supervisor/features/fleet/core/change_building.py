@@ -76,8 +76,10 @@ def _loses_hosts(name: str, old: Declaration, new: Declaration) -> bool:
     roles = set(old.services[name].roles)
     if not _has_roles(new, name, roles):
         return True
+    new_roles = set(new.services[name].roles)
+    staying = {host.member_id for host in new.hosts.values() if new_roles.intersection(host.roles)}
     return any(
-        name not in new.list_services(new.list_roles(host.member_id))
+        host.member_id not in staying
         for host in old.hosts.values()
         if host.member_id and not roles.isdisjoint(host.roles)
     )

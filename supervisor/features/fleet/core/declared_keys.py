@@ -48,13 +48,20 @@ def has_table(record: GroupRecord) -> bool:
 
 
 def list_table_keys(current: ConfigDocument, stored: Iterable[ConfigDocument]) -> list[KeyPath]:
-    """Return the keys of `current` that still have the value of a stored `[config]` table."""
-    tables = [_read_values(item) for item in stored if item.is_from_table]
+    """Return the keys of `current` that still have a value from a file's table or secret."""
+    tables = [_read_file_values(item) for item in stored if item.is_declared]
     return sorted(
         path
         for path, value in _read_values(current).items()
         if any(path in table and values_equal(table[path], value) for table in tables)
     )
+
+
+def _read_file_values(document: ConfigDocument) -> dict[KeyPath, object]:
+    values, secret_paths = _read_values(document), references(read_table(document.text))
+    if document.is_from_table:
+        return values
+    return {path: value for path, value in values.items() if path in secret_paths}
 
 
 def _read_values(

@@ -29,6 +29,7 @@ from supervisor.features.fleet.core.validation import SUBJECT, validate
 from supervisor.gossip.messages import Record
 from supervisor.gossip.records.digest import hash16
 from supervisor.gossip.records.records import Records
+from supervisor.model.groups.config import hash_text
 from supervisor.model.lock.scopes import FLEET_KEY
 from supervisor.model.spec.spec import ServiceGroup
 from supervisor.ring.lock.core.proofs import Approval
@@ -59,6 +60,7 @@ class Content(Struct, frozen=True, kw_only=True, omit_defaults=True):
         changes: The changes that had not succeeded when the revision was published, and its own.
         base_specs: The spec for those versions of a group's configuration that include none.
         moves: The groups into which a service has been moved.
+        spec_hashes: The earlier specs that each group may still be given in a locked ring.
         edited_services: The services that this revision has edited.
         replaced_services: The removed services that stop first, because others need their ports.
     """
@@ -68,6 +70,7 @@ class Content(Struct, frozen=True, kw_only=True, omit_defaults=True):
     changes: tuple[Change, ...] = ()
     base_specs: dict[str, str] = {}
     moves: dict[str, GroupMove] = {}
+    spec_hashes: dict[str, tuple[str, ...]] = {}
     edited_services: tuple[str, ...] = ()
     replaced_services: tuple[str, ...] = ()
     earlier: tuple[FleetRevision, ...] = ()
@@ -76,6 +79,20 @@ class Content(Struct, frozen=True, kw_only=True, omit_defaults=True):
     @property
     def id(self) -> bytes:
         return self.ancestry[0] if self.ancestry else b""
+
+    def approves_spec(self, group: str, spec: str) -> bool:
+        """Return whether this document vouches for a spec.
+
+        The operate role may write a group's configuration, but only an administrator this document.
+        """
+        if hash_text(spec) in self.spec_hashes.get(group, ()):
+            return True
+        name = group.partition(".")[0]
+        services = [change.retained_services.get(name) for change in self.changes]
+        known = [item.spec for item in (self.declaration.services.get(name), *services) if item]
+        known += [move.former_spec for move in self.moves.values()]
+        known += self.base_specs.values()
+        return spec in known or any(parse_spec(spec) == parse_spec(text) for text in known)
 
 
 class Body(Struct, frozen=True):

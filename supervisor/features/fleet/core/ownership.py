@@ -39,6 +39,7 @@ class Managed(Struct, frozen=True, omit_defaults=True):
     assigned_in: bytes  # The ID of a revision that has assigned it to this host.
     is_starting: bool = False  # Whether a start that no rollout watches has yet to succeed.
     switch: Switch | None = None
+    former_spec_hash: str = ""  # The spec before the last switch, to which a rollback may return.
 
 
 class Memory(Struct, frozen=True, kw_only=True, omit_defaults=True):
@@ -51,6 +52,7 @@ class Memory(Struct, frozen=True, kw_only=True, omit_defaults=True):
     origin_keys: tuple[str, ...] = ()  # The texts of the keys that it trusts for the declaration.
     retired_hosts: tuple[bytes, ...] = ()  # The lost members that have left the file.
     services: dict[str, Managed] = {}
+    done_changes: tuple[str, ...] = ()  # The IDs of the latest changes that it has seen succeed.
     rejections: dict[str, str] = {}  # See first_format.py.
 
     def is_ahead_of(self, content: Content) -> bool:

@@ -94,10 +94,10 @@ def read_rejections(records: Records, document: Document) -> dict[str, str]:
 def _list_unpermitted(
     records: Records, member: RingMember, content: Content, report: Report
 ) -> Iterator[str]:
-    """Yield the services for which a locked ring does not believe a host's result."""
-    for name, status in report.services.items() if records.is_locked else ():
+    """Yield the services for which a locked ring does not believe a host's report."""
+    for name in report.services if records.is_locked else ():
         service = content.declaration.services.get(name)
-        if service is not None and status.state in (Convergence.CONVERGED, Convergence.FAILED):
+        if service is not None:
             group = str(service.parse().service_group)
             if not records.may_run(member.announcement.public_key, group):
                 yield name

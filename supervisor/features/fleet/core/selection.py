@@ -43,7 +43,7 @@ class OpenChange(Struct, frozen=True, kw_only=True):
     begun_groups: tuple[str, ...] = ()  # Those that have left, or are leaving, their old state.
     removals: tuple[str, ...] = ()  # The names of what it has yet to remove.
     has_failed: bool = False
-    is_expired: bool = False  # Whether a locked ring would no longer accept its rollouts.
+    is_expired: bool = False  # Whether a step can no longer begin as it was published.
 
 
 class Selection(Struct, frozen=True):

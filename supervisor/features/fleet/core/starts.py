@@ -36,9 +36,11 @@ def judge_start(statuses: Mapping[str, FleetService]) -> StartVerdict:
     # A service that an operator has stopped or changed says nothing against a failure.
     proving = (Convergence.CONVERGED,) if failures else set(Convergence) - {Convergence.PENDING}
     working_count = sum(status.state in proving for status in statuses.values())
-    if working_count and all(status.is_blocked for status in pending):
+    if not all(status.is_blocked for status in pending):
+        return StartVerdict(Start.PENDING)
+    if working_count:
         return StartVerdict(Start.SUCCEEDED)
-    if failures and not working_count:
+    if failures:
         name = min(failures)
         return StartVerdict(Start.FAILING, f"failed on {name}: {failures[name]}")
     return StartVerdict(Start.PENDING)

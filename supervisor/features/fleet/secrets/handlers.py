@@ -1,4 +1,14 @@
-"""Handle the requests with which `stead apply` stores secrets and changes their readers."""
+"""Handle the requests with which `stead apply` stores secrets and changes their readers.
+
+- A secret's *readers* are the hosts for which its value is encrypted. Only a reader can add one.
+- A value's *stamp* is the time at which it was set. A copy keeps it, so equal stamps mean equal
+  values.
+- A *consent* is an operator's permission, kept on one reader's disk for an hour, to add certain
+  hosts. That reader uses it once a published revision gives those hosts the role.
+- An *excluded* reader is listed in the group's table of removed readers, and gets no new value.
+  Another row of that table undoes the removal.
+- An *admitted* reader owes its access to a rule for AWS instances, not to its name in the file.
+"""
 
 from __future__ import annotations
 
@@ -46,6 +56,7 @@ def list_admitted(host: Host, group: str, key: str) -> list[sealed.PublicKey]:
 
 @handler()
 async def store_secret(host: Host, request: StoreFleetSecret, _: ProgressCallback) -> None:
+    """Store a value that the client has encrypted, and record which readers were admitted."""
     group, key = config_secret.parse_secret_name(host, request)
     config_secret.check_with_features(host, group, key, "apply")
     secret = sealed.parse(request.body).with_admitted(list_admitted(host, group, key))
@@ -54,6 +65,7 @@ async def store_secret(host: Host, request: StoreFleetSecret, _: ProgressCallbac
 
 @handler()
 async def exclude_readers(host: Host, request: ExcludeReaders, _: ProgressCallback) -> None:
+    """Exclude some readers of a group, and undo the exclusion of others."""
     group = str(ServiceGroup.parse(request.group))
     excluded = [config_secret.find_reader(host, group, reader) for reader in request.exclude]
     allowed = config_secret.find_public_keys(host, request.allow)
@@ -66,6 +78,7 @@ async def exclude_readers(host: Host, request: ExcludeReaders, _: ProgressCallba
 
 @handler()
 async def copy_secret(host: Host, request: CopyFleetSecret, say: ProgressCallback) -> None:
+    """Give a key the value of another one, which this host must be able to read."""
     secret = sealed.seal(
         request.group,
         request.key,
@@ -82,6 +95,7 @@ async def copy_secret(host: Host, request: CopyFleetSecret, say: ProgressCallbac
 
 @handler()
 async def consent_to_readers(host: Host, request: ConsentToReaders, _: ProgressCallback) -> None:
+    """Keep a consent for the values that are stored now. Remotely, it needs a signed request."""
     group = str(ServiceGroup.parse(request.group))
     if request.is_remote and not host.records.is_locked:
         raise config_secret.build_remote_readers_error(host, group)

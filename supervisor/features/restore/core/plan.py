@@ -31,6 +31,7 @@ from supervisor.cluster.rollout.core.target import RolloutTarget
 from supervisor.features.restore.core.history import GroupHistory, UnknownReason, UnknownState
 from supervisor.gossip.messages import MemberHealth
 from supervisor.model.groups.census import GroupMember
+from supervisor.model.groups.config import read_spec_hash
 from supervisor.model.groups.config_diff import values_equal
 from supervisor.model.spec.spec import ServiceGroup
 
@@ -320,7 +321,9 @@ def parse_config(text: str | None) -> dict[str, Any] | None:
 
 
 def has_same_values(first: str | None, other: str | None) -> bool:
-    """Return whether two configurations are both known and have the same values."""
+    """Return whether two configurations are both known and have the same values and spec."""
+    if read_spec_hash(first or "") != read_spec_hash(other or ""):
+        return False
     table = parse_config(first)
     return table is not None and values_equal(table, parse_config(other))
 

@@ -111,9 +111,11 @@ def test_a_failure_needs_a_permit_because_it_can_undo_a_change():
     assert list_hosts(PEER, report)[0].services == {"web": NO_PERMIT}
 
 
-def test_a_host_needs_no_permit_to_report_a_wait_or_an_undeclared_service():
-    services = {"web": FleetService(state=Convergence.PENDING), "db": CONVERGED}
-    assert list_hosts(PEER, replace(REPORT, services=services))[0].services == services
+@pytest.mark.parametrize("state", Convergence)
+def test_a_host_without_a_permit_has_a_say_only_about_undeclared_services(state):
+    services = {"web": FleetService(state=state), "db": CONVERGED}
+    (host,) = list_hosts(PEER, replace(REPORT, services=services))
+    assert host.services == {"web": NO_PERMIT, "db": CONVERGED}
 
 
 def test_a_listed_host_keeps_its_roles_after_it_has_departed():
