@@ -10,14 +10,24 @@ from pathlib import Path
 
 import pytest
 
-from steadlib.errors import EXIT_DIFFERS, ServiceError
+from steadlib.errors import EXIT_DIFFERS, ConflictError, ServiceError, UnavailableError
 from steadlib.version import VERSION
-from tests.support.released.fleet import REJECTED_FILE, SERVICES, Fleet, run_fleet
+from tests.support.released.fleet import (
+    GOOD_FILE,
+    REJECTED_FILE,
+    SERVICES,
+    Fleet,
+    read_starts,
+    run_fleet,
+)
 from tests.support.released.locked_hosts import CURRENT, Installations
 from tests.support.released.stored import matches
+from tests.support.waiting import until
 
 pytestmark = [pytest.mark.slow, pytest.mark.timeout(600)]
 RELEASE = "251fe427"
+# This edit changes both the configuration and the spec of `web`.
+CHANGED_FILE = GOOD_FILE.replace('"served"', '"changed"').replace("nofile = 512", "nofile = 1024")
 
 
 @pytest.fixture
@@ -38,6 +48,29 @@ def upgrade_without_restarts(fleet: Fleet, *names: str) -> None:
         assert fleet.read_instances() == instances
 
 
+def read_web_starts(fleet: Fleet) -> dict[str, list[str]]:
+    """Return the word and the limit of file descriptors with which `web` has started, by host."""
+    return {
+        name: [start.rpartition(" ")[0] for start in read_starts(machine.root, "web")]
+        for name, machine in fleet.machines.items()
+    }
+
+
+def read_databases(fleet: Fleet) -> list[object]:
+    return [state for (_, service), state in fleet.read_instances().items() if service == "db"]
+
+
+def until_matching(fleet: Fleet) -> None:
+    for name in SERVICES:
+        until(
+            f"{name} sees that the fleet matches its file",
+            lambda name=name: all(row["matches"] for row in fleet.read_status(name)["groups"]),
+            within_s=120,
+            interval_s=0.5,
+            details=lambda name=name: json.dumps(fleet.read_status(name)),
+        )
+
+
 def test_an_upgrade_restarts_nothing_and_the_file_still_applies(fleet: Fleet) -> None:
     instances = fleet.read_instances()
     history = fleet.read_status()["history"]
@@ -49,7 +82,76 @@ def test_an_upgrade_restarts_nothing_and_the_file_still_applies(fleet: Fleet) ->
     for name in SERVICES:
         # The rejected change is drift, but it needs no step.
         plan = fleet.apply(REJECTED_FILE, "--dry-run", "--json", on=name, code=EXIT_DIFFERS)
-        assert json.loads(plan)["steps"] == []
+        assert json.loads(plan.stdout)["steps"] == []
     fleet.apply(REJECTED_FILE, code=ServiceError.exit_code)
     assert matches(fleet.read_status()["history"], history)  # A later version may add keys.
+    assert fleet.read_instances() == instances
+
+
+def test_a_host_with_the_old_version_keeps_serving_until_its_upgrade(fleet: Fleet) -> None:
+    upgrade_without_restarts(fleet, "h2", "h1")
+    instances, starts = fleet.read_instances(), read_web_starts(fleet)
+    history = fleet.read_status()["history"]
+
+    for name, client in (("h1", CURRENT), ("h3", CURRENT), ("h3", RELEASE)):
+        fleet.apply(REJECTED_FILE, on=name, client=client, code=ServiceError.exit_code)
+    refusal = fleet.apply(
+        CHANGED_FILE, "--yes", on="h3", client=CURRENT, code=ConflictError.exit_code
+    )
+    assert "too old" in refusal.stderr
+    assert fleet.read_status()["history"] == history
+    assert fleet.read_instances() == instances
+
+    result = fleet.apply(CHANGED_FILE, "--yes", "--wait=90", code=UnavailableError.exit_code)
+    assert "h3: Stead is too old" in result.stderr
+    assert "stead sup upgrade on h3" in result.stderr
+    assert fleet.read_instances() == instances  # The group's rollout waits for the upgrade.
+
+    fleet.machines["h3"].switch(CURRENT)
+    until_matching(fleet)
+    assert read_web_starts(fleet) == {name: [*starts[name], "changed 1024"] for name in SERVICES}
+    assert "nothing to do" in fleet.apply(CHANGED_FILE, on="h3").stderr
+
+
+def test_the_old_command_line_changes_an_upgraded_fleet(fleet: Fleet) -> None:
+    """That client stores the configuration first, so an instance may briefly run only that half."""
+    upgrade_without_restarts(fleet, *SERVICES)
+    databases = read_databases(fleet)
+
+    fleet.apply(CHANGED_FILE, "--yes", client=RELEASE)
+
+    assert {lines[-1] for lines in read_web_starts(fleet).values()} == {"changed 1024"}
+    assert read_databases(fleet) == databases
+    until_matching(fleet)
+    for client in (RELEASE, CURRENT):
+        plan = fleet.apply(CHANGED_FILE, "--dry-run", "--json", client=client)
+        assert json.loads(plan.stdout)["steps"] == []
+
+
+def test_reverting_the_rejected_change_restarts_nothing(fleet: Fleet) -> None:
+    upgrade_without_restarts(fleet, *SERVICES)
+    instances = fleet.read_instances()
+
+    fleet.apply(GOOD_FILE, "--yes")
+
+    until_matching(fleet)
+    assert fleet.read_instances() == instances
+    assert "nothing to do" in fleet.apply(GOOD_FILE).stderr
+
+
+def test_the_rejected_change_can_be_retried_and_then_reverted(fleet: Fleet) -> None:
+    upgrade_without_restarts(fleet, *SERVICES)
+    databases, starts = read_databases(fleet), read_web_starts(fleet)
+
+    fleet.apply(REJECTED_FILE, "--yes", "--retry", code=ServiceError.exit_code)
+
+    new_starts = [lines[len(starts[name]) :] for name, lines in read_web_starts(fleet).items()]
+    (tried,) = filter(None, new_starts)  # The rollout stops at its first host.
+    assert (tried[0], tried[-1]) == ("served 128", "served 512")
+    fleet.until_healthy()
+    assert read_databases(fleet) == databases
+
+    instances = fleet.read_instances()
+    fleet.apply(GOOD_FILE, "--yes")
+    until_matching(fleet)
     assert fleet.read_instances() == instances

@@ -98,10 +98,13 @@ class Fleet:
     def __init__(self, directory: Path, machines: Mapping[str, Machine]) -> None:
         self.file, self.machines = directory / "fleet.toml", machines
 
-    def apply(self, text: str, *options: str, on: str = "h1", code: int = 0) -> str:
-        """Run `stead apply` with the version of the host `on`, and return its standard output."""
+    def apply(
+        self, text: str, *options: str, on: str = "h1", client: str | None = None, code: int = 0
+    ) -> subprocess.CompletedProcess[str]:
+        """Run `stead apply` on the host `on`, with the CLI of version `client` or of that host."""
         self.file.write_text(text)
-        return self.machines[on].run("apply", str(self.file), *options, code=code)
+        arguments = ("apply", str(self.file), *options)
+        return self.machines[on].run_command(*arguments, version=client, code=code)
 
     def read_status(self, on: str = "h1") -> dict[str, Any]:
         return json.loads(self.machines[on].run("fleet", "status", "--json"))

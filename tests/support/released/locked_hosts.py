@@ -73,6 +73,10 @@ class Machine:
                     holder.terminate()
 
     def run(self, *arguments, version=None, code=0, **env):
+        return self.run_command(*arguments, version=version, code=code, **env).stdout
+
+    def run_command(self, *arguments, version=None, code=0, **env):
+        """Run the CLI of `version`, or of the supervisor's, and return the completed process."""
         result = subprocess.run(
             [self._pythons[version or self.version], *STEAD, *arguments],
             env={**os.environ, **env, "STEAD_ROOT": str(self.root.path)},
@@ -82,8 +86,8 @@ class Machine:
             timeout=180,
             check=False,
         )
-        assert result.returncode == code, result.stderr
-        return result.stdout
+        assert result.returncode == code, result.stdout + result.stderr
+        return result
 
     def switch(self, version, *, client=None, code=0):
         """Run `sup upgrade` to `version` with the CLI of version `client`, and expect `code`."""
