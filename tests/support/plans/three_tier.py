@@ -117,9 +117,9 @@ def build_releases():
 class ThreeTiers(Lab):
     """The hosts, the depot and the clients. `writes` holds each client's writes."""
 
-    def __init__(self, base, stack):
+    def __init__(self, base, stack, releases):
         self.base, self.stack, self.name = base, stack, "postgresql"
-        self.releases, self.keys = build_releases(), Workshop(base).keys
+        self.releases, self.keys = releases, Workshop(base).keys
         stack.enter_context(loopback_only())
         self.network = stack.enter_context(network(OUTSIDE + 1))
         self.outside = Path("/run/netns", self.network.space(OUTSIDE))
@@ -144,8 +144,11 @@ class ThreeTiers(Lab):
         self.apply()
         self.settle()
         for client in PROXY_PORTS:
-            self.writers.append(threading.Thread(target=self.write, args=(client,), daemon=True))
-            self.writers[-1].start()
+            self.start_writer(client)
+
+    def start_writer(self, client):
+        self.writers.append(threading.Thread(target=self.write, args=(client,), daemon=True))
+        self.writers[-1].start()
 
     def start_depot(self):
         data = f"--data={self.base / 'depot'}"
@@ -266,9 +269,9 @@ def summarize(writes, since, stored):
 
 
 @contextmanager
-def start_three_tiers(base):
+def start_three_tiers(base, system_class=ThreeTiers, releases=None):
     with ExitStack() as stack:
-        system = ThreeTiers(base, stack)
+        system = system_class(base, stack, releases or build_releases())
         try:
             system.create()
             yield system
