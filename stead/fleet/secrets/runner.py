@@ -40,9 +40,11 @@ from steadlib.errors import (
     UnavailableError,
     joined,
 )
+from steadlib.limits import CONTROL_FRAME_MAX
 from supervisor.cli.configuration.sealing import fetch_named_readers, seal_value
 from supervisor.cli.options import get_login_name
 from supervisor.features.fleet.core.declaration import Declaration
+from supervisor.features.fleet.core.document import FORMAT
 from supervisor.features.fleet.messages import AwaitFleet
 from supervisor.features.fleet.secrets.messages import (
     AwaitReaders,
@@ -50,6 +52,7 @@ from supervisor.features.fleet.secrets.messages import (
     CopyFleetSecret,
     ExcludeReaders,
     StoreFleetSecret,
+    StoreFleetSecrets,
 )
 from supervisor.features.notifications.message import SECRETS_GROUP
 from supervisor.model.messages.config import ChangeSecretReaders, StoreSecret
@@ -231,15 +234,25 @@ class SecretRunner:
             if obstacles := rotation.check_reachable(inputs, name):
                 raise joined(obstacles)
             say(f"changing {', '.join(map(str, keys))}")
-            access = list_access(inputs)
+            access, values = list_access(inputs), []
             for key in keys:
                 readers = rotation.list_next_readers(inputs, access[key.group], key)
                 sealed = self._seal(key, name, inputs.state.to_recipients(readers), stamp)
                 # The readers are named, so a concurrent change of readers is no conflict.
-                self._ring.send(StoreFleetSecret(group=key.group, key=key.key, body=sealed.body))
+                values.append(StoreFleetSecret(group=key.group, key=key.key, body=sealed.body))
+            self._store_together(values)
             stamps = {f"{key.group}/{key.key}": stamp for key in keys}
             revision = inputs.state.fleet.revision
             self._ring.send(AwaitFleet(revision=revision, wait_s=wait_s, secret_stamps=stamps))
+
+    def _store_together(self, values: list[StoreFleetSecret]) -> None:
+        """Use one request, unless the host is too old for it or the values are too large."""
+        fits = sum(len(value.body) for value in values) <= CONTROL_FRAME_MAX // 2
+        if fits and self._plan.inputs.state.fleet.format >= FORMAT:
+            self._ring.send(StoreFleetSecrets(values=values))
+            return
+        for value in values:
+            self._ring.send(value)
 
     def _run_removals(self, is_selected: Callable[[Removal], bool]) -> None:
         """Plan the confirmed removals again and run them, as hosts have come and gone since."""

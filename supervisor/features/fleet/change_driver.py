@@ -164,6 +164,8 @@ class ChangeDriver(HostPart):
         rollout = host.rollouts.get_rollout(group)
         if rollout and rollout.mark and rollout.mark.is_newer_than(view.document.revision):
             return build_pending("waiting for a newer revision of the fleet")
+        if move is Move.WATCH:
+            return self._find_starting_successors(view, progress)
         if move not in (Move.BEGIN, Move.RETURN):
             return None
         if reason := host.rollouts.describe_outdated(group):
@@ -175,6 +177,24 @@ class ChangeDriver(HostPart):
         if view.is_overtaken(progress.step):
             return build_blocked("was configured by hand after the apply", "apply the file again")
         return self._find_unready_hosts(view, progress)
+
+    def _find_starting_successors(
+        self, view: FleetView, progress: StepProgress
+    ) -> FleetService | None:
+        """Keep waiting for a lost host until the new ones serve, so that capacity is kept."""
+        group = ServiceGroup.parse(progress.step.group)
+        rollout = self._host.rollouts.get_rollout(group)
+        roster = {entry.id.hex() for entry in rollout.roster} if rollout is not None else set()
+        starting = [
+            member.name
+            for member in view.list_assigned(group.service)
+            if member.member_id not in roster
+            and member.services[group.service].state is Convergence.PENDING
+            and not member.services[group.service].is_blocked
+        ]
+        if starting and view.declaration.find_service(progress.step.group) is not None:
+            return build_pending(f"waiting for {summarize_names(starting)} to start")
+        return None
 
     def _find_unready_hosts(self, view: FleetView, progress: StepProgress) -> FleetService | None:
         group = ServiceGroup.parse(progress.step.group)

@@ -129,7 +129,7 @@ def _examine_move(
     group = progress.step.group
     rollout = view.host.rollouts.get_rollout(ServiceGroup.parse(group))
     if move is Move.WATCH and rollout is not None:
-        yield _examine_rollout(view, rollout)
+        yield _find_obstacle(view, progress.step) or _examine_rollout(view, rollout)
         return
     if (obstacle := _find_obstacle(view, progress.step)) is not None:
         yield obstacle

@@ -120,8 +120,8 @@ class FleetView:
             group = good.group if good is not None else service.parse().service_group
             spec = parse_spec(good.spec) if good is not None else service.parse()
             rollout = self.host.rollouts.get_rollout(service.parse().service_group)
-            if rollout is not None and rollout.open and rollout.mark is not None:
-                continue  # The rollout checks its members.
+            if rollout and rollout.open and rollout.mark and rollout.target != rollout.base:
+                continue  # The rollout checks its members, unless it only lets some catch up.
             # Once a fleet has changed a group, its rollouts select every member's version.
             is_selected = (
                 rollout is not None and rollout.mark is not None and rollout.group == group

@@ -42,6 +42,7 @@ from supervisor.features.fleet.step_rollouts import StepRollouts
 from supervisor.model.groups.config import hash_text
 from supervisor.model.lock.scopes import FLEET_KEY
 from supervisor.model.spec.spec import ServiceGroup
+from supervisor.ring.write_retry import is_stale
 
 SUMMARY_MAX: Final = 200
 STAGED_MAX: Final = 4 * SERVICES_MAX  # The oldest texts are dropped beyond this number.
@@ -129,7 +130,15 @@ async def publish(view: FleetView, request: PublishFleet) -> int:
             raise first_client.build_denial() from None
         raise
     body = encode_body(replace(content, permits=signed), request)
-    await host.ring.put(FLEET_KEY, body, expect=parent.revision, revision=revision, requested=True)
+    try:
+        await host.ring.put(
+            FLEET_KEY, body, expect=parent.revision, revision=revision, requested=True
+        )
+    except ConflictError as error:
+        if not is_stale(error):
+            raise
+        cause = "has just been changed by another command"
+        raise ConflictError(SUBJECT, cause, next=APPLY_AGAIN, **error.data) from None
     host.journal.write("ring", "fleet", f"published revision {revision} of the declaration")
     await begin_steps_without_hosts(host)
     host.sync.notify_services_soon()

@@ -197,3 +197,18 @@ def test_removing_the_last_key_of_an_origin_in_use_needs_confirmation(fleet):
     text = build_file(declare("web"))
     apply(fleet, f"[fleet]\norigin_keys = [{key}]\n{text}")
     apply(fleet, text, code=6)
+
+
+def test_a_rollout_continues_without_a_lost_host_once_its_successor_serves(fleet):
+    first, lost = fleet.hosts
+    apply(fleet, build_file(declare("web", 'word = "old"')))
+    successor = fleet.add_host()
+    lost.power_off()
+    fleet.wait(60)
+    edited, old = build_file(declare("web", 'word = "new"')), first.process()
+    apply(fleet, edited, code=7)
+    apply(fleet, edited.replace("h2 =", "h3 ="), "--yes")
+    first_start = next(item for item in fleet.processes if item.host == "h3")
+    assert old.ended_at > first_start.started_at + 2
+    assert first.serves(word="new")
+    assert successor.serves(word="new")

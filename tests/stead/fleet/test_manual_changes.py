@@ -3,13 +3,14 @@
 import pytest
 from msgspec.structs import replace
 
+from stead.fleet.ring import Ring
 from supervisor.base.clock import format_timestamp
 from supervisor.cli.options import sign_locally
 from supervisor.model.groups.config import make_config_key
 from supervisor.model.spec.spec import ServiceGroup
 from tests.support.sim.fleet.commands import run
 from tests.support.sim.fleet.declarations import read_interval
-from tests.support.sim.fleet.fleet_files import apply
+from tests.support.sim.fleet.fleet_files import apply, get_password
 from tests.support.sim.fleet.locked_ring import lock, people
 from tests.support.sim.fleet.tiers import build_file, build_tiers, declare, fleet, serves
 
@@ -115,3 +116,24 @@ def test_a_key_that_returns_after_a_rotation_gets_the_present_value(fleet):
     fleet.wait(30)
     apply(fleet, both, "--dry-run", code=12)
     assert fleet.hosts[0].stead("fleet", "status", "--check").returncode == 12
+
+
+@pytest.mark.parametrize("is_locked", [False, True])
+def test_a_killed_rotation_leaves_no_key_behind(fleet, people, monkeypatch, is_locked):
+    keys = '["db.default:password", "web.default:password"]'
+    text = build_file(declare("db"), declare("web")) + f"[secret.s]\ngenerate = true\nkeys = {keys}"
+    if is_locked:
+        lock(fleet.hosts[0], people)
+    apply(fleet, text, "--yes")
+    before, send = get_password(fleet), Ring.send
+
+    def send_and_die(ring, request, **options):
+        reply = send(ring, request, **options)
+        if request.command_name() in ("fleet secret store", "fleet secret rotate"):
+            raise KeyboardInterrupt
+        return reply
+
+    monkeypatch.setattr(Ring, "send", send_and_die)
+    apply(fleet, text, "--yes", "--rotate", "s", code=130)
+    fleet.wait(90)
+    assert get_password(fleet) != before

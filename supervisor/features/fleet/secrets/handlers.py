@@ -35,6 +35,7 @@ from supervisor.features.fleet.secrets.messages import (
     CopyFleetSecret,
     ExcludeReaders,
     StoreFleetSecret,
+    StoreFleetSecrets,
 )
 from supervisor.features.snapshots import role_key
 from supervisor.model.groups.change_outcome import ChangeOutcome, ChangeState
@@ -61,6 +62,13 @@ async def store_secret(host: Host, request: StoreFleetSecret, _: ProgressCallbac
     config_secret.check_with_features(host, group, key, "apply")
     secret = sealed.parse(request.body).with_admitted(list_admitted(host, group, key))
     await config_secret.store_value(host, replace(request, body=secret.encode_body()))
+
+
+@handler()
+async def store_secrets(host: Host, request: StoreFleetSecrets, say: ProgressCallback) -> None:
+    for value in request.values:
+        sent = replace(value, by=request.by, unprivileged=request.unprivileged)
+        await store_secret(host, sent, say)
 
 
 @handler()

@@ -1,11 +1,18 @@
 """The requests with which `stead apply` stores a fleet file's secrets and changes their readers."""
 
-from supervisor.base.control.messages import Duration, GroupRequest, OperatorRole
+from supervisor.base.control.messages import Duration, GroupRequest, OperatorRole, Request
 from supervisor.model.messages.config import StoreSecret
 
 
 class StoreFleetSecret(StoreSecret, tag="fleet secret store"):
     required_role = OperatorRole.ADMINISTER
+
+
+class StoreFleetSecrets(Request[None], tag="fleet secret rotate"):
+    """Store the keys of one secret, which must not differ if the command is killed."""
+
+    required_role = OperatorRole.ADMINISTER
+    values: list[StoreFleetSecret]
 
 
 class ExcludeReaders(GroupRequest[None], tag="fleet secret exclude", kw_only=True):
