@@ -4,6 +4,7 @@ MOVED = """
 stead.aws.template.terraform -> stead.aws.template.terraform: depot=module launches=module
 stead.bundle -> stead.bundle: conda=tools prebuilt_restic=archive
 stead.cli -> stead.cli: usage_errors=main
+stead.fleet -> stead.fleet.secrets: instance_readers reader_rules rotation
 stead.project -> stead.project: consent=confirmation places=local_state survey=preflight
     wishes=desired_state
 stead.project -> stead.project.agent_protocol: operations protocol replies

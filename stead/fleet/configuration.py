@@ -1,4 +1,4 @@
-"""Work out the configuration that a fleet file gives each of its groups. This performs no I/O.
+"""Work out the configuration that a fleet file gives each of its groups.
 
 - A `[config]` table is the group's complete configuration, except for the keys in `[keep]`.
 - A group without a table keeps its configuration, except for the keys that an earlier file has set.

@@ -2,7 +2,7 @@
 
 A host of the ring has compared each group with the file, and has chosen its release (see
 verdicts.py). The rules in supervisor/features/fleet/core/selection.py then say which groups change.
-All steps of one group take effect together, in one rollout. This module performs no I/O.
+All steps of one group take effect together, in one rollout.
 """
 
 from __future__ import annotations

@@ -13,7 +13,7 @@ from supervisor.api.waiter import wait_for_all, wait_for_change
 from supervisor.base.control.client import ProgressCallback, ignore
 
 # Importing these modules registers the handlers of the other requests.
-from supervisor.features.fleet import drift, electors, group_checks, inspection, publisher  # noqa: F401
+from supervisor.features.fleet import drift, electors, group_checks, planning, publisher  # noqa: F401
 from supervisor.features.fleet.core.document import FORMAT
 from supervisor.features.fleet.core.group_status import build_group_status, describe_other_drift
 from supervisor.features.fleet.core.outcome import Finding, Kind
@@ -78,7 +78,7 @@ async def wait_for_secret(
 ) -> None:
     group, _, key = location.partition("/")
     view = FleetView(host, read_replaceable(host, ignore))
-    secret = inspection.inspect_group(view, ServiceGroup.parse(group)).secrets.get(key)
+    secret = planning.inspect_group(view, ServiceGroup.parse(group)).secrets.get(key)
     readers = set(secret.readers if secret else ())
     observe = partial(observe_secret, host, location, request.secret_stamps[location], readers)
     # A client fails until its server has the value too.

@@ -97,8 +97,8 @@ def test_a_failed_change_waits_for_an_edit_or_a_retry(fields, actions, findings)
     assert (list_actions(result), result.findings) == (actions, findings)
 
 
-@pytest.mark.parametrize(("is_expired", "actions"), [(False, []), (True, ["sign", "configure"])])
-def test_an_unfinished_change_has_steps_only_if_it_must_be_signed_again(is_expired, actions):
+@pytest.mark.parametrize(("is_expired", "actions"), [(False, []), (True, ["renew", "configure"])])
+def test_an_unfinished_change_has_steps_only_if_it_has_expired(is_expired, actions):
     change = OpenChange(id="change", groups=(GROUP,), is_expired=is_expired)
     facts = replace(FACTS, standing=Standing.CHANGING)
     result = plan(config="port = 2", facts=facts, is_edited=False, open_changes=[change])

@@ -1,6 +1,6 @@
 """Describe the ring's hosts, groups and secrets, with which `stead apply` compares a file.
 
-This module only reads, and planning_messages.py explains each field of its reply.
+This module only reads, for the command's plan. planning_messages.py explains the reply's fields.
 
 A *role key* is a key pair that all AWS instances of one role share, so that a new instance can read
 the role's secrets. A member *proves* that it has one by signing with it.
