@@ -137,8 +137,8 @@ async def publish(view: FleetView, request: PublishFleet) -> int:
     except ConflictError as error:
         if not is_stale(error):
             raise
-        cause = "has just been changed by another command"
-        raise ConflictError(SUBJECT, cause, next=APPLY_AGAIN, **error.data) from None
+        cause, current = "has just been changed by another command", error.data.get("current")
+        raise ConflictError(SUBJECT, cause, next=APPLY_AGAIN, current=current) from None
     host.journal.write("ring", "fleet", f"published revision {revision} of the declaration")
     await begin_steps_without_hosts(host)
     host.sync.notify_services_soon()
