@@ -89,6 +89,9 @@ def plan_change(
         return None  # The leader has replaced an instance, which changes nothing in the file.
     else:
         before, reason = list(previous.members), "the last revision declares other ones"
+    # While a change is unfinished, the hosts hold back the removals that its apply has confirmed.
+    is_declared = previous is not None and not differs(declared, previous.members)
+    is_confirmed = is_declared and bool(state.fleet.open_changes)
     names_before = list(state.name_members(before))
     names_after = list(state.name_members(declared.members))
     return Step(
@@ -96,7 +99,7 @@ def plan_change(
         f"electors of {group}",
         reason,
         changes=(KeyChange("electors", names_before or None, names_after),),
-        is_removal=not set(current).issubset(declared.members),
+        is_removal=not set(current).issubset(declared.members) and not is_confirmed,
     )
 
 

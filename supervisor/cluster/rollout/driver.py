@@ -16,7 +16,7 @@ from __future__ import annotations
 from collections.abc import Callable
 from contextlib import suppress
 from dataclasses import replace
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, Final
 
 from hart.ident import Ident
 from steadlib.errors import ConflictError, LimitError, SteadError, with_next
@@ -66,6 +66,8 @@ if TYPE_CHECKING:
 # The maximum number of decisions per pass. A rollout has fewer steps than this.
 DECISIONS_PER_PASS = 12
 INITIAL_SYNC_TIMEOUT_S = 60.0  # How long to wait for the ring's records before the first decision.
+
+AFTERMATH_S: Final = 60.0  # The time in which the clients of an updated group follow it.
 
 
 class RolloutDriver(HostPart):
@@ -121,6 +123,13 @@ class RolloutDriver(HostPart):
         """Return whether rollouts select the configuration of a service."""
         return spec.strategy is Strategy.ROLLING or self.observed.is_fleet_group(spec.service_group)
 
+    def is_changed_by_fleet(self, group: ServiceGroup) -> bool:
+        """Return whether a fleet's group is in a rollout, or has only just finished one."""
+        rollout = self.observed.get_rollout(group)
+        if rollout is None or rollout.mark is None or rollout.target == rollout.base:
+            return False
+        return rollout.open or clock.wall() - rollout.ended_at < AFTERMATH_S
+
     def list_quarantined(self, group: ServiceGroup) -> list[tuple[Ident, str, bool]]:
         """Return each quarantined release, its reason and whether it has failed, oldest first."""
         rollout = self.observed.get_rollout(group)
@@ -144,7 +153,9 @@ class RolloutDriver(HostPart):
             for member in self.proposer.candidates(group)
             if member.id != self.own_member_id and member.health <= MemberHealth.SUSPECT
         ]
-        return choose_first_state(spec, self.observed.get_rollout(group), others)
+        has_predecessors = bool(self.observed.declared.list_leaving(group))
+        rollout = self.observed.get_rollout(group)
+        return choose_first_state(spec, rollout, others, has_predecessors=has_predecessors)
 
     def check_stored_rollouts(self) -> None:
         """Compare each service with its stored rollout. Call this before the ring starts."""

@@ -242,11 +242,26 @@ class ChangeDriver(HostPart):
         """Record that a group has started, or that it has kept failing to."""
         step = progress.step
         verdict = judge_start(view.list_start_statuses(step.group))
-        if verdict.start is not Start.FAILING:
-            self._failing_since.pop(step.id, None)
         if verdict.start is Start.SUCCEEDED:
             await rollouts.record(StepState.DONE)
-        elif verdict.start is Start.FAILING:
-            failing_since = self._failing_since.setdefault(step.id, clock.now())
-            if clock.now() - failing_since >= PATIENCE_S:
-                await rollouts.record(StepState.FAILED, verdict.reason)
+            return
+        now = clock.now()
+        if verdict.start is not Start.FAILING or verdict.may_recover:
+            self._failing_since.pop(step.id, None)
+        elif now - self._failing_since.setdefault(step.id, now) >= PATIENCE_S:
+            await rollouts.record(StepState.FAILED, verdict.reason)
+            return
+        # Hosts that are still starting, or forming a cluster, have until the group's deadline.
+        service = view.declaration.find_service(step.group)
+        waited_s = now - self._due_since[step.id, Move.CONFIRM]
+        is_overdue = service is not None and waited_s >= service.parse().policy.deadline_s
+        if is_overdue and (reason := verdict.reason or self._describe_crashes(step.group)):
+            await rollouts.record(StepState.FAILED, reason)
+
+    def _describe_crashes(self, group: str) -> str:
+        """Return the failure of one member, if no member of a group serves."""
+        census = self._host.census
+        for member in () if census.serving_members(group) else census.reachable_members(group):
+            if member.failure is not None:
+                return f"failed on {member.sys.hostname}: {member.failure.reason}"
+        return ""

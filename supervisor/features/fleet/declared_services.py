@@ -137,6 +137,7 @@ class DeclaredServices(DeclaredSpecs):
             return False
         is_watched = self._host.rollout_driver.get_role(group) is RolloutRole.SWITCHING
         is_starting = managed.is_starting or not (is_watched or service.serving)
+        is_starting |= not parse_spec(switch.spec).should_run  # The stop is watched like a start.
         self._memory.save_service(
             service.name, replace(managed, switch=switch, is_starting=is_starting)
         )

@@ -113,7 +113,7 @@ def _examine_held_removals(view: FleetView, change: ChangeProgress) -> Iterator[
     is_explained = any(view.compare(group).standing is Standing.UNDONE for group in groups)
     cause = "its change has failed" if is_explained else change.describe_failure()
     for subject in change.change.list_removals():
-        yield Finding(Kind.UNDONE, f"stays as it was, because {cause}", subject, RETRY_HINT)
+        yield Finding(Kind.UNDONE, f"is not removed, because {cause}", subject, RETRY_HINT)
 
 
 def _describe_return(view: FleetView, progress: StepProgress) -> str:

@@ -109,9 +109,10 @@ def is_awaiting_step(view: FleetView, group: ServiceGroup) -> bool:
     if (found := view.find_step(str(group))) is None:
         return False
     _, progress = found
-    if progress.state is not StepState.WAITING or view.list_members(group):
+    if progress.state is not StepState.WAITING:
         return False
-    return progress.step.is_addition or _is_step_due(view, group)
+    # The members of a new group can become known before the rollout with which they have started.
+    return progress.step.is_addition or (not view.list_members(group) and _is_step_due(view, group))
 
 
 def _is_step_due(view: FleetView, group: ServiceGroup) -> bool:

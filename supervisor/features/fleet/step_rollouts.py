@@ -58,7 +58,9 @@ class StepRollouts:
         if previous and is_at_rest and target == replace(previous.desired, release=good_release):
             await self.record(StepState.STARTING)  # The group only has to show that it works.
             return
-        if not self._needs_turns(spec):
+        # Members of a new group can only come from a concurrent writer, and there is no base.
+        is_new_group = step.is_addition and (previous is None or previous.mark is None)
+        if is_new_group or not self._needs_turns(spec):
             self._require_permission(spec)
             await self._write(self._build_finished(target, spec, StepState.STARTING))
             return
@@ -86,6 +88,10 @@ class StepRollouts:
                 return None  # Each host takes the newest release.
             active = host.rollouts.get_active_target(self._group)
             release = (active.release if active is not None else None) or good
+            current = self._view.states.get_current_config(self._group)
+            is_foreign = current.is_declared and current.id not in (step.base_config, step.config)
+            if is_foreign and step.base_release is not None:
+                release = Ident.parse_full(step.base_release)  # A concurrent apply has lost.
             return release if spec is None or (release and release.satisfies(spec.ident)) else None
         ident = Ident.parse(step.release)
         if not ident.is_full:

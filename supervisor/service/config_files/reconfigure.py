@@ -32,7 +32,7 @@ from supervisor.compat.other_version import (
 )
 from supervisor.model.groups.census import Census, TurnStep
 from supervisor.model.lifecycle.events import UP_STATES, Event, ServiceEvent
-from supervisor.model.spec.spec import Strategy, Topology
+from supervisor.model.spec.spec import ServiceGroup, Strategy, Topology
 from supervisor.model.template_rendering.core import restart_or_reload
 from supervisor.model.template_rendering.core.membership import is_failover
 from supervisor.model.template_rendering.core.restart_or_reload import FileAction
@@ -196,10 +196,13 @@ class Reconfiguration(ServicePart):
         change = self._describe_change(verdict.action, rendering, leaders)
         timing = choose_timing(change)
         self.is_hook_postponed = timing is Timing.WHEN_READY
+        # A fleet's rollout of a bound group is deliberate and ends, so it needs no damping.
+        bound_groups = (ServiceGroup.parse(bind.group) for bind in service.spec.binds)
+        is_deliberate = any(map(service.host.rollout_driver.is_changed_by_fleet, bound_groups))
         is_member_restart = change.stops_a_process and not change.changes_config
         if not is_member_restart or change.changes_leader or change.changes_bound_leader:
             self.delay.cancel()
-        elif self.delay.postpone(verdict.reason, leaderless_groups=leaders):
+        elif self.delay.postpone(verdict.reason, leaders, is_damped=not is_deliberate):
             self._release_turn_request()
             return False
         if timing is Timing.IN_TURN:
@@ -209,7 +212,7 @@ class Reconfiguration(ServicePart):
         else:
             self._release_turn_request()
             may_apply = timing is Timing.NOW
-        if may_apply and is_member_restart:
+        if may_apply and is_member_restart and not is_deliberate:
             self.delay.record_restart(verdict.reason)
         return may_apply
 
@@ -236,7 +239,8 @@ class Reconfiguration(ServicePart):
             is_applied_at_once=document is not None
             and not document.uses_rollout
             and document.version not in (record.run.revision, record.pin),
-            is_rolling=service.spec.strategy is Strategy.ROLLING,
+            is_rolling=service.host.rollout_driver.follows_rollouts(service.spec)
+            and service.spec.strategy is not Strategy.AT_ONCE,
             is_starting_up=service.machine.is_starting_up,
             has_workers=service.has_workers,
             lacks_strict_bind=service.configuration.lacks_strict_bind,

@@ -41,14 +41,14 @@ class RestartDelay:
         self._restart_times = [*member_restarts.select_recent(self._restart_times, now), now]
         self._last_cause = cause
 
-    def postpone(self, cause: str, leaderless_groups: Collection[str]) -> bool:
+    def postpone(self, cause: str, leaderless_groups: Collection[str], *, is_damped: bool) -> bool:
         """Return whether a restart must wait. If so, the service is rerendered later.
 
         `leaderless_groups` have lost a leader that the files name. Its successor will cause another
-        restart, which this one would delay.
+        restart, which this one would delay. Earlier restarts delay it only if `is_damped` is set.
         """
         now = clock.now()
-        until = member_restarts.get_earliest_restart(self._restart_times)
+        until = member_restarts.get_earliest_restart(self._restart_times if is_damped else ())
         reason = f"waiting, because other members have caused {len(self._restart_times)} restarts"
         if now >= until and (awaited := self._describe_awaited(leaderless_groups)):
             if self._absent_since is None:

@@ -1,13 +1,14 @@
 """One edit of a fleet file is one change. The tests run `stead apply` on a simulated fleet."""
 
 import json
+from itertools import pairwise
 
 import pytest
 
 from hart.keys.format import generate_signing_pair
 from tests.support.sim.fleet.commands import run
 from tests.support.sim.fleet.fleet_files import apply, plan
-from tests.support.sim.fleet.service import CRASHES, DEFAULTS
+from tests.support.sim.fleet.service import CRASHES, DEFAULTS, extend_config
 from tests.support.sim.fleet.tiers import build_file, build_tiers, declare, fleet, serves
 
 __all__ = ["fleet"]  # Fixtures.
@@ -212,3 +213,15 @@ def test_a_rollout_continues_without_a_lost_host_once_its_successor_serves(fleet
     assert old.ended_at > first_start.started_at + 2
     assert first.serves(word="new")
     assert successor.serves(word="new")
+
+
+def test_clients_follow_each_change_of_a_port_in_turns_before_the_command_ends(fleet):
+    ports = "{{#each bind.db.members}}{{cfg.port}} {{/each}}"
+    fleet.publish("t/web/2", extend_config(ports=ports))
+    web = declare("web", settings='binds = ["db:db.default"]')
+    for port in range(7000, 7004):
+        count = len(fleet.processes)
+        apply(fleet, build_file(declare("db", f"port = {port}"), web))
+        assert serves(fleet, "web", ports=f"{port} {port} ")
+        starts = [item.started_at for item in fleet.processes[count:] if item.service == "web"]
+        assert port == 7000 or all(later - at > 2 for at, later in pairwise(starts))

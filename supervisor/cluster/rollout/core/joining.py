@@ -29,15 +29,22 @@ def can_follow_group(spec: ServiceSpec) -> bool:
 
 
 def choose_first_state(
-    spec: ServiceSpec, rollout: Rollout | None, others: Sequence[RolloutCandidate]
+    spec: ServiceSpec,
+    rollout: Rollout | None,
+    others: Sequence[RolloutCandidate],
+    *,
+    has_predecessors: bool = False,
 ) -> RolloutTarget:
     """Return the group's desired state, or ANY if the service starts the newest release.
 
     `rollout` is the group's last rollout, and `others` are its other reachable members.
+    `has_predecessors` says that further members run it until a fleet has moved it to this host.
     """
     is_rolling = spec.strategy is Strategy.ROLLING and can_follow_group(spec)
     if rollout is not None and rollout.mark is not None and not is_rolling:
-        return _choose_fleet_state(spec, rollout, others)
+        return _choose_fleet_state(
+            spec, rollout, others, is_alone=not others and not has_predecessors
+        )
     if not can_follow_group(spec):
         return _choose_pinned_state(spec, rollout)
     if rollout is not None:
@@ -50,11 +57,11 @@ def choose_first_state(
 
 
 def _choose_fleet_state(
-    spec: ServiceSpec, rollout: Rollout, others: Sequence[RolloutCandidate]
+    spec: ServiceSpec, rollout: Rollout, others: Sequence[RolloutCandidate], *, is_alone: bool
 ) -> RolloutTarget:
     """Return the first state of a member that is not `rolling`, but follows a fleet's rollouts."""
     state = find_desired_state(rollout, others)
-    may_be_outdated = spec.strategy is Strategy.AT_ONCE and not others
+    may_be_outdated = spec.strategy is Strategy.AT_ONCE and is_alone
     if may_be_outdated or explain_spec_mismatch(spec, state.release):
         return replace(state, release=None)
     return state

@@ -23,6 +23,7 @@ class Start(Enum):
 class StartVerdict(Struct, frozen=True):
     start: Start
     reason: str = ""
+    may_recover: bool = False  # Whether other hosts than the failed ones are still starting.
 
 
 def judge_start(statuses: Mapping[str, FleetService]) -> StartVerdict:
@@ -36,11 +37,11 @@ def judge_start(statuses: Mapping[str, FleetService]) -> StartVerdict:
     # A service that an operator has stopped or changed says nothing against a failure.
     proving = (Convergence.CONVERGED,) if failures else set(Convergence) - {Convergence.PENDING}
     working_count = sum(status.state in proving for status in statuses.values())
-    if not all(status.is_blocked for status in pending):
-        return StartVerdict(Start.PENDING)
-    if working_count:
+    is_starting = not all(status.is_blocked for status in pending)
+    if working_count and not is_starting:
         return StartVerdict(Start.SUCCEEDED)
-    if failures:
+    if failures and not working_count:
         name = min(failures)
-        return StartVerdict(Start.FAILING, f"failed on {name}: {failures[name]}")
+        reason = f"failed on {name}: {failures[name]}"
+        return StartVerdict(Start.FAILING, reason, may_recover=is_starting)
     return StartVerdict(Start.PENDING)

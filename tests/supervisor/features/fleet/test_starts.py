@@ -3,7 +3,7 @@
 import pytest
 
 from supervisor.features.fleet.core.starts import Start, judge_start
-from supervisor.features.fleet.core.state import Convergence
+from supervisor.features.fleet.core.state import Convergence, FleetService
 from supervisor.features.fleet.core.statuses import (
     CONVERGED,
     build_blocked,
@@ -40,3 +40,12 @@ def test_every_host_gives_the_same_reason_for_a_failure():
     verdict = judge_start({"h1": FAILED, "h2": FAILED})
     assert verdict == judge_start({"h2": FAILED, "h1": FAILED})
     assert_mentions(verdict.reason, "h1", "crash")
+
+
+def test_a_failure_is_not_final_while_other_hosts_are_starting():
+    failed, starting = (
+        FleetService(state=Convergence.FAILED),
+        FleetService(state=Convergence.PENDING),
+    )
+    assert judge_start({"h1": failed, "h2": starting}).may_recover
+    assert not judge_start({"h1": failed, "h2": failed}).may_recover
