@@ -23,7 +23,7 @@ def test_a_declared_fleet_satisfies_its_invariants() -> None:
 
 @pytest.mark.long
 @pytest.mark.parametrize(
-    ("rule", "seed"), [(Rule.BUDGET, 1), (Rule.ROLES, 8), (Rule.NO_STALE_UNLOAD, 0)]
+    ("rule", "seed"), [(Rule.BUDGET, 0), (Rule.ROLES, 8), (Rule.NO_STALE_UNLOAD, 5)]
 )
 def test_each_rule_finds_its_planted_bug(rule, seed, monkeypatch) -> None:
     monkeypatch.setattr(*PLANTED_BUGS[rule])

@@ -207,7 +207,8 @@ class SecretRunner:
                 continue
             sealed = self._seal(key, value.name, recipients, state.facts.now)
             if sealed.revision:
-                self._require_unchanged(key, may_be_in_use=action.takes_effect)
+                was_in_use = self._plan.inputs.is_in_use(key)
+                self._require_unchanged(key, may_be_in_use=action.takes_effect or was_in_use)
             self._ring.send(
                 StoreFleetSecret(
                     group=key.group, key=key.key, body=sealed.body, revision=sealed.revision

@@ -121,8 +121,12 @@ class ValuePlanner:
             key
             for key, facts in stored.items()
             if str(key) not in published and stamps and facts.stamp < min(stamps)
-            if not self._get_setting(key)
+            if not self._is_set_by_hand(key)
         ]
+
+    def _is_set_by_hand(self, key: SecretKey) -> bool:
+        file_keys = self._inputs.state.get_group(key.group).file_keys
+        return bool(self._get_setting(key)) and key.key.split(".") not in file_keys
 
     def _needs_replacement(self, name: str, key: SecretKey) -> bool:
         return bool(self._access[key.group].hosts) and self.is_lost(name, key)
@@ -175,7 +179,8 @@ class ValuePlanner:
     def _takes_effect(self, key: SecretKey) -> bool:
         """Return whether storing a value changes the fleet, even if nothing is published."""
         needs_no_reference = key.group == SECRETS_GROUP or key.key == PERMIT_SECRET
-        is_referenced = self._get_setting(key) == _build_reference(key)
+        is_running = bool(self._inputs.state.get_group(key.group).members)
+        is_referenced = is_running and self._get_setting(key) == _build_reference(key)
         is_published = str(key) in self._inputs.state.fleet.declaration.secret_names
         return needs_no_reference or is_referenced or is_published
 

@@ -10,7 +10,7 @@ each step of a change in advance, so that the hosts of its group can carry it ou
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Iterator
+from collections.abc import Iterable, Iterator, Mapping
 from typing import Final
 
 from hart.ident import Ident
@@ -55,18 +55,27 @@ def list_entitled(host: Host, declaration: Declaration) -> dict[str, set[bytes]]
     }
 
 
-def _iter_intents(host: Host, declaration: Declaration) -> Iterator[Intent]:
-    for group, keys in sorted(list_entitled(host, declaration).items()):
+def _iter_intents(
+    host: Host, declaration: Declaration, former_groups: Mapping[str, str]
+) -> Iterator[Intent]:
+    entitled = list_entitled(host, declaration)
+    entitled |= {former: entitled[group] for group, former in former_groups.items()}
+    for group, keys in sorted(entitled.items()):
         claims = tuple(sorted(map(claim_key, keys)))
         for start in range(0, len(claims), HOSTS_PER_PERMIT):
             yield Intent(PERMIT_PREFIX + group, allowed=claims[start : start + HOSTS_PER_PERMIT])
 
 
-def sign(host: Host, declaration: Declaration, before: Content) -> tuple[Approval, ...]:
-    """Return the permits for a declaration, which are the earlier ones if those still fit."""
+def sign(
+    host: Host, declaration: Declaration, before: Content, former_groups: Mapping[str, str]
+) -> tuple[Approval, ...]:
+    """Return the permits for a declaration, which are the earlier ones if those still fit.
+
+    `former_groups` has the group in which each moving service still runs, by its declared group.
+    """
     if (signer := host.ring.prover.find_signer(FLEET_KEY)) is None:
         raise host.ring.prover.build_denial(FLEET_KEY)
-    intents = list(_iter_intents(host, declaration))
+    intents = list(_iter_intents(host, declaration, former_groups))
     valid = filter(host.ring.lock.trust.is_approved, before.permits)
     if intents == [permit.intent for permit in valid]:
         return before.permits

@@ -42,6 +42,7 @@ from supervisor.features.fleet.step_rollouts import StepRollouts
 from supervisor.model.groups.config import hash_text
 from supervisor.model.lock.scopes import FLEET_KEY
 from supervisor.model.spec.spec import ServiceGroup
+from supervisor.ring.lock.core.proofs import Approval
 from supervisor.ring.write_retry import is_stale
 
 SUMMARY_MAX: Final = 200
@@ -113,7 +114,7 @@ async def publish(view: FleetView, request: PublishFleet) -> int:
     else:
         groups, forced = read_groups(view, request), []
     publication = Publication(view, request, groups, forced)
-    signed = permits.sign(host, request.declaration, view.content) if host.records.is_locked else ()
+    signed = sign_permits(view, request.declaration) if host.records.is_locked else ()
     # If the ring has lost a revision, the hosts that have followed it ignore its ancestors.
     is_lost = any(
         member.is_reachable and member.revision > parent.revision for member in view.hosts
@@ -143,6 +144,16 @@ async def publish(view: FleetView, request: PublishFleet) -> int:
     await begin_steps_without_hosts(host)
     host.sync.notify_services_soon()
     return revision
+
+
+def sign_permits(view: FleetView, declaration: Declaration) -> tuple[Approval, ...]:
+    """Sign the permits. A new host of a moving service first joins the group that it is leaving."""
+    former_groups = {}
+    for name, service in declaration.services.items():
+        group, good = service.parse().service_group, view.states.find_good_service(name)
+        if good is not None and good.group != group:
+            former_groups[str(group)] = str(good.group)
+    return permits.sign(view.host, declaration, view.content, former_groups)
 
 
 async def begin_steps_without_hosts(host: Host) -> None:

@@ -133,6 +133,7 @@ class StepPreparation:
             base_config=self._find_good_config(),
             base_release=str(good_release) if good_release is not None else None,
             is_addition=is_addition,
+            is_move=self.is_move or (self._inherits_base() and self._was_move()),
             newest_version=self._host.group_configs.current_version(self._group),
             may_return=not is_addition and self._is_working(),
         )
@@ -155,6 +156,9 @@ class StepPreparation:
         progress = found[1]
         is_moved = progress.has_left_base and progress.step.may_return
         return progress.must_return or (is_moved and progress.is_unsettled)
+
+    def _was_move(self) -> bool:
+        return self._earlier is not None and self._earlier.step.is_move
 
     def _is_addition(self) -> bool:
         wanted, current, earlier = self._wanted, self._current_spec, self._earlier
@@ -195,6 +199,8 @@ class StepPreparation:
         was_running = self._current_spec is not None and self._current_spec.should_run
         if wanted.spec is not None and was_running and not parse_spec(wanted.spec).should_run:
             return Direction.STOP
+        if self.is_move:
+            return Direction.UPDATE  # Its clients can only follow it, also in a revert.
         state = GroupState(
             release=Ident.parse(release) if release is not None else None,
             spec=wanted.spec,

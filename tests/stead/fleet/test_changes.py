@@ -225,3 +225,31 @@ def test_clients_follow_each_change_of_a_port_in_turns_before_the_command_ends(f
         assert serves(fleet, "web", ports=f"{port} {port} ")
         starts = [item.started_at for item in fleet.processes[count:] if item.service == "web"]
         assert port == 7000 or all(later - at > 2 for at, later in pairwise(starts))
+
+
+def build_with_database_group(group, cache_config=""):
+    secret = f'keys = ["db.{group}:password", "web.default:password"]\ngenerate = true\n'
+    return build_file(
+        declare("db", settings=f'group = "{group}"'),
+        declare("web", settings=f'binds = ["db:db.{group}"]'),
+        declare("cache", cache_config, settings='binds = ["db:web.default"]'),
+        f"[secret.shared]\n{secret}",
+    )
+
+
+def test_a_bound_group_returns_from_a_failed_rename_before_its_clients(fleet):
+    apply(fleet, build_with_database_group("default"), "--yes")
+    apply(fleet, build_with_database_group("north", "crash = true"), "--yes", code=11)
+    for host in fleet.hosts:
+        db, web = (host.internals.services[name].spec for name in ("db", "web"))
+        assert (db.group, web.binds[0].group) == ("default", "db.default")
+
+
+def test_the_revert_of_a_groups_rename_revives_no_rotated_value(fleet):
+    apply(fleet, build_with_database_group("default"), "--yes")
+    apply(fleet, build_with_database_group("north"), "--yes")
+    apply(fleet, build_with_database_group("north"), "--yes", "--rotate", "shared")
+    password, count = fleet.hosts[0].process("web").config["password"], len(fleet.processes)
+    apply(fleet, build_with_database_group("default"), "--yes")
+    started = [item for item in fleet.processes[count:] if item.service == "db"]
+    assert {item.config["password"] for item in started} == {password}

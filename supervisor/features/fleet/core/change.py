@@ -7,7 +7,8 @@ state in the group's rollout document, so a change needs no controller.
 - Steps are arranged in stages, by the binds of their groups. A step begins when all earlier stages
   are done. A step whose group has no hosts delays nothing.
 - If a step fails, no further update begins, and the running ones are cancelled. The groups that
-  have changed then return to their bases, in the reverse order.
+  have changed then return to their bases, in the reverse order. A service that has changed its
+  group returns at once.
 - An addition, which starts a group that did not run, is made even if the change fails. It never
   returns.
 - Whatever the edit removes is retained until all steps are done.
@@ -33,6 +34,7 @@ class GroupStep(Struct, frozen=True, kw_only=True, omit_defaults=True):
         release: The release to roll out, or None to keep the group's. An ident that is not fully
             qualified is looked up in the channel when the step begins.
         base_config, base_release: The state to which the group returns if the change fails.
+        is_move: Whether the service enters the group from another one.
         may_return: Whether that state is known to work.
         is_ahead: Whether an unfinished earlier change had already moved the group from its base.
         newest_version: The group's newest version when the step was published. A later one is a
@@ -48,6 +50,7 @@ class GroupStep(Struct, frozen=True, kw_only=True, omit_defaults=True):
     base_config: ConfigId
     base_release: str | None = None
     is_addition: bool = False
+    is_move: bool = False
     may_return: bool = True
     is_ahead: bool = False
     newest_version: int = 0
@@ -174,6 +177,8 @@ class ChangeProgress(Struct, frozen=True):
             return Move.CANCEL
         if progress.state is StepState.RETURNING:
             return Move.WATCH
+        if progress.must_return and progress.step.is_move:
+            return Move.RETURN  # Its clients cannot return to a group that has no members.
         if progress.must_return:
             later = (other for other in self.steps if other.step.stage > progress.step.stage)
             return None if any(other.is_unsettled for other in later) else Move.RETURN

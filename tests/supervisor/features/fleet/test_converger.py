@@ -437,7 +437,7 @@ def test_a_service_that_cannot_be_installed_is_an_incident_until_it_is_removed(f
 def test_only_the_first_apply_of_an_older_client_watches_a_good_configuration(fleet):
     (host,) = start(fleet, 1)
     configure(host, 'word = "second"')
-    declaration = replace(declare(), config_versions={"web.default": 1})
+    declaration = replace(declare(), config_versions={"web.default": 2})
     for is_watched in (True, False):
         began_at = fleet.now
         apply(host, declaration, groups=None)
@@ -448,7 +448,7 @@ def test_only_the_first_apply_of_an_older_client_watches_a_good_configuration(fl
 def test_every_apply_of_an_older_client_reports_a_rolled_back_configuration(fleet, strategy):
     (host,) = start(fleet, 1, update_strategy=strategy)
     configure(host, "crash = true")
-    declaration = replace(declare(update_strategy=strategy), config_versions={"web.default": 1})
+    declaration = replace(declare(update_strategy=strategy), config_versions={"web.default": 2})
     for _ in range(2):
         with pytest.raises(ServiceError):
             apply(host, declaration, groups=None)
