@@ -21,7 +21,7 @@ from stead.fleet.secrets.former_readers import describe_readers
 from stead.fleet.secrets.inputs import GroupAccess, Inputs
 from stead.fleet.secrets.instance_readers import list_entitled_instances, list_managed_readers
 from stead.fleet.steps import Step
-from steadlib.errors import UnavailableError, UsageError
+from steadlib.errors import ConflictError, UnavailableError, UsageError
 from steadlib.listing import summarize_names
 from steadlib.spelling import did_you_mean
 from supervisor.features.fleet.planning_messages import GroupVerdict
@@ -67,7 +67,27 @@ def plan_rotation(inputs: Inputs, name: str) -> Planned[RotateSecret]:
         stages=stages,
         awaits_configuration=has_new_second_key and _are_serving(inputs, secret.keys),
     )
-    return Planned(actions=(action,), obstacles=check_reachable(inputs, name), notes=tuple(notes))
+    obstacles = (*check_reachable(inputs, name), *_check_former_keys(inputs, name))
+    return Planned(actions=(action,), obstacles=obstacles, notes=tuple(notes))
+
+
+def _check_former_keys(inputs: Inputs, name: str) -> tuple[ConflictError, ...]:
+    """Refuse a rotation that would miss a key with which a waiting or held group still runs."""
+    state, keys = inputs.state, inputs.fleet.secrets[name].keys
+    stamps = {facts.stamp for key in keys if (facts := inputs.find_secret(key))}
+    declared = {*state.fleet.declaration.secret_names, *inputs.declaration.secret_names}
+    missed = [
+        f"{group}:{key}"
+        for group, facts in sorted(state.facts.groups.items())
+        for key, secret in facts.secrets.items()
+        if facts.members and secret.stamp in stamps and key.split(".") in facts.file_keys
+        if f"{group}:{key}" not in declared
+    ]
+    if not missed or not state.fleet.open_changes:
+        return ()
+    cause = f"cannot be rotated while {summarize_names(missed)} from an earlier file is in use"
+    advice = "finish or revert the change that renames or removes that key, and rotate then"
+    return (ConflictError(f"secret {name}", cause, next=advice),)
 
 
 def _are_serving(inputs: Inputs, keys: Sequence[SecretKey]) -> bool:

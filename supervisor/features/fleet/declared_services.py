@@ -216,14 +216,23 @@ class DeclaredServices(DeclaredSpecs):
         )
 
     def _is_held(self, content: Content, name: str) -> bool:
-        """Return whether a failed change keeps a service on the hosts that were to lose it."""
+        """Return whether a failed change keeps a service on the hosts that were to lose it.
+
+        That begins once the group has left the failed change's state, which they must not adopt.
+        """
         changes = (change for change in content.changes if name in change.retained_services)
+        has_failed = False
         for step in (step for change in changes for step in change.steps):
-            rollout = self._host.rollouts.get_rollout(ServiceGroup.parse(step.group))
+            group = ServiceGroup.parse(step.group)
+            rollout = self._host.rollouts.get_rollout(group)
             mark = rollout.settled_mark if rollout is not None else None
-            if mark is not None and mark.step_id == step.id and mark.state in FAILURE_STATES:
-                return True
-        return False
+            if rollout is None or mark is None or mark.step_id != step.id:
+                continue
+            has_new_state = rollout.desired.config == step.config.version
+            if group.service == name and has_new_state and step.config != step.base_config:
+                return False
+            has_failed |= mark.state in FAILURE_STATES
+        return has_failed
 
     def _read_report(self, member: GroupMember) -> Report:
         member_id = bytes.fromhex(member.sys.member_id)

@@ -181,7 +181,11 @@ class FleetView:
         version = self.states.get_good_state(group).config
         rollout = self.host.rollouts.get_rollout(group)
         has_left_base = version not in (None, NO_REVISION, step.base_config.version)
-        is_own_rollout = rollout is not None and rollout.id == step.id
+        # A rollout that only lets a member catch up has the same target and base.
+        is_own_rollout = rollout is not None and (
+            rollout.id == step.id
+            or (rollout.target == rollout.base and version == step.config.version)
+        )
         if progress.state is StepState.FAILED and not (is_own_rollout or step.is_ahead):
             has_left_base = False  # An operator has changed the group since the failure.
         is_undone = version == step.base_config.version != step.config.version

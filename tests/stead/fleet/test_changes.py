@@ -253,3 +253,29 @@ def test_the_revert_of_a_groups_rename_revives_no_rotated_value(fleet):
     apply(fleet, build_with_database_group("default"), "--yes")
     started = [item for item in fleet.processes[count:] if item.service == "db"]
     assert {item.config["password"] for item in started} == {password}
+
+
+def test_a_bad_setting_that_comes_with_a_move_never_reaches_the_old_hosts(fleet):
+    def place(host, config):
+        return f'[hosts]\n{host} = ["app"]\n{"h1 = []" * (host != "h1")}\n' + declare("web", config)
+
+    old, new = fleet.hosts
+    apply(fleet, place("h1", 'word = "good"'))
+    process = old.process()
+    apply(fleet, place("h2", "crash = true"), "--yes", code=11)
+    fleet.wait(60)
+    assert old.process() is process
+    assert new.serves(word="good")
+
+
+def test_a_secret_is_not_rotated_while_a_held_group_has_its_former_key(fleet):
+    def build(key, config):
+        keys = f'["db.default:password", "web.default:{key}"]'
+        secret = f"[secret.shared]\nkeys = {keys}\ngenerate = true\n"
+        return build_file(declare("db"), declare("web", config), secret)
+
+    apply(fleet, build("password", ""), "--yes")
+    apply(fleet, build("token", "crash = true"), "--yes", code=11)
+    count = len(fleet.processes)
+    apply(fleet, build("token", "crash = true"), "--yes", "--rotate", "shared", code=6)
+    assert len(fleet.processes) == count
