@@ -27,6 +27,7 @@ from steadlib.limits import LEASE_ELECTORS_MAX
 from supervisor.features.fleet.core.declaration import Declaration, DeclaredElectors
 from supervisor.features.fleet.core.electors import differs
 from supervisor.model.messages.config_view import KeyChange
+from supervisor.model.spec.spec import Topology
 
 INSTANCE_ELECTORS: Final = 3  # A fixed number does not change when the group scales.
 
@@ -56,6 +57,8 @@ def plan_electors(fleet: FleetFile, declaration: Declaration, state: RingState) 
         if not service.electors:
             if previous is not None:
                 reason = "the file no longer declares them, so they stay as they are"
+                if service.spec.topology is not Topology.LEADER:
+                    reason = "the service no longer has a leader"
                 plan.steps.append(Step("change", f"electors of {group}", reason))
             continue
         choice = choose_electors(fleet, name, declaration, state)

@@ -35,6 +35,7 @@ from supervisor.model.spec.update_policy import POLICY_KEYS
 
 DEPOT_ROLE: Final = "depot"
 TABLES: Final = ("fleet", "hosts", "role", "service", "config", "keep", "secret")
+FLEET_KEYS: Final = ("name", "depot", "origin_keys", "users", "alerts")
 PLACEMENT_KEYS: Final = ("roles", "electors")
 NAME: Final = re.compile(r"[A-Za-z0-9_][A-Za-z0-9_-]{0,62}")
 # These patterns match `deploy@app1.example.org:22`, `db.password` and a URL without credentials.
@@ -134,7 +135,7 @@ def parse_fleet_file(document: Mapping[str, Any], file: str) -> FleetFile:
     top = Fields(document, source)
     require_known_keys(top, TABLES)
     settings = top.subtable("fleet")
-    require_known_keys(settings, ("name", "depot", "origin_keys", "users", "alerts"))
+    require_known_keys(settings, FLEET_KEYS)
     desired, services = parse_services(document, source)
     hosts = parse_hosts(top.subtable("hosts"))
     roles = {name: dict(table.table) for name, table in read_tables(top, "role", ["aws"])}

@@ -1,12 +1,21 @@
 """Random series of fleet files, and planted bugs that their rules must find."""
 
+from random import Random
+
 import pytest
 
+from hart.toml import loads
+from stead.fleet.aws_roles import AWS_KEYS
+from stead.fleet.fleet_file import FLEET_KEYS, PLACEMENT_KEYS, TABLES
 from supervisor.cluster.rollout.declared import DeclaredSpecs
 from supervisor.features.fleet.core.change import StepProgress
 from supervisor.features.fleet.declared_services import DeclaredServices
+from supervisor.model.spec.spec import SPEC_KEYS
+from supervisor.model.spec.update_policy import POLICY_KEYS
 from tests.support.sim.fleet.checkers import Rule
+from tests.support.sim.fleet.file_generator import FileEditor
 from tests.support.sim.fleet.file_seeds import describe_failure, run_seed
+from tests.support.sim.fleet.fleet import simulated_fleet
 
 pytestmark = pytest.mark.simulation
 PLANTED_BUGS = {
@@ -14,6 +23,36 @@ PLANTED_BUGS = {
     Rule.WHOLE_CHANGE: (DeclaredServices, "switch", DeclaredSpecs.switch),
     Rule.WHOLE_FLEET: (StepProgress, "must_return", False),
 }
+
+
+# The keys that no generated file has.
+OMITTED_KEYS = {
+    "name",  # The heading gives it.
+    "run_once",  # A file cannot set it.
+    # These need a real kernel, or a package with files or further processes.
+    *("isolate", "publish", "aws_role", "config_from", "instances", "run_on"),
+    # These need a real endpoint, or have their own simulations.
+    *("load_balancers", "alarms", "error_counter"),
+}
+
+
+def test_the_generator_uses_every_key(tmp_path) -> None:
+    keys, files = set(), []
+    with simulated_fleet(tmp_path) as fleet:
+        fleet.add_hosts(3)
+        editor = FileEditor(fleet, Random(1), has_operator=True)
+        files.append(editor.create_file())
+        for _ in range(200):
+            files.append(editor.edit(files[-1]))
+    for file in files:
+        document = loads(file.render(), thing="file")
+        keys.update(document, document["fleet"], *document.get("secret", {}).values())
+        for role in document["role"].values():
+            keys.update(role, role.get("aws", ()))
+        for service in document["service"].values():
+            keys.update(service, service["update"])
+    known = {*TABLES, *FLEET_KEYS, *SPEC_KEYS, *PLACEMENT_KEYS, *POLICY_KEYS, *AWS_KEYS}
+    assert known - keys == OMITTED_KEYS
 
 
 def test_a_change_survives_a_fault() -> None:

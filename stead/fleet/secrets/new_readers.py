@@ -153,4 +153,6 @@ def _require_socket(
         return ()
     names = summarize_names(state.name_members(filter(state.is_reachable, secret.readers)))
     advice = f"apply the file over SSH, or on one of these hosts: {names}"
-    return (DeniedError(subject, "cannot be added with a token", next=advice),)
+    return (
+        DeniedError(subject, "can only be added on a host that reads the secrets", next=advice),
+    )

@@ -54,7 +54,7 @@ from supervisor.model.groups.at_risk import hosts_at_risk, read_risk_reason
 from supervisor.model.groups.census import GroupMember
 from supervisor.model.groups.fact_view import read_host_fact
 from supervisor.model.lifecycle.events import BACKOFF_STATES, UP_STATES, ServiceHealth, ServiceState
-from supervisor.model.spec.spec import ServiceGroup
+from supervisor.model.spec.spec import ServiceGroup, Topology
 from supervisor.model.timeline.core.entry import EntryKind
 from supervisor.ring import permits
 from supervisor.service.error_isolation import LoopErrorBoundary
@@ -668,10 +668,12 @@ def build_local_candidate(service: Service | None) -> LeaderCandidate | None:
     should_run = (
         service.spec.should_run and not service.is_unloading and not service.host.shutdown_reason
     )
+    is_declared = service.host.rollout_driver.is_fleet_group(service.spec.service_group)
     return LeaderCandidate(
         state=service.machine.state,
         should_run=should_run,
         health=service.machine.health,
         is_job=service.job is not None,
         holds_lease=service.handover.is_leader,
+        is_standalone=is_declared and service.spec.topology is not Topology.LEADER,
     )

@@ -123,6 +123,9 @@ class RolloutDriver(HostPart):
         """Return whether rollouts select the configuration of a service."""
         return spec.strategy is Strategy.ROLLING or self.observed.is_fleet_group(spec.service_group)
 
+    def is_fleet_group(self, group: ServiceGroup) -> bool:
+        return self.observed.is_fleet_group(group)
+
     def is_changed_by_fleet(self, group: ServiceGroup) -> bool:
         """Return whether a fleet's group is in a rollout, or has only just finished one."""
         rollout = self.observed.get_rollout(group)

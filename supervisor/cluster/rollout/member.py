@@ -7,6 +7,7 @@ input.
 
 from __future__ import annotations
 
+from math import inf
 from typing import TYPE_CHECKING, Final
 
 from hart.ident import Ident
@@ -43,6 +44,7 @@ from supervisor.cluster.rollout.observed import ObservedRollouts
 from supervisor.cluster.rollout.preparation import RolloutPreparation
 from supervisor.cluster.rollout.traffic_watch import TrafficWatch
 from supervisor.gossip.messages import MemberId
+from supervisor.model.groups.census import TurnStep
 from supervisor.model.groups.config import NO_REVISION
 from supervisor.model.lifecycle.events import UP_STATES, ServiceState
 from supervisor.model.lifecycle.health_counter import PASSING_RESULTS
@@ -107,6 +109,7 @@ class LocalMember:
         self.is_due = False
         self.last_error = ""  # The reason why the last step could not be saved or carried out.
         self._is_resting = False  # Whether only a change can lead to another decision.
+        self._clients_awaited_since = inf
         self._next_write_at = 0.0
         self._reason_due_at = 0.0  # When to publish a pending new reason, or 0 if there is none.
         self._restarts_base = self._has_lost_overlap()
@@ -470,12 +473,34 @@ class LocalMember:
             spec_mismatch_reason=spec_mismatch,
             opt_out_reason=opt_out_reason,
             turn_blocked_reason=self.explain_blocked_turn(rollout),
+            client_wait_reason=self._explain_client_wait(rollout, now),
             balancer_error=service.registration.unreachable_errors if service is not None else "",
             is_rejected_by_balancer=service is not None and service.registration.is_rejected,
             has_migration_hooks=self._has_migration_hooks(rollout),
             started_release=self.get_started_release(),
             wall_s=clock.wall(),
         )
+
+    def _explain_client_wait(self, rollout: Rollout | None, now: float) -> str:
+        """Name the clients that still wait for their turn to restart with this group's addresses.
+
+        Only a fleet's groups wait for them, and not for so long that the rollout counts as halted.
+        """
+        is_prepared = self.local_state.report.step is RolloutStep.PREPARED
+        names: set[str] = set()
+        if is_prepared and rollout is not None and rollout.mark is not None:
+            names = {
+                str(client.group)
+                for client in self._sync.census.list_clients(str(self.group))
+                if client.serving and client.turn and client.turn.step is TurnStep.WAITING
+            }
+        if not names or rollout is None:
+            self._clients_awaited_since = inf
+            return ""
+        self._clients_awaited_since = min(self._clients_awaited_since, now)
+        if now - self._clients_awaited_since >= rollout.policy.progress_s / 2:
+            return ""
+        return f"waiting for {', '.join(sorted(names))} to restart with the new addresses"
 
     def _explain_spec_conflicts(self, rollout: Rollout | None) -> tuple[str, str]:
         """Return why the service's spec rejects the target, and why it opts out of the base.

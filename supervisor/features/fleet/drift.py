@@ -1,8 +1,9 @@
 """List everything that keeps the fleet from matching its declaration.
 
 `stead fleet status`, the dashboard, the plan of `stead apply` and its wait all use this list. Each
-entry is a *finding*, whose kind says whether waiting can help. There are findings about hosts,
-electorates, concurrent applies, and these:
+entry is a *finding*. The kinds QUEUED, PENDING and UNDOING end by themselves, NOTICE only informs,
+and the others need the operator. There are findings about hosts, electorates (the hosts that elect
+a group's leader), concurrent applies, and these:
 
 - A *change* applies one edit of the file, with a *step*, a rollout, for each affected group. A
   *move* is what the group's hosts must do next for a step. If a step fails, the groups return to

@@ -1,6 +1,8 @@
 """Give this host the origin keys, the users and the depot of the fleet's declaration.
 
-- Only a host with a role gets them.
+Origin keys verify the signatures of packages, and the depot serves the packages.
+
+- Only a host with a role, which assigns it services, gets them.
 - A key that the file has removed stops being trusted once its change has succeeded, because a group
   that returns to its old release may need it. Keys that the file never declared are left alone.
 - Users are never removed, because they own data.
@@ -35,7 +37,7 @@ class HostSetup:
         inputs = (view.content.id, keys, has_role)
         if inputs == self._inputs:
             return
-        if declaration.services:  # A declaration without services may have been truncated.
+        if declaration.services:  # A file that was emptied by mistake must not revoke every key.
             removed = [text for text in memory.current.origin_keys if text not in keys]
             await asyncio.to_thread(self._remove_keys, removed)
             kept = (text for text in memory.current.origin_keys if text in keys)

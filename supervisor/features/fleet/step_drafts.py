@@ -4,8 +4,16 @@ A step is the rollout that gives a group the file's settings. Its *base* is the 
 group returns if any step of the change fails. That is normally the group's *good* state, the result
 of its last rollout. If the new change replaces one that has not succeeded, it is that one's base.
 
+For example, edit A takes a group from X to A, and edit B is applied before A's other groups are
+done. B's step is then *ahead*: it starts from A, but returns to X if it fails.
+
 The target's configuration and spec are stored as a version that only a rollout can select. Storing
-it therefore changes nothing that runs, even if the revision is never published.
+it therefore changes nothing that runs, even if the revision is never published. Version 0,
+NO_REVISION, means that the group has no stored configuration. If the service *moves* here from
+another group, because the file has changed its `group`, version 0 means its state in that group.
+
+The step's *direction* says whether it adds, updates, reverts or stops the service. The order of the
+steps follows from their directions and binds, and replaces the stage 0 of a draft.
 """
 
 from __future__ import annotations
@@ -82,7 +90,9 @@ class StepPreparation:
                 f"has {len(body)} bytes with its spec, but the limit is {RING_CONFIG_MAX}",
                 next=f"move large values into a file: stead file upload {group} FILE",
             )
-        if host.records.is_locked:  # Elsewhere, the members store a pruned version again.
+        # The ring keeps only the last few versions. Hosts store a lost one again if they use it,
+        # but in a locked ring that would need an operator's signature.
+        if host.records.is_locked:
             refuse_to_evict_active_version(host, group, document)
         await host.ring.put(make_config_key(group), body, expect=newest_version)
         message = f"version {document.version} stored for a change of the fleet"
@@ -92,7 +102,7 @@ class StepPreparation:
     def _find_equal_version(self) -> ConfigDocument | None:
         """Find a version that the group has, or that an earlier attempt has stored."""
         if self._record.has_outdated_hosts or self.is_move:
-            return None  # Only a new version makes the hosts switch.
+            return None  # Some hosts have another spec, and only a new version makes them switch.
         states, group = self._view.states, self._group
         known = [
             self._record.current_config,
@@ -149,7 +159,10 @@ class StepPreparation:
         return StepDraft(step=step, direction=direction, has_hosts=has_hosts)
 
     def _inherits_base(self) -> bool:
-        """Return whether a change that has not succeeded has moved the group from its base."""
+        """Return whether a change that has not succeeded has taken the group from its base.
+
+        That change is then either undoing its step, or may still have to.
+        """
         found = self._view.find_step(self._wanted.name)
         if found is None or found[0].is_done:
             return False
@@ -174,7 +187,7 @@ class StepPreparation:
         """Return whether the group's present state is worth returning to."""
         group = self._current_spec.service_group if self._current_spec else self._group
         if self._host.census.serving_members(group) or not self._view.list_members(group):
-            return True
+            return True  # Without members, nothing speaks against it.
         statuses = self._view.list_statuses(group.service) if self._current_spec else []
         return any(item.state in (Convergence.CONVERGED, Convergence.STOPPED) for item in statuses)
 

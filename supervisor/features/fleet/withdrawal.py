@@ -6,19 +6,10 @@ from collections.abc import Collection
 from typing import Final
 
 from supervisor.base import clock
-from supervisor.model.groups.census import Census, GroupMember, TurnStep
+from supervisor.model.groups.census import GroupMember, TurnStep
 from supervisor.service.instance import Service
 
 QUIET_S: Final = 5.0  # A client that has asked for no turn in this time needs no restart.
-
-
-def list_clients(census: Census, group: str) -> list[GroupMember]:
-    return [
-        member
-        for name in census.groups
-        for member in census.reachable_members(name)
-        if group in member.binds and name != group
-    ]
 
 
 def is_switching(client: GroupMember) -> bool:
@@ -39,7 +30,7 @@ class Withdrawal:
         """Return whether the service may stop. `declared` has the names of all services."""
         service, census, now = self._service, self._service.host.census, clock.now()
         group = str(service.spec.service_group)
-        clients = list_clients(census, group)
+        clients = census.list_clients(group)
         if not clients or not service.serving:
             return True
         # A leader hands over when it stops, and the last instance has nobody to send clients to.

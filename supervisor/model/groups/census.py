@@ -343,6 +343,15 @@ class Census:
         self.visible_peers_cache[group, member_id] = (states, peers)
         return peers
 
+    def list_clients(self, group: str) -> list[GroupMember]:
+        """Return the reachable members of other groups that bind a group."""
+        return [
+            member
+            for name in self.groups
+            for member in self.reachable_members(name)
+            if group in member.binds and name != group
+        ]
+
     def leader(self, group: ServiceGroup | str) -> GroupMember | None:
         lease = self.leaders.get(str(group))
         if lease is None:

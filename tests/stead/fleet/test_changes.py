@@ -6,6 +6,7 @@ from itertools import pairwise
 import pytest
 
 from hart.keys.format import generate_signing_pair
+from supervisor.cluster.rollout.driver import AFTERMATH_S
 from tests.support.sim.fleet.commands import run
 from tests.support.sim.fleet.fleet_files import apply, plan
 from tests.support.sim.fleet.service import CRASHES, DEFAULTS, extend_config
@@ -225,6 +226,37 @@ def test_clients_follow_each_change_of_a_port_in_turns_before_the_command_ends(f
         assert serves(fleet, "web", ports=f"{port} {port} ")
         starts = [item.started_at for item in fleet.processes[count:] if item.service == "web"]
         assert port == 7000 or all(later - at > 2 for at, later in pairwise(starts))
+
+
+def test_a_rollout_leaves_every_client_an_address_that_serves(fleet):
+    ports = "{{#each bind.db.members}}{{cfg.port}} {{/each}}"
+    fleet.publish("t/web/2", extend_config(ports=ports))
+    slow_web = declare("web", settings='binds = ["db:db.default"]').replace('"2s"', '"20s"')
+    apply(fleet, build_file(declare("db", "port = 7000"), slow_web))
+    fleet.wait(30)
+    known_at_last_stop = []
+
+    def record(process):
+        if process.service == "db":
+            clients = filter(None, (host.process("web") for host in fleet.hosts))
+            known_at_last_stop[:] = [client.config["ports"].split() for client in clients]
+
+    fleet.on_stop.append(record)
+    apply(fleet, build_file(declare("db", 'port = 7001\nword = "new"'), slow_web))
+    assert ["7001" in known for known in known_at_last_stop] == [True, True]
+
+
+def test_a_service_that_loses_its_topology_has_no_leader_until_that_is_reverted(fleet):
+    def count_leaders():
+        leases = {host.internals.census.leaders.get("db.default") for host in fleet.hosts}
+        return len(leases - {None})
+
+    with_leader = build_file(declare("db", settings='topology = "leader"'))
+    for text, count in ((with_leader, 1), (build_file(declare("db")), 0), (with_leader, 1)):
+        apply(fleet, text, "--yes")
+        fleet.wait(AFTERMATH_S + 30)
+        assert (count_leaders(), serves(fleet, "db")) == (count, True)
+        apply(fleet, text, "--dry-run")
 
 
 def build_with_database_group(group, cache_config=""):

@@ -33,12 +33,15 @@ class LeaderCandidate(Struct, frozen=True, kw_only=True):
     health: ServiceHealth = ServiceHealth.UNKNOWN
     is_job: bool = False  # Whether the service is a job, which is down between runs.
     holds_lease: bool = False
+    is_standalone: bool = False  # Whether a fleet file declares the service without a leader.
 
 
 def explain_ineligibility(candidate: LeaderCandidate | None) -> str:
     """Return the reason why the host cannot lead, or an empty string if it can."""
     if candidate is None:
         return "the service is not loaded"
+    if candidate.is_standalone:
+        return "the service does not have the leader topology"
     if candidate.holds_lease and candidate.state is ServiceState.DRAINING:
         return ""  # The process still acts as the leader, and can no longer be reconfigured.
     if not candidate.should_run:
@@ -70,7 +73,9 @@ def is_stopped_permanently(candidate: LeaderCandidate | None) -> bool:
 
     In that case, the lease is released immediately.
     """
-    return candidate is None or (not candidate.should_run and candidate.state is ServiceState.DOWN)
+    if candidate is None or candidate.is_standalone:
+        return True
+    return not candidate.should_run and candidate.state is ServiceState.DOWN
 
 
 def find_successors(

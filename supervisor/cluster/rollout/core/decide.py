@@ -556,6 +556,8 @@ def _decide_forward(progress: RolloutProgress, position: int, me: MemberInputs) 
         return _wait_for_capacity(progress, me.id, shortage)
     if me.turn_blocked_reason and not rollout.urgent:
         return RolloutDecision(RolloutAction.WAIT, me.turn_blocked_reason)
+    if me.client_wait_reason and me.serving:
+        return RolloutDecision(RolloutAction.WAIT, me.client_wait_reason)
     return RolloutDecision(
         RolloutAction.BEGIN, f"starting the update (host {position + 1} of {len(rollout.roster)})"
     )

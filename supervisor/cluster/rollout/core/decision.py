@@ -100,6 +100,8 @@ class MemberInputs(Struct, frozen=True, kw_only=True):
     - `disk_error` describes a disk error.
     - `turn_blocked_reason` is the reason why no turn may begin (a deployment window, a freeze, an
       alarm or an unreachable load balancer).
+    - `client_wait_reason` names the clients that must restart first, because they may not know the
+      addresses of the members that have been updated.
     - `balancer_error` is the reason why the load balancer cannot tell whether the service receives
       requests. The turn lasts until it can, regardless of the deadline.
     - `requested_preparation` is the state that is being or has been prepared, and
@@ -141,6 +143,7 @@ class MemberInputs(Struct, frozen=True, kw_only=True):
     # Why this host does not follow its group (its spec's strategy or ident).
     opt_out_reason: str = ""
     turn_blocked_reason: str = ""
+    client_wait_reason: str = ""
     balancer_error: str = ""
     wall_s: float = 0.0  # The current Unix time.
     # Whether a load balancer considers the service unhealthy.

@@ -35,7 +35,7 @@ class GroupStep(Struct, frozen=True, kw_only=True, omit_defaults=True):
             qualified is looked up in the channel when the step begins.
         base_config, base_release: The state to which the group returns if the change fails.
         is_move: Whether the service enters the group from another one.
-        may_return: Whether that state is known to work.
+        may_return: Whether the base is known to work.
         is_ahead: Whether an unfinished earlier change had already moved the group from its base.
         newest_version: The group's newest version when the step was published. A later one is a
             change by hand, which the step would overwrite.

@@ -88,7 +88,9 @@ def build_spec(text: str, managed: Managed, current: ServiceSpec) -> ServiceSpec
     wanted = parse_spec(text)
     if wanted == current and text == managed.spec:
         return current
-    if wanted.desired is parse_spec(managed.spec).desired:
+    previous = parse_spec(managed.spec)
+    if wanted.desired is previous.desired:
         wanted = dataclasses.replace(wanted, desired=current.desired)
-    share_data = wanted.share_data or current.share_data
+    # The host turns this on for a service that has always shared data. The file never declared that.
+    share_data = wanted.share_data or (current.share_data and not previous.share_data)
     return dataclasses.replace(wanted, other=current.other, share_data=share_data)

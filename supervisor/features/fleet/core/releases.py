@@ -8,6 +8,9 @@ A fully qualified ident names the release. Otherwise, the first of these that ac
    the edit if it rejects the present settings, or if only it knows a key that the edit adds.
 4. The running release.
 5. The channel's newest release.
+
+An *ident* is `origin/name`, optionally with a version and a release. A *channel* is a moving label
+in the depot, such as `stable`. The caller validates the edited settings against each candidate.
 """
 
 from __future__ import annotations

@@ -1,4 +1,14 @@
-"""Describe a group's stored secrets without their values."""
+"""Describe a group's stored secrets without their values.
+
+From these facts, `stead apply` plans which secrets to store, pass on or rotate.
+
+- A secret is stored under a key of the group's configuration, such as `db.password`.
+- Its *readers* are the hosts, and the AWS roles, for whose public keys it is encrypted. An
+  *admitted* reader was added by a rule for AWS instances, and not by an operator.
+- A certificate is *restricted* if an operator has chosen its readers, so they follow no role.
+- One secret of the fleet file can be stored under several keys. A command gives them all the same
+  time stamp, so different stamps mean that their values may differ.
+"""
 
 from __future__ import annotations
 
@@ -17,7 +27,7 @@ from supervisor.model.spec.spec import ServiceGroup
 
 
 def inspect_secrets(host: Host, group: ServiceGroup) -> dict[str, SecretFacts]:
-    """Return the facts of each secret by its key."""
+    """Return the facts of each secret by its configuration key."""
     used_secrets = {
         reference.name
         for document in host.group_configs.list_stored(group)

@@ -64,6 +64,8 @@ def iter_differences(fleet: Fleet, file: FleetFile) -> Iterator[str]:
         webhook = sealed.get_stored_secret(host.internals.records, SECRETS_GROUP, URL_SECRET_NAME)
         if (webhook is not None) != file.has_alerts:
             yield f"{host} has the webhook {webhook}"
+        if (depot_url := host.internals.depots.configured_url or "") != file.depot_url:
+            yield f"{host} uses the depot {depot_url!r}"
 
 
 def iter_differences_after_failure(fleet: Fleet, old: FleetFile, new: FleetFile) -> Iterator[str]:
@@ -101,7 +103,8 @@ def _compare_service(fleet: Fleet, file: FleetFile, name: str, hosts: set[str]) 
 
 def _is_waiting(file: FleetFile, service: ServiceFile) -> bool:
     """Return whether a service may be unable to start, because it binds a bad addition."""
-    return file.is_bad and "binds" in file.build_spec_table(service.name)
+    table = file.build_spec_table(service.name)
+    return file.is_bad and not table.keys().isdisjoint(("binds", "after", "requires_ready"))
 
 
 def _compare_table(host: FleetHost, service: ServiceFile) -> Iterator[str]:
@@ -116,8 +119,12 @@ def _compare_access(fleet: Fleet, file: FleetFile, service: ServiceFile) -> Iter
     hosts = file.list_hosts(service.name)
     wanted = {host.internals.sys.member_id for host in fleet.hosts if host.name in hosts}
     observer, group = fleet.hosts[0].internals, ServiceGroup.parse(service.group)
-    if service.has_leader and set(observer.leases.list_elector_ids(group)) != wanted:
-        yield f"{group} has other electors than {sorted(hosts)}"
+    names = file.list_holders(service.electors or service.roles)
+    electors = {host.internals.sys.member_id for host in fleet.hosts if host.name in names}
+    if service.has_leader and set(observer.leases.list_elector_ids(group)) != electors:
+        yield f"{group} has other electors than {sorted(names)}"
+    if not service.has_leader and observer.leases.leader(group) is not None:
+        yield f"{group} has a leader"
     if service.has_secret:
         secret = sealed.get_stored_secret(observer.records, service.group, "password")
         if secret is None or {reader.hex() for reader in secret.get_reader_ids()} != wanted:

@@ -6,7 +6,7 @@ A running process therefore shows from which file each of its parts comes.
 
 from __future__ import annotations
 
-from collections.abc import Mapping
+from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field, replace
 from itertools import count
 from random import Random
@@ -14,6 +14,7 @@ from typing import Any, Final
 
 from hart.keys.format import generate_signing_pair
 from hart.toml import dumps
+from stead.fleet.aws_roles import NUMBER_LIMITS
 from tests.support.sim.fleet.fleet import RING, TIMESTAMP, Fleet
 from tests.support.sim.fleet.service import CRASHES, DEFAULTS
 
@@ -21,8 +22,12 @@ SERVICES: Final = ("db", "api", "web", "cache")
 SERVERS: Final = {"api": "db", "web": "api"}  # The service that each client may bind.
 ROLES: Final = ("front", "back")
 DEFAULT_WORD: Final = "first"
+OTHER_CHANNEL: Final = "beta"
+DEPOT_URL: Final = "https://depot.example.org"
 # Settings that may be combined freely. `health_check_interval` holds the number of the spec.
 SETTINGS: Final[Mapping[str, tuple[Any, ...]]] = {
+    "bldr_url": ("https://other-depot.example.org",),
+    "channel": (OTHER_CHANNEL,),
     "update_strategy": ("rolling", "at-once"),
     "update_condition": ("track-channel",),
     "binding_mode": ("relaxed",),
@@ -30,10 +35,37 @@ SETTINGS: Final[Mapping[str, tuple[Any, ...]]] = {
     "shutdown_timeout": (5,),
     "restart_after": (3,),
     "hook_timeouts": ({"init": 60},),
+    "limits": ({"core": 0},),
     "jobs": ("once",),
     "new_privileges": (True,),
+    "warm_up": (1,),
+    "wait_for_memory": (True,),
+    "share_data": (True,),
+    "bundle": ("t/shop",),
 }
-POLICIES: Final = ({}, {}, {"max_unavailable": 2}, {"canary": 1}, {"deadline": "2m"})
+POLICIES: Final = (
+    {},
+    {"max_unavailable": 2},
+    {"canary": 1},
+    {"deadline": "2m", "progress_deadline": "9m"},
+    {"absent": "skip-after 10m", "count_warm_up": True},
+    {"windows": ["daily 00:00-23:59 UTC"]},
+    {"traffic_check": "errors"},
+)
+# These options turn a failure or a release into an operator's decision, so only good files that
+# are applied without faults have them.
+MANUAL_POLICIES: Final = ({"approve": True}, {"failure_budget": 1}, {"auto_rollback": False})
+SCHEDULES: Final = (
+    {"every": "1h", "jitter": "1m", "run_timeout": 60},
+    {"cron": "0 3 * * *", "time_zone": "Europe/Berlin", "overlap": "queue"},
+)
+AWS_ROLE: Final = {
+    "account": "123456789012",
+    "iam_role": "spare",
+    "instance_type": "t3.small",
+    "service_roles": ["arn:aws:iam::123456789012:role/web"],
+    **dict.fromkeys(NUMBER_LIMITS, 2),
+}
 
 
 @dataclass(frozen=True, kw_only=True)
@@ -50,6 +82,8 @@ class ServiceFile:
     has_secret: bool = False
     binds_server: bool = False
     has_leader: bool = False
+    electors: tuple[str, ...] = ()  # The roles of its electors, if they are not its own.
+    follows_server: str = ""  # `after` or `requires_ready`.
     mode: str = "up"  # Or "down", or "job".
     settings: Mapping[str, Any] = field(default_factory=dict)
     is_bad: bool = False  # Whether its processes crash.
@@ -73,14 +107,17 @@ class FleetFile:
     origin_keys: tuple[str, ...] = ()
     users: tuple[str, ...] = ()
     has_alerts: bool = False
-    has_spare_role: bool = False
+    spare_role: Mapping[str, Any] | None = None
+    depot_url: str = ""
 
     @property
     def is_bad(self) -> bool:
         return any(service.is_bad for service in self.services.values())
 
     def list_hosts(self, name: str) -> set[str]:
-        roles = self.services[name].roles if name in self.services else ()
+        return self.list_holders(self.services[name].roles if name in self.services else ())
+
+    def list_holders(self, roles: tuple[str, ...]) -> set[str]:
         return {host for host, held in self.hosts.items() if set(held) & set(roles)}
 
     def build_spec_table(self, name: str) -> dict[str, Any]:
@@ -94,43 +131,56 @@ class FleetFile:
         }
         if service.binds_server and SERVERS.get(name) in self.services:
             table["binds"] = [f"db:{self.services[SERVERS[name]].group}"]
+        if service.follows_server and self.list_hosts(name) <= self.list_hosts(SERVERS[name]):
+            table[service.follows_server] = [SERVERS[name]]
         if service.has_leader:
             table["topology"] = "leader"
         if service.mode == "down":
             table["desired_state"] = "down"
         if service.mode == "job":
-            table["every"] = "1h"
+            table |= SCHEDULES[service.spec_number % 2]
         return table
 
     def render(self) -> str:
         settings = {"origin_keys": list(self.origin_keys), "users": list(self.users)}
+        if self.depot_url:
+            settings["depot"] = self.depot_url
         document: dict[str, Any] = {
             "fleet": {"name": RING, "alerts": self.has_alerts, **settings},
             "hosts": {host: list(roles) for host, roles in self.hosts.items()},
-            "role": {role: {} for role in (*ROLES, *["spare"] * self.has_spare_role)},
+            "role": {role: {} for role in ROLES},
             **{name: {} for name in ("service", "config", "keep", "secret")},
         }
+        if self.spare_role is not None:
+            document["role"]["spare"] = dict(self.spare_role)
         for name, service in self.services.items():
             document["service"][name] = {**self.build_spec_table(name), "roles": [*service.roles]}
+            if service.has_leader and service.electors:
+                document["service"][name]["electors"] = [*service.electors]
             if service.table is not None:
                 document["config"][service.group] = dict(service.table)
                 if service.keeps_note:
                     document["keep"][service.group] = ["note"]
             if service.has_secret:
                 document["secret"][name] = {"keys": [f"{service.group}:password"], "generate": True}
+                if service.spec_number % 2:
+                    document["secret"][name]["roles"] = [*service.roles]
         return dumps({name: table for name, table in document.items() if table})
 
 
 class FileEditor:
     """The author of a fleet's files. It also publishes the releases that they name."""
 
-    def __init__(self, fleet: Fleet, rng: Random) -> None:
+    def __init__(self, fleet: Fleet, rng: Random, *, has_operator: bool) -> None:
+        """`has_operator` tells whether somebody approves releases."""
         self._fleet, self._rng = fleet, rng
+        self._policies = (*POLICIES, *MANUAL_POLICIES) if has_operator else POLICIES
         self._numbers = count(100)
         self._keys = [generate_signing_pair(name, TIMESTAMP).public.text() for name in "ab"]
         self._has_leader = rng.random() < 0.5
         for name in SERVICES:
             self._publish(name, 1)
+            fleet.depot.promote(f"t/{name}/1/{TIMESTAMP}", OTHER_CHANNEL)
 
     def _publish(self, name: str, version: int, files: Mapping[str, str] | None = None) -> None:
         defaults = DEFAULTS.replace("8080", str(8080 + SERVICES.index(name)))
@@ -159,7 +209,7 @@ class FileEditor:
         running = sorted(name for name, service in services.items() if service.mode == "up")
         if is_bad and running:
             name = rng.choice(running)
-            services[name] = self._break_service(services[name])
+            services[name] = self._break_service(self._edit_spec(services[name], POLICIES))
         file = replace(file, services=services)
         return self._edit_settings(file) if rng.random() < 0.4 else file
 
@@ -190,14 +240,16 @@ class FileEditor:
             has_leader=has_leader,
             binds_server=True,
         )
-        return self._edit_service(self._edit_spec(service))
+        return self._edit_service(self._edit_spec(service, self._policies))
 
-    def _edit_spec(self, service: ServiceFile) -> ServiceFile:
+    def _edit_spec(
+        self, service: ServiceFile, policies: Sequence[Mapping[str, Any]]
+    ) -> ServiceFile:
         rng = self._rng
         settings = {
-            key: rng.choice(values) for key, values in SETTINGS.items() if rng.random() < 0.3
+            key: rng.choice(values) for key, values in SETTINGS.items() if rng.random() < 0.25
         }
-        settings["update"] = {"min_healthy_time": "2s", **rng.choice(POLICIES)}
+        settings["update"] = {"min_healthy_time": "2s", **rng.choice(policies)}
         return replace(service, spec_number=next(self._numbers), settings=settings)
 
     def _edit_service(self, service: ServiceFile) -> ServiceFile:
@@ -211,7 +263,10 @@ class FileEditor:
             "secret": 1.5,
             "bind": 1,
             "roles": 1,
-            "group": 1.0 * (service.name in ("web", "cache")),
+            "group": 1,
+            "order": 0.7 * (service.name in SERVERS),
+            "topology": 1.0 * (service.name == "db"),
+            "electors": 1.0 * service.has_leader,
             "mode": 2.0 * (service.name == "cache"),
         }
         for edit in rng.choices(list(edits), list(edits.values()), k=rng.randint(1, 3)):
@@ -221,7 +276,7 @@ class FileEditor:
     def _make_edit(self, service: ServiceFile, edit: str) -> ServiceFile:
         rng = self._rng
         if edit == "spec":
-            return self._edit_spec(service)
+            return self._edit_spec(service, self._policies)
         if edit == "release":
             self._publish(service.name, version := next(self._numbers))
             return replace(service, version=version)
@@ -233,6 +288,9 @@ class FileEditor:
             "bind": {"binds_server": not service.binds_server},
             "roles": {"roles": self._choose_roles()},
             "group": {"group_name": "blue" if service.group_name == "default" else "default"},
+            "order": {"follows_server": rng.choice(("", "after", "requires_ready"))},
+            "topology": {"has_leader": not service.has_leader},
+            "electors": {"electors": () if service.electors else ROLES},
             "mode": {"mode": rng.choice(("up", "up", "down", "job"))},
         }
         return replace(service, **changes[edit])
@@ -253,5 +311,6 @@ class FileEditor:
             origin_keys=tuple(key for key in self._keys if rng.random() < 0.5),
             users=rng.choice(((), ("app",))),
             has_alerts=rng.random() < 0.3,
-            has_spare_role=rng.random() < 0.3,
+            spare_role=rng.choice((None, None, {}, {"aws": AWS_ROLE})),
+            depot_url=rng.choice(("", DEPOT_URL)),
         )

@@ -17,6 +17,8 @@ import pytest
 
 import stead
 from supervisor.cli import options
+from supervisor.cluster.rollout.core.document import Mode
+from supervisor.model.spec.spec import ServiceGroup
 from tests.support.ring.operator_keys import OperatorAccounts
 from tests.support.sim.fleet.checkers import CONVERGENCE_S, Rule, ViolationError
 from tests.support.sim.fleet.declarations import read_state
@@ -43,8 +45,15 @@ class CommandKilled(BaseException):
 
 class FileScenario:
     def __init__(
-        self, fleet: Fleet, rng: Random, people: OperatorAccounts, monkeypatch: pytest.MonkeyPatch
+        self,
+        fleet: Fleet,
+        rng: Random,
+        people: OperatorAccounts,
+        monkeypatch: pytest.MonkeyPatch,
+        *,
+        has_faults: bool,
     ) -> None:
+        self._has_faults = has_faults
         self.fleet, self.rng, self._people = fleet, rng, people
         self._checker = WholeChangeChecker(fleet)
         main = stead.main
@@ -54,17 +63,17 @@ class FileScenario:
                 return main(arguments)
 
         monkeypatch.setattr(stead, "main", run_with_webhook)
-        self._editor = FileEditor(fleet, rng)
+        self._editor = FileEditor(fleet, rng, has_operator=not has_faults)
         fleet.add_hosts(3)
         fleet.wait(5)
 
-    def run(self, *, has_faults: bool) -> None:
+    def run(self) -> None:
         if self.rng.random() < 0.2:
             self.fleet.note("scenario", "locks the ring")
             lock(self.fleet.hosts[0], self._people)
         file = self._editor.create_file()
         self._apply_successfully(file)
-        if has_faults:
+        if self._has_faults:
             episodes = [self._kill_command, *[self._disturb_change] * 3]
             episodes += [self._edit_during_change, self._edit_in_partition]
             episode = self.rng.choice(episodes)
@@ -84,7 +93,35 @@ class FileScenario:
         self.fleet.note("operator", f"gets exit code {result.returncode}")
         self.fleet.write_log("operator", f"|\n{result.stdout}{result.stderr}")
         self.fleet.wait(0.0)  # This raises a violation that the command has caught.
+        if result.returncode == 7 and not self._has_faults and self._approve(file):
+            return self._apply(file, *arguments)
         return result.returncode
+
+    def _approve(self, file: FleetFile) -> bool:
+        """Resume the rollouts that wait for an approval, and return whether there was one."""
+        host = self.fleet.hosts[0]
+        groups = [ServiceGroup.parse(service.group) for service in file.services.values()]
+        rollouts = filter(None, map(host.internals.rollouts.get_rollout, groups))
+        paused = [item for item in rollouts if item.open and item.mode is Mode.PAUSED]
+        for rollout in paused:
+            assert rollout.policy.approve
+            self._require_code(host.stead("rollout", "resume", str(rollout.group)).returncode, 0)
+        return bool(paused)
+
+    def _rotate(self, file: FleetFile) -> None:
+        """Rotate a secret of an applied file, and require that its service gets a new value."""
+        services = [
+            item for item in file.services.values() if item.has_secret and item.mode == "up"
+        ]
+        if not services or self.rng.random() < 0.6:
+            return
+        name = self.rng.choice(services).name
+        hosts = [host for host in self.fleet.hosts if host.name in file.list_hosts(name)]
+        before = {host.process(name).config["password"] for host in hosts}
+        self._apply_successfully(file, "--rotate", name)
+        after = {host.process(name).config["password"] for host in hosts}
+        if len(after) != 1 or after & before:
+            raise ViolationError(Rule.WHOLE_FLEET, f"{name} has not switched to one new value")
 
     def _require_code(self, code: int, *expected: int) -> None:
         if code not in expected:
@@ -122,6 +159,7 @@ class FileScenario:
                 bad = file
             else:
                 self._apply_successfully(file)
+                self._rotate(file)
                 earlier, good, bad = good, file, None
         if bad is None:
             self._require_code(self._apply(good, "--dry-run"), 0)

@@ -32,7 +32,7 @@ def run_seed(seed: int, *, has_faults: bool) -> tuple[Exception | None, list[str
             with simulated_fleet(directory, seed=seed) as fleet:
                 people = OperatorAccounts(directory / "people", monkeypatch)
                 rng = Random(f"files {seed} {has_faults}")
-                FileScenario(fleet, rng, people, monkeypatch).run(has_faults=has_faults)
+                FileScenario(fleet, rng, people, monkeypatch, has_faults=has_faults).run()
         except Exception as failure:  # noqa: BLE001  Every failure must name its seed.
             return failure, fleet.log
     return None, fleet.log
