@@ -27,7 +27,6 @@ PLANTED_BUGS = {
 
 # The keys that no generated file has.
 OMITTED_KEYS = {
-    "name",  # The heading gives it.
     "run_once",  # A file cannot set it.
     # These need a real kernel, or a package with files or further processes.
     *("isolate", "publish", "aws_role", "config_from", "instances", "run_on"),

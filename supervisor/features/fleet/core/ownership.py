@@ -91,6 +91,6 @@ def build_spec(text: str, managed: Managed, current: ServiceSpec) -> ServiceSpec
     previous = parse_spec(managed.spec)
     if wanted.desired is previous.desired:
         wanted = dataclasses.replace(wanted, desired=current.desired)
-    # The host turns this on for a service that has always shared data. The file never declared that.
+    # The host turns this on by itself for a service that has always shared data.
     share_data = wanted.share_data or (current.share_data and not previous.share_data)
     return dataclasses.replace(wanted, other=current.other, share_data=share_data)
