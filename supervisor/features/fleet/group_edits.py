@@ -13,6 +13,7 @@ from supervisor.features.fleet.core.comparison import is_edited, is_same_config,
 from supervisor.features.fleet.core.declaration import ConfigScope
 from supervisor.features.fleet.core.selection import GroupEdit
 from supervisor.features.fleet.fleet_view import FleetView
+from supervisor.model.lifecycle.events import ServiceState
 from supervisor.model.spec.spec import ServiceGroup
 
 
@@ -43,9 +44,11 @@ def compare_edit(view: FleetView, wanted: WantedGroup) -> GroupEdit:
 
 
 def is_new_service(view: FleetView, wanted: WantedGroup) -> bool:
-    """Return whether no host has the group's service, by the declaration or by hand."""
-    is_known = view.read_record(wanted.name).current_spec is not None
-    return wanted.spec is not None and not is_known and not view.list_members(wanted.group)
+    """Return whether no host runs the group's service, by the declaration or by hand."""
+    if wanted.spec is None or view.read_record(wanted.name).current_spec is not None:
+        return False
+    # A service that has just been removed is still listed as down for a moment.
+    return all(member.state == ServiceState.DOWN for member in view.list_members(wanted.group))
 
 
 def _has_other_spec(view: FleetView, wanted: WantedGroup) -> bool:
