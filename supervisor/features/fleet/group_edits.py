@@ -47,8 +47,9 @@ def is_new_service(view: FleetView, wanted: WantedGroup) -> bool:
     """Return whether no host runs the group's service, by the declaration or by hand."""
     if wanted.spec is None or view.read_record(wanted.name).current_spec is not None:
         return False
-    # A service that has just been removed is still listed as down for a moment.
-    return all(member.state == ServiceState.DOWN for member in view.list_members(wanted.group))
+    # A service that has just been removed is still listed for a moment, as it was when it stopped.
+    stopping_states = (ServiceState.DRAINING, ServiceState.STOPPING, ServiceState.DOWN)
+    return all(member.state in stopping_states for member in view.list_members(wanted.group))
 
 
 def _has_other_spec(view: FleetView, wanted: WantedGroup) -> bool:
