@@ -218,7 +218,7 @@ class GroupPlanner:
     def _plan_release(self, group: str) -> Iterator[Step]:
         facts, release = self._state.get_group(group), self._verdicts[group].release
         service = self._declaration.find_service(group)
-        if service is None or not facts.members or release in (None, facts.release):
+        if service is None or not facts.release or release in (None, facts.release):
             return
         if not service.parse().ident.is_full:  # Otherwise the spec's step names the release.
             name, change = service.parse().name, KeyChange("release", facts.release, release)

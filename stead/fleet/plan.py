@@ -126,5 +126,5 @@ def _warn_about_unchecked_groups(inputs: PlanInputs) -> list[str]:
 def _warn_about_replacement(name: str) -> str:
     return (
         f"{name} stops first, because another service needs its port, and does not return if the "
-        "change fails"
+        "change fails; its clients fail until they have switched, which another port would avoid"
     )

@@ -54,11 +54,11 @@ class ValuePlanner:
             group: inputs.state.get_declared_group(group.partition(".")[0]) or group
             for group in access
         }
-        # The keys that the published declaration has for each secret's name and group.
-        self._published_keys: dict[tuple[str, str], list[str]] = {}
+        # The groups and keys that the published declaration has for each secret's name.
+        self._published_keys: dict[str, list[tuple[str, str]]] = {}
         for location, name in inputs.state.fleet.declaration.secret_names.items():
             group, _, key = location.partition(":")
-            self._published_keys.setdefault((name, group), []).append(key)
+            self._published_keys.setdefault(name, []).append((group, key))
 
     def plan(self, secrets: Mapping[str, SecretEntry]) -> Planned[StoreValue]:
         return combine(self._plan_secret(name, secret) for name, secret in secrets.items())
@@ -132,12 +132,12 @@ class ValuePlanner:
         return bool(self._access[key.group].hosts) and self.is_lost(name, key)
 
     def _list_former_keys(self, name: str, secret: SecretEntry) -> list[SecretKey]:
-        """Return the keys that a secret had before a key or a service's group was renamed."""
-        candidates = []
-        for key in secret.keys:
-            group = self._published_groups[key.group]
-            renamed = self._published_keys.get((name, group), [])
-            candidates += [replace(key, group=group, key=path) for path in (*renamed, key.key)]
+        """Return the keys that a secret had before a key, a group or a service was renamed."""
+        candidates = [
+            replace(secret.keys[0], group=group, key=path)
+            for group, path in self._published_keys.get(name, [])
+        ]
+        candidates += [replace(key, group=self._published_groups[key.group]) for key in secret.keys]
         declared = self._inputs.declaration.secret_names
         return [
             key

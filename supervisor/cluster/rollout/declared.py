@@ -25,9 +25,14 @@ class DeclaredSpecs:
         return service.spec
 
     async def check(
-        self, service: Service, spec: ServiceSpec, package: InstalledPackage, state: RolloutTarget
+        self,
+        service: Service,
+        spec: ServiceSpec,
+        package: InstalledPackage,
+        group: ServiceGroup,
+        state: RolloutTarget,
     ) -> None:
-        """Raise SteadError unless a service can restart with a new spec now."""
+        """Raise SteadError unless a service can restart now with the spec of a group's state."""
 
     def switch(
         self, service: Service, group: ServiceGroup, state: RolloutTarget, reason: str

@@ -163,7 +163,7 @@ class RolloutPreparation:
         prepared = prepare_release(host, spec, package)
         await prepare_update(host.installed_packages, service.name, service.release, package)
         if spec != service.spec:
-            await self._declared.check(service, spec, package, target)
+            await self._declared.check(service, spec, package, self._group, target)
         # The templates of another group can only be rendered by one of its members.
         if spec.service_group == service.spec.service_group:
             service.configuration.render_dry_run(prepared, self._get_config_document(), spec=spec)

@@ -133,7 +133,7 @@ class Converger(HostPart):
         if (record := host.records.get(FLEET_KEY)) is None and not self.report.revision:
             return self._claimed_roles != self.report.claimed_roles
         specs = [
-            (service.spec, service.is_unloading, service.records.current.pin)
+            (service.spec, service.is_unloading, service.records.current.pin, service.release)
             for service in host.services.values()
         ]
         inputs = (record, specs, host.spec_errors, host.ring.lock.trust, self._claimed_roles)

@@ -110,11 +110,18 @@ class DeclaredServices(DeclaredSpecs):
         return ownership.build_spec(switch.spec, managed, service.spec)
 
     async def check(
-        self, service: Service, spec: ServiceSpec, package: InstalledPackage, state: RolloutTarget
+        self,
+        service: Service,
+        spec: ServiceSpec,
+        package: InstalledPackage,
+        group: ServiceGroup,
+        state: RolloutTarget,
     ) -> None:
         host, metadata = self._host, package.metadata
         await admission.check_changed_role(host, spec)
-        config = self._read_states().find_config(spec.service_group, state)
+        states = self._read_states()
+        resolved = states.resolve(group, state)  # The state may stand for the former group.
+        config = states.find_config(spec.service_group, resolved.state if resolved else state)
         await admission.admit(host, spec, package.ident, ignore, document=config)
         if (
             not service.serving

@@ -16,6 +16,8 @@ from __future__ import annotations
 from collections.abc import Iterator
 from typing import Final
 
+from msgspec.structs import replace
+
 from supervisor.api.commands.deploy_view import get_situation
 from supervisor.cluster.rollout.core.document import Mode, Rollout
 from supervisor.cluster.rollout.core.fleet_mark import StepState
@@ -39,7 +41,24 @@ RETRY_HINT: Final = "correct the file and apply it, or repeat the command with -
 def list_findings(view: FleetView) -> list[Finding]:
     """Return all findings, most important first."""
     host_findings = outcome.list_findings(view.declaration, view.settled_hosts)
+    stuck = _list_stuck_services(view)
+    host_findings = [
+        replace(finding, kind=Kind.FAILED)
+        if finding.kind is Kind.PENDING and finding.service in stuck
+        else finding
+        for finding in host_findings
+    ]
     return sorted([*host_findings, *list_group_findings(view), *electors.list_differences(view)])
+
+
+def _list_stuck_services(view: FleetView) -> set[str]:
+    """Return the new services that have failed to start. Their hosts try again without end."""
+    return {
+        progress.step.group.partition(".")[0]
+        for change in view.changes
+        for progress in change.steps
+        if progress.step.is_addition and progress.state is StepState.FAILED
+    }
 
 
 def list_group_findings(view: FleetView) -> list[Finding]:

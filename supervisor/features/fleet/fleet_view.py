@@ -42,6 +42,7 @@ from supervisor.features.fleet.group_states import NO_CONFIG, GroupStates
 from supervisor.features.fleet.permits import is_approval_usable
 from supervisor.model.groups.census import GroupMember
 from supervisor.model.groups.config import NO_REVISION, ConfigId
+from supervisor.model.lifecycle.events import ServiceState
 from supervisor.model.lock.scopes import FLEET_KEY
 from supervisor.model.spec.spec import ServiceGroup
 
@@ -88,6 +89,11 @@ class FleetView:
     def list_members(self, group: ServiceGroup) -> list[GroupMember]:
         """Return the members of a group, with the arriving ones and without the leaving ones."""
         return self.host.rollouts.declared.list_participants(group, self.host.census)
+
+    def is_stopped(self, group: ServiceGroup) -> bool:
+        """Return whether no member runs. One that has just been unloaded is still listed."""
+        states = (ServiceState.DRAINING, ServiceState.STOPPING, ServiceState.DOWN)
+        return all(member.state in states for member in self.list_members(group))
 
     def list_group_hosts(self, group: str) -> set[str]:
         """Return the IDs of the reachable hosts that run a group, or are assigned to it."""
@@ -173,6 +179,8 @@ class FleetView:
             # A rollback that has halted may never end, and must not delay the other groups.
             if state is StepState.RUNNING and progress is not None and progress.is_rollback_halted:
                 state, reason = StepState.FAILED, progress.describe_rollback_cause()
+            elif state is StepState.RUNNING and progress is not None and progress.is_rolling_back:
+                return StepProgress(step=step, state=state, is_rolling_back=True)
         return StepProgress(step=step, state=state, reason=reason)
 
     def _add_group_facts(self, progress: StepProgress) -> StepProgress:
@@ -266,6 +274,13 @@ class FleetView:
             self._records[group] = self._read_record(group)
         return self._records[group]
 
+    def _find_current_spec(self, name: str) -> str | None:
+        """Return a service's spec, or None if it has never been declared or has been removed."""
+        spec = self.states.find_current_spec(name)
+        if spec is None or name in self.declaration.services or name in self.list_retained():
+            return spec
+        return None if self.is_stopped(parse_spec(spec).service_group) else spec
+
     def _read_record(self, name: str) -> GroupRecord:
         """Collect a group's declared and current settings, and the state of its step."""
         group, declaration = ServiceGroup.parse(name), self.declaration
@@ -282,7 +297,7 @@ class FleetView:
             declared_spec=service.spec if service is not None else None,
             declared_version=version,
             declared_config=configs.find(group, declared_id) if version else NO_CONFIG,
-            current_spec=self.states.find_current_spec(group.service),
+            current_spec=self._find_current_spec(group.service),
             current_config=self.states.get_current_config(group),
             earlier_configs=[item for item in configs.list_stored(group) if item.version < version],
             is_changing=is_unfinished and (is_addition or not has_failed),

@@ -130,7 +130,7 @@ class GroupCheck:
         is_delegated = spec is not None and follows_channel(spec) and not spec.policy.approve
         if self._host.records.is_locked and not is_delegated:
             return str(release)
-        is_new = self._current.release is None and not self._view.list_members(self._group)
+        is_new = self._current.spec is None and not self._view.list_members(self._group)
         return None if is_new and not candidate.is_full else str(release)
 
     async def _list_candidates(

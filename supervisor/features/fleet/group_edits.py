@@ -13,7 +13,6 @@ from supervisor.features.fleet.core.comparison import is_edited, is_same_config,
 from supervisor.features.fleet.core.declaration import ConfigScope
 from supervisor.features.fleet.core.selection import GroupEdit
 from supervisor.features.fleet.fleet_view import FleetView
-from supervisor.model.lifecycle.events import ServiceState
 from supervisor.model.spec.spec import ServiceGroup
 
 
@@ -45,11 +44,8 @@ def compare_edit(view: FleetView, wanted: WantedGroup) -> GroupEdit:
 
 def is_new_service(view: FleetView, wanted: WantedGroup) -> bool:
     """Return whether no host runs the group's service, by the declaration or by hand."""
-    if wanted.spec is None or view.read_record(wanted.name).current_spec is not None:
-        return False
-    # A service that has just been removed is still listed for a moment, as it was when it stopped.
-    stopping_states = (ServiceState.DRAINING, ServiceState.STOPPING, ServiceState.DOWN)
-    return all(member.state in stopping_states for member in view.list_members(wanted.group))
+    is_known = view.read_record(wanted.name).current_spec is not None
+    return wanted.spec is not None and not is_known and view.is_stopped(wanted.group)
 
 
 def _has_other_spec(view: FleetView, wanted: WantedGroup) -> bool:

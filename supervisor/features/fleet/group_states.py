@@ -14,19 +14,20 @@ The spec of a state is the first of these that exists:
 
 from __future__ import annotations
 
+from contextlib import suppress
 from functools import cached_property
 
 from msgspec import Struct
 
 from hart.ident import Ident
-from steadlib.errors import NotFoundError
+from steadlib.errors import InputError, NotFoundError
 from supervisor.api.host import Host
 from supervisor.cluster.rollout.core.document import Result
 from supervisor.cluster.rollout.core.target import RolloutTarget
 from supervisor.features.fleet.core.declaration import parse_spec
 from supervisor.features.fleet.core.document import Document
 from supervisor.features.fleet.core.releases import GroupState
-from supervisor.features.fleet.core.reports import read_rejections
+from supervisor.features.fleet.core.reports import Report, read_rejections, read_report
 from supervisor.model.groups.config import NO_REVISION, ConfigDocument
 from supervisor.model.spec.spec import ServiceGroup
 
@@ -170,9 +171,23 @@ class GroupStates:
         if rollout is not None and rollout.open and rollout.base.release is not None:
             return rollout.base.release
         running = {member.pkg for member in self._host.census.reachable_members(group)}
+        running = running or self._list_job_releases(group)
         if len(running) == 1:
             return running.pop()
         return rollout.desired.release if rollout is not None else None
+
+    def _list_job_releases(self, group: ServiceGroup) -> set[Ident]:
+        """Return the releases of a job, which is a member of its group only during a run."""
+        spec = self._find_declared_spec(group.service)
+        if spec is None or not parse_spec(spec).is_job:
+            return set()
+        releases = set()
+        for member in self._host.ring.members.list_live_members():
+            report = read_report(self._host.records, member.id) or Report()
+            if (status := report.services.get(group.service)) and status.job_release:
+                with suppress(InputError):
+                    releases.add(Ident.parse_full(status.job_release))
+        return releases
 
     def find_current_release(self, group: ServiceGroup) -> Ident | None:
         """Return the release that a group runs or is being rolled out to."""

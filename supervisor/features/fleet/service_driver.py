@@ -73,8 +73,11 @@ class ServiceDriver:
             return describe_error(error)
         finally:
             self.end_tasks(except_for=action)
-        service = self._host.services.get(self._name)
-        return replace(status, version=service.records.current.pin if service else None)
+        if (service := self._host.services.get(self._name)) is None:
+            return status
+        record = service.records.current
+        job_release = str(record.choice.release) if service.spec.is_job and record.choice else ""
+        return replace(status, version=record.pin, job_release=job_release)
 
     def end_tasks(self, *, except_for: Action = Action.NONE) -> None:
         if self._installation is not None and except_for is not Action.LOAD:

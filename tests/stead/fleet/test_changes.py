@@ -259,6 +259,66 @@ def test_a_service_that_loses_its_topology_has_no_leader_until_that_is_reverted(
         apply(fleet, text, "--dry-run")
 
 
+def test_a_service_that_returns_in_a_failed_change_never_gets_its_old_settings(fleet):
+    apply(fleet, build_file(declare("db"), declare("cache", 'word = "old"')))
+    apply(fleet, build_file(declare("db")), "--yes")
+    fleet.wait(30)
+    apply(
+        fleet, build_file(declare("db", "crash = true"), declare("cache", 'word = "new"')), code=11
+    )
+    assert serves(fleet, "cache", word="new")
+
+
+def test_the_wait_ends_soon_if_a_new_service_with_a_leader_keeps_crashing(fleet):
+    db = declare("db", "crash = true", settings='topology = "leader"', policy='deadline = "30s"')
+    started_at = fleet.now
+    apply(fleet, build_file(db, declare("web", settings='binds = ["db:db.default"]')), code=11)
+    assert fleet.now - started_at < 120
+
+
+def test_a_jobs_release_comes_with_its_setting_and_leaves_with_it(fleet):
+    def run_with(config):
+        apply(fleet, build_file(declare("web", config, settings='every = "10s"')))
+        fleet.wait(25)
+        return {host.internals.services["web"].release.version for host in fleet.hosts}
+
+    def finish_soon(process):
+        host = next(host for host in fleet.hosts if host.name == process.host)
+        fleet.world.after(0.5, lambda: process.ended_at or host.exit("web", code=0))
+
+    fleet.on_start.append(finish_soon)
+    schema = {"additionalProperties": True, "properties": {"level": {"enum": [0]}}}
+    fleet.publish("t/web/1", {"config.schema.json": json.dumps(schema)})
+    assert run_with(None) == {"1"}
+    fleet.publish("t/web/2", NEEDS_LEVEL)
+    assert [run_with("level = 1"), run_with(None)] == [{"2"}, {"1"}]
+
+
+def test_a_renamed_service_keeps_the_value_of_its_secret(fleet):
+    def build(name):
+        secret = f'[secret.token]\nkeys = ["{name}.default:password"]\ngenerate = true\n'
+        return build_file(declare(name, ident="t/web"), secret)
+
+    apply(fleet, build("web"), "--yes")
+    password = fleet.hosts[0].process("web").config["password"]
+    apply(fleet, build("site"), "--yes")
+    assert serves(fleet, "site", password=password)
+
+
+def test_a_renamed_group_with_a_required_key_returns_at_once_for_a_failed_client(fleet):
+    def build(group, web_config):
+        db = declare("db", settings=f'group = "{group}"') + f'[config."db.{group}"]\nlevel = 1\n'
+        return build_file(db, declare("web", web_config, settings=f'binds = ["db:db.{group}"]'))
+
+    fleet.publish("t/db/2", {**NEEDS_LEVEL, "default.toml": DEFAULTS.replace("8080", "5000")})
+    apply(fleet, build("default", ""))
+    started_at = fleet.now
+    apply(fleet, build("north", "crash = true"), "--yes", code=11)
+    assert fleet.now - started_at < 100
+    assert serves(fleet, "web")
+    assert {host.internals.services["db"].spec.group for host in fleet.hosts} == {"default"}
+
+
 def build_with_database_group(group, cache_config=""):
     secret = f'keys = ["db.{group}:password", "web.default:password"]\ngenerate = true\n'
     return build_file(

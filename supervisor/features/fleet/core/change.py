@@ -105,6 +105,7 @@ class StepProgress(Struct, frozen=True, kw_only=True):
     reason: str = ""
     has_hosts: bool = True
     has_left_base: bool = False  # Whether a change has moved the group's good state from the base.
+    is_rolling_back: bool = False  # Whether its rollout has failed, but is still running.
 
     @property
     def is_passed(self) -> bool:
@@ -167,6 +168,9 @@ class ChangeProgress(Struct, frozen=True):
         return {group: move for group, move in moves.items() if move is not None}
 
     def _choose_advance(self, progress: StepProgress) -> Move | None:
+        is_failing = any(other.is_rolling_back for other in self.steps)
+        if is_failing and progress.step.is_move and progress.must_return:
+            return Move.RETURN  # The rollback of a client needs the former group.
         earlier = (other for other in self.steps if other.step.stage < progress.step.stage)
         if progress.state is StepState.WAITING and not all(other.is_passed for other in earlier):
             return None

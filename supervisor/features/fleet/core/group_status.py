@@ -44,13 +44,14 @@ def build_group_status(
     drift = describe(findings)
     drift += [finding.text for finding in group_findings if finding.host in (group, name)]
     leader = census.leader(group)
+    job_releases = {status.job_release for host in involved for status in host.services.values()}
     must_serve = spec.should_run and not spec.is_job
     return GroupStatus(
         group=group,
         declared=len(declared),
         running=len(running),
         healthy=len(healthy),
-        releases=sorted({str(member.pkg) for member in running}),
+        releases=sorted({str(member.pkg) for member in running} or job_releases - {""}),
         held_back=next(filter(None, (member.update_blocked_reason for member in running)), ""),
         leader=leader.sys.hostname if leader is not None else "",
         drift=drift,

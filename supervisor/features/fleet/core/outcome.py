@@ -59,6 +59,7 @@ class Finding(Struct, frozen=True, order=True):
     host: str  # For a finding that is not about a host, this names the group or the service.
     next_step: str = ""
     is_about_config: bool = False  # Whether only a group's configuration was rolled back.
+    service: str = ""  # The service, if the finding is about one service on a host.
 
 
 def list_findings(declaration: Declaration, hosts: Sequence[FleetHost]) -> list[Finding]:
@@ -99,7 +100,7 @@ def _examine_host(declaration: Declaration, host: FleetHost) -> Iterator[Finding
             if service.state is not Convergence.CONVERGED:
                 kind = _classify(service, is_assigned=name in assigned)
                 hint = service.next_step or f"stead --on {host.name} why {name}"
-                yield Finding(kind, f"{name}: {service.reason}", host.name, hint)
+                yield Finding(kind, f"{name}: {service.reason}", host.name, hint, service=name)
 
 
 def _classify(service: FleetService, *, is_assigned: bool) -> Kind:

@@ -28,6 +28,7 @@ class FleetService(Struct, frozen=True, kw_only=True, omit_defaults=True):
     is_blocked: bool = False  # Whether the host is retrying, as it does for a missing package.
     is_outdated: bool = False  # Whether it has an earlier spec that no rollout will replace.
     version: int | None = None  # The version of the configuration that a rollout has given it.
+    job_release: str = ""  # A job's release. The census has those of other services.
 
 
 class FleetHost(Struct, kw_only=True):

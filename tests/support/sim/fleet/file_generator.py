@@ -131,7 +131,8 @@ class FleetFile:
         }
         if service.binds_server and SERVERS.get(name) in self.services:
             table["binds"] = [f"db:{self.services[SERVERS[name]].group}"]
-        if service.follows_server and self.list_hosts(name) <= self.list_hosts(SERVERS[name]):
+        server = self.services.get(SERVERS.get(name, ""))
+        if service.follows_server and server and set(service.roles) <= set(server.roles):
             table[service.follows_server] = [SERVERS[name]]
         if service.has_leader:
             table["topology"] = "leader"
@@ -139,6 +140,8 @@ class FleetFile:
             table["desired_state"] = "down"
         if service.mode == "job":
             table |= SCHEDULES[service.spec_number % 2]
+            if table.get("update_strategy") == "rolling":  # A job has no members that take turns.
+                del table["update_strategy"]
         return table
 
     def render(self) -> str:
