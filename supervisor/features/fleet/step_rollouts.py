@@ -62,7 +62,11 @@ class StepRollouts:
         is_new_group = step.is_addition and (previous is None or previous.mark is None)
         if is_new_group or not self._needs_turns(spec):
             self._require_permission(spec)
-            await self._write(self._build_finished(target, spec, StepState.STARTING))
+            finished = self._build_finished(target, spec, StepState.STARTING)
+            if spec is not None and spec.is_job and good_release and not step.is_addition:
+                # A revert finds the job's earlier release in this base.
+                finished = replace(finished, base=RolloutTarget(good_release, *step.base_config))
+            await self._write(finished)
             return
         if previous is not None and self._host.rollouts.get_active_target(self._group) == target:
             mark = self._build_mark(StepState.RUNNING)
