@@ -98,8 +98,10 @@ def _list_unpermitted(
     for name in report.services if records.is_locked else ():
         service = content.declaration.services.get(name)
         if service is not None:
-            group = str(service.parse().service_group)
-            if not records.may_run(member.announcement.public_key, group):
+            groups = [str(service.parse().service_group)]
+            if move := content.moves.get(groups[0]):  # The host may not have had its turn yet.
+                groups.append(str(parse_spec(move.former_spec).service_group))
+            if not any(records.may_run(member.announcement.public_key, item) for item in groups):
                 yield name
 
 
