@@ -27,7 +27,7 @@ RELEASE = "20260101000000"
 # These are the calls that `stead up` makes.
 BUILD = """
 import sys
-from stead.project.bundles.builds import Builds
+from stead.hosts.bundles.builds import Builds
 architecture, release, *programs = sys.argv[1:]
 builds = Builds(architecture, release, None)
 try:

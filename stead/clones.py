@@ -141,3 +141,14 @@ def read_versions(directory: Path, name: str, since: float) -> list[str]:
             break
     results = [run_git(directory, "show", f"{commit}:./{name}") for commit in commits]
     return [result.text for result in results if result.ok]
+
+
+def list_project_files(directory: Path) -> list[str] | None:
+    """List the tracked files and the untracked files that git does not ignore.
+
+    Return None if git is unavailable or the directory is not in a repository.
+    """
+    result = run_git(directory, "ls-files", "-z", "--cached", "--others", "--exclude-standard")
+    if not result.ok:
+        return None
+    return sorted({os.fsdecode(name) for name in result.output.split(b"\0") if name})

@@ -3,9 +3,10 @@
 import json
 from typing import Final
 
+from stead.hosts.agent.channel import Channel
+from stead.hosts.agent.commands import PYTHON_MODULE_COMMAND, run_streaming
+from stead.hosts.operations import RunCommand
 from stead.project.agent.backup_and_restore import sources
-from stead.project.agent.channel import Channel
-from stead.project.agent.commands import PYTHON_MODULE_COMMAND, run_streaming
 from stead.project.agent.probes import RESPONSE_TIMEOUT_S, probe_site
 from stead.project.agent_protocol.operations import (
     FetchSnapshot,
@@ -13,7 +14,6 @@ from stead.project.agent_protocol.operations import (
     ProbeDomain,
     ProbeSite,
     ReadSource,
-    RunCommand,
 )
 from stead.project.agent_protocol.replies import ChosenBackup
 from stead.project.backups.lineage import choose_backup

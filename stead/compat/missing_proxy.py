@@ -9,9 +9,11 @@ from typing import Final
 
 from msgspec.structs import replace
 
-from stead.project.agent import control, projects
-from stead.project.agent.channel import Channel
-from stead.project.agent_protocol.operations import Forward, GetInventory
+from stead.hosts.agent import control
+from stead.hosts.agent.channel import Channel
+from stead.hosts.operations import Forward
+from stead.project.agent import projects
+from stead.project.agent_protocol.operations import GetInventory
 from stead.project.agent_protocol.replies import Inventory
 from steadlib.errors import ServiceError
 

@@ -5,19 +5,26 @@ stead.aws.template.terraform -> stead.aws.template.terraform: depot=module launc
 stead.bundle -> stead.bundle: conda=tools prebuilt_restic=archive
 stead.cli -> stead.cli: usage_errors=main
 stead.fleet -> stead.fleet.secrets: instance_readers reader_rules rotation
-stead.project -> stead.project: consent=confirmation places=local_state survey=preflight
-    wishes=desired_state
-stead.project -> stead.project.agent_protocol: operations protocol replies
+stead.project -> stead.hosts: address_rules confirmation connection consent=confirmation
+    dashboard_tunnel old_agent preflight protocol reboot_rules running_jobs ssh ssh_arguments
+    survey=preflight
+stead.project -> stead.project: places=local_state wishes=desired_state
+stead.project -> stead.project.agent_protocol: operations replies
 stead.project -> stead.project.backups: backup_catalog backup_copy backup_place=backup_location
     cutover_rules
 stead.project -> stead.project.configuration: folder=project_directory project_file variables
-stead.project -> stead.project.ssh_transport: connection old_agent ssh ssh_arguments
 stead.project.agent -> stead.compat: legacy_clients missing_proxy old_laptops=legacy_clients
+stead.project.agent -> stead.hosts.agent: channel commands control dispatch lock old_builds
+    received_images system
 stead.project.agent -> stead.project.agent.backup_and_restore: backup_job backups cutover restic
     staging
 stead.project.agent.backup_and_restore.log_archive ->
     stead.project.agent.backup_and_restore.log_archive: retention=archiver
-stead.project.bundles -> stead.project.bundles: build_host=builds
+stead.project.agent.workers -> stead.hosts.agent.workers: build plan process transfer
+stead.project.agent_protocol -> stead.hosts: protocol
+stead.project.bundles -> stead.hosts.bundles: build_host=builds builds sources upload
+stead.project.ssh_transport -> stead.hosts: connection old_agent ssh ssh_arguments
+stead.project.steps -> stead.hosts: install local_image reboot ring_addresses
 stead.project.steps -> stead.project.health: health=inside
 stead.project.steps -> stead.project.restoring: restore
 stead.project.steps -> stead.project.steps: needs=backing_services

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import os
 from pathlib import Path
 
 from stead.clones import get_deployer_name, read_head, run_git
@@ -20,14 +19,3 @@ def describe_working_tree(directory: Path) -> Deployment:
         committed_at=committed_at,
         dirty=is_dirty,
     )
-
-
-def list_project_files(directory: Path) -> list[str] | None:
-    """List the tracked files and the untracked files that git does not ignore.
-
-    Return None if git is unavailable or the directory is not in a repository.
-    """
-    result = run_git(directory, "ls-files", "-z", "--cached", "--others", "--exclude-standard")
-    if not result.ok:
-        return None
-    return sorted({os.fsdecode(name) for name in result.output.split(b"\0") if name})

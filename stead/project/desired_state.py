@@ -19,8 +19,9 @@ from hart.ident import Ident
 from hart.runtime.backing_services import BACKING_SERVICES
 from hart.runtime.resource_limits import parse_limits
 from hart.version import ident_key
+from stead.hosts.login import Login
 from stead.project.agent_protocol.replies import Package
-from stead.project.configuration.project_file import PROJECT_FILE, Login, Project
+from stead.project.configuration.project_file import PROJECT_FILE, Project
 from stead.project.stored_options import ISOLATE_OPTION
 from steadlib.cli.duration import format_duration
 from steadlib.errors import ConflictError, FormatError

@@ -16,8 +16,9 @@ import msgspec
 from msgspec.structs import replace
 
 from hart.runtime.backing_services import BACKING_SERVICES
+from stead.hosts.login import Login
 from stead.project.configuration import variables
-from stead.project.configuration.project_file import PROJECT_FILE, Login, Project
+from stead.project.configuration.project_file import PROJECT_FILE, Project
 from stead.project.desired_state import ALLOWED_HOSTS_VARIABLES
 from steadlib.errors import ConflictError, NotFoundError
 from supervisor.features.projects.record import State

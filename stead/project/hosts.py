@@ -8,33 +8,28 @@ from __future__ import annotations
 
 import time
 from collections.abc import Callable, Iterable, Sequence
-from concurrent.futures import ThreadPoolExecutor
 from contextlib import ExitStack
 from copy import deepcopy
 from functools import partial
 from pathlib import Path
-from typing import Any, TypeVar
+from typing import Any
 
 from msgspec.structs import replace
 
 from stead.clones import get_deployer_name
-from stead.project.agent_protocol.operations import (
-    Forward,
-    Lock,
-    ReadRecord,
-    ReadSnapshot,
-    SaveRecord,
-)
-from stead.project.agent_protocol.protocol import PROJECTS_DIR, Operation
-from stead.project.configuration.project_file import PROJECT_FILE, Login, Project
+from stead.hosts.connection import Sink
+from stead.hosts.host import HostConnection, is_set_up, map_concurrently, wrap_request
+from stead.hosts.login import Login
+from stead.hosts.operations import Lock, ReadSnapshot
+from stead.hosts.protocol import Operation
+from stead.hosts.ssh import Ssh, is_interactive
+from stead.project.agent_protocol.operations import ReadRecord, SaveRecord
+from stead.project.configuration.project_file import PROJECT_FILE, Project
 from stead.project.desired_state import choose_isolation
 from stead.project.differences import Change
 from stead.project.history import is_fork
-from stead.project.preflight import PROGRAM
 from stead.project.signing import sign_for_agent
 from stead.project.snapshot import Snapshots
-from stead.project.ssh_transport.connection import Agent, Sink
-from stead.project.ssh_transport.ssh import Ssh, is_interactive
 from steadlib.cli.console import warn
 from steadlib.errors import ConflictError, NotFoundError, SteadError, UnavailableError
 from steadlib.messages import to_plain
@@ -44,66 +39,26 @@ from supervisor.base.control.messages import Reply, Request
 from supervisor.features.projects.record import Record, pick_newest_record
 from supervisor.model.messages.config import ChangeSecretReaders, StoredSecret
 from supervisor.model.messages.host_file import GetHostState
-from supervisor.model.messages.ring import GetRingStatus, RingStatus
-from supervisor.model.messages.service_status import GetStatus, ServiceRow
 from supervisor.model.spec.format import read_spec
 from supervisor.model.spec.spec import ServiceSpec
 
-T = TypeVar("T")
-R = TypeVar("R")
 Query = Operation[Any] | Request[Any]
 
 
-def map_concurrently(items: Iterable[T], work: Callable[[T], R]) -> list[R]:
-    """Call `work` on all items concurrently and return the results.
+class Host(HostConnection):
+    """One of the project's hosts. Its replies may come from a snapshot."""
 
-    If any call fails, raise the first error after all calls have finished.
-    """
-    pool = ThreadPoolExecutor(64)
-    try:
-        futures = [pool.submit(work, item) for item in items]
-        for future in futures:
-            future.exception()  # Wait for the call without raising its error.
-        return [finished.result() for finished in futures]
-    finally:
-        # Do not wait after an interrupt. The threads exit when their connections close.
-        pool.shutdown(wait=False)
-
-
-def is_set_up(ssh: Ssh) -> bool:
-    """Return False only if the host confirms that `stead up` has not installed Stead."""
-    try:
-        ssh.run('test -x "$1" && test -f "$2"', PROGRAM, f"{PROJECTS_DIR}/.release")
-    except SteadError as error:
-        return error.data.get("exit_code") != 1
-    return True
-
-
-def wrap_request(request: Request[Any], starts_s: float = 0) -> Forward:
-    fields = to_plain(request)
-    return Forward(fields.pop("command"), fields, starts_s)
-
-
-class Host(Agent):
-    """A connection to the agent on one of the project's hosts.
-
-    `member_id` is the host's ID in the ring. `services` maps service names to their most recently
-    read `svc status` rows.
-    """
-
-    overdue_runs: frozenset[str] = frozenset()  # The job runs for which this command has waited.
     has_started_application = False  # Whether this command has started it outside a rollout.
 
     def __init__(self, ssh: Ssh, snapshots: Snapshots | None = None) -> None:
         super().__init__(ssh)
         self.snapshots = snapshots or Snapshots()
-        self.ssh = ssh
-        self.member_id = ""
-        self.ring_address = ""  # The address at which other members of the ring reach this host.
         # The host's address in the private network, and whether the project is to use that address.
         self.tunnel_ip = ""
         self.uses_tunnel = False
-        self.services: dict[str, ServiceRow] = {}
+
+    def forget_replies(self) -> None:
+        self.snapshots.clear()
 
     def call(
         self,
@@ -131,15 +86,6 @@ class Host(Agent):
             replies = self.call(ReadSnapshot([query.to_call() for query in missing]))
             self.snapshots.store(self.id, zip(missing, replies, strict=True), time.monotonic())
 
-    def send(
-        self, request: Request[Reply], *, told: ProgressCallback = ignore, starts_s: float = 0
-    ) -> Reply:
-        """Send a request to the host's supervisor, waiting up to `starts_s` for it to start.
-
-        `told` receives progress messages.
-        """
-        return request.read_reply(self.call(wrap_request(request, starts_s), told=told))
-
     def apply(self, changes: Iterable[Change]) -> None:
         for request, message in changes:
             if message:
@@ -153,15 +99,6 @@ class Host(Agent):
     def read_specs(self) -> dict[str, ServiceSpec]:
         texts = self.send(GetHostState()).services
         return {name: read_spec(text, subject=f"spec of {name}") for name, text in texts.items()}
-
-    def refresh_services(self) -> None:
-        self.services = {row.service: row for row in self.send(GetStatus())}
-
-    def refresh_ring_status(self) -> RingStatus:
-        ring = self.send(GetRingStatus())
-        self.member_id = ring.member
-        self.ring_address = ring.advertised
-        return ring
 
 
 class Hosts(ExitStack):
@@ -189,7 +126,6 @@ class Hosts(ExitStack):
         self.is_locked = False
         self.server_releases: dict[str, str] = {}  # The exact releases to start, by server kind.
         self.has_broken_tunnel = False
-        self.is_fleet = False  # Whether these are the SSH hosts of a fleet file.
         self.is_isolated_by_default = True  # A restore takes this from the backup.
         # Commands that set up hosts replace this with `Programs.install`.
         self.install_programs: Callable[[Sequence[str]], None] = lambda _: None

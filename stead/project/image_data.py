@@ -8,9 +8,10 @@ from typing import Final
 from hart.config.toml_edit import set_value
 from hart.image.rules import UnsavedData, Volumes
 from hart.toml import loads
+from stead.hosts.host import map_concurrently
 from stead.project.agent_protocol.operations import FindUnsavedData, PrepareImage
 from stead.project.agent_protocol.replies import Package
-from stead.project.hosts import Host, Hosts, map_concurrently
+from stead.project.hosts import Host, Hosts
 from stead.project.steps import data
 from steadlib.errors import ErrorCode, ServiceError
 from steadlib.fields import Fields

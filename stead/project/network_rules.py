@@ -7,13 +7,14 @@ Hosts are identified by their member IDs.
 from __future__ import annotations
 
 from collections.abc import Collection, Mapping
-from ipaddress import IPv4Address, IPv4Network, ip_address
+from ipaddress import IPv4Address, IPv4Network
 from typing import Final
 from zlib import crc32
 
 from msgspec import to_builtins
 from msgspec.structs import replace
 
+from stead.hosts.address_rules import PRIVATE_NETWORKS, VPN_NETWORK, is_private
 from supervisor.features.private_network.rules import (
     Network,
     NetworkConfig,
@@ -23,8 +24,6 @@ from supervisor.features.private_network.rules import (
 
 # The last range is reserved for benchmarks, so it is free even if hosts route all private ranges.
 RANGES: Final = ("10.213.0.0/20", "10.157.0.0/20", "192.168.208.0/20", "198.19.240.0/20")
-PRIVATE_NETWORKS: Final = tuple(map(IPv4Network, ("10.0.0.0/8", "172.16.0.0/12", "192.168.0.0/16")))
-VPN_NETWORK: Final = IPv4Network("100.64.0.0/10")  # Tailscale and similar VPNs use this range.
 # Shorter prefixes are default routes, such as the two halves of 0.0.0.0/0 that a VPN adds.
 SPECIFIC_PREFIX_MIN: Final = 8
 FALLBACKS_MAX: Final = 4  # Each path that fails prolongs an outage by seven seconds.
@@ -90,10 +89,6 @@ def list_fallbacks(member_id: str, statuses: Statuses) -> tuple[str, ...]:
         elif any(address in route for route in routes):
             (vpn if address in VPN_NETWORK else private).append(text)
     return (*private, *public, *vpn)[:FALLBACKS_MAX]
-
-
-def is_private(address: str) -> bool:
-    return bool(address) and any(ip_address(address) in network for network in PRIVATE_NETWORKS)
 
 
 def choose_endpoint(member_id: str, current: str, statuses: Statuses) -> str:

@@ -12,9 +12,10 @@ from urllib.request import getproxies, proxy_bypass
 
 from msgspec.structs import replace
 
+from stead.hosts.host import map_concurrently
 from stead.project import site_rules, visitor
 from stead.project.endpoints import Endpoint
-from stead.project.hosts import Host, Hosts, map_concurrently
+from stead.project.hosts import Host, Hosts
 from stead.project.visitor import Visit
 from steadlib.errors import SteadError
 from supervisor.features.doctor.capabilities.messages import GetCapabilities

@@ -19,9 +19,9 @@ from builder.plan.questions import (
 )
 from hart.image.build_values import read_values
 from hart.toml import loads
+from stead.hosts.ssh import is_interactive
 from stead.project.configuration.project_file import Project
 from stead.project.configuration.variables import flatten
-from stead.project.ssh_transport.ssh import is_interactive
 from steadlib.cli.console import say, warn
 from steadlib.cli.questions import confirm
 from steadlib.errors import ConflictError

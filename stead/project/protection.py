@@ -10,9 +10,10 @@ from __future__ import annotations
 from collections.abc import Mapping, Sequence
 from typing import Final
 
+from stead.hosts.host import map_concurrently
 from stead.project.agent_protocol.operations import GetInventory
 from stead.project.configuration.project_file import PROJECT_FILE, Project
-from stead.project.hosts import Host, Hosts, map_concurrently
+from stead.project.hosts import Host, Hosts
 from steadlib.cli.console import say, warn
 from steadlib.errors import ConflictError, SteadError
 from steadlib.http.loopback import is_loopback

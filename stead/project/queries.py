@@ -8,6 +8,7 @@ from __future__ import annotations
 from collections.abc import Iterator
 
 from hart.runtime.backing_services import BACKING_SERVICES
+from stead.hosts import operations as host_operations
 from stead.project.agent_protocol import operations
 from stead.project.agent_protocol.database_operations import GetDatabaseUsage
 from stead.project.configuration.project_file import BACKUPS_DISABLED
@@ -46,8 +47,13 @@ def iter_before_rollout(hosts: Hosts, host: Host, release: str = "") -> Iterator
             yield GetStatus(name=project.service, overlap=True)
     else:
         yield from (operations.ReadRecord(project.service), operations.ListClaims())
-        yield from (operations.GetBuild(), GetSupervisorStatus(), GetRingStatus(), ListMembers())
-        yield operations.ReadFile(f"/hab/svc/{NETWORK_SERVICE}/{STATUS_FILE}")
+        yield from (
+            host_operations.GetBuild(),
+            GetSupervisorStatus(),
+            GetRingStatus(),
+            ListMembers(),
+        )
+        yield host_operations.ReadFile(f"/hab/svc/{NETWORK_SERVICE}/{STATUS_FILE}")
     if _speaks_for_ring(hosts, host):
         yield from (GetLock(), GetHostState(), _list_secrets(PROXY_GROUP))
         if project.domains:

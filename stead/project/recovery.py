@@ -12,12 +12,13 @@ from contextlib import contextmanager, suppress
 
 from msgspec.structs import replace
 
-from stead.project import data_rules, desired_state, protection, running_jobs
+from stead.hosts import running_jobs
+from stead.hosts.confirmation import confirm_plan
+from stead.project import data_rules, desired_state, job_scopes, protection
 from stead.project.agent_protocol.operations import DescribePackage
 from stead.project.agent_protocol.replies import Package, StagedBackup
 from stead.project.backups import lineage
 from stead.project.backups.cutover_rules import Outcome
-from stead.project.confirmation import confirm_plan
 from stead.project.hosts import Hosts
 from stead.project.restoring import moments, plan, releases, restore
 from stead.project.steps import (
@@ -147,7 +148,7 @@ def run_restore(
         if not context.request.force and "hosts" not in context.checkout.changed_keys:
             states.reject_outdated_hosts(hosts, context.checkout)
         # The restore discards what a job writes, so it does not wait for one.
-        jobs = running_jobs.select_project(hosts)
+        jobs = job_scopes.select_project(hosts)
         confirm_plan(
             [
                 *plan.describe_replacement(hosts, options, backup, deployment),

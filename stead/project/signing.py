@@ -8,19 +8,21 @@ from __future__ import annotations
 
 from typing import Any, Final
 
+from stead.hosts import operations as host_operations
+from stead.hosts.protocol import Operation, SignatureRequest
+from stead.hosts.signing import is_sent_request
 from stead.project.agent_protocol import operations
-from stead.project.agent_protocol.protocol import Operation, SignatureRequest
 from supervisor.base.control.signed import NO_KEY, Fields
 from supervisor.features.projects.services import OUTCOMES_GROUP, WEB_SERVER, list_possible_services
 from supervisor.model.lock import scopes
-from supervisor.model.lock.grants import LOCAL_TARGET, hash_request
+from supervisor.model.lock.grants import LOCAL_TARGET
 from supervisor.ring.lock.client import sign_request
 
 GROUP_OPERATIONS: Final = (
     operations.StoreSecrets,
     operations.ForgetSecrets,
     operations.ReplaceFiles,
-    operations.ChooseAuthority,
+    host_operations.ChooseAuthority,
 )
 PROJECT_OPERATIONS: Final = (
     operations.LoadNeeds,
@@ -39,12 +41,6 @@ def sign_for_agent(
     return sign_request(request.challenge, request.fields, target=LOCAL_TARGET)
 
 
-def sign_forwarded(operation: Operation[Any], request: SignatureRequest) -> bytes:
-    """Sign only the request that the client itself has sent."""
-    is_forwarded = isinstance(operation, operations.Forward)
-    return sign_for_agent("", operation, request) if is_forwarded else NO_KEY
-
-
 def may_sign(
     service: str, operation: Operation[Any], fields: Fields, *, is_restore: bool = False
 ) -> bool:
@@ -53,10 +49,9 @@ def may_sign(
     Taking a host's lock settles an interrupted restore. Only `stead restore` signs for that,
     because every command locks every host.
     """
-    is_settling = is_restore and isinstance(operation, operations.Lock)
-    if isinstance(operation, operations.Forward):
-        sent = {"by": fields.get("by"), "command": operation.command, **operation.fields}
-        return hash_request(fields) == hash_request(sent)
+    is_settling = is_restore and isinstance(operation, host_operations.Lock)
+    if isinstance(operation, host_operations.Forward):
+        return is_sent_request(operation, fields)
     if isinstance(operation, GROUP_OPERATIONS):
         groups = {operation.group}
     elif is_settling or isinstance(operation, PROJECT_OPERATIONS):

@@ -10,13 +10,14 @@ from __future__ import annotations
 from collections.abc import Iterable, Mapping
 from typing import Any, Final
 
+from stead.hosts import operations as host_operations
+from stead.hosts.protocol import Operation, Response, pack_frame
 from stead.project.agent_protocol import operations
 from stead.project.agent_protocol.database_operations import (
     DescribePostgresql,
     FindSqliteFile,
     GetDatabaseUsage,
 )
-from stead.project.agent_protocol.protocol import Operation, Response, pack_frame
 from supervisor.model.messages.service_status import GetStatus
 
 # Hosts change by themselves during a build, a large upload or a prompt.
@@ -30,22 +31,22 @@ NARROW_EFFECTS: Final[Mapping[type, tuple[type, ...]]] = {
     operations.FindUnsavedData: (),
     operations.GetBackupStatus: (),
     operations.GetDatabasePassword: (),
-    operations.ImportKey: PACKAGE_QUERIES,
-    operations.InstallFiles: PACKAGE_QUERIES,
-    operations.InstallRelease: PACKAGE_QUERIES,
+    host_operations.ImportKey: PACKAGE_QUERIES,
+    host_operations.InstallFiles: PACKAGE_QUERIES,
+    host_operations.InstallRelease: PACKAGE_QUERIES,
     operations.KeepPackages: (),
     operations.MarkSent: (),
     operations.PrepareImage: (),
     operations.ProbeSite: (),
     operations.Prune: (operations.GetInventory,),
     operations.ReadConfig: (),
-    operations.ReadFile: (),
-    operations.ReadSnapshot: (),
+    host_operations.ReadFile: (),
+    host_operations.ReadSnapshot: (),
     operations.SaveRecord: (operations.ReadRecord, operations.ListClaims),
-    operations.StartSupervisor: (),  # Its caller clears the snapshots if it had an effect.
+    host_operations.StartSupervisor: (),  # Its caller clears the snapshots if it had an effect.
     operations.SurveyCopy: (),
-    operations.WriteFile: (operations.GetInventory, operations.ReadFile),
-    operations.WritePatched: PACKAGE_QUERIES,
+    host_operations.WriteFile: (operations.GetInventory, host_operations.ReadFile),
+    host_operations.WritePatched: PACKAGE_QUERIES,
 }
 
 
@@ -82,7 +83,7 @@ class Snapshots:
     def discard_outdated(self, host_id: str, operation: Operation[Any]) -> None:
         """Discard the replies that an operation on a host may have outdated."""
         is_status = (
-            isinstance(operation, operations.Forward)
+            isinstance(operation, host_operations.Forward)
             and operation.command == GetStatus.command_name()
         )
         if is_status or not self._replies or pack_frame(operation) in self._known_queries:

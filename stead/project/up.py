@@ -17,21 +17,25 @@ from msgspec.structs import replace
 from hart.ident import Ident
 from hart.image.rules import UnsavedData
 from stead.clones import compare_commits, replaces_newer_commit
+from stead.hosts import running_jobs
+from stead.hosts.build import Builder, PlanChoice
+from stead.hosts.confirmation import confirm_plan
+from stead.hosts.login import Login
+from stead.hosts.replies import PackageUpdate
 from stead.project import (
     commit,
     data_rules,
     desired_state,
     image_data,
+    job_scopes,
     protection,
     queries,
-    running_jobs,
 )
 from stead.project.agent_protocol.operations import DescribePackage, GetBackupStatus, KeepPackages
-from stead.project.agent_protocol.replies import Package, PackageUpdate
+from stead.project.agent_protocol.replies import Package
 from stead.project.backups import lineage
 from stead.project.configuration.project_directory import ProjectDirectory
-from stead.project.configuration.project_file import BACKUPS_DISABLED, PROJECT_FILE, Login
-from stead.project.confirmation import confirm_plan
+from stead.project.configuration.project_file import BACKUPS_DISABLED, PROJECT_FILE
 from stead.project.data_rules import reject_split_data
 from stead.project.hosts import Hosts
 from stead.project.restoring import restore, reverted_hosts
@@ -56,7 +60,7 @@ from stead.project.steps import (
     states,
     web,
 )
-from stead.project.steps.build import Builder, PlanChoice, preview_package
+from stead.project.steps.build import preview_package
 from stead.project.steps.postgresql_releases import warn_about_mismatch
 from steadlib.cli.console import say, warn
 from steadlib.errors import ConflictError, NotFoundError, ServiceError, UnavailableError
@@ -514,7 +518,7 @@ def confirm_and_save_changes(context: RunContext) -> None:
     plan += restarts
     notes = plan_growth(hosts)
     stopping_hosts = hosts.connected if restarts or notes else hosts.leaving
-    notes += running_jobs.plan(running_jobs.select_project(hosts, stopping_hosts))
+    notes += running_jobs.plan(job_scopes.select_project(hosts, stopping_hosts))
     unprepared = protection.find_unprepared_hosts(hosts) if request.checks_protection else []
     confirm_plan(plan, yes=request.assume_yes, notes=protection.plan_installs(unprepared) + notes)
     if request.checks_protection:

@@ -11,7 +11,8 @@ from pathlib import Path
 
 import pytest
 
-from stead.project.agent_protocol.operations import Forward, ListVersions, ReadConfig
+from stead.hosts.operations import Forward, ListVersions
+from stead.project.agent_protocol.operations import ReadConfig
 from stead.project.configuration.project_file import Project
 from stead.project.hosts import Host, Hosts
 from stead.project.snapshot import Snapshots

@@ -27,7 +27,7 @@ LIMITS = {
     "pkg install": (COMMAND.format("pkg install"), 160, 34),
     "up": (COMMAND.format("up"), 379, 24),
     "the agent of a deployment": (AGENT, 309, 45),
-    "the build worker": ("import stead.project.agent.workers.build", 409, 90),
+    "the build worker": ("import stead.hosts.agent.workers.build", 409, 90),
     "the supervisor": ("import supervisor.run", 1027, 123),
 }
 

@@ -8,8 +8,8 @@ from unittest.mock import Mock
 import pytest
 
 from stead.cli import index
+from stead.hosts import reboot
 from stead.project.configuration.project_file import Project
-from stead.project.steps import reboot
 from steadlib.errors import ServiceError, SteadError
 from supervisor.api.commands.handlers import HANDLERS
 from supervisor.cli.host import host_file

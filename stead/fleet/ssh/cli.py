@@ -11,11 +11,11 @@ import click
 
 from stead.fleet.ssh.commands import read_fleet
 from stead.fleet.ssh.connections import Connections
+from stead.hosts.host import HostConnection, map_concurrently
 from stead.project.cli.operate import connect_hosts
 from stead.project.cli.options import env_option, yes_option
 from stead.project.cli.reboot import confirm_and_reboot
 from stead.project.configuration.project_file import PRODUCTION, PROJECT_FILE, Project
-from stead.project.hosts import Host, Hosts, map_concurrently
 from steadlib.cli import declare
 from steadlib.cli.options import json_option
 from supervisor.cli.options import seconds_option
@@ -37,7 +37,7 @@ def connect(environment: str) -> Iterator[Hosts]:
         hosts = connections.enter_context(Hosts(project, Path.cwd()))
         hosts.is_fleet = True
         hosts.configured = map_concurrently(fleet.ssh_hosts, connections.open_member)
-        map_concurrently(hosts.configured, Host.refresh_services)
+        map_concurrently(hosts.configured, HostConnection.refresh_services)
         yield hosts
 
 

@@ -21,7 +21,7 @@ from stead.fleet.fleet_file import (
 from stead.fleet.ssh.connections import Connections
 from stead.fleet.ssh.operations import GrantDepotAccess
 from stead.fleet.ssh.rules import DEPOT_PORT
-from stead.project.dashboard_tunnel import serve
+from stead.hosts.dashboard_tunnel import serve
 from steadlib.cli.console import say, warn
 from steadlib.cli.invocation import use_relay
 from steadlib.errors import SteadError, UsageError

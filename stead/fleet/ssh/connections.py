@@ -11,11 +11,11 @@ from typing import Any
 from msgspec.structs import replace
 
 from stead.fleet.fleet_file import FleetFile
-from stead.project.agent_protocol.operations import Forward
-from stead.project.configuration.project_file import Login
-from stead.project.hosts import Host, is_set_up, map_concurrently
-from stead.project.signing import sign_forwarded
-from stead.project.ssh_transport.ssh import Ssh, is_interactive
+from stead.hosts.host import HostConnection, is_set_up, map_concurrently
+from stead.hosts.login import Login
+from stead.hosts.operations import Forward
+from stead.hosts.signing import sign_forwarded
+from stead.hosts.ssh import Ssh, is_interactive
 from steadlib.cli.console import say, warn
 from steadlib.errors import ConflictError, FormatError, NotFoundError, SteadError
 from steadlib.listing import summarize_names
@@ -46,11 +46,11 @@ class Connections(ExitStack):
         self.contact = ""  # The host that receives the requests for the whole ring.
         self.skips_removed_hosts = False  # Whether `--on all` leaves them out.
         self._sessions: dict[str, Ssh] = {}
-        self._agents: dict[str, Host] = {}
+        self._agents: dict[str, HostConnection] = {}
         self._locks = {entry: threading.RLock() for entry in self.logins}
         self._prompt_lock = threading.Lock()
         self.callback(map_concurrently, self._sessions.values(), Ssh.close)
-        self.callback(map_concurrently, self._agents.values(), Host.close)
+        self.callback(map_concurrently, self._agents.values(), HostConnection.close)
 
     @property
     def usable(self) -> list[str]:
@@ -78,12 +78,12 @@ class Connections(ExitStack):
                     self._sessions[entry].become_root()
             return self._sessions[entry]
 
-    def open_agent(self, entry: str) -> Host:
+    def open_agent(self, entry: str) -> HostConnection:
         with self._locks[entry]:
             ssh = self.log_in(entry)
             if entry not in self._agents:
                 try:
-                    self._agents[entry] = Host(ssh)
+                    self._agents[entry] = HostConnection(ssh)
                 except SteadError:
                     if is_set_up(ssh):
                         raise
@@ -97,7 +97,7 @@ class Connections(ExitStack):
         if agent := self._agents.pop(entry, None):
             agent.close()
 
-    def open_member(self, entry: str) -> Host:
+    def open_member(self, entry: str) -> HostConnection:
         """Return a host's agent, after checking that its supervisor is in the fleet's ring."""
         host = self.open_agent(entry)
         if not host.member_id and host.refresh_ring_status().ring != self.fleet.name:
@@ -149,7 +149,7 @@ class Connections(ExitStack):
             )
         return entries[0]
 
-    def list_removed_hosts(self, contact: Host) -> set[str]:
+    def list_removed_hosts(self, contact: HostConnection) -> set[str]:
         """Return the IDs of the members that are not listed and have no role, and name them."""
         removed = {}
         with suppress(SteadError):  # An older supervisor has no declaration.

@@ -18,9 +18,9 @@ from hart.keys.format import parse_key
 from stead.fleet.ssh.depot_certificate import ensure_certificate, read_authority
 from stead.fleet.ssh.operations import DepotAccess, DepotAddress, GrantDepotAccess, StartDepot
 from stead.fleet.ssh.rules import DEPOT_PORT, DEPOT_UNIT, UNIT_MARK
-from stead.project.agent.channel import Channel
+from stead.hosts.agent.channel import Channel
+from stead.hosts.preflight import PROGRAM
 from stead.project.agent.projects import ROOT
-from stead.project.preflight import PROGRAM
 from steadlib import about
 from steadlib.errors import ConflictError, DeniedError, ServiceError, UnavailableError, UsageError
 from steadlib.http.connection import LOOPBACK

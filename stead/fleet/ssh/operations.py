@@ -2,7 +2,7 @@
 
 from msgspec import Struct
 
-from stead.project.agent_protocol.protocol import Operation
+from stead.hosts.protocol import Operation
 
 
 class DepotAddress(Struct, frozen=True):

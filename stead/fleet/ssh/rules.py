@@ -7,7 +7,7 @@ from typing import Final
 
 from msgspec import Struct
 
-from stead.project import preflight
+from stead.hosts import preflight
 from steadlib.errors import ConflictError, UnavailableError
 
 DEPOT_PORT: Final = 9636

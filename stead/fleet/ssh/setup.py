@@ -16,15 +16,14 @@ from stead.fleet.ssh import rules
 from stead.fleet.ssh.connections import Connections
 from stead.fleet.ssh.operations import DepotAddress, StartDepot
 from stead.fleet.ssh.rules import HostSurvey
-from stead.project.agent_protocol import operations
-from stead.project.bundles import upload
-from stead.project.bundles.sources import Sources
+from stead.hosts import install, operations, ring
+from stead.hosts.bundles import upload
+from stead.hosts.bundles.sources import Sources
+from stead.hosts.preflight import check_host_requirements
+from stead.hosts.ring import wait_for_replication
+from stead.hosts.ring_addresses import assign_addresses, get_ip
 from stead.project.configuration.project_file import Project
 from stead.project.hosts import Hosts
-from stead.project.preflight import check_host_requirements
-from stead.project.steps import install, ring
-from stead.project.steps.ring_addresses import assign_addresses, get_ip
-from stead.project.steps.settings import wait_for_replication
 from steadlib.errors import ConflictError, ErrorCode, SteadError, UnavailableError
 from steadlib.polling import poll_until
 from supervisor.features.fleet.messages import GetFleet

@@ -6,8 +6,8 @@ import socket
 from concurrent.futures import ThreadPoolExecutor
 from typing import Final
 
-from stead.project.agent.system import RING_DIRECTORY
-from stead.project.agent_protocol.operations import ListAddresses, PreferAddress, ProbeRing
+from stead.hosts.agent.system import RING_DIRECTORY
+from stead.hosts.operations import ListAddresses, PreferAddress, ProbeRing
 from supervisor.ring.addresses import choose_address
 from supervisor.ring.netlink import read_network
 from supervisor.ring.own_address import save_preference

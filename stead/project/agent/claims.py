@@ -13,10 +13,10 @@ from pathlib import Path
 from hart.ident import Ident
 from hart.installed.tree import InstalledTree
 from hart.toml import loads
-from stead.project.agent.control import send
+from stead.hosts.agent.control import send
+from stead.hosts.protocol import PROJECTS_DIR
 from stead.project.agent.projects import ROOT, load_record
 from stead.project.agent_protocol.operations import ListClaims
-from stead.project.agent_protocol.protocol import PROJECTS_DIR
 from stead.project.agent_protocol.replies import Claim
 from steadlib.errors import SteadError
 from supervisor.features.projects.services import list_project_groups

@@ -9,12 +9,12 @@ from msgspec.structs import replace
 
 from hart.image.store import ImageStore
 from hart.installed.tree import InstalledTree
+from stead.hosts.protocol import PROJECTS_DIR
 from stead.project.agent.data_directory import SCRATCH_ROOT
 from stead.project.agent.databases import is_loaded
 from stead.project.agent.projects import ROOT
 from stead.project.agent.uninstall import delete, find_installation, remove_stead
 from stead.project.agent_protocol.operations import DeleteSecrets, PurgeProject, Uninstall
-from stead.project.agent_protocol.protocol import PROJECTS_DIR
 from steadlib.errors import ConflictError
 from supervisor.cli.systemd.host_setup import SYSTEM
 from supervisor.features.private_network.rules import STATUS_FILE

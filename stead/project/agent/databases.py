@@ -12,7 +12,7 @@ from hart.ident import Ident
 from hart.image.settings import read_image_settings
 from hart.installed.pins import ident_of, read_table
 from hart.installed.tree import InstalledPackage, InstalledTree
-from stead.project.agent.control import send
+from stead.hosts.agent.control import send
 from stead.project.agent.database_backups import mariadb, postgresql, redis
 from stead.project.agent.programs import DiskGuard, ProgramRunner
 from stead.project.agent.projects import ROOT

@@ -10,7 +10,7 @@ from __future__ import annotations
 from base64 import b64decode, b64encode
 from collections.abc import Mapping
 
-from stead.project.agent.control import send
+from stead.hosts.agent.control import send
 from stead.project.agent.projects import read_applied_config
 from stead.project.agent.secret_store import read_group_secrets
 from stead.project.agent_protocol.operations import ForgetSecrets, ReadConfig, ReplaceFiles

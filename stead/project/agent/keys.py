@@ -5,14 +5,9 @@ import os
 from secrets import token_hex
 
 from hart.keys.cache import KeyCache, KeyKind, generate_ring_key, parse_key
-from stead.project.agent.control import send
+from stead.hosts.agent.control import send
+from stead.hosts.operations import ChooseAuthority, ExportRingKey, GenerateRingKey, ImportKey
 from stead.project.agent.projects import ROOT
-from stead.project.agent_protocol.operations import (
-    ChooseAuthority,
-    ExportRingKey,
-    GenerateRingKey,
-    ImportKey,
-)
 from supervisor.base import clock
 from supervisor.features.certificates.cli.authority import (
     AUTHORITIES,

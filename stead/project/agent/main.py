@@ -9,11 +9,11 @@ from importlib import import_module
 from pathlib import Path
 from typing import Final
 
-from stead.project.agent.channel import Channel
-from stead.project.agent.dispatch import Handler, index_handlers, respond
-from stead.project.agent.lock import take_lock
-from stead.project.agent_protocol.operations import Lock, ReadFile, ReadSnapshot, SaveRecord
-from stead.project.agent_protocol.protocol import (
+from stead.hosts.agent.channel import Channel
+from stead.hosts.agent.dispatch import Handler, index_handlers, respond
+from stead.hosts.agent.lock import take_lock
+from stead.hosts.operations import Lock, ReadFile, ReadSnapshot
+from stead.hosts.protocol import (
     ABILITIES,
     JOURNAL_FILE,
     LOCK_PATH,
@@ -23,6 +23,7 @@ from stead.project.agent_protocol.protocol import (
     Hello,
     Response,
 )
+from stead.project.agent_protocol.operations import SaveRecord
 from steadlib.errors import UnavailableError
 from steadlib.messages import from_plain
 from supervisor.base.control.client import error_from_wire
@@ -30,12 +31,13 @@ from supervisor.base.control.client import error_from_wire
 # The modules are imported in this order, and only until one handles the operation. A build needs
 # the first line, and an ordinary deployment the first three.
 MODULES: Final = (
-    *("main", "commands"),
-    *("control", "projects", "system", "claims", "data_directory", "probes"),
+    *("main", "stead.hosts.agent.commands"),
+    *("stead.hosts.agent.control", "projects", "stead.hosts.agent.system"),
+    *("claims", "data_directory", "probes"),
     *("backup_and_restore.backups", "archiver.survey"),
     *("images", "keys", "secret_store", "services", "addresses", "group_state", "cleanup"),
     *("database_access.servers", "database_access.importing", "database_access.usage"),
-    *("included_packages", "received_images"),
+    *("included_packages", "stead.hosts.agent.received_images"),
     *("backup_and_restore.sources", "backup_and_restore.staging", "backup_and_restore.cutover"),
     *("stead.compat.legacy_clients", "stead.fleet.ssh.depot_agent"),
 )

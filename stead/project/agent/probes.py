@@ -7,7 +7,7 @@ import http.client
 import socket
 from typing import Final
 
-from stead.project.agent.control import send
+from stead.hosts.agent.control import send
 from stead.project.agent_protocol.operations import (
     CheckWebhook,
     ProbeCertificate,

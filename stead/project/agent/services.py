@@ -3,10 +3,10 @@
 import secrets
 import time
 
-from stead.project.agent.channel import Channel
-from stead.project.agent.control import send
-from stead.project.agent_protocol.operations import ReadLogs, RunJob
-from stead.project.agent_protocol.protocol import CHUNK_SIZE
+from stead.hosts.agent.channel import Channel
+from stead.hosts.agent.control import send
+from stead.hosts.operations import ReadLogs, RunJob
+from stead.hosts.protocol import CHUNK_SIZE
 from steadlib.errors import ConflictError, ServiceError
 from supervisor.cli.services.job import send_with_retries
 from supervisor.cli.services.logs import build_query, require_logs

@@ -3,7 +3,7 @@
 from msgspec import Struct
 
 from hart.runtime.postgresql_variant import Variant
-from stead.project.agent_protocol.protocol import Operation
+from stead.hosts.protocol import Operation
 
 
 class PostgresqlRelease(Struct, frozen=True):

@@ -23,19 +23,16 @@ from typing import Any
 from msgspec import Struct
 
 from hart.image.rules import UnsavedData
-from stead.project.agent_protocol.protocol import LOCK_PATH, Call, Operation, Response
+from stead.hosts.protocol import Operation
+from stead.hosts.replies import IncludedPackage
 from stead.project.agent_protocol.replies import (
-    Artifact,
     BackupReleases,
     BackupStatus,
-    BuilderFacts,
     ChosenBackup,
     Claim,
     CopySurvey,
-    IncludedPackage,
     Inventory,
     Package,
-    PackageUpdate,
     SiteResponse,
     SourceContents,
     StagedBackup,
@@ -49,49 +46,6 @@ from supervisor.features.projects.record import Restore
 # --- Hosts and their supervisors
 
 
-class Lock(Operation[None], tag="lock"):
-    holder: str  # A description of the lock's owner, which is shown to commands that wait.
-    path: str = LOCK_PATH
-
-
-class ReadSnapshot(Operation[list[Response | None]], tag="snapshot"):
-    """Run operations that change nothing, and return their replies, or None for each failure."""
-
-    queries: list[Call]
-
-
-class MarkRestart(Operation[None], tag="mark_restart"):
-    pass
-
-
-class StartSupervisor(Operation[bool], tag="start"):
-    pass
-
-
-class StopSupervisor(Operation[None], tag="stop"):
-    pass
-
-
-class UpgradeSupervisor(Operation[None], tag="upgrade"):
-    pass
-
-
-class ListAddresses(Operation[list[str]], tag="addresses"):
-    pass
-
-
-class ProbeRing(Operation[dict[str, str]], tag="probe_ring"):
-    ports: dict[str, int]  # The port to connect to at each address.
-
-
-class PreferAddress(Operation[None], tag="prefer_address"):
-    address: str
-
-
-class GetBuild(Operation[str], tag="build"):
-    pass
-
-
 class GetInventory(Operation[Inventory], tag="inventory"):
     pass
 
@@ -100,166 +54,15 @@ class Uninstall(Operation[list[str]], tag="uninstall"):
     pass
 
 
-class OfferSigning(Operation[None], tag="offer_signing"):
-    """Tell the agent that this client responds to a SignatureRequest."""
-
-
-class Forward(Operation[object], tag="question"):
-    """Pass a request to the supervisor unchanged, and relay its progress and its reply."""
-
-    command: str
-    fields: Mapping[str, object]
-    starts_s: float = 0  # How long to wait for the supervisor to start.
-    with_parts: bool = False  # Whether to send each part of a streamed reply as a chunk.
-
-
 # --- Files
-
-
-class WriteFile(Operation[None], tag="receive"):
-    path: str
-    mode: int = 0o600
-
-
-class CopyFile(Operation[None], tag="copy"):
-    source: str
-    path: str
-
-
-class ReadFile(Operation[None], tag="send"):
-    path: str
-
-
-class ReadPatch(Operation[str], tag="send_patch"):
-    """Send an archive as a patch against the first of `bases` whose archive is beside it.
-
-    Return that release, or "" if there is none.
-    """
-
-    path: str
-    bases: Sequence[str]
-
-
-class WritePatched(Operation[None], tag="receive_patch"):
-    """Restore an archive from its patch against the installed release `base`."""
-
-    path: str
-    base: str
-
-
-class Pack(Operation[None], tag="pack"):
-    folder: str
-    names: Sequence[str]
-
-
-class Unpack(Operation[None], tag="unpack"):
-    folder: str
 
 
 # --- Builds, packages and keys
 
 
-class OpenWorkplace(Operation[str], tag="workplace"):
-    """Create the build directory and return its path."""
-
-    person: str  # The name of the user's own subdirectory, or empty to use none.
-
-
-class InitPlan(Operation[None], tag="init_plan"):
-    """Generate a plan, or apply --image or --native to the existing one."""
-
-    home: str
-    source: str
-    image: str = ""
-    native: bool = False
-
-
-class BuildPackage(Operation[str], tag="build_package"):
-    """Build a plan and return the release, generating a signing key if the origin has none."""
-
-    home: str
-    source: str
-    plan: str
-    origin: str
-    if_changed: bool
-    token: str
-    has_depot: bool = False
-    image_values: dict[str, bytes] | None = None  # The variables and files that [image] names.
-    received_image: tuple[str, str] | None = None  # The `cache` and `inputs` of HasImage.
-
-
-class ProbeBuilder(Operation[BuilderFacts], tag="probe_builder"):
-    pass
-
-
-class HasImage(Operation[bool], tag="has_image"):
-    """Return whether a layer cache holds the whole image whose inputs have the given hash."""
-
-    home: str
-    cache: str
-    inputs: str
-
-
-class OfferImage(Operation[list[str]], tag="offer_image"):
-    """Return the layers that the cache lacks, and send the hashes of reusable data."""
-
-    home: str
-    cache: str
-    image: bytes  # A ReceivedImage as JSON.
-
-
-class WriteImage(Operation[None], tag="receive_image"):
-    """Receive the missing layers, with one batch in each chunk, and drop the previous image."""
-
-    home: str
-    cache: str
-    image: bytes
-    layers: list[str]
-
-
 class ListIncludedPackages(Operation[list[IncludedPackage]], tag="included_packages"):
     releases: list[str]
     with_conda: bool = False  # Whether to list an application's packages from conda-forge too.
-
-
-class CheckPackages(Operation[list[PackageUpdate]], tag="check_packages"):
-    """Find the outdated ones among included packages, and optionally rebuild them."""
-
-    home: str
-    origin: str
-    packages: list[IncludedPackage]
-    should_rebuild: bool
-    has_depot: bool = False
-    conda_lock: str = ""  # The text of the application's conda.lock.
-
-
-class UploadPackages(Operation[None], tag="upload_packages"):
-    home: str
-    paths: list[str]
-    url: str
-    token: str
-
-
-class TidyBuilds(Operation[None], tag="tidy"):
-    """Delete the builds that are older than the release `ident`, except for the last few."""
-
-    home: str
-    ident: str
-
-
-class ListArtifacts(Operation[list[Artifact]], tag="artifacts"):
-    ident: str
-    folder: str
-
-
-class InstallFiles(Operation[None], tag="install_files"):
-    paths: list[str]
-
-
-class InstallRelease(Operation[None], tag="install_release"):
-    ident: str
-    url: str
-    token: str
 
 
 class DescribePackage(Operation[Package], tag="package"):
@@ -279,20 +82,8 @@ class ListSigners(Operation[list[str]], tag="signers"):
     pass
 
 
-class ImportKey(Operation[None], tag="import_key"):
-    key: bytes
-
-
 class ForgetKeys(Operation[None], tag="forget_keys"):
     keys: Sequence[str]
-
-
-class GenerateRingKey(Operation[None], tag="generate_ring_key"):
-    ring: str
-
-
-class ExportRingKey(Operation[bytes], tag="export_ring_key"):
-    ring: str
 
 
 # --- Projects
@@ -344,18 +135,6 @@ class PrepareImage(Operation[None], tag="prepare_image"):
     release: str
 
 
-class ReadLogs(Operation[None], tag="logs"):
-    """Send the lines of a log as chunks, in the format of `stead svc logs`."""
-
-    service: str
-    follow: bool = False
-    lines: int | None = None
-    since: str | None = None
-    failed: bool = False
-    process: str | None = None
-    json: bool = False
-
-
 class DeleteSecrets(Operation[list[str]], tag="delete_secrets"):
     service: str
     with_proxy: bool  # Whether to delete the secrets of the reverse proxy too.
@@ -374,10 +153,6 @@ class ReadConfig(Operation[dict[str, Any]], tag="applied"):
 
 
 class ListClaims(Operation[list[Claim]], tag="claims"):
-    pass
-
-
-class ListVersions(Operation[dict[str, int]], tag="documents"):
     pass
 
 
@@ -410,16 +185,6 @@ class ReplaceFiles(Operation[None], tag="replace_files"):
     group: str
     files: Mapping[str, str]
     by: str
-
-
-class ChooseAuthority(Operation[None], tag="choose_authority"):
-    """Set a group's certificate authority. Its secret is generated on the host."""
-
-    group: str
-    authority: str
-    trust: str  # Additional CA certificates to trust when connecting to the authority.
-    readers: Sequence[str]
-    renew: Sequence[str]  # The domain names that need a certificate from the new authority.
 
 
 # --- Probes
@@ -477,11 +242,6 @@ class ConfigureBackups(Operation[None], tag="configure_backups"):
 
 class SurveyCopy(Operation[CopySurvey], tag="survey_copy"):
     service: str
-
-
-class RunJob(Operation[None], tag="run_job"):
-    name: str
-    args: list[str]
 
 
 class GetBackupStatus(Operation[BackupStatus], tag="backup_state"):
@@ -589,13 +349,6 @@ class WithdrawOutcome(Operation[None], tag="withdraw_outcome"):
 
 
 # --- Compatibility with old clients and old agents
-
-
-class RunCommand(Operation[None], tag="stead"):
-    words: Sequence[str]  # The arguments of `stead`.
-    given: bytes = b""  # The command's standard input.
-    cwd: str | None = None
-    env: Mapping[str, str] | None = None
 
 
 class FetchSnapshot(Operation[None], tag="fetch_snapshot"):

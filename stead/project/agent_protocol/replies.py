@@ -44,30 +44,6 @@ class Package(Struct, kw_only=True):
     process_connections: list[str] = []  # The keys that only some processes have.
 
 
-class IncludedPackage(Struct, kw_only=True, omit_defaults=True):
-    """An installed runtime or server that was built from one of Stead's own plans."""
-
-    ident: str
-    built_at: float
-    requirement: str | None  # The versions that the application's plan accepts.
-    manifest: str
-    libraries: list[str]  # The shared libraries that were copied from the build machine.
-    conda_files: list[str] = []  # The conda-forge files in the package and its dependencies.
-    conda_role: str = ""  # "deps" or "build_deps", if the application's conda.lock pins it.
-    target: str = ""
-    lacks_logins: bool = False  # Whether it is a server that cannot create a declared login.
-
-
-class PackageUpdate(Struct, kw_only=True):
-    """An included package that is outdated for `reason`, or that could not be checked."""
-
-    ident: str
-    reason: str = ""
-    error: str = ""
-    replacement: str = ""  # The new release, if the package has been rebuilt.
-    conda_lock: str = ""  # The new text of conda.lock, if that pins the package.
-
-
 class Claim(Struct, kw_only=True):
     """The ports on one host, and the domains in its ring, that belong to a service group."""
 
@@ -87,21 +63,6 @@ class SiteResponse(Struct, kw_only=True):
     status: int = 0
     group: str = ""
     error: str = ""
-
-
-class BuilderFacts(Struct, kw_only=True):
-    target: str
-    engine: str = ""  # The image builder that works on the machine, if any.
-
-
-class Artifact(Struct, kw_only=True):
-    """A package archive and the name of the key that signed it."""
-
-    ident: str
-    path: str
-    key: str
-    size: int
-    glibc: str = ""  # The version that the package needs. Older agents do not report it.
 
 
 class CopySurvey(Struct, kw_only=True):

@@ -10,12 +10,15 @@ from collections.abc import Callable, Collection, Iterator, Mapping
 from contextlib import contextmanager
 
 from stead.bundle.parts import PROXY, TITLES, TUNNEL
-from stead.project.bundles import rules, upload
-from stead.project.bundles.sources import UPGRADE_ERRORS, Sources
-from stead.project.hosts import Hosts, map_concurrently
-from stead.project.local_state import Archive
-from stead.project.preflight import Survey
-from stead.project.ssh_transport.ssh import Ssh
+from stead.hosts import install
+from stead.hosts.bundles import upload
+from stead.hosts.bundles.sources import UPGRADE_ERRORS, Sources
+from stead.hosts.host import map_concurrently
+from stead.hosts.local_state import Archive
+from stead.hosts.preflight import Survey
+from stead.hosts.ssh import Ssh
+from stead.project.bundles import rules
+from stead.project.hosts import Hosts
 from steadlib.cli.console import warn
 from steadlib.errors import NotFoundError
 
@@ -134,3 +137,18 @@ class Programs:
                 raise
             self._skipped.add(name)
             warn(f"{TITLES[name]} is not upgraded: {error}")
+
+
+def plan_installs(
+    hosts: Hosts, surveys: Mapping[Ssh, Survey], configured: Collection[Ssh] = ()
+) -> dict[Ssh, Archive]:
+    """Return the archive of Stead to install on each host that needs one.
+
+    The programs that the hosts in `configured` need are compiled in the background, until
+    `hosts.install_programs` installs them.
+    """
+    sources = Sources(hosts)
+    programs = Programs(hosts, {ssh: surveys[ssh] for ssh in configured}, sources)
+    if configured:
+        hosts.install_programs = programs.install
+    return install.plan_installs(surveys, sources, programs, yes=hosts.assume_yes)

@@ -41,8 +41,8 @@ def agent(
 
         cutover.settle_when_unlocked()
     else:
-        from stead.project.agent import system
-        from stead.project.agent.channel import Channel
+        from stead.hosts.agent import system
+        from stead.hosts.agent.channel import Channel
         from stead.project.agent.main import serve
 
         serve(Channel(), "" if builder else system.ensure_host_id())

@@ -13,7 +13,8 @@ import click
 from msgspec.structs import replace
 
 from hart.archive.tar_sink import open_tar_sink
-from stead.project.agent_protocol.operations import BackupKey, ListBackups, PackBackups, RunJob
+from stead.hosts.operations import RunJob
+from stead.project.agent_protocol.operations import BackupKey, ListBackups, PackBackups
 from stead.project.backups.backup_catalog import ListedBackup, describe_backup
 from stead.project.backups.backup_copy import read_catalog, update_copy
 from stead.project.backups.backup_location import BackupPlace

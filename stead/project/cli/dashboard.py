@@ -14,9 +14,9 @@ from typing import Final
 
 import click
 
+from stead.hosts.dashboard_tunnel import serve_dashboard
 from stead.project.cli.operate import connect_hosts, host_option
 from stead.project.cli.options import env_option
-from stead.project.dashboard_tunnel import serve_dashboard
 from stead.project.hosts import Host
 from stead.project.signing import sign_for_agent
 from steadlib.cli import declare

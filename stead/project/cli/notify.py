@@ -8,12 +8,14 @@ from urllib.parse import urlsplit
 import click
 
 from hart.config.secret_names import generate_secret
+from stead.hosts.confirmation import confirm_plan
+from stead.hosts.host import map_concurrently
+from stead.hosts.ring import wait_for_replication
 from stead.project.agent_protocol.operations import CheckWebhook, StoreSecrets, TryWebhook
 from stead.project.cli.operate import connect_hosts
 from stead.project.cli.options import env_option, show_equivalent_command, yes_option
 from stead.project.cli.settings import read_secret
-from stead.project.confirmation import confirm_plan
-from stead.project.hosts import Host, map_concurrently
+from stead.project.hosts import Host
 from stead.project.steps import settings
 from steadlib.cli import declare
 from steadlib.cli.console import show_outcome
@@ -109,7 +111,7 @@ def notify(
         host.call(
             StoreSecrets(group=SECRETS_GROUP, values=values, readers=readers, by=hosts.user_name)
         )
-        settings.wait_for_replication(host, hosts.connected)
+        wait_for_replication(host, hosts.connected)
         settings.share_webhook_secrets(hosts)
         server = urlsplit(webhook_url).hostname
         show_outcome(

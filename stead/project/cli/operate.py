@@ -19,15 +19,18 @@ import click
 from click import Context
 from msgspec.structs import replace
 
-from stead.project import running_jobs
-from stead.project.agent_protocol.operations import ReadLogs
+from stead.hosts import running_jobs
+from stead.hosts.confirmation import confirm_plan
+from stead.hosts.host import map_concurrently
+from stead.hosts.login import Login
+from stead.hosts.old_agent import format_logs_command
+from stead.hosts.operations import ReadLogs
+from stead.hosts.preflight import PROGRAM
+from stead.project import job_scopes
 from stead.project.cli.options import env_option, show_equivalent_command, yes_option
 from stead.project.configuration import project_directory
-from stead.project.configuration.project_file import PROJECT_FILE, Login
-from stead.project.confirmation import confirm_plan
-from stead.project.hosts import Host, Hosts, map_concurrently
-from stead.project.preflight import PROGRAM
-from stead.project.ssh_transport.old_agent import format_logs_command
+from stead.project.configuration.project_file import PROJECT_FILE
+from stead.project.hosts import Host, Hosts
 from stead.project.steps import application, operators, states
 from steadlib.cli import declare
 from steadlib.cli.console import show_lines, show_outcome
@@ -237,7 +240,7 @@ def down(wait_s: float | None, environment: str, *, yes: bool, as_json: bool) ->
     """
     with connect_hosts(environment, "stead svc stop NAME") as hosts:
         project = hosts.project
-        jobs = running_jobs.select_project(hosts)
+        jobs = job_scopes.select_project(hosts)
         wait_s = running_jobs.WAIT_S if wait_s is None else wait_s
         stop = f"stop {project.service} on {', '.join(host.label for host in hosts.configured)}"
         confirm_plan([*running_jobs.plan(jobs, wait_s), stop], yes=yes)

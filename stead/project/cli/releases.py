@@ -7,13 +7,14 @@ from typing import Any
 import click
 from msgspec import Struct
 
+from stead.hosts.host import map_concurrently
 from stead.project import history
 from stead.project.agent_protocol.operations import GetInventory
 from stead.project.cli.operate import connect_hosts
 from stead.project.cli.options import env_option, show_equivalent_command
 from stead.project.configuration import variables
 from stead.project.health.examination import check_database_url, check_site, list_endpoints
-from stead.project.hosts import Host, Hosts, map_concurrently
+from stead.project.hosts import Host, Hosts
 from stead.project.steps import application, claims, settings, states, web
 from stead.project.steps.rollout_progress import follow_rollout
 from steadlib.cli import declare

@@ -14,15 +14,17 @@ from typing import Final
 import click
 
 from hart.config.secret_names import generate_secret
+from stead.hosts.host import map_concurrently
+from stead.hosts.plan_files import PLAN_PATHS
+from stead.hosts.ssh import is_interactive
 from stead.project.cli.operate import connect_hosts
 from stead.project.cli.options import env_option, show_equivalent_command, yes_option
 from stead.project.configuration import project_directory, variables
 from stead.project.configuration.development_values import find_unfit
 from stead.project.configuration.project_file import PROJECT_FILE
-from stead.project.hosts import Host, Hosts, map_concurrently
-from stead.project.ssh_transport.ssh import is_interactive
+from stead.project.hosts import Host, Hosts
 from stead.project.steps import application, claims, settings, states
-from stead.project.steps.build import PLAN_PATHS, preview_package
+from stead.project.steps.build import preview_package
 from stead.project.steps.data import read_running_package
 from stead.project.steps.rollout_progress import follow_rollout
 from steadlib.cli import declare

@@ -7,11 +7,11 @@ import os
 import click
 
 from hart.ident import Ident
+from stead.hosts.build import PlanChoice
+from stead.hosts.login import Login
 from stead.project.cli.options import env_option, hosts_option, yes_option
 from stead.project.configuration import project_directory
-from stead.project.configuration.project_file import Login
 from stead.project.database import upgrade
-from stead.project.steps.build import PlanChoice
 from stead.project.up import Request, Result
 from stead.project.up import up as bring_up
 from steadlib.cli import declare

@@ -7,8 +7,9 @@ from pathlib import Path
 
 from msgspec import Struct
 
+from stead.hosts.login import Login
 from stead.project.configuration import project_file
-from stead.project.configuration.project_file import PROJECT_FILE, Login, Project
+from stead.project.configuration.project_file import PROJECT_FILE, Project
 from steadlib.errors import InputError, NotFoundError, UsageError
 from steadlib.files import read_text, write_atomic
 from steadlib.limits import TOML_MAX

@@ -22,6 +22,7 @@ from hart.runtime.backing_services import BACKING_SERVICES
 from hart.runtime.postgresql_variant import Variant, read_variant, require_supported
 from hart.runtime.resource_limits import normalize_amount, parse_amount
 from hart.toml import loads
+from stead.hosts.login import Login
 from stead.project.backups.backup_location import BackupPlace
 from steadlib.errors import FormatError, NotFoundError
 from steadlib.fields import Fields
@@ -81,68 +82,12 @@ NAME_PATTERN: Final = re.compile(r"[a-z0-9][a-z0-9_-]{0,39}")
 RESERVED_NAMES: Final = ("stead", "included", "web-server")
 # The name suffixes of the services that run alongside an application.
 RESERVED_SUFFIXES: Final = tuple(f"-{kind}" for kind in ("backup", *BACKING_SERVICES))
-# For example, `web1`, `deploy@web1.example.org:2222` or `deploy@[2001:db8::1]`.
-LOGIN_PATTERN: Final = re.compile(
-    r"(?:(?P<user>\w[\w.@-]*)@)?(?P<host>\w[\w.-]*|\[[0-9a-fA-F:]+\])(?::(?P<port>\d{1,5}))?"
-)
-# An IPv6 address without brackets, such as `deploy@2001:db8::1`.
-BARE_IPV6: Final = re.compile(
-    r"(?P<user_prefix>\w[\w.@-]*@)?(?P<address>(?:[0-9a-fA-F]{0,4}:){2,7}[0-9a-fA-F]{0,4})"
-)
 # For example, `3:30` or `03:30:00`.
 TIME_OF_DAY: Final = re.compile(r"(?P<hour>[01]?\d|2[0-3]):(?P<minute>[0-5]\d)(?::00)?")
 AUTHORITIES: Final = ("letsencrypt", "letsencrypt-staging", "internal", "none")
 BACKUPS_DISABLED: Final = "never"  # The value of `backup-at` that disables backups.
 # Hosts are limited because a single client connects and uploads every package to each of them.
 HOSTS_MAX: Final = 32
-
-
-class Login(Struct, frozen=True):
-    """An SSH destination. An empty `user` or `port` defers to the user's SSH configuration."""
-
-    user: str
-    host: str
-    port: str
-
-    @classmethod
-    def parse(cls, text: str) -> Login:
-        if (match := LOGIN_PATTERN.fullmatch(text)) is None:
-            if bare := BARE_IPV6.fullmatch(text):
-                user_prefix = bare["user_prefix"] or ""
-                raise FormatError(
-                    f"host {text[:80]!r}",
-                    "is an IPv6 address without brackets",
-                    next=f"use {user_prefix}[{bare['address']}]",
-                )
-            raise FormatError(
-                f"host {text[:80]!r}",
-                "is not in the format [USER@]HOST[:PORT]",
-                next="use a value such as deploy@web1.example.org",
-            )
-        return cls(match["user"] or "", match["host"], match["port"] or "")
-
-    def __str__(self) -> str:
-        port_suffix = f":{self.port}" if self.port else ""
-        return f"{self._user_prefix}{self.host}{port_suffix}"
-
-    @property
-    def _user_prefix(self) -> str:
-        return f"{self.user}@" if self.user else ""
-
-    @property
-    def label(self) -> str:
-        """The host and port without the user, as shown in messages."""
-        return str(self).rpartition("@")[2]
-
-    @property
-    def ssh_arguments(self) -> list[str]:
-        destination = self._user_prefix + self.host.strip("[]")
-        return ["-p", self.port, destination] if self.port else [destination]
-
-    @property
-    def sudo_prefix(self) -> str:
-        """The text that makes a suggested command run on this host."""
-        return f"ssh {' '.join(self.ssh_arguments)} sudo "
 
 
 class Project(Struct, frozen=True, kw_only=True):

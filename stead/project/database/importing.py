@@ -5,7 +5,8 @@ from __future__ import annotations
 from collections.abc import Iterable
 from datetime import UTC, datetime
 
-from stead.project import running_jobs
+from stead.hosts import running_jobs
+from stead.project import job_scopes
 from stead.project.agent_protocol.database_operations import HoldBackups, LoadDump, SwapDatabase
 from stead.project.database import pause
 from stead.project.hosts import Hosts
@@ -26,7 +27,7 @@ def replace_database(hosts: Hosts, dump: Iterable[bytes]) -> str:
     if omitted:
         say(f"omitted from the dump: {', '.join(omitted)}")
     former = f"before_import_{datetime.fromtimestamp(clock.wall(), UTC):%Y%m%d_%H%M%S}"
-    running_jobs.finish(running_jobs.select_project(hosts))
+    running_jobs.finish(job_scopes.select_project(hosts))
     host.call(HoldBackups(service))
     active = pause.list_active_hosts(hosts)
     was_ready = any(other.services[service].ready for other in active)

@@ -4,7 +4,8 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 
-from stead.project.hosts import Host, Hosts, map_concurrently
+from stead.hosts.host import map_concurrently
+from stead.project.hosts import Host, Hosts
 from stead.project.steps.application import START_TIMEOUT_S
 from steadlib.cli.console import say
 from supervisor.model.messages.service import StartService, StopService

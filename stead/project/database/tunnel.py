@@ -13,11 +13,11 @@ import threading
 from contextlib import AbstractContextManager, suppress
 from socketserver import BaseRequestHandler
 
-from stead.project.agent_protocol.protocol import GREETING
-from stead.project.dashboard_tunnel import serve
+from stead.hosts.dashboard_tunnel import serve
+from stead.hosts.preflight import PROGRAM
+from stead.hosts.protocol import GREETING
+from stead.hosts.ssh import Ssh
 from stead.project.database.relay import copy_from_socket, copy_to_socket
-from stead.project.preflight import PROGRAM
-from stead.project.ssh_transport.ssh import Ssh
 from steadlib.cli.console import warn
 
 

@@ -10,17 +10,20 @@ from collections.abc import Iterator
 from contextlib import contextmanager, suppress
 
 from hart.runtime.postgresql_variant import POSTGRESQL
-from stead.project import postgresql_rules, running_jobs
+from stead.hosts import running_jobs
+from stead.hosts.confirmation import confirm_plan
+from stead.hosts.host import map_concurrently
+from stead.hosts.operations import RunJob
+from stead.project import job_scopes, postgresql_rules
 from stead.project.agent_protocol.database_operations import (
     CheckDumpable,
     DescribePostgresql,
     PostgresqlRelease,
 )
-from stead.project.agent_protocol.operations import ListBackups, RunJob
+from stead.project.agent_protocol.operations import ListBackups
 from stead.project.configuration.project_file import PROJECT_FILE
-from stead.project.confirmation import confirm_plan
 from stead.project.database import pause
-from stead.project.hosts import Host, Hosts, map_concurrently
+from stead.project.hosts import Host, Hosts
 from stead.project.recovery import restore_project
 from stead.project.restoring.restore import RestoreOptions
 from stead.project.steps import (
@@ -60,7 +63,7 @@ def apply_settings(context: RunContext, deployment: Deployment) -> None:
         DescribePostgresql(postgresql_releases.install_variant(hosts, context.builder, target))
     )
     change = f"change {row.service} from {describe(current)} to {describe(new)}"
-    jobs = running_jobs.select_project(hosts)
+    jobs = job_scopes.select_project(hosts)
     if postgresql_rules.keeps_data_files(current, new):
         plan = [change, f"restart {row.service}, which closes its connections"]
         confirm_plan(plan, yes=hosts.assume_yes, notes=running_jobs.plan(jobs))

@@ -7,10 +7,11 @@ from collections.abc import Sequence
 from functools import partial
 from typing import Final
 
+from stead.hosts.host import map_concurrently
 from stead.project import queries
 from stead.project.health import database_usage
 from stead.project.health.examination import check_services, examine, list_endpoints
-from stead.project.hosts import Host, Hosts, map_concurrently
+from stead.project.hosts import Host, Hosts
 from stead.project.steps import application, web
 from steadlib.cli.console import warn
 from steadlib.errors import ServiceError

@@ -6,8 +6,9 @@ from collections.abc import Iterator, Mapping, Sequence
 
 from msgspec import Struct
 
+from stead.hosts.login import Login
 from stead.project import site_rules
-from stead.project.configuration.project_file import BACKUPS_DISABLED, PROJECT_FILE, Login
+from stead.project.configuration.project_file import BACKUPS_DISABLED, PROJECT_FILE
 from stead.project.endpoints import Endpoint
 from stead.project.health import database_usage, inside
 from stead.project.hosts import Host, Hosts

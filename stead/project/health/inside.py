@@ -8,10 +8,11 @@ from typing import Final, TypeVar
 
 from msgspec.structs import replace
 
+from stead.hosts.host import map_concurrently
+from stead.hosts.login import Login
 from stead.project import site_rules
 from stead.project.agent_protocol.operations import ProbeSite
-from stead.project.configuration.project_file import Login
-from stead.project.hosts import Host, Hosts, map_concurrently
+from stead.project.hosts import Host, Hosts
 from stead.project.steps import removal
 from steadlib.errors import ErrorCode, SteadError
 from steadlib.polling import poll_until

@@ -11,15 +11,15 @@ from hart.ident import Ident
 from hart.runtime.database_data import get_major_version
 from hart.version import ident_key
 from stead.clones import run_git
+from stead.hosts.build import Builder
+from stead.hosts.confirmation import confirm_plan
 from stead.project import desired_state
 from stead.project.agent_protocol.operations import GetInventory, InstallKeptRelease
 from stead.project.agent_protocol.replies import APPLICATION, Package
 from stead.project.configuration.project_file import PROJECT_FILE
-from stead.project.confirmation import confirm_plan
 from stead.project.hosts import Hosts
 from stead.project.restoring.restore import Backup
 from stead.project.steps import backing_services, packages
-from stead.project.steps.build import Builder
 from stead.project.steps.postgresql_releases import choose_for_restore
 from steadlib.cli.console import say, warn
 from steadlib.errors import SteadError

@@ -14,6 +14,7 @@ from typing import Final
 
 from msgspec import Struct
 
+from stead.hosts.host import map_concurrently
 from stead.project import desired_state, local_state
 from stead.project.agent_protocol.operations import (
     BackupKey,
@@ -25,7 +26,7 @@ from stead.project.agent_protocol.operations import (
 from stead.project.agent_protocol.replies import BackupReleases, Package, StagedBackup
 from stead.project.backups import lineage
 from stead.project.backups.backup_location import BackupPlace
-from stead.project.hosts import Hosts, map_concurrently
+from stead.project.hosts import Hosts
 from stead.project.restoring import choice, moments
 from stead.project.restoring.sources import Sources, find_data_holder
 from stead.project.steps import backups, removal

@@ -12,10 +12,12 @@ from contextlib import contextmanager, suppress
 
 from msgspec.structs import replace
 
-from stead.project import running_jobs
-from stead.project.agent_protocol.operations import GetInventory, ReadRecord, StopSupervisor
-from stead.project.configuration.project_file import Login
-from stead.project.confirmation import confirm_plan
+from stead.hosts import running_jobs
+from stead.hosts.confirmation import confirm_plan
+from stead.hosts.login import Login
+from stead.hosts.operations import StopSupervisor
+from stead.project import job_scopes
+from stead.project.agent_protocol.operations import GetInventory, ReadRecord
 from stead.project.hosts import Host, Hosts
 from stead.project.steps import removal, ring
 from steadlib.cli.console import say
@@ -106,7 +108,7 @@ def stop(hosts: Hosts, host: Host) -> None:
 
 def plan_interruptions(hosts: Hosts, host: Host) -> list[str]:
     """Name a returned host's running jobs. They use outdated data, so nothing waits for them."""
-    return running_jobs.plan(running_jobs.select_project(hosts, [host]), wait_s=0)
+    return running_jobs.plan(job_scopes.select_project(hosts, [host]), wait_s=0)
 
 
 def describe_return(host: Host) -> str:

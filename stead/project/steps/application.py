@@ -25,15 +25,14 @@ from msgspec.structs import replace
 
 from hart.ident import Ident
 from hart.version import ident_key
-from stead.project import desired_state, queries, running_jobs
-from stead.project.agent_protocol.operations import (
-    DescribePackage,
-    GetInventory,
-    HideSecrets,
-    ReadLogs,
-)
+from stead.hosts import running_jobs
+from stead.hosts.host import map_concurrently
+from stead.hosts.operations import ReadLogs
+from stead.hosts.ring import GOSSIP_TIMEOUT_S, wait_for_replication
+from stead.project import desired_state, job_scopes, queries
+from stead.project.agent_protocol.operations import DescribePackage, GetInventory, HideSecrets
 from stead.project.configuration.project_file import Project
-from stead.project.hosts import Host, Hosts, map_concurrently
+from stead.project.hosts import Host, Hosts
 from stead.project.steps import settings
 from stead.project.steps.rollout_progress import skip_lost_hosts
 from stead.project.stored_options import ISOLATE_OPTION, format_options, read_options
@@ -206,7 +205,7 @@ def start_on_first_host(
 def start_on_other_hosts(hosts: Hosts, release: str, binds: Sequence[str]) -> None:
     settings.share_secrets(hosts, hosts.project.group)
     if new_hosts := [host for host in hosts.configured if host not in hosts.running]:
-        settings.wait_for_replication(hosts.running[0], new_hosts)
+        wait_for_replication(hosts.running[0], new_hosts)
         map_concurrently(new_hosts, lambda host: load_and_start(hosts, host, release, binds))
 
 
@@ -312,7 +311,7 @@ def adopt_restored_release(hosts: Hosts, release: str) -> None:
         by=hosts.user_name,
     )
     host.send(request)
-    settings.wait_for_replication(host, hosts.running)
+    wait_for_replication(host, hosts.running)
     await_rollout(hosts)
 
 
@@ -457,7 +456,7 @@ def unload_and_revert_on_failure(hosts: Hosts, reason: str) -> Iterator[None]:
     can_revert = has_ever_been_healthy(hosts)
     rows = {host: host.services[project.service] for host in hosts.running}
     previous_config = settings.read_applied_config(hosts.data_host, project.group)
-    running_jobs.finish(running_jobs.select_project(hosts))
+    running_jobs.finish(job_scopes.select_project(hosts))
     say(f"restarting {project.service} on all hosts: {reason}")
     unload(hosts)
     try:
@@ -467,7 +466,7 @@ def unload_and_revert_on_failure(hosts: Hosts, reason: str) -> Iterator[None]:
             raise
         unload(hosts)
         settings.apply_config(hosts, hosts.data_host, project.group, previous_config, replace=True)
-        settings.wait_for_replication(hosts.data_host, [*rows])
+        wait_for_replication(hosts.data_host, [*rows])
         hosts.update_record(options=options)
         previous_options = desired_state.add_deadlines(read_options(options))
 
@@ -516,7 +515,7 @@ def unload(hosts: Hosts) -> None:
     )
     map_concurrently(hosts.connected, Host.refresh_services)
     # Wait until the cluster knows that the group has no members left.
-    deadline = time.monotonic() + settings.GOSSIP_TIMEOUT_S
+    deadline = time.monotonic() + GOSSIP_TIMEOUT_S
     for _ in poll_until(deadline, 0.1):
         rows = hosts.data_host.send(ListRollouts()).groups
         if not any(row.group == hosts.project.group and row.members for row in rows):
@@ -554,7 +553,7 @@ def roll_out(
 ) -> None:
     project = hosts.project
     host = hosts.choose_running_host()
-    settings.wait_for_replication(hosts.data_host, [host])
+    wait_for_replication(hosts.data_host, [host])
     # A rollout takes either the text of a configuration change or an existing version's number.
     config_version = None
     if not config_changes:

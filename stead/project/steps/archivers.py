@@ -11,11 +11,13 @@ from typing import Final
 import msgspec
 
 from hart.runtime.backing_services import BACKING_SERVICES
-from stead.project.agent_protocol.operations import ReadFile, SetBackupCredentials, SurveyCopy
-from stead.project.agent_protocol.protocol import PROJECTS_DIR
+from stead.hosts.host import map_concurrently
+from stead.hosts.operations import ReadFile
+from stead.hosts.protocol import PROJECTS_DIR
+from stead.project.agent_protocol.operations import SetBackupCredentials, SurveyCopy
 from stead.project.backups.backup_location import DEFAULT_LOCATION, BackupPlace
 from stead.project.differences import plan_archiver
-from stead.project.hosts import Host, Hosts, map_concurrently
+from stead.project.hosts import Host, Hosts
 from stead.project.steps import packages
 from steadlib.cli.console import say, warn
 from steadlib.errors import NotFoundError, SteadError

@@ -10,7 +10,9 @@ from __future__ import annotations
 from collections.abc import Mapping, Sequence
 from typing import Final, assert_never
 
-from stead.project.agent_protocol.operations import ChooseAuthority
+from stead.hosts.confirmation import confirm_plan
+from stead.hosts.operations import ChooseAuthority
+from stead.hosts.ring import wait_for_replication
 from stead.project.authority_change import (
     UNTRUSTED_AUTHORITIES,
     AffectedNames,
@@ -19,7 +21,6 @@ from stead.project.authority_change import (
     find_affected_names,
 )
 from stead.project.configuration.project_file import PROJECT_FILE
-from stead.project.confirmation import confirm_plan
 from stead.project.hosts import Hosts
 from stead.project.steps import settings
 from steadlib.cli.console import say, warn
@@ -92,7 +93,7 @@ def discard_unreadable(
         host.send(RemoveAuthority(group=PROXY_GROUP))
         keys |= {ACCOUNT_SECRET} & host.list_secrets(PROXY_GROUP).keys()
     settings.delete_secrets(host, PROXY_GROUP, sorted(keys))
-    settings.wait_for_replication(host, hosts.connected)
+    wait_for_replication(host, hosts.connected)
 
 
 def plan_discard(
@@ -235,7 +236,7 @@ def set_authority(
             f"then run {project.format_command('up')}"
         )
         raise
-    settings.wait_for_replication(host, hosts.connected)
+    wait_for_replication(host, hosts.connected)
     source = (
         "an internal CA, which browsers do not trust"
         if project.certificate_authority == INTERNAL_CA

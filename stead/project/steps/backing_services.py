@@ -12,12 +12,12 @@ from contextlib import suppress
 from hart.ident import Ident
 from hart.runtime.backing_services import BACKING_SERVICES, BackingService
 from hart.runtime.postgresql_variant import POSTGRESQL
+from stead.hosts.build import Builder
 from stead.project import desired_state
 from stead.project.agent_protocol.operations import GetDatabasePassword, LoadNeeds
 from stead.project.agent_protocol.replies import Package
 from stead.project.hosts import Host, Hosts
 from stead.project.steps import packages, postgresql_releases, server_logins, settings
-from stead.project.steps.build import Builder
 from steadlib.cli.console import warn
 from steadlib.errors import ErrorCode, ServiceError, SteadError
 from steadlib.http.loopback import is_loopback

@@ -13,19 +13,22 @@ import secrets
 from contextlib import suppress
 from typing import Final
 
-from stead.project import local_state, running_jobs
+from stead.hosts import running_jobs
+from stead.hosts.host import map_concurrently
+from stead.hosts.login import Login
+from stead.hosts.operations import RunJob
+from stead.hosts.ssh import Ssh, read_config
+from stead.project import local_state
 from stead.project.agent_protocol.operations import (
     BackupKey,
     ConfigureBackups,
     GetBackupStatus,
-    RunJob,
     SetBackupCredentials,
     SetBackupLogin,
 )
 from stead.project.backups.backup_location import DEFAULT_LOCATION, BackupPlace
-from stead.project.configuration.project_file import BACKUPS_DISABLED, PROJECT_FILE, Login
-from stead.project.hosts import Host, Hosts, map_concurrently
-from stead.project.ssh_transport.ssh import Ssh, read_config
+from stead.project.configuration.project_file import BACKUPS_DISABLED, PROJECT_FILE
+from stead.project.hosts import Host, Hosts
 from stead.project.steps import archivers
 from steadlib.cli.console import say, warn
 from steadlib.errors import DeniedError, SteadError

@@ -6,7 +6,8 @@ from collections.abc import Sequence
 
 from msgspec.structs import replace
 
-from stead.project.hosts import Host, Hosts, map_concurrently
+from stead.hosts.host import map_concurrently
+from stead.project.hosts import Host, Hosts
 from steadlib.errors import ErrorCode, SteadError
 from supervisor.base.finding import FindingLevel, HostFinding
 from supervisor.features.doctor.capabilities.messages import GetCapabilities, HostCapabilities

@@ -9,19 +9,22 @@ from __future__ import annotations
 from collections.abc import Callable, Mapping, Sequence
 
 from hart.installed.c_library import get_host_glibc, is_older
+from stead.hosts import install
+from stead.hosts.build import Builder, PlanChoice
+from stead.hosts.login import Login
+from stead.hosts.preflight import Survey, check_host_requirements
+from stead.hosts.ssh import Ssh
+from stead.project.bundles import programs
 from stead.project.configuration.project_directory import ProjectDirectory
-from stead.project.configuration.project_file import PROJECT_FILE, Login
+from stead.project.configuration.project_file import PROJECT_FILE
 from stead.project.data_rules import reject_split_data
 from stead.project.hosts import Hosts
-from stead.project.preflight import Survey, check_host_requirements
-from stead.project.ssh_transport.ssh import Ssh
-from stead.project.steps import install, removal
+from stead.project.steps import removal
 from stead.project.steps.build import (
-    Builder,
-    PlanChoice,
     check_new_builder,
     check_questions,
     choose_builder,
+    open_builder,
     preview_package,
     start_local_agent,
 )
@@ -61,13 +64,13 @@ def connect(
     if builder_ssh and not may_skip_build and not surveys[builder_ssh].stead_release:
         architecture = surveys[builder_ssh].cpu_architecture
         check_new_builder(builder_ssh, architecture, hosts.project_dir, plan_choice)
-    archives = install.plan_installs(hosts, surveys, connections)
+    archives = programs.plan_installs(hosts, surveys, connections)
     glibc_by_host = {ssh.login: surveys[ssh].glibc for ssh in connections if surveys[ssh].glibc}
     builder = None
     builds_locally = needs_builder and builder_ssh is None and not may_skip_build
     if needs_builder and not may_skip_build and not existing_connections:
         if builds_locally:
-            builder = Builder(hosts, None, glibc_by_host, plan_choice, local_agent)
+            builder = open_builder(hosts, None, glibc_by_host, plan_choice, local_agent)
             builder.prepare_plan()
         try:
             check_questions(project, hosts.project_dir, plan_choice)
@@ -77,7 +80,7 @@ def connect(
             raise
     if builds_locally and archives and has_newer_glibc(glibc_by_host):
         # The hosts may refuse the package, so find that out before anything is installed there.
-        builder = builder or Builder(hosts, None, glibc_by_host, plan_choice, local_agent)
+        builder = builder or open_builder(hosts, None, glibc_by_host, plan_choice, local_agent)
         builder.build_application()
     install.install(
         {ssh: archive for ssh, archive in archives.items() if ssh in existing_connections}
@@ -92,7 +95,7 @@ def connect(
     # Restore the order of stead.toml, in which the first host is the default data host.
     hosts.configured.sort(key=lambda host: connections.index(host.ssh))
     if needs_builder and builder is None:
-        builder = Builder(hosts, builder_ssh, glibc_by_host, plan_choice, local_agent)
+        builder = open_builder(hosts, builder_ssh, glibc_by_host, plan_choice, local_agent)
     return builder, ports
 
 
@@ -161,7 +164,7 @@ def connect_former_hosts(hosts: Hosts, previous: Sequence[Login], *, is_restore:
     """Connect to the hosts that are leaving the project, and upgrade Stead on them too."""
     removal.start_agents_on_former_hosts(hosts, previous, is_restore=is_restore)
     surveys = install.survey_hosts([host.ssh for host in hosts.leaving])
-    archives = install.plan_installs(hosts, surveys)
+    archives = programs.plan_installs(hosts, surveys)
     if archives:
         install.install(archives)
         # The running agents are still the old version, so restart them.

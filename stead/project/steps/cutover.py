@@ -11,6 +11,8 @@ import time
 from collections.abc import Callable, Mapping, Sequence
 from contextlib import suppress
 
+from stead.hosts.host import map_concurrently
+from stead.hosts.ring import GOSSIP_TIMEOUT_S
 from stead.project import commit
 from stead.project.agent_protocol.operations import (
     BeginCutover,
@@ -20,8 +22,8 @@ from stead.project.agent_protocol.operations import (
 )
 from stead.project.agent_protocol.replies import Package, StagedBackup
 from stead.project.backups.cutover_rules import Outcome
-from stead.project.hosts import Host, Hosts, map_concurrently
-from stead.project.steps import application, removal, restore_settings, settings
+from stead.project.hosts import Host, Hosts
+from stead.project.steps import application, removal, restore_settings
 from steadlib.cli.console import say
 from steadlib.errors import ServiceError, SteadError
 from steadlib.polling import poll_until
@@ -147,7 +149,7 @@ class Cutover:
         # Wait until the cluster knows that the unloaded service groups have no members left.
         still_loaded = {f"{name}.default" for name in self._coordinator.services}
         unloaded = set(list_project_groups(service)) - still_loaded
-        deadline = time.monotonic() + settings.GOSSIP_TIMEOUT_S
+        deadline = time.monotonic() + GOSSIP_TIMEOUT_S
         for _ in poll_until(deadline, 0.1):
             rows = self._coordinator.send(ListRollouts()).groups
             if not any(row.group in unloaded and row.members for row in rows):

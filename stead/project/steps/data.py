@@ -4,10 +4,11 @@ from __future__ import annotations
 
 from contextlib import suppress
 
+from stead.hosts.host import map_concurrently
 from stead.project import data_rules, desired_state
 from stead.project.agent_protocol.operations import DescribePackage, ListDataFiles
 from stead.project.agent_protocol.replies import Package
-from stead.project.hosts import Host, Hosts, map_concurrently
+from stead.project.hosts import Host, Hosts
 from steadlib.cli.console import warn
 from steadlib.errors import ConflictError, ErrorCode, NotFoundError
 

@@ -8,11 +8,12 @@ from __future__ import annotations
 from contextlib import suppress
 from typing import Final
 
-from stead.project import desired_state, running_jobs
+from stead.hosts import running_jobs
+from stead.hosts.build import Builder
+from stead.project import desired_state, job_scopes
 from stead.project.configuration.project_file import PROJECT_FILE
 from stead.project.hosts import Host, Hosts
 from stead.project.steps import refresh
-from stead.project.steps.build import Builder
 from steadlib.cli.console import warn
 from steadlib.errors import ConflictError, ServiceError
 from supervisor.model.messages.service import LoadOptions, LoadService
@@ -63,7 +64,7 @@ def convert_servers(hosts: Hosts, builder: Builder | None) -> None:
         options.publish = [*map(str, spec.publish), *(options.publish or ())] or None
         if spec.ident.name == MARIADB:
             _rebuild_mariadb(hosts, builder, spec)
-        running_jobs.finish(running_jobs.select_project(hosts))
+        running_jobs.finish(job_scopes.select_project(hosts))
         host.say(f"restarting {spec.name} as another user")
         try:
             _reload(host, spec, options)

@@ -8,8 +8,8 @@ from contextlib import suppress
 from msgspec.structs import replace
 
 from stead import clones
+from stead.hosts.confirmation import confirm_plan
 from stead.project.configuration.project_file import PROJECT_FILE
-from stead.project.confirmation import confirm_plan
 from stead.project.hosts import Host, Hosts
 from stead.project.steps import private_network, tls_keys
 from stead.project.steps.authority import PROXY_GROUP

@@ -10,6 +10,7 @@ from hart.runtime.postgresql_variant import (
     require_supported,
 )
 from hart.version import ident_key
+from stead.hosts.build import Builder
 from stead.project import postgresql_rules
 from stead.project.agent_protocol.database_operations import DescribePostgresql, FindReleaseForData
 from stead.project.agent_protocol.operations import GetInventory
@@ -17,7 +18,6 @@ from stead.project.agent_protocol.replies import Package
 from stead.project.configuration.project_file import PROJECT_FILE
 from stead.project.hosts import Hosts
 from stead.project.steps import packages
-from stead.project.steps.build import Builder
 from steadlib.cli.console import warn
 
 

@@ -15,12 +15,16 @@ from typing import Final
 
 import msgspec
 
-from stead.project import network_rules, running_jobs
-from stead.project.agent_protocol.operations import GetInventory, ReadFile
+from stead.hosts import running_jobs
+from stead.hosts.confirmation import confirm_plan
+from stead.hosts.host import map_concurrently
+from stead.hosts.operations import ReadFile
+from stead.hosts.ring import wait_for_replication
+from stead.project import job_scopes, network_rules
+from stead.project.agent_protocol.operations import GetInventory
 from stead.project.configuration.project_file import PROJECT_FILE
-from stead.project.confirmation import confirm_plan
 from stead.project.differences import TUNNEL_PACKAGE, find_newest, plan_tunnel
-from stead.project.hosts import Host, Hosts, map_concurrently
+from stead.project.hosts import Host, Hosts
 from stead.project.steps import application, backing_services, settings
 from steadlib.cli.console import say, warn
 from steadlib.errors import (
@@ -85,7 +89,7 @@ def set_up(hosts: Hosts, members: Sequence[Host], *, force: bool = False) -> Non
     if users and project.database and any(host in hosts.running for host in hosts.configured):
         # These hosts cannot follow DATABASE_URL into the tunnel, and would fail its rollout.
         for host in (host for host in members if not host.uses_tunnel):
-            running_jobs.finish(running_jobs.select_project(hosts, [host]))
+            running_jobs.finish(job_scopes.select_project(hosts, [host]))
             host.say(f"draining and stopping {project.service}")
             host.send(UnloadService(name=project.service))
             host.refresh_services()
@@ -168,7 +172,7 @@ def write_config(hosts: Hosts, source: Host, old: NetworkConfig, new: NetworkCon
         changes, removed = network_rules.diff_configs(old, new)
         # The group may have unreachable members that belong to other projects.
         settings.apply_config(hosts, source, NETWORK_GROUP, changes, unset=removed, wait=False)
-        settings.wait_for_replication(source, hosts.connected)
+        wait_for_replication(source, hosts.connected)
 
 
 def read_status(host: Host) -> TunnelStatus:

@@ -15,14 +15,17 @@ from typing import Final
 from hart.ident import Ident
 from hart.runtime.backing_services import BACKING_SERVICES
 from hart.version import ident_key
-from stead.project import running_jobs
+from stead.hosts import install, running_jobs
+from stead.hosts.build import Builder
+from stead.hosts.local_state import get_state_dir
+from stead.hosts.plan_files import find_conda_lock
+from stead.hosts.replies import IncludedPackage, PackageUpdate
+from stead.project import job_scopes
 from stead.project.agent_protocol.operations import GetInventory, ListIncludedPackages
-from stead.project.agent_protocol.replies import IncludedPackage, PackageUpdate
 from stead.project.hosts import Hosts
-from stead.project.local_state import get_state_dir
-from stead.project.steps import connect, install, packages
+from stead.project.steps import connect, packages
 from stead.project.steps.backing_services import READY_TIMEOUT_S, switch_release
-from stead.project.steps.build import Builder, find_conda_lock
+from stead.project.steps.build import open_builder
 from steadlib.cli.console import say, warn
 from steadlib.errors import ErrorCode, SteadError
 from steadlib.files import make_dirs, write_atomic
@@ -93,7 +96,7 @@ def restart_server(hosts: Hosts, builder: Builder, name: str, release: str) -> N
     # A service that is loaded again starts the newest installed release.
     installed = map(Ident.parse, host.call(GetInventory()).installed)
     newest = max((ident for ident in installed if ident.family == family), key=ident_key)
-    running_jobs.finish(running_jobs.select_project(hosts))
+    running_jobs.finish(job_scopes.select_project(hosts))
     host.say(f"restarting {name} with {format_package(release)}")
     if str(newest) == release:
         options = LoadOptions(name=name)
@@ -147,7 +150,7 @@ def get_last_check_path(hosts: Hosts) -> Path:
 
 def open_builder(hosts: Hosts) -> Builder:
     surveys = install.survey_hosts([host.ssh for host in hosts.configured])
-    return Builder(hosts, connect.connect_builder(hosts, surveys))
+    return open_builder(hosts, connect.connect_builder(hosts, surveys))
 
 
 def describe_update(update: PackageUpdate, next_step: str) -> str:

@@ -18,19 +18,21 @@ from typing import Final
 
 from msgspec import structs
 
-from stead.project import data_rules, local_state, running_jobs
+from stead.hosts import running_jobs
+from stead.hosts.login import Login
+from stead.hosts.operations import StopSupervisor
+from stead.project import data_rules, job_scopes, local_state
 from stead.project.agent_protocol.operations import (
     DeleteSecrets,
     GetInventory,
     PurgeProject,
     SaveRecord,
-    StopSupervisor,
     Uninstall,
 )
 from stead.project.backups import lineage
 from stead.project.backups.backup_location import DEFAULT_LOCATION
 from stead.project.configuration import variables
-from stead.project.configuration.project_file import PROJECT_FILE, Login
+from stead.project.configuration.project_file import PROJECT_FILE
 from stead.project.hosts import Host, Hosts
 from stead.project.steps import data, packages, private_network, settings, tls_keys
 from stead.project.steps.web import PROXY_GROUP
@@ -226,7 +228,7 @@ def stop_returned_hosts(hosts: Hosts) -> None:
     """
     for host in hosts.leaving:
         if hosts.project_record.hosts[host.id].departed:
-            running_jobs.finish(running_jobs.select_project(hosts, [host]), wait_s=0)
+            running_jobs.finish(job_scopes.select_project(hosts, [host]), wait_s=0)
             for name in select_project_services(hosts.project.service, host.services):
                 host.send(UnloadService(name=name))
             host.refresh_services()
@@ -343,7 +345,7 @@ def warn_about_exposed_secrets(hosts: Hosts, label: str) -> None:
 def remove_leaving_hosts(hosts: Hosts, labels_to_purge: Collection[str]) -> None:
     while hosts.leaving:
         host = hosts.leaving[0]
-        running_jobs.finish(running_jobs.select_project(hosts, [host]))
+        running_jobs.finish(job_scopes.select_project(hosts, [host]))
         host.say(f"draining and stopping {hosts.project.service}")
         is_unused = remove(hosts, host)
         warn_about_exposed_secrets(hosts, host.label)

@@ -14,6 +14,7 @@ from typing import Any
 from msgspec import UNSET
 
 from hart.runtime.backing_services import BACKING_SERVICES
+from stead.hosts.ring import wait_for_replication
 from stead.project import desired_state
 from stead.project.agent_protocol.operations import (
     ForgetSecrets,
@@ -175,7 +176,7 @@ def restore_group(
     obsolete = find_obsolete_secrets(hosts, group, dropped_keys, is_shared=is_shared)
     host.call(ForgetSecrets(group=group, names=sorted(obsolete), by=hosts.user_name))
     if is_shared:
-        settings.wait_for_replication(host, hosts.connected)
+        wait_for_replication(host, hosts.connected)
         settings.share_secrets(hosts, group)
     values = {
         name: value for name, value in backup_settings.secrets.items() if name not in skipped_keys

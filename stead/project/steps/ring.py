@@ -8,23 +8,26 @@ from __future__ import annotations
 import time
 from collections.abc import Sequence
 from contextlib import suppress
-from typing import Final
 
-from stead.project import running_jobs
+from stead.hosts import operations as host_operations
+from stead.hosts import running_jobs
+from stead.hosts.confirmation import confirm_plan
+from stead.hosts.host import map_concurrently
+from stead.hosts.ring import (
+    JOIN_TIMEOUT_S,
+    RING_PORT,
+    find_unseen_hosts,
+    start_supervisor,
+    wait_for_replication,
+)
+from stead.hosts.ring_addresses import AddressSettings, assign_addresses, get_ip
 from stead.project.agent_protocol import operations
-from stead.project.confirmation import confirm_plan
-from stead.project.hosts import Host, Hosts, map_concurrently
+from stead.project.configuration.project_file import PROJECT_FILE
+from stead.project.hosts import Host, Hosts
 from stead.project.steps.operators import pin_on_new_hosts
-from stead.project.steps.ring_addresses import assign_addresses, get_ip
-from stead.project.steps.settings import wait_for_replication
-from steadlib.cli.console import say
+from steadlib.cli.console import say, warn
 from steadlib.errors import ConflictError, UnavailableError
-from supervisor.model.messages.ring import JoinRing, ListMembers
-from supervisor.model.messages.supervisor import GetSupervisorStatus
-
-START_TIMEOUT_S: Final = 90
-JOIN_TIMEOUT_S: Final = 30.0
-RING_PORT: Final = 9638
+from supervisor.model.messages.ring import JoinRing
 
 
 def read_ring_keys(hosts: Hosts) -> tuple[Host, dict[Host, set[str]]]:
@@ -75,45 +78,42 @@ def form_ring(hosts: Hosts, *, yes: bool) -> None:
     if keyless_hosts:
         running_jobs.finish(jobs)
         # A supervisor reads the ring key only at startup, so it must be restarted to use the key.
-        map_concurrently(keyless_hosts, lambda host: host.call(operations.MarkRestart()))
+        map_concurrently(keyless_hosts, lambda host: host.call(host_operations.MarkRestart()))
         if not key_names_by_host[key_source]:
-            key_source.call(operations.GenerateRingKey("stead"))
+            key_source.call(host_operations.GenerateRingKey("stead"))
         # A key file is named RING-REVISION.sym.key. A newly created ring is named `stead`.
         newest_key_file = max(key_names_by_host[key_source], default="stead-")
         ring_name = newest_key_file.rpartition("-")[0]
-        key = key_source.call(operations.ExportRingKey(ring_name))
+        key = key_source.call(host_operations.ExportRingKey(ring_name))
         map_concurrently(
             [host for host in keyless_hosts if host is not key_source],
-            lambda host: host.call(operations.ImportKey(key)),
+            lambda host: host.call(host_operations.ImportKey(key)),
         )
     map_concurrently(hosts.connected, start_supervisor)
     new_hosts = [host for host in keyless_hosts if host is not key_source]
     pin_on_new_hosts(hosts, key_source, new_hosts)
-    with assign_addresses(hosts):
+    with assign_addresses(hosts.configured, read_address_settings(hosts)):
         join_hosts(hosts.connected)
     if len(hosts.configured) > 1:
         say(f"ring: {', '.join(f'{host.label} at {get_ip(host)}' for host in hosts.configured)}")
     wait_for_replication(key_source, keyless_hosts)
 
 
+def read_address_settings(hosts: Hosts) -> AddressSettings:
+    stated = hosts.project.addresses
+    for label in sorted(stated.keys() - {host.label for host in hosts.connected}):
+        warn(f"[addresses] lists {label}, which is not in hosts; next: correct {PROJECT_FILE}")
+    return AddressSettings(
+        file=PROJECT_FILE,
+        assume_yes=hosts.assume_yes,
+        stated=stated,
+        deployed={label: hosts.project_record.get_stated_address(label) for label in stated},
+        is_encrypted=hosts.uses_private_network,
+    )
+
+
 def list_ring_keys(host: Host) -> set[str]:
     return {name for name in host.call(operations.GetInventory()).keys if name.endswith(".sym.key")}
-
-
-def start_supervisor(host: Host) -> None:
-    has_just_started = host.call(operations.StartSupervisor())
-    if has_just_started:
-        host.say("starting the supervisor")
-        host.snapshots.clear()
-    try:
-        running_build = host.send(GetSupervisorStatus()).build
-    except UnavailableError:
-        running_build = host.send(GetSupervisorStatus(), starts_s=START_TIMEOUT_S).build
-    installed_build = host.call(operations.GetBuild())
-    if running_build != installed_build:
-        host.say("upgrading the supervisor")
-        host.call(operations.UpgradeSupervisor())
-    host.refresh_services()
 
 
 def join_hosts(hosts: Sequence[Host]) -> None:
@@ -154,11 +154,3 @@ def join_hosts(hosts: Sequence[Host]) -> None:
                 time.sleep(0.2)
 
     map_concurrently(hosts, join)
-
-
-def find_unseen_hosts(host: Host, hosts: Sequence[Host]) -> list[Host]:
-    """Return the other hosts that `host` does not see as alive."""
-    alive: set[str] = set()
-    if len(hosts) > 1:
-        alive = {row.member for row in host.send(ListMembers()).rows if row.health == "alive"}
-    return [other for other in hosts if other is not host and other.member_id not in alive]

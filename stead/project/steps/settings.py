@@ -8,26 +8,20 @@ form (see `supervisor.model.secrets.stored_form`) and preserve every byte.
 
 from __future__ import annotations
 
-import time
 from collections.abc import Callable, Collection, Mapping, Sequence
 from getpass import getpass
 from typing import Any, Final, TypeVar
 
 from hart.config.secret_names import generate_secret, is_internal_secret, is_secret
 from hart.toml import dumps
-from stead.project.agent_protocol.operations import (
-    CompareSecrets,
-    ListVersions,
-    ReadConfig,
-    StoreSecrets,
-)
+from stead.hosts.ring import wait_for_replication
+from stead.hosts.ssh import is_interactive
+from stead.project.agent_protocol.operations import CompareSecrets, ReadConfig, StoreSecrets
 from stead.project.configuration import variables
 from stead.project.hosts import Host, Hosts
-from stead.project.ssh_transport.ssh import is_interactive
 from steadlib.cli.console import say
-from steadlib.errors import ConfigError, ConflictError, LimitError, UnavailableError
+from steadlib.errors import ConfigError, ConflictError, LimitError
 from steadlib.limits import GROUP_CONFIG_MAX
-from steadlib.polling import poll_until
 from supervisor.base import clock
 from supervisor.cli.configuration.sealing import fetch_named_readers, seal_value
 from supervisor.features.notifications import message
@@ -40,7 +34,6 @@ from supervisor.model.messages.config import (
 from supervisor.model.secrets.restrictions import is_restricted
 
 T = TypeVar("T")
-GOSSIP_TIMEOUT_S: Final = 60.0
 # This timeout is generous because a rollout enforces its own deadlines.
 ROLLOUT_TIMEOUT_S: Final = 3600
 
@@ -197,28 +190,6 @@ def share_webhook_secrets(hosts: Hosts) -> None:
     """Share the webhook's secrets with the project's hosts, if one of them can read them."""
     if any(can_read_secrets(host, message.SECRETS_GROUP) for host in hosts.connected):
         share_secrets(hosts, message.SECRETS_GROUP)
-
-
-def wait_for_replication(source: Host, hosts: Sequence[Host]) -> None:
-    """Wait until the documents stored on `source` have replicated to `hosts`."""
-    if not (peers := [host for host in hosts if host is not source]):
-        return
-    required_versions = source.call(ListVersions())
-    deadline = time.monotonic() + GOSSIP_TIMEOUT_S
-    for host in peers:
-        for _ in poll_until(deadline, 0.1):
-            if not is_behind(host.call(ListVersions()), required_versions):
-                break
-        else:
-            raise UnavailableError(
-                host.label,
-                f"did not receive the configuration from {source.label}",
-                next="open port 9638 for TCP as well as UDP",
-            )
-
-
-def is_behind(versions: Mapping[str, int], required_versions: Mapping[str, int]) -> bool:
-    return any(versions.get(key, -1) < version for key, version in required_versions.items())
 
 
 def start_and_supply_missing_values(hosts: Hosts, host: Host, start: Callable[[], T]) -> T:

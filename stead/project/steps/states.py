@@ -9,10 +9,12 @@ from collections.abc import Collection
 from typing import NoReturn
 
 from stead import clones
+from stead.hosts.host import map_concurrently
+from stead.hosts.login import Login
 from stead.project import history
 from stead.project.configuration.project_directory import ProjectDirectory, read_hosts
-from stead.project.configuration.project_file import PROJECT_FILE, Login
-from stead.project.hosts import Host, Hosts, map_concurrently
+from stead.project.configuration.project_file import PROJECT_FILE
+from stead.project.hosts import Host, Hosts
 from stead.project.steps import removal, settings
 from steadlib.errors import ConflictError, NotFoundError
 from supervisor.base import clock

@@ -4,8 +4,9 @@ from __future__ import annotations
 
 from collections.abc import Mapping
 
+from stead.hosts.confirmation import confirm_plan
+from stead.hosts.ring import wait_for_replication
 from stead.project import tls_key_rules
-from stead.project.confirmation import confirm_plan
 from stead.project.hosts import Host, Hosts
 from stead.project.steps import authority, settings
 from stead.project.steps.authority import PROXY_GROUP
@@ -206,4 +207,4 @@ def find_reader(hosts: Hosts, stored: StoredSecret | None) -> Host | None:
 
 def change_hosts(hosts: Hosts, host: Host, name: str, member_ids: set[str]) -> None:
     host.send(ChangeCertificateHosts(group=PROXY_GROUP, names=[name], hosts=sorted(member_ids)))
-    settings.wait_for_replication(host, hosts.configured)
+    wait_for_replication(host, hosts.configured)

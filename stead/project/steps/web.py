@@ -9,6 +9,8 @@ from typing import Final
 
 from msgspec import UNSET
 
+from stead.hosts.confirmation import confirm_plan
+from stead.hosts.host import map_concurrently
 from stead.project import site_rules
 from stead.project.agent_protocol.operations import (
     DescribePackage,
@@ -19,10 +21,9 @@ from stead.project.agent_protocol.operations import (
 )
 from stead.project.agent_protocol.replies import SiteResponse
 from stead.project.configuration.project_file import PROJECT_FILE
-from stead.project.confirmation import confirm_plan
 from stead.project.differences import plan_proxy
 from stead.project.endpoints import Endpoint, list_port_endpoints
-from stead.project.hosts import Host, Hosts, map_concurrently
+from stead.project.hosts import Host, Hosts
 from stead.project.outside_check import OutsideCheck
 from stead.project.steps import authority, settings, tls_keys
 from steadlib.cli.console import say, warn

@@ -20,9 +20,9 @@ from builder.plan.model import Plan
 from builder.plan.plan_toml import read_plan
 from builder.plan.questions import read_questions
 from hart.image.launcher.relay import plan_routes
+from stead.hosts.plan_files import list_image_files
 from stead.project import plan_questions
 from stead.project.cli import settings
-from stead.project.steps.build import list_image_files
 from steadlib.errors import ConflictError, NotFoundError, PlanError, UsageError
 
 DOCKERFILE = 'FROM base AS web\nCOPY index.html /\nEXPOSE 443 80\nCMD ["serve"]\n'

@@ -11,7 +11,7 @@ from builder.image.core.documents import ImageConfig, RootFs
 from builder.image.engine import Engine
 from builder.image.layer_cache import LayerCache
 from builder.image.registry import qualify_name
-from stead.project.agent_protocol.protocol import CHUNK_SIZE
+from stead.hosts.protocol import CHUNK_SIZE
 from steadlib.errors import TrustError
 from tests.support.packages.oci_archive import file, make_layer
 

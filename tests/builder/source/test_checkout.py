@@ -15,7 +15,7 @@ from builder.source.folder import (
     list_git_files,
     select_files,
 )
-from stead.project.steps.build import list_source_files
+from stead.hosts.plan_files import list_source_files
 from steadlib.errors import NotFoundError
 from tests.support.builder.workshop import Workshop
 

@@ -16,7 +16,7 @@ from pathlib import Path
 
 import pytest
 
-from stead.project.preflight import PROGRAM, SURVEY_SCRIPT, Survey
+from stead.hosts.preflight import PROGRAM, SURVEY_SCRIPT, Survey
 from steadlib.linux.needrestart import NEEDRESTART_PATH
 from supervisor.cli.systemd.systemd_unit import adapt_to_selinux
 from tests.support import debian

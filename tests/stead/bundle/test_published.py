@@ -9,9 +9,9 @@ from unittest.mock import Mock
 
 import pytest
 
+from stead.hosts.preflight import Survey
 from stead.project import local_state
-from stead.project.preflight import Survey
-from stead.project.steps.install import plan_installs
+from stead.project.bundles.programs import plan_installs
 from steadlib.errors import NotFoundError, TrustError
 from tests.support.aws.fake_aws import serving
 

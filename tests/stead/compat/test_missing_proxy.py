@@ -7,8 +7,9 @@ from unittest.mock import Mock
 
 import pytest
 
-from stead.project.agent import control, main, projects
-from stead.project.agent_protocol.protocol import Call
+from stead.hosts.agent import control
+from stead.hosts.protocol import Call
+from stead.project.agent import main, projects
 from steadlib.errors import ServiceError
 from steadlib.messages import to_plain
 from supervisor.base.control.client import error_from_wire

@@ -7,7 +7,7 @@ in stead.toml.
 import pytest
 from msgspec.structs import replace
 
-from stead.project.address_rules import HostAddresses, choose_addresses
+from stead.hosts.address_rules import HostAddresses, choose_addresses
 from stead.project.configuration.project_file import PRODUCTION, parse
 from steadlib.errors import FormatError
 

@@ -11,12 +11,12 @@ from typing import Any, cast
 
 import pytest
 
+from stead.hosts.old_agent import OldAgent
+from stead.hosts.operations import Forward
 from stead.project import desired_state
-from stead.project.agent_protocol.operations import Forward
 from stead.project.configuration.project_file import Project
 from stead.project.hosts import Hosts
 from stead.project.snapshot import Snapshots
-from stead.project.ssh_transport.old_agent import OldAgent
 from stead.project.steps import application, settings
 from stead.project.stored_options import format_options
 from steadlib.errors import LimitError, ServiceError

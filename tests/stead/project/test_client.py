@@ -11,17 +11,11 @@ from typing import get_type_hints
 
 import pytest
 
+from stead.hosts.connection import Agent
+from stead.hosts.operations import BuildPackage, InitPlan, ReadFile, RunCommand, WriteFile
+from stead.hosts.protocol import Operation
 from stead.project import cli
 from stead.project.agent.main import MODULES, load_handlers
-from stead.project.agent_protocol.operations import (
-    BuildPackage,
-    InitPlan,
-    ReadFile,
-    RunCommand,
-    WriteFile,
-)
-from stead.project.agent_protocol.protocol import Operation
-from stead.project.ssh_transport.connection import Agent
 from steadlib.errors import FormatError, NotFoundError
 
 # This script imports modules in a simulated macOS. It removes the Linux-only APIs, and blocks the

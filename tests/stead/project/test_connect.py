@@ -7,13 +7,14 @@ from unittest.mock import MagicMock
 import pytest
 from click.testing import CliRunner
 
+from stead.hosts.build import PlanChoice
+from stead.hosts.login import Login
+from stead.hosts.preflight import Survey
 from stead.project import up
 from stead.project.cli import settings
-from stead.project.configuration.project_file import Login, Project
+from stead.project.configuration.project_file import Project
 from stead.project.hosts import Hosts
-from stead.project.preflight import Survey
 from stead.project.steps import connect
-from stead.project.steps.build import PlanChoice
 from steadlib.errors import ConflictError, NotFoundError, UnavailableError
 
 PROJECT = Project(name="shop", hosts=(Login.parse("a"), Login.parse("b")))

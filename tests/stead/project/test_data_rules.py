@@ -2,8 +2,9 @@
 
 import pytest
 
+from stead.hosts.login import Login
 from stead.project.agent_protocol.replies import Package
-from stead.project.configuration.project_file import Login, Project
+from stead.project.configuration.project_file import Project
 from stead.project.data_rules import find_data_paths, reject_split_data
 from steadlib.errors import ConflictError
 

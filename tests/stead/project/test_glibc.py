@@ -9,10 +9,10 @@ from unittest.mock import MagicMock
 import pytest
 
 from hart.installed.c_library import MANIFEST_LINE, get_host_glibc
-from stead.project.agent.commands import list_artifacts
-from stead.project.agent_protocol.operations import ListArtifacts, Lock
-from stead.project.configuration.project_file import Login
-from stead.project.preflight import SURVEY_SCRIPT, Survey, check_host_requirements
+from stead.hosts.agent.commands import list_artifacts
+from stead.hosts.login import Login
+from stead.hosts.operations import ListArtifacts, Lock
+from stead.hosts.preflight import SURVEY_SCRIPT, Survey, check_host_requirements
 from stead.project.steps import build, connect
 from steadlib.errors import UsageError
 from tests.support.depot.simulator import ident, make_package

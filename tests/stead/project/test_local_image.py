@@ -9,10 +9,11 @@ import pytest
 
 from builder.image import obtain
 from hart.target import host_target
-from stead.project.agent_protocol.operations import ProbeBuilder
-from stead.project.agent_protocol.replies import BuilderFacts
-from stead.project.configuration.project_file import Login, Project
-from stead.project.steps.local_image import LocalImage
+from stead.hosts.local_image import LocalImage
+from stead.hosts.login import Login
+from stead.hosts.operations import ProbeBuilder
+from stead.hosts.replies import BuilderFacts
+from stead.project.configuration.project_file import Project
 from steadlib.cli.console import collect_warnings
 from tests.support.packages.oci_archive import file, make_layer, write_image
 

@@ -9,8 +9,9 @@ from types import SimpleNamespace
 
 import pytest
 
+from stead.hosts.login import Login
 from stead.project import protection
-from stead.project.configuration.project_file import Login, Project
+from stead.project.configuration.project_file import Project
 from steadlib.errors import ConflictError, SteadError
 
 

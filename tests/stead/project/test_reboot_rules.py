@@ -6,14 +6,14 @@ from typing import Any
 
 import pytest
 
-from stead.project.reboot_rules import (
+from stead.hosts.reboot import require_no_inhibitor
+from stead.hosts.reboot_rules import (
     Services,
     list_down_services,
     list_interrupted_services,
     list_unrecovered_services,
     order_hosts,
 )
-from stead.project.steps.reboot import require_no_inhibitor
 from steadlib.errors import ConflictError
 from supervisor.model.messages.service_status import ProcessRow, ServiceRow
 

@@ -5,7 +5,7 @@ from pathlib import Path
 
 import pytest
 
-from stead.project.steps.build import stream_archive, update_plan_files
+from stead.hosts.plan_files import stream_archive, update_plan_files
 from steadlib.errors import FormatError
 from tests.support.builder.tar_files import member, write_tar
 from tests.support.packages.extraction import extract

@@ -6,10 +6,11 @@ from types import SimpleNamespace
 
 import pytest
 
-from stead.project import running_jobs
+from stead.hosts import running_jobs
+from stead.hosts.running_jobs import RunningJob
+from stead.project import job_scopes
 from stead.project.configuration.project_file import Project
 from stead.project.hosts import Host
-from stead.project.running_jobs import RunningJob
 from stead.project.snapshot import Snapshots
 from supervisor.model.messages.service_status import ProcessRow, RunRow, ServiceRow
 
@@ -50,6 +51,6 @@ def test_a_reboot_affects_all_local_jobs_and_the_clients_of_a_database(neighbor,
     """Host web1 reboots. Jobs on web2 are affected only if their database runs on web1."""
     first, second = JobHost("web1", "shop", neighbor), JobHost("web2", "shop", "forum")
     hosts = SimpleNamespace(project=Project(name="shop"), connected=[first, second])
-    jobs = running_jobs.read_running(running_jobs.select_host(hosts, first))
+    jobs = running_jobs.read_running(job_scopes.select_host(hosts, first))
     assert [job.service for job in jobs if job.host == "web1"] == ["shop", neighbor]
     assert [job.service for job in jobs if job.host == "web2"] == clients

@@ -7,10 +7,10 @@ from unittest.mock import Mock
 
 import pytest
 
+from stead.hosts.ssh import Ssh
 from stead.project import outside_check, visitor
 from stead.project.agent_protocol.replies import Package
 from stead.project.endpoints import Endpoint, list_port_endpoints
-from stead.project.ssh_transport.ssh import Ssh
 from tests.support.projects.project_files import parse_project
 
 # Each value says whether the domain has HTTPS.

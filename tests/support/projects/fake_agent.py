@@ -11,10 +11,12 @@ from types import SimpleNamespace, UnionType
 import msgspec
 from msgspec.structs import replace
 
-from stead.project.agent_protocol import operations, protocol
-from stead.project.agent_protocol.protocol import Call, Hello, Operation, Response
+from stead.hosts import operations as host_operations
+from stead.hosts import protocol
+from stead.hosts.login import Login
+from stead.hosts.protocol import Call, Hello, Operation, Response
+from stead.project.agent_protocol import operations
 from stead.project.agent_protocol.replies import BackupStatus, Inventory, Package, SiteResponse
-from stead.project.configuration.project_file import Login
 from stead.project.differences import PROXY_PACKAGE, TUNNEL_PACKAGE
 from steadlib.messages import from_plain, to_plain
 from supervisor.base.control.messages import Request
@@ -98,9 +100,9 @@ class FakeAgent:
 
     def run(self, operation, sink):  # noqa: C901
         match operation:
-            case operations.ReadSnapshot():
+            case host_operations.ReadSnapshot():
                 return list(map(self.respond, operation.queries))
-            case operations.Forward():
+            case host_operations.Forward():
                 return self.send(decode(Request, operation.command, operation.fields))
             case operations.ReadRecord():
                 return self.record
@@ -110,7 +112,7 @@ class FakeAgent:
                 return Inventory(
                     installed=self.installed, packages=self.archives, keys=self.keys, has_nft=True
                 )
-            case operations.InstallFiles():
+            case host_operations.InstallFiles():
                 self.archives += [path.rpartition("/")[2] for path in operation.paths]
                 self.installed.append("/".join(self.archives[-1].split("-")[:4]))
             case operations.DescribePackage():

@@ -11,10 +11,12 @@ from typing import Any
 import msgspec
 from msgspec.structs import replace
 
+from stead.hosts import operations as host_operations
+from stead.hosts.login import Login
 from stead.project.agent_protocol import operations
 from stead.project.agent_protocol.replies import Inventory
 from stead.project.configuration import variables
-from stead.project.configuration.project_file import Login, Project
+from stead.project.configuration.project_file import Project
 from stead.project.differences import TUNNEL_PACKAGE
 from stead.project.hosts import Host, Hosts
 from stead.project.snapshot import Snapshots
@@ -150,10 +152,10 @@ class FakeHost(Host):
                 return Inventory(
                     installed=[f"{TUNNEL_PACKAGE}/1/20260101000000"], packages=[], keys=[]
                 )
-            case operations.ReadFile():
+            case host_operations.ReadFile():
                 links = self.probe() if self.links is None else self.links
                 options["sink"](msgspec.json.encode(TunnelStatus(self.id, links=links)))
-            case operations.ListVersions():
+            case host_operations.ListVersions():
                 return {}
             case operations.SaveRecord():
                 self.ring.record = Record.from_wire(operation.value)

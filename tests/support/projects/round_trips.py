@@ -14,10 +14,10 @@ from pathlib import Path
 from unittest.mock import patch
 
 from stead import main
-from stead.project.agent_protocol.operations import BuildPackage
+from stead.hosts.connection import Agent
+from stead.hosts.operations import BuildPackage
+from stead.hosts.ssh import Ssh
 from stead.project.hosts import Host
-from stead.project.ssh_transport.connection import Agent
-from stead.project.ssh_transport.ssh import Ssh
 from supervisor.model.messages.deploy import StartRollout
 
 BUILD, ROLLOUT = BuildPackage.wire_name(), StartRollout.command_name()

@@ -17,6 +17,8 @@ from functools import partial
 from pathlib import Path
 from typing import Final
 
+from stead.hosts.agent.control import send
+from stead.hosts.preflight import PROGRAM
 from stead.project.agent.archiver.copier import Copier, Source
 from stead.project.agent.archiver.copy_server import CopyServer
 from stead.project.agent.backup_and_restore.backups import (
@@ -26,12 +28,10 @@ from stead.project.agent.backup_and_restore.backups import (
     read_state,
 )
 from stead.project.agent.backup_and_restore.log_archive.archiver import archive_log
-from stead.project.agent.control import send
 from stead.project.agent.programs import run_guarded
 from stead.project.agent.projects import ensure_project_dir, load_record
 from stead.project.backups.backup_location import DEFAULT_LOCATION, BackupPlace
 from stead.project.backups.log_rules import ServerAddress
-from stead.project.preflight import PROGRAM
 from steadlib.cli.console import warn
 from steadlib.errors import ServiceError, SteadError
 from supervisor.features.projects.copies import HEARTBEAT_FILE, PORT_TAKEN_FILE

@@ -9,12 +9,12 @@ from contextlib import suppress
 from pathlib import Path
 from typing import Final
 
+from stead.hosts.protocol import PROJECTS_DIR
 from stead.project.agent.backup_and_restore.backups import read_state
 from stead.project.agent.data_directory import NON_DATA_ENTRIES, DataDirectory
 from stead.project.agent.programs import compute_reserve
 from stead.project.agent.projects import load_record
 from stead.project.agent_protocol.operations import SurveyCopy
-from stead.project.agent_protocol.protocol import PROJECTS_DIR
 from stead.project.agent_protocol.replies import CopySurvey
 from stead.project.backups.backup_location import DEFAULT_LOCATION, BackupPlace
 from steadlib.errors import ConflictError

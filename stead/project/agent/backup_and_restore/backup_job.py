@@ -32,6 +32,7 @@ from hart.image.unsaved import find_unsaved_data
 from hart.image.volume_setup import REPLACED_PREFIX, VolumeSetup
 from hart.image.volumes import LIST_FILE, read_stored_volumes
 from hart.runtime.backing_services import BACKING_SERVICES
+from stead.hosts.agent.control import send
 from stead.project.agent import databases, group_state
 from stead.project.agent.backup_and_restore import kept_packages, staging
 from stead.project.agent.backup_and_restore.backups import (
@@ -50,7 +51,6 @@ from stead.project.agent.backup_and_restore.restic import (
     STARTED_TAG,
     Repository,
 )
-from stead.project.agent.control import send
 from stead.project.agent.data_directory import NON_DATA_ENTRIES, DataDirectory
 from stead.project.agent.database_backups import redis, sqlite
 from stead.project.agent.programs import DiskGuard, ProgramRunner

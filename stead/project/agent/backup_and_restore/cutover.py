@@ -24,15 +24,17 @@ from typing import Final
 
 from msgspec.structs import replace
 
+from stead.hosts import operations as host_operations
+from stead.hosts.agent.channel import Channel
+from stead.hosts.agent.control import send
+from stead.hosts.agent.lock import take_lock
+from stead.hosts.preflight import PROGRAM
+from stead.hosts.protocol import JOURNAL_FILE, LOCK_PATH, PROJECTS_DIR
 from stead.project.agent import group_state, projects
 from stead.project.agent.backup_and_restore import staging
-from stead.project.agent.channel import Channel
-from stead.project.agent.control import send
 from stead.project.agent.data_directory import Exchange
 from stead.project.agent.databases import is_loaded
-from stead.project.agent.lock import take_lock
 from stead.project.agent_protocol import operations
-from stead.project.agent_protocol.protocol import JOURNAL_FILE, LOCK_PATH, PROJECTS_DIR
 from stead.project.backups.cutover_rules import (
     Announcement,
     FormerService,
@@ -42,7 +44,6 @@ from stead.project.backups.cutover_rules import (
     should_roll_back_alone,
     undo_own_writes,
 )
-from stead.project.preflight import PROGRAM
 from stead.project.stored_options import read_options
 from steadlib.cli.console import say
 from steadlib.errors import NotFoundError, SteadError
@@ -272,7 +273,7 @@ def announce_outcome(journal: Journal, outcome: Outcome) -> None:
     """
     versions = {
         key: version
-        for key, version in projects.list_document_versions(operations.ListVersions()).items()
+        for key, version in projects.list_document_versions(host_operations.ListVersions()).items()
         if is_setting(key, journal)
     }
     # A version counts the changes to a setting.
@@ -306,7 +307,7 @@ def await_outcome(journal: Journal, timeout_s: float = float("inf")) -> Outcome 
         time.sleep(POLL_S)
     deadline = time.monotonic() + GOSSIP_TIMEOUT_S
     for _ in poll_until(deadline, POLL_S):
-        versions = projects.list_document_versions(operations.ListVersions())
+        versions = projects.list_document_versions(host_operations.ListVersions())
         if not is_behind(versions, announcement.versions):
             break
     return announcement.outcome

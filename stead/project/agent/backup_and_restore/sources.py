@@ -13,18 +13,18 @@ from dataclasses import replace
 from pathlib import Path
 from typing import Final
 
-from stead.project.agent import commands
+from stead.hosts.agent import commands
+from stead.hosts.agent.channel import Channel
+from stead.hosts.protocol import PROJECTS_DIR
 from stead.project.agent.backup_and_restore import kept_packages
 from stead.project.agent.backup_and_restore.backups import lock_backups, open_repository
 from stead.project.agent.backup_and_restore.log_archive.host import ArchiveHost
 from stead.project.agent.backup_and_restore.log_archive.repository import LogRepository
 from stead.project.agent.backup_and_restore.restic import Repository
-from stead.project.agent.channel import Channel
 from stead.project.agent.programs import DiskGuard
 from stead.project.agent.projects import ensure_project_dir
 from stead.project.agent_protocol import operations
 from stead.project.agent_protocol.operations import RepositoryAccess
-from stead.project.agent_protocol.protocol import PROJECTS_DIR
 from stead.project.agent_protocol.replies import BackupReleases, SourceContents
 from stead.project.backups.backup_location import BackupPlace
 from stead.project.backups.log_catalog import LOG_SUFFIX

@@ -22,19 +22,19 @@ from hart.ident import Ident
 from hart.installed.tree import InstalledPackage, InstalledTree
 from hart.runtime.backing_services import BACKING_SERVICES
 from hart.runtime.database_data import get_major_version, opens_data
+from stead.hosts.agent.channel import Channel
+from stead.hosts.protocol import JOURNAL_FILE, PROJECTS_DIR
 from stead.project.agent import databases
 from stead.project.agent.backup_and_restore import kept_packages, sources
 from stead.project.agent.backup_and_restore.backups import access_private_file, lock_backups
 from stead.project.agent.backup_and_restore.log_archive.replay import replay
 from stead.project.agent.backup_and_restore.log_archive.repository import LogRepository
 from stead.project.agent.backup_and_restore.restic import Repository
-from stead.project.agent.channel import Channel
 from stead.project.agent.data_directory import DataDirectory, chown_tree
 from stead.project.agent.database_backups import detach, postgresql, sqlite, versions
 from stead.project.agent.programs import DiskGuard, ProgramRunner
 from stead.project.agent.projects import ROOT, ensure_project_dir
 from stead.project.agent_protocol.operations import DiscardStaged, RepositoryAccess, StageBackup
-from stead.project.agent_protocol.protocol import JOURNAL_FILE, PROJECTS_DIR
 from stead.project.agent_protocol.replies import StagedBackup
 from stead.project.backups.log_catalog import Recovery
 from steadlib.errors import (

@@ -9,7 +9,7 @@ import threading
 
 import click
 
-from stead.project.agent_protocol.protocol import GREETING
+from stead.hosts.protocol import GREETING
 from stead.project.database.relay import copy_from_socket, copy_to_socket
 from steadlib.cli import declare
 from steadlib.errors import UnavailableError

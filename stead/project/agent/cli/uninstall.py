@@ -8,10 +8,10 @@ from pathlib import Path
 import click
 
 from hart.root import DEFAULT_ROOT
-from stead.project.agent.lock import take_lock
+from stead.hosts.agent.lock import take_lock
+from stead.hosts.confirmation import confirm_plan
+from stead.hosts.protocol import LOCK_PATH
 from stead.project.agent.uninstall import find_installation, remove_stead
-from stead.project.agent_protocol.protocol import LOCK_PATH
-from stead.project.confirmation import confirm_plan
 from steadlib.cli import declare
 from steadlib.cli.console import say, show_json
 from steadlib.cli.options import json_option, root_option

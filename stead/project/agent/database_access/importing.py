@@ -16,8 +16,8 @@ from typing import Final
 
 from hart.runtime.database_data import read_extensions
 from hart.runtime.postgresql_variant import POSTGRESQL
+from stead.hosts.agent.channel import Channel
 from stead.project.agent.backup_and_restore.backups import lock_backups
-from stead.project.agent.channel import Channel
 from stead.project.agent.database_access.servers import (
     create_runner,
     log_in_as_application,

@@ -7,8 +7,9 @@ from hart.installed.tree import InstalledTree
 from hart.runtime.backing_services import BACKING_SERVICES
 from hart.runtime.database_data import opens_data, read_collation, read_release_variant
 from hart.runtime.server_login import read_server_login
+from stead.hosts.agent.channel import Channel
+from stead.hosts.protocol import CHUNK_SIZE
 from stead.project.agent import databases, group_state
-from stead.project.agent.channel import Channel
 from stead.project.agent.data_directory import DataDirectory
 from stead.project.agent.database_backups import mariadb, postgresql, redis
 from stead.project.agent.programs import DiskGuard, ProgramRunner
@@ -22,7 +23,6 @@ from stead.project.agent_protocol.database_operations import (
     GetDatabaseLogin,
     PostgresqlRelease,
 )
-from stead.project.agent_protocol.protocol import CHUNK_SIZE
 from steadlib.errors import ConflictError
 from supervisor.service.data.database_releases import find_release_for_data
 

@@ -6,10 +6,10 @@ from pathlib import Path
 import pytest
 
 from hart.archive.tar_sink import open_tar_sink
-from stead.project.agent.old_builds import delete_old_builds
-from stead.project.agent_protocol.operations import Pack, TidyBuilds, Unpack
-from stead.project.ssh_transport.connection import Agent
-from stead.project.steps.build import stream_archive
+from stead.hosts.agent.old_builds import delete_old_builds
+from stead.hosts.connection import Agent
+from stead.hosts.operations import Pack, TidyBuilds, Unpack
+from stead.hosts.plan_files import stream_archive
 from steadlib.errors import FormatError
 
 

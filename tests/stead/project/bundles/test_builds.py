@@ -6,7 +6,7 @@ from pathlib import Path
 import pytest
 
 from stead.bundle.parts import PROXY, TUNNEL
-from stead.project.bundles import builds
+from stead.hosts.bundles import builds
 from steadlib import about
 from steadlib.errors import BuildError
 from tests.support.waiting import until

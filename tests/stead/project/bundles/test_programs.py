@@ -10,12 +10,13 @@ from unittest.mock import Mock
 import pytest
 
 from stead.bundle.parts import BASE, PROXY, TUNNEL
+from stead.hosts.bundles import builds, upload
+from stead.hosts.local_state import Archive
+from stead.hosts.login import Login
+from stead.hosts.preflight import Survey
 from stead.project import local_state
-from stead.project.bundles import builds, upload
-from stead.project.configuration.project_file import Login, Project
-from stead.project.local_state import Archive
-from stead.project.preflight import Survey
-from stead.project.steps.install import plan_installs
+from stead.project.bundles.programs import plan_installs
+from stead.project.configuration.project_file import Project
 from steadlib.errors import BuildError, NotFoundError, StorageError
 
 OLDER, CURRENT, NEWER = "20260101000000", "20260202000000", "20260303000000"

@@ -6,8 +6,8 @@ from pathlib import Path
 import pytest
 
 from builder.source.cache import sha256_of
-from stead.project.bundles.upload import EXIT_NO_PROGRAM, UNPACK_SCRIPT
-from stead.project.ssh_transport.ssh_arguments import encode_command
+from stead.hosts.bundles.upload import EXIT_NO_PROGRAM, UNPACK_SCRIPT
+from stead.hosts.ssh_arguments import encode_command
 
 CREATE_ARCHIVE = """for name in stead web-server; do
   install -D /bin/true "source/hab/pkgs/stead/$name/1/$0/bin/$name"

@@ -7,9 +7,10 @@ import tomllib
 
 import pytest
 
+from stead.hosts.login import Login
 from stead.project.backups.backup_location import BackupPlace
 from stead.project.configuration import project_directory
-from stead.project.configuration.project_file import Login, derive_project_name, parse, with_values
+from stead.project.configuration.project_file import derive_project_name, parse, with_values
 from steadlib.errors import InputError, NotFoundError
 
 PROJECT_FILE = """# our shop

@@ -13,8 +13,8 @@ import pytest
 from hypothesis import example, given, settings
 from hypothesis import strategies as st
 
-from stead.project.configuration.project_file import Login
-from stead.project.ssh_transport.ssh import Ssh
+from stead.hosts.login import Login
+from stead.hosts.ssh import Ssh
 from steadlib.errors import DeniedError
 
 pytestmark = [

@@ -12,9 +12,9 @@ from pathlib import Path
 import pytest
 
 from hart.root import Root
+from stead.hosts.old_agent import format_options
 from stead.project import desired_state, stored_options
 from stead.project.configuration.project_file import Project
-from stead.project.ssh_transport.old_agent import format_options
 from supervisor.base import clock
 from supervisor.model.spec.update_policy import DEFAULT_POLICY
 from supervisor.service.zero_downtime import memory

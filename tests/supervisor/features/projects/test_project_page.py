@@ -9,7 +9,7 @@ import pytest
 from msgspec import structs
 from msgspec.structs import replace
 
-from stead.project.dashboard_tunnel import sign_in
+from stead.hosts.dashboard_tunnel import sign_in
 from supervisor.features.metrics.core.graph import locate_times
 from supervisor.features.metrics.core.spans import HOUR
 from supervisor.features.projects import project_page

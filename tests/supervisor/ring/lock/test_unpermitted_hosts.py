@@ -9,7 +9,7 @@ from types import SimpleNamespace
 
 import pytest
 
-from stead.project.steps.settings import is_behind
+from stead.hosts.ring import is_behind
 from supervisor.cluster.rollout import proposer
 from supervisor.features.events.core.document_entries import build_rollout_entries
 from supervisor.model.groups import release_hooks

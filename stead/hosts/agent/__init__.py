@@ -1,0 +1,1 @@
+"""The operations of a host's agent that both projects and fleets use."""

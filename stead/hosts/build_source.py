@@ -1,0 +1,36 @@
+"""The description of what a build machine is to build."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Mapping
+from pathlib import Path
+from typing import TYPE_CHECKING
+
+from msgspec import Struct
+
+from stead.hosts.login import Login
+
+if TYPE_CHECKING:
+    pass
+
+
+class BuildSource(Struct, frozen=True, kw_only=True):
+    """A directory to build, and the settings of its project or fleet.
+
+    Attributes:
+        name: The name of the directory's lock and caches on the build machine.
+        has_chosen_builder: Whether the user has named the build machine.
+        glibc_by_host: The versions of glibc on which the package must run.
+        glibc_advice: What to do if the package needs a newer one. `{login}` stands for that host.
+        check_plan: Raises an error if the plan, once it exists, must not be built.
+    """
+
+    origin: str
+    name: str
+    directory: Path
+    user_name: str
+    depot_url: str = ""
+    has_chosen_builder: bool = False
+    glibc_by_host: Mapping[Login, str] = {}
+    glibc_advice: str = ""
+    check_plan: Callable[[], None] = lambda: None

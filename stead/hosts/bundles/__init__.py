@@ -1,0 +1,1 @@
+"""Obtain the host bundle, which contains Stead, and send it to hosts."""

@@ -1,0 +1,67 @@
+"""The SSH destination of a host."""
+
+from __future__ import annotations
+
+import re
+from typing import Final
+
+from msgspec import Struct
+
+from steadlib.errors import FormatError
+
+# For example, `web1`, `deploy@web1.example.org:2222` or `deploy@[2001:db8::1]`.
+LOGIN_PATTERN: Final = re.compile(
+    r"(?:(?P<user>\w[\w.@-]*)@)?(?P<host>\w[\w.-]*|\[[0-9a-fA-F:]+\])(?::(?P<port>\d{1,5}))?"
+)
+# An IPv6 address without brackets, such as `deploy@2001:db8::1`.
+BARE_IPV6: Final = re.compile(
+    r"(?P<user_prefix>\w[\w.@-]*@)?(?P<address>(?:[0-9a-fA-F]{0,4}:){2,7}[0-9a-fA-F]{0,4})"
+)
+
+
+class Login(Struct, frozen=True):
+    """An SSH destination. An empty `user` or `port` defers to the user's SSH configuration."""
+
+    user: str
+    host: str
+    port: str
+
+    @classmethod
+    def parse(cls, text: str) -> Login:
+        if (match := LOGIN_PATTERN.fullmatch(text)) is None:
+            if bare := BARE_IPV6.fullmatch(text):
+                user_prefix = bare["user_prefix"] or ""
+                raise FormatError(
+                    f"host {text[:80]!r}",
+                    "is an IPv6 address without brackets",
+                    next=f"use {user_prefix}[{bare['address']}]",
+                )
+            raise FormatError(
+                f"host {text[:80]!r}",
+                "is not in the format [USER@]HOST[:PORT]",
+                next="use a value such as deploy@web1.example.org",
+            )
+        return cls(match["user"] or "", match["host"], match["port"] or "")
+
+    def __str__(self) -> str:
+        port_suffix = f":{self.port}" if self.port else ""
+        return f"{self._user_prefix}{self.host}{port_suffix}"
+
+    @property
+    def _user_prefix(self) -> str:
+        return f"{self.user}@" if self.user else ""
+
+    @property
+    def label(self) -> str:
+        """The host and port without the user, as shown in messages."""
+        return str(self).rpartition("@")[2]
+
+    @property
+    def ssh_arguments(self) -> list[str]:
+        destination = self._user_prefix + self.host.strip("[]")
+        return ["-p", self.port, destination] if self.port else [destination]
+
+    @property
+    def sudo_prefix(self) -> str:
+        """The text that makes a suggested command run on this host."""
+        return f"ssh {' '.join(self.ssh_arguments)} sudo "

@@ -1,0 +1,25 @@
+"""Select the services whose running jobs a planned stop of a project or a host affects."""
+
+from __future__ import annotations
+
+from collections.abc import Collection
+
+from stead.hosts.host import HostConnection
+from stead.hosts.running_jobs import (
+    Scope,
+)
+from stead.project.hosts import Host, Hosts
+from supervisor.features.projects.services import list_possible_servers, list_possible_services
+
+
+def select_project(hosts: Hosts, members: Collection[Host] | None = None) -> Scope:
+    """Return the project's services on the given hosts, or on all of them."""
+    services = list_possible_services(hosts.project.service)
+    return dict.fromkeys(hosts.connected if members is None else members, services)
+
+
+def select_host(service: str, members: Collection[HostConnection], host: HostConnection) -> Scope:
+    """Return all services of a host, and the project's services that use its databases."""
+    has_database = host.services.keys() & list_possible_servers(service)
+    clients = dict.fromkeys(members, list_possible_services(service)) if has_database else {}
+    return {**clients, host: list(host.services)}
