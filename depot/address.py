@@ -79,3 +79,19 @@ def build_local_url(host: str, port: int) -> str:
         host = "127.0.0.1"
     host = host.replace("%", "%25")  # Escape the zone ID separator (RFC 6874).
     return f"http://[{host}]:{port}" if ":" in host else f"http://{host}:{port}"
+
+
+def parse_server(url: str) -> tuple[str, str | None, int | None] | None:
+    """Return the (scheme, host, port) of a URL, or None if the URL is invalid.
+
+    The depot client rejects an invalid URL later, with an explanation.
+    """
+    try:
+        parts = urlsplit(url)
+        return (
+            parts.scheme,
+            parts.hostname,
+            parts.port or {"http": 80, "https": 443}.get(parts.scheme),
+        )
+    except ValueError:
+        return None

@@ -40,7 +40,7 @@ FILES = ("default.toml", "service.toml", "build.toml")
 FOLDERS = ("hooks", "config", "config_install", "tests")
 CHECKS = "checks.toml"
 # These directories are never part of a build's input.
-NOT_OF_THE_PLAN = (".git", ".hg", ".svn", "__pycache__")
+NOT_OF_THE_PLAN = (".git", ".hg", ".svn", ".stead", "__pycache__")
 
 
 @dataclass(frozen=True, slots=True)

@@ -1,4 +1,4 @@
-"""Set one key in a TOML document, preserving all other statements and comments.
+"""Set or delete one key in a TOML document, preserving all other statements and comments.
 
 The key's table may be written with a header, with dotted keys or as an inline table.
 """
@@ -63,6 +63,19 @@ def set_value(text: str, path: Keys, value: Any, *, thing: str) -> str:
                 + text[statement.end :]
             )
     return insert_assignment(text, statements, path, value)
+
+
+def delete_value(text: str, path: Keys, *, thing: str) -> str:
+    """Return the text without the key at `path`, which must exist and hold no table."""
+    document = loads(text, thing=thing)
+    for statement in split_statements(text):
+        if statement.keys and statement.path == path:
+            return text[: statement.start] + text[statement.end :]
+    table = document  # The key is in an inline table.
+    for name in path[:-1]:
+        table = table[name]
+    del table[path[-1]]
+    return set_value(text, path[:-1], table, thing=thing)
 
 
 def insert_assignment(text: str, statements: Sequence[Statement], path: Keys, value: Any) -> str:

@@ -18,7 +18,8 @@ from stead.cli import habitat
 from stead.cli.index import VERBS, load
 from stead.cli.project_commands import parse_project_command
 from stead.cli.tree import HELP_OPTIONS, OutputClosedError, command_tree
-from steadlib.cli.console import show_bug, show_error, write_stderr_line
+from stead.environments import DEFAULT_SUPERVISOR_DIR, ENVIRONMENT_VARIABLE
+from steadlib.cli.console import hint_rewriters, show_bug, show_error, write_stderr_line
 from steadlib.collector import collect_less_often
 from steadlib.errors import EXIT_BUG, SteadError, UsageError
 from steadlib.files import translate_os_errors
@@ -26,7 +27,6 @@ from steadlib.files import translate_os_errors
 EXIT_OUTPUT_LOST: Final = 120  # Python uses the same code.
 EXIT_INTERRUPTED: Final = 130
 EXIT_BROKEN_PIPE: Final = 141
-DEFAULT_SUPERVISOR_DIR: Final = "/hab/sup"
 FLEET_FILE: Final = "fleet.toml"
 FILE_SYSTEM_ERRNOS: Final = (
     errno.EACCES,
@@ -86,12 +86,25 @@ def flush_output() -> int:
 
 def run(args: list[str]) -> int:
     """Parse and run one command line, and return its exit code."""
+    hint_rewriters.messages = hint_rewriters.data = str
     args = move_host_to_front(args)
-    if (exit_code := run_for_project(args)) is not None:
-        return exit_code
-    if (exit_code := run_for_fleet(args)) is not None:
-        return exit_code
-    return run_here(args)
+    if may_select_fleet(args):
+        # Import lazily, because commands in other directories do not need these modules.
+        from stead.cli.fleet_selection import run_for_fleet
+
+        return run_for_fleet(args, run_here, run_without_fleet)
+    return run_without_fleet(args)
+
+
+def may_select_fleet(args: list[str]) -> bool:
+    has_option = any(arg.partition("=")[0] in ("--env", "-e") for arg in args)
+    has_file = os.path.isfile(FLEET_FILE)  # noqa: PTH113  must not raise
+    return has_option or has_file or bool(os.environ.get(ENVIRONMENT_VARIABLE))
+
+
+def run_without_fleet(args: list[str]) -> int:
+    exit_code = run_for_project(args)
+    return run_here(args) if exit_code is None else exit_code
 
 
 def run_here(args: list[str]) -> int:
@@ -124,37 +137,13 @@ def run_for_project(args: list[str]) -> int | None:
     if command is None:
         return None
     # Import lazily, because no other fleet command needs these modules.
-    from stead.project.configuration.project_directory import find_project_path
-    from stead.project.forwarding import run_on_project_host
+    from stead.project_location import find_project_path
 
     if not command.environment and find_project_path(Path.cwd()) is None:
         return None
+    from stead.project.forwarding import run_on_project_host
+
     return run_on_project_host(command.args, command.host, command.environment)
-
-
-def run_for_fleet(args: list[str]) -> int | None:
-    """Run a command for the fleet of this directory, or return None if it is not meant for one."""
-    if not os.path.isfile(FLEET_FILE):  # noqa: PTH113  must not raise
-        return None
-    # Import lazily, because commands in other directories do not need these modules.
-    from stead.cli.fleet_commands import parse_fleet_command
-
-    has_local_supervisor = os.path.isdir(DEFAULT_SUPERVISOR_DIR)  # noqa: PTH112  must not raise
-    command = parse_fleet_command(args, os.environ, has_local_supervisor=has_local_supervisor)
-    if command is None:
-        return None
-    from stead.fleet.ssh.commands import connect_depot, connect_supervisors, read_fleet
-
-    if (fleet := read_fleet(FLEET_FILE)) is None:
-        return None
-    if command.scope == "depot":
-        with connect_depot(fleet):
-            return run_here(args)
-    if not fleet.ssh_hosts:
-        return None
-    path, arguments, host, scope = command
-    with connect_supervisors(fleet, path, arguments, host, is_per_host=scope == "host") as on:
-        return run_here([*on, *args])
 
 
 def show_os_error(error: OSError) -> int:

@@ -6,6 +6,8 @@ stead/project/forwarding.py runs such a command.
 from collections.abc import Mapping, Sequence
 from typing import Final, NamedTuple
 
+from stead.environments import TARGET_VARIABLES
+
 # These commands read no local files. They show information, or manage notifications and rollouts.
 FORWARDED: Final = (
     "certificate list",
@@ -24,7 +26,6 @@ FORWARDED: Final = (
 )
 # These could be meant for this machine, so they are forwarded only to a host that `--on` names.
 FORWARDED_TO_NAMED_HOST: Final = ("svc logs", "svc restart", "svc run-once", "svc status")
-TARGET_VARIABLES: Final = ("STEAD_ROOT", "STEAD_SUP_TOKEN", "STEAD_SUP_URL")
 
 
 class ProjectCommand(NamedTuple):

@@ -19,6 +19,7 @@ ON_HELP: Final = (
     "Run the command on a remote supervisor: a host name, `all`, or https://HOST:9631. "
     "Requires STEAD_SUP_TOKEN, except for diagnostic commands in a project's directory."
 )
+ENV_HELP: Final = "Run the command for this environment, or for the fleet in FILE or FILE:NAME."
 
 
 class OutputClosedError(Exception):
@@ -130,6 +131,8 @@ def command_tree() -> click.Group:
     """Return the root group with its options."""
     root = LazyGroup("")
     root.params.append(click.Option(["--on"], metavar="HOST", help=ON_HELP))
+    # main.py moves this option to the command before the tree sees it.
+    root.params.append(click.Option(["--env"], metavar="NAME", help=ENV_HELP, expose_value=False))
     return click.option(
         "--version",
         is_flag=True,

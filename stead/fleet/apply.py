@@ -1,4 +1,4 @@
-"""Apply a fleet file: check it, show the plan, publish it and wait for the outcome.
+"""Apply a fleet file: check it, build its plans, show the plan, publish it and wait.
 
 The published revision is the only write that takes effect. The hosts carry out everything that
 follows from it, also if this command is interrupted. secrets/plan.py explains the few steps for
@@ -8,6 +8,9 @@ again resumes.
 
 from __future__ import annotations
 
+from collections.abc import Sequence
+from contextlib import ExitStack
+
 from msgspec import Struct
 from msgspec.structs import replace
 
@@ -16,19 +19,32 @@ from stead.fleet.checks import build_removed_drafts, check_references
 from stead.fleet.commits import Clone, plan_undo
 from stead.fleet.configuration import build_drafts
 from stead.fleet.fleet_file import FleetFile
+from stead.fleet.packages.releases import BuildOptions, ReleaseFinder, Releases
+from stead.fleet.packages.site import Site
 from stead.fleet.placement import HostSetup
-from stead.fleet.plan import FleetPlan, PlanInputs, build_plan
-from stead.fleet.ring import Ring, build_too_old_error
+from stead.fleet.plan import FleetPlan, PlanInputs, build_plan, hide_placeholders
+from stead.fleet.ring import Ring, RingState, build_too_old_error
 from stead.fleet.secrets.runner import SecretRunner, read_inputs
-from stead.fleet.steps import StepLog, confirm, show_steps
+from stead.fleet.steps import Step, StepLog, confirm, show_steps
 from stead.fleet.verdicts import fetch_verdicts, require_valid, stage_configs
 from steadlib.cli.console import say, show_json, warn
-from steadlib.errors import EXIT_DIFFERS, InputError, UnavailableError, joined, with_next
+from steadlib.errors import (
+    EXIT_DIFFERS,
+    InputError,
+    SteadError,
+    UnavailableError,
+    joined,
+    with_next,
+)
 from steadlib.listing import summarize_names
 from supervisor.cli.host.host_plan import DesiredHost
+from supervisor.features.fleet.core.declaration import Declaration
 from supervisor.features.fleet.core.document import FORMAT
 from supervisor.features.fleet.core.outcome import Kind, judge
-from supervisor.features.fleet.messages import AwaitFleet, PublishFleet
+from supervisor.features.fleet.core.state import FleetRevision
+from supervisor.features.fleet.core.validation import validate
+from supervisor.features.fleet.messages import AwaitFleet, FleetState, PublishFleet
+from supervisor.features.fleet.planning_messages import RingFacts
 
 
 class ApplyOptions(Struct, frozen=True, kw_only=True):
@@ -41,20 +57,36 @@ class ApplyOptions(Struct, frozen=True, kw_only=True):
     rotated_secrets: tuple[str, ...] = ()
     retry: bool = False
     clone: Clone | None = None  # None if the file is not in Git.
+    builds: BuildOptions = BuildOptions()
+    may_undo: bool = False  # Whether the user has asked for an older commit, as in a rollback.
 
 
 def apply_fleet(fleet: FleetFile, options: ApplyOptions) -> int:
-    """Apply a file, and return the exit code."""
-    return apply_to_ring(Ring(options.root), fleet, options, HostSetup())
+    """Apply a file through a supervisor that already runs, and return the exit code."""
+    with ExitStack() as cleanup:
+        site = Site(fleet=fleet, cleanup=cleanup, assume_yes=options.yes)
+        return apply_to_ring(Ring(options.root), fleet, options, HostSetup(), site)
 
 
-def apply_to_ring(ring: Ring, fleet: FleetFile, options: ApplyOptions, setup: HostSetup) -> int:
-    plan = read_plan(ring, fleet, options, setup)
-    if plan.has_unchecked_groups and setup.depot_url and not plan.state.fleet.revision:
-        return publish_depot(ring, fleet, options, setup)
-    has_changes = len(plan.steps) > len(plan.secrets.rotations)
-    if has_changes and options.clone:
-        plan.steps[:0] = plan_undo(options.clone.find_missing_revision(plan.state.fleet.history))
+def apply_to_ring(
+    ring: Ring, fleet: FleetFile, options: ApplyOptions, setup: HostSetup, site: Site
+) -> int:
+    state = ring.fetch_state(fleet.aws_roles)
+    check_references(fleet, state)
+    releases = find_releases(ring, fleet, state, options, setup, site)
+    if releases.steps and not options.dry_run:  # The ring may have changed during a build.
+        state = ring.fetch_state(fleet.aws_roles)
+    if options.clone is not None:
+        options = replace(options, clone=options.clone.with_sources(releases.source_paths))
+    plan = read_plan(ring, fleet.with_releases(releases.idents), state, options, setup, releases)
+    lacks_packages = plan.has_unchecked_groups and setup.depot_url and not state.fleet.revision
+    if lacks_packages and not (options.dry_run and fleet.plans):
+        return publish_depot(ring, fleet, options, setup, site)
+    plan.steps[:0] = plan_undo(find_undone_revision(plan, options))
+    setup = replace(setup, steps=(*setup.steps, *releases.steps))
+    show_heading(fleet.name or state.fleet.ring, options.clone)
+    if options.dry_run and not options.as_json:
+        show_steps(releases.steps)
     if not options.as_json:
         show_steps(plan.steps)
     for line in (*plan.notes, *plan.drift):
@@ -67,25 +99,86 @@ def apply_to_ring(ring: Ring, fleet: FleetFile, options: ApplyOptions, setup: Ho
         revision = run_plan(ring, plan, options)
         if setup.failures:
             raise joined(setup.failures)
+        delete_old_builds(plan, site)
     return show_result(plan, setup, revision, options)
 
 
-def read_plan(ring: Ring, fleet: FleetFile, options: ApplyOptions, setup: HostSetup) -> FleetPlan:
+def find_releases(
+    ring: Ring,
+    fleet: FleetFile,
+    state: RingState,
+    options: ApplyOptions,
+    setup: HostSetup,
+    site: Site,
+) -> Releases:
+    declaration = placement.build_declaration(fleet, state, setup)
+    validate(declaration)  # A mistake in the file must not wait for a build.
+    keys = {host.member_id: key for key, host in declaration.hosts.items()}
+    systems = {
+        name: {
+            keys.get(host, host): state.members[host].system
+            for host in sorted(hosts & state.members.keys())
+        }
+        for name, hosts in placement.place_services(declaration, state).items()
+    }
+    return ReleaseFinder(
+        fleet, ring, state, site, systems, options.builds, is_dry_run=options.dry_run
+    ).run()
+
+
+def find_undone_revision(plan: FleetPlan, options: ApplyOptions) -> FleetRevision | None:
+    """Return the revision that this apply would undo, because the checkout lacks its commit."""
+    has_changes = len(plan.steps) > len(plan.secrets.rotations)
+    if not has_changes or options.clone is None or options.may_undo:
+        return None
+    fleet = plan.state.fleet
+    keeps_releases = all(
+        name not in plan.declaration.services
+        or str(plan.declaration.services[name].parse().ident) == release
+        for name, release in fleet.declaration.list_built_releases().items()
+    )
+    return options.clone.find_missing_revision(fleet.history, keeps_releases=keeps_releases)
+
+
+def show_heading(name: str, clone: Clone | None) -> None:
+    source = f", from commit {clone.checkout}" if clone is not None else ""
+    say(f"plan for the fleet {name}{source}")
+
+
+def delete_old_builds(plan: FleetPlan, site: Site) -> None:
+    """Delete the releases that the declaration has just stopped recording."""
+    old, new = (item.builds for item in (plan.state.fleet.declaration, plan.declaration))
+    dropped = {build.release for build in old} - {build.release for build in new}
+    if dropped and site.own_depot is not None:
+        try:
+            site.own_depot.delete(sorted(dropped))
+        except SteadError as error:
+            warn(f"old releases stay in the depot: {error}")
+
+
+def read_plan(
+    ring: Ring,
+    fleet: FleetFile,
+    state: RingState,
+    options: ApplyOptions,
+    setup: HostSetup,
+    releases: Releases,
+) -> FleetPlan:
     """Validate the file and compare it with the ring, without changing anything."""
-    state = ring.fetch_state(fleet.aws_roles)
-    check_references(fleet, state)
-    declaration, revision = placement.build_declaration(fleet, state, setup), state.fleet.revision
+    declaration = placement.build_declaration(fleet, state, setup, releases.records)
+    revision = state.fleet.revision
     try:
         ring.send(PublishFleet(declaration=declaration, expected_revision=revision, dry_run=True))
     except InputError as error:
         raise type(error)(fleet.source, str(error), next=error.next) from None
-    notes: list[str] = []
+    notes = list(releases.notes)
     drafts = build_drafts(fleet, state, notes)
     verdicts = fetch_verdicts(
         ring,
         build_removed_drafts(declaration, state) | drafts,
-        depot_url=fleet.depot_url,
-        origin_keys=fleet.origin_keys,
+        depot_url=declaration.depot_url,
+        depot_authority=declaration.depot_authority,
+        origin_keys=declaration.origin_keys,
     )
     require_valid(fleet, drafts, verdicts)
     inputs = PlanInputs(
@@ -98,7 +191,7 @@ def read_plan(ring: Ring, fleet: FleetFile, options: ApplyOptions, setup: HostSe
         retry=options.retry,
     )
     plan = build_plan(inputs)
-    return replace(plan, notes=[*notes, *plan.notes])
+    return replace(plan, notes=[*notes, *plan.notes], drift=[*plan.drift, *releases.drift])
 
 
 def run_plan(ring: Ring, plan: FleetPlan, options: ApplyOptions) -> int:
@@ -152,11 +245,17 @@ def refuse_held_groups(plan: FleetPlan, revision: int) -> None:
         raise error
 
 
-def publish_depot(ring: Ring, fleet: FleetFile, options: ApplyOptions, setup: HostSetup) -> int:
-    """Begin a fleet without its services, which would start unvalidated after the upload."""
-    hosts = {entry: fleet.hosts[entry] for entry in fleet.ssh_hosts}
-    bare = replace(fleet, hosts=hosts, services={}, secrets={}, desired=DesiredHost())
-    code = apply_to_ring(ring, bare, replace(options, wait_s=0, rotated_secrets=()), setup)
+def publish_depot(
+    ring: Ring, fleet: FleetFile, options: ApplyOptions, setup: HostSetup, site: Site
+) -> int:
+    """Declare only the hosts and their new depot, so that the user can upload packages to it.
+
+    The services would otherwise start unvalidated after that upload.
+    """
+    hosts = {entry: fleet.hosts[entry] for entry in setup.member_ids.keys() | set(fleet.ssh_hosts)}
+    bare = replace(fleet, hosts=hosts, services={}, plans={}, secrets={}, desired=DesiredHost())
+    bare_options = replace(options, wait_s=0, rotated_secrets=(), builds=BuildOptions())
+    code = apply_to_ring(ring, bare, bare_options, setup, site)
     error = UnavailableError(
         "the services",
         "are not declared yet, because the new depot lacks the packages to validate them",
@@ -174,9 +273,47 @@ def show_result(plan: FleetPlan, setup: HostSetup, revision: int, options: Apply
         steps = [step.to_json_row() for step in (*setup.steps, *plan.steps)]
         drift = [*map(str, setup.failures), *plan.drift]
         result = {"steps": steps, "drift": drift, "notes": plan.notes, "revision": revision}
-        show_json({**result, "applied": not options.dry_run})
+        source = describe_source(plan.state.fleet.ring, options)
+        show_json({**result, "applied": not options.dry_run, **source})
     elif not differs and revision == plan.state.fleet.revision:
         say("nothing to do: the fleet matches the file")
     elif options.wait_s and not options.dry_run:
         say("done")
     return EXIT_DIFFERS if options.dry_run and differs else 0
+
+
+def plan_new_ring(fleet: FleetFile) -> list[Step]:
+    """Validate the file against an empty ring, and return what would be built and started."""
+    empty = FleetState(ring=fleet.name, revision=0, declaration=Declaration(), history=[], hosts=[])
+    state = RingState(empty, RingFacts(member_id="", now=0, is_locked=False, groups={}), {})
+    check_references(fleet, state)
+    declaration = placement.build_declaration(fleet, state, HostSetup())
+    validate(declaration)
+    builds = [Step("build", name, f"plan: {plan.text}") for name, plan in fleet.plans.items()]
+    return [*builds, *map(hide_placeholders, placement.plan_services(declaration, state))]
+
+
+def show_plan_without_ring(
+    fleet: FleetFile, steps: Sequence[Step], drift: Sequence[str], options: ApplyOptions
+) -> int:
+    """Show a dry run that has no supervisor to ask, and return its exit code."""
+    show_heading(fleet.name, options.clone)
+    if options.as_json:
+        result = {"steps": [step.to_json_row() for step in steps], "drift": drift, "notes": []}
+        show_json(
+            {**result, "revision": 0, "applied": False, **describe_source(fleet.name, options)}
+        )
+    else:
+        show_steps(steps)
+    return EXIT_DIFFERS
+
+
+def describe_source(name: str, options: ApplyOptions) -> dict[str, object]:
+    """Return the keys of the JSON output that name the fleet and the commit."""
+    if options.clone is None:
+        return {"fleet": name, "commit": None, "dirty": False}
+    return {
+        "fleet": name,
+        "commit": options.clone.checkout.commit,
+        "dirty": options.clone.checkout.dirty,
+    }

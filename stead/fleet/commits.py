@@ -6,7 +6,8 @@
 - Projects and fleets share the rules for an outdated clone, which stead/clones.py states.
 - A clone is also current if its branch has had the very text that the revision applied, at the time
   of the revision's commit or later. After a squash or a rebase, pulling would never fetch the
-  recorded commit.
+  recorded commit. The text says nothing about the sources of plans, so this holds only if no
+  release changes.
 - An outdated clone adds a step to the plan, which needs confirmation like a removal.
 """
 
@@ -17,6 +18,7 @@ from hashlib import sha256
 from pathlib import Path
 
 from msgspec import Struct
+from msgspec.structs import replace
 
 from stead import clones
 from stead.fleet.steps import Step
@@ -31,19 +33,35 @@ class Clone(Struct, frozen=True):
     path: Path
     checkout: Checkout
 
-    def find_missing_revision(self, history: Sequence[FleetRevision]) -> FleetRevision | None:
+    def with_sources(self, paths: Sequence[Path]) -> Clone:
+        """Return the clone, marked as dirty if the sources have uncommitted changes."""
+        if self.checkout.dirty or not paths:
+            return self
+        pathspecs = [f":(literal){path}" for path in paths]
+        arguments = ("--no-optional-locks", "status", "--porcelain", "--", *pathspecs)
+        status = clones.run_git(self.path.parent, *arguments)
+        # Git fails for sources outside the repository, which no commit has either.
+        is_dirty = not status.ok or bool(status.output)
+        return Clone(self.path, replace(self.checkout, dirty=is_dirty))
+
+    def find_missing_revision(
+        self, history: Sequence[FleetRevision], *, keeps_releases: bool = True
+    ) -> FleetRevision | None:
         """Return the newest revision with a commit if this clone lacks it, and otherwise None."""
         for revision in sorted(history, key=lambda entry: entry.revision, reverse=True):
             if revision.checkout is not None:
-                return None if self._includes(revision.checkout) else revision
+                is_included = self._includes(revision.checkout, keeps_releases=keeps_releases)
+                return None if is_included else revision
         return None
 
-    def _includes(self, source: Checkout) -> bool:
+    def _includes(self, source: Checkout, *, keeps_releases: bool) -> bool:
         directory = self.path.parent
-        if source.file_hash == self.checkout.file_hash:
+        if keeps_releases and source.file_hash == self.checkout.file_hash:
             return True
         if not clones.would_undo(directory, self.checkout, source):
             return True
+        if not keeps_releases:
+            return False
         versions = clones.read_versions(directory, self.path.name, since=source.committed_at)
         return source.file_hash in map(hash_text, versions)
 

@@ -148,7 +148,7 @@ def export_settings(declaration: Declaration, state: RingState) -> dict[str, obj
     )
     settings = {
         "name": state.fleet.ring,
-        "depot": "" if DEPOT_ROLE in roles else declaration.depot_url,
+        "depot": "" if DEPOT_ROLE in roles or declaration.depot_host else declaration.depot_url,
         "origin_keys": list(declaration.origin_keys),
         "users": list(declaration.users),
         "alerts": WEBHOOK_KEY in declaration.secret_names or (has_alerts and bool(senders)),

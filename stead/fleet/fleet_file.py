@@ -2,16 +2,24 @@
 
 from __future__ import annotations
 
+import dataclasses
 import re
 from collections.abc import Collection, Iterator, Mapping
+from contextlib import suppress
 from pathlib import Path
 from typing import Any, Final
 
 from msgspec import Struct
+from msgspec.structs import replace
 
+from hart.ident import ORIGIN, Ident
 from hart.keys.format import PublicSigningKey, parse_key
 from hart.toml import loads
+from stead.environments import PRODUCTION
 from stead.fleet.aws_roles import AWS_KEYS, AwsRole, parse_aws_role
+from stead.fleet.environments import select_environment
+from stead.fleet.plan_source import PlanSource, parse_plan
+from stead.hosts.login import Login
 from steadlib.cli.file_arguments import read_argument_text
 from steadlib.errors import FormatError, SteadError
 from steadlib.fields import Fields
@@ -30,13 +38,23 @@ from supervisor.features.notifications.message import (
     SIGNING_SECRET_NAME,
     URL_SECRET_NAME,
 )
-from supervisor.model.spec.spec import SPEC_KEYS, ServiceGroup, ServiceSpec, Topology
+from supervisor.model.spec.spec import (
+    SPEC_KEYS,
+    ServiceGroup,
+    ServiceSpec,
+    Topology,
+    validate_service_name,
+)
 from supervisor.model.spec.update_policy import POLICY_KEYS
 
 DEPOT_ROLE: Final = "depot"
 TABLES: Final = ("fleet", "hosts", "role", "service", "config", "keep", "secret")
-FLEET_KEYS: Final = ("name", "depot", "origin_keys", "users", "alerts")
-PLACEMENT_KEYS: Final = ("roles", "electors")
+FLEET_KEYS: Final = ("name", "origin", "depot", "builder", "origin_keys", "users", "alerts")
+PLACEMENT_KEYS: Final = ("plan", "roles", "electors")  # These keys are not in a spec.
+LOCAL_HOST: Final = "localhost"
+LOCAL_STATE_DIR: Final = ".stead"
+UNBUILT_VERSION: Final = "unbuilt"
+RESERVED_ORIGINS: Final = ("stead", "included")
 NAME: Final = re.compile(r"[A-Za-z0-9_][A-Za-z0-9_-]{0,62}")
 # These patterns match `deploy@app1.example.org:22`, `db.password` and a URL without credentials.
 HOST: Final = re.compile(r"(\w[\w.-]*@)?[\w\[][\w.:\]-]*")
@@ -70,7 +88,12 @@ class FleetFile(Struct, frozen=True, kw_only=True):
     """A parsed fleet file. `source` names the file in messages."""
 
     source: str
+    path: Path
+    environment: str = PRODUCTION
     name: str  # The ring's name, or "" if the file fits any ring.
+    origin: str = ""  # The origin of the packages that are built from plans.
+    builder: str = ""  # The login of the machine that builds them, if the file chooses one.
+    plans: dict[str, PlanSource] = {}  # By service. Until it is built, its ident is a placeholder.
     depot_url: str
     origin_keys: tuple[str, ...]  # The texts of the keys.
     users: tuple[str, ...]
@@ -80,6 +103,10 @@ class FleetFile(Struct, frozen=True, kw_only=True):
     services: dict[str, ServiceEntry]
     secrets: dict[str, SecretEntry]  # These include the webhook for alerts.
     desired: DesiredHost  # The specs, [config] and [keep], as a host file would have them.
+
+    @property
+    def directory(self) -> Path:
+        return self.path.parent
 
     @property
     def ssh_hosts(self) -> list[str]:
@@ -96,16 +123,45 @@ class FleetFile(Struct, frozen=True, kw_only=True):
         roles |= {key.group: key.roles for key in self.secret_keys}
         return dict(sorted(roles.items()))
 
+    def list_own_paths(self) -> list[Path]:
+        """Return the paths beside the file that are no sources, although a plan may cover them."""
+        tables = (path for path in self.directory.glob("*.toml") if _has_hosts_table(path))
+        return [self.path, self.directory / LOCAL_STATE_DIR, *tables]
+
+    def with_releases(self, idents: Mapping[str, Ident]) -> FleetFile:
+        """Return the file with the releases that the plans of these services have become."""
+        services = dict(self.services)
+        for name, ident in idents.items():
+            instance = name if name != ident.name else None
+            spec = dataclasses.replace(services[name].spec, ident=ident, instance=instance)
+            services[name] = replace(services[name], spec=spec)
+        specs = {name: service.spec for name, service in services.items()}
+        return replace(self, services=services, desired=replace(self.desired, services=specs))
+
     def list_hosts(self, roles: Collection[str]) -> list[str]:
         """Return the listed hosts that have any of the roles."""
         return [host for host, held in self.hosts.items() if not set(held).isdisjoint(roles)]
 
 
+def _has_hosts_table(path: Path) -> bool:
+    """Return whether a file is another fleet file, such as that of staging."""
+    with suppress(OSError):
+        return re.search(rb"(?m)^\[hosts\]", path.read_bytes()) is not None
+    return False
+
+
+def make_unbuilt_ident(origin: str, package: str) -> Ident:
+    """Return the placeholder for a release that has yet to be built. No depot has it."""
+    return Ident(origin, package, UNBUILT_VERSION, "99991231235959")
+
+
 def is_fleet_file(document: Mapping[str, Any]) -> bool:
     services = document.get("service")
     tables = services.values() if isinstance(services, Mapping) else ()
-    has_roles = any(isinstance(table, Mapping) and "roles" in table for table in tables)
-    return has_roles or not document.keys().isdisjoint(("fleet", "hosts", "role"))
+    has_roles = any(
+        isinstance(table, Mapping) and table.keys() & {"roles", "plan"} for table in tables
+    )
+    return has_roles or not document.keys().isdisjoint(("fleet", "hosts", "role", "environments"))
 
 
 def find_depot_host(fleet: FleetFile) -> str:
@@ -129,14 +185,22 @@ def read_document(file: str) -> dict[str, Any]:
     return loads(read_host_file(file), thing=name_source(file), limit=HOST_FILE_MAX)
 
 
-def parse_fleet_file(document: Mapping[str, Any], file: str) -> FleetFile:
-    """Parse a fleet file and read its key files, or raise an InputError that names the place."""
-    source = name_source(file)
+def parse_fleet_file(
+    document: Mapping[str, Any], file: str, environment: str = PRODUCTION
+) -> FleetFile:
+    """Parse an environment and read its key files, or raise an InputError that names the place."""
+    source, path = name_source(file), Path(file).absolute()
+    require_known_keys(Fields(document, source), (*TABLES, "environments"))
+    document = select_environment(Fields(document, source), environment)
+    if environment != PRODUCTION:
+        source = f"{source}:{validate_name(environment, source)}"
     top = Fields(document, source)
     require_known_keys(top, TABLES)
     settings = top.subtable("fleet")
     require_known_keys(settings, FLEET_KEYS)
-    desired, services = parse_services(document, source)
+    plans = parse_plans(document, source, path.parent)
+    origin = parse_origin(settings) if plans else ""
+    desired, services = parse_services(document, source, origin)
     hosts = parse_hosts(top.subtable("hosts"))
     roles = {name: dict(table.table) for name, table in read_tables(top, "role", ["aws"])}
     secrets = parse_alerts(settings, {*roles}.union(*hosts.values()))
@@ -149,7 +213,12 @@ def parse_fleet_file(document: Mapping[str, Any], file: str) -> FleetFile:
         secrets[name] = parse_secret(table, group_roles)
     fleet = FleetFile(
         source=source,
+        path=path,
+        environment=environment,
         name=settings.text("name", ""),
+        origin=origin,
+        builder=settings.text("builder", ""),
+        plans=plans,
         depot_url=settings.text("depot", ""),
         origin_keys=tuple(
             read_origin_key(entry, Path(file).parent, settings.subject)
@@ -167,6 +236,8 @@ def parse_fleet_file(document: Mapping[str, Any], file: str) -> FleetFile:
         raise settings.build_type_error("depot", "a URL such as https://depot.example.org")
     if "name" in settings and not fleet.name:  # This would disable the check for the wrong ring.
         raise settings.build_type_error("name", "the name of a ring")
+    if fleet.builder:
+        Login.parse(fleet.builder)
     check_roles(fleet)
     check_secret_keys(fleet)
     return fleet
@@ -236,14 +307,43 @@ def parse_hosts(table: Fields) -> dict[str, tuple[str, ...]]:
     return {host: read_names(table, host) for host in table.table}
 
 
+def parse_plans(document: Mapping[str, Any], source: str, base: Path) -> dict[str, PlanSource]:
+    plans = {}
+    for name, values in get_subtables(document, "service", source).items():
+        table = Fields(values, f"{source} [service.{name}]")
+        if "plan" not in table:
+            continue
+        for key in ("ident", "bldr_url", "channel"):
+            if key in table:
+                cause = f"has both plan and {key}, but a plan's sources determine its release"
+                raise FormatError(table.subject, cause, next="remove one of them")
+        plans[name] = parse_plan(table.text("plan"), base, table.subject)
+    return plans
+
+
+def parse_origin(settings: Fields) -> str:
+    origin = settings.text("origin", settings.text("name", "").lower())
+    if not ORIGIN.fullmatch(origin) or origin in RESERVED_ORIGINS:
+        raise FormatError(
+            settings.subject,
+            f"needs an origin for the packages of its plans, which {origin!r} cannot be",
+            next='set name or origin to lowercase letters, digits, - and _, as in name = "shop"',
+        )
+    return origin
+
+
 def parse_services(
-    document: Mapping[str, Any], source: str
+    document: Mapping[str, Any], source: str, origin: str
 ) -> tuple[DesiredHost, dict[str, ServiceEntry]]:
     tables, spec_tables = {}, {}
     for name, values in get_subtables(document, "service", source).items():
         tables[name] = Fields(values, f"{source} [service.{name}]")
         require_known_keys(tables[name], {*SPEC_KEYS, *PLACEMENT_KEYS}, "spec-file.md")
         spec_tables[name] = {key: values[key] for key in values if key not in PLACEMENT_KEYS}
+        if "plan" in values:
+            spec_tables[name]["ident"] = str(
+                make_unbuilt_ident(origin, validate_service_name(name))
+            )
     config_tables = {name: document.get(name, {}) for name in ("config", "keep")}
     desired = parse_tables({"service": spec_tables, **config_tables}, source)
     services = {}

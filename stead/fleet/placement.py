@@ -11,6 +11,7 @@ from hart.keys.format import parse_key
 from stead.fleet.alerts import find_withdrawn_webhook
 from stead.fleet.configuration import build_scopes
 from stead.fleet.fleet_file import DEPOT_ROLE, FleetFile
+from stead.fleet.records import NO_RECORDS, Records
 from stead.fleet.ring import RingState
 from stead.fleet.steps import Step
 from steadlib.errors import ConflictError, SteadError
@@ -27,6 +28,7 @@ class HostSetup(Struct, frozen=True, kw_only=True):
     member_ids: Mapping[str, str] = {}  # By the hosts' keys in the file.
     depot_url: str = ""
     depot_authority: str = ""
+    depot_host: str = ""  # The host that runs the depot, if the file does not choose one.
     steps: tuple[Step, ...] = ()  # These have been shown, and run unless this is a dry run.
     failures: tuple[SteadError, ...] = ()  # The errors of the hosts that could not be set up.
 
@@ -54,7 +56,9 @@ def identify_host(key: str, state: RingState) -> str:
     return candidates[0]
 
 
-def build_declaration(fleet: FleetFile, state: RingState, setup: HostSetup) -> Declaration:
+def build_declaration(
+    fleet: FleetFile, state: RingState, setup: HostSetup, records: Records = NO_RECORDS
+) -> Declaration:
     hosts = {
         key: DeclaredHost(roles, setup.member_ids.get(key) or identify_host(key, state))
         for key, roles in sorted(fleet.hosts.items())
@@ -69,8 +73,9 @@ def build_declaration(fleet: FleetFile, state: RingState, setup: HostSetup) -> D
             )
     previous = state.fleet.declaration
     url = fleet.depot_url or setup.depot_url
-    if not url and fleet.list_hosts([DEPOT_ROLE]):
-        url = previous.depot_url
+    depot_host = setup.depot_host
+    if not url and (fleet.list_hosts([DEPOT_ROLE]) or previous.depot_host in fleet.hosts):
+        url, depot_host = previous.depot_url, previous.depot_host
     known_authority = previous.depot_authority if url == previous.depot_url else ""
     former_hosts = previous.former_hosts
     if hosts != previous.hosts:
@@ -86,7 +91,10 @@ def build_declaration(fleet: FleetFile, state: RingState, setup: HostSetup) -> D
         roles=dict(sorted(fleet.roles.items())),
         depot_url=url,
         depot_authority=setup.depot_authority or known_authority,
-        origin_keys=fleet.origin_keys,
+        depot_host=depot_host,
+        origin_keys=(*fleet.origin_keys, *(key.text for key in records.keys.values())),
+        deployers={name: key.owner for name, key in records.keys.items()},
+        builds=records.builds,
         users=fleet.users,
         config_scopes=build_scopes(fleet, state),
         secret_names={str(key): name for name, item in fleet.secrets.items() for key in item.keys},
@@ -130,6 +138,7 @@ def name_hosts(hosts: set[str], declaration: Declaration, state: RingState) -> t
 def plan_settings(old: Declaration, new: Declaration) -> Iterator[Step]:
     def list_settings(declaration: Declaration) -> dict[str, object]:
         keys = [parse_key(text) for text in declaration.origin_keys]
+        keys = [key for key in keys if str(key.key) not in declaration.deployers]
         return {
             "depot": declaration.depot_url or None,
             "origin_keys": [f"{key.key} {key.fingerprint}" for key in keys] or None,
@@ -143,6 +152,8 @@ def plan_settings(old: Declaration, new: Declaration) -> Iterator[Step]:
         yield Step("change", "fleet", reason, changes=changes, is_removal=bool(untrusted))
     elif old.depot_authority != new.depot_authority:
         yield Step("change", "fleet", "the depot's certificate differs")
+    for name in sorted(new.deployers.keys() - old.deployers.keys()):
+        yield Step("add", f"key {name}", f"it signs the builds of {new.deployers[name]}")
     for role in sorted({*old.roles, *new.roles}):
         if role not in new.roles:
             yield Step("remove", f"role {role}", "is not in the file", is_removal=True)
@@ -185,6 +196,14 @@ def plan_hosts(
             yield Step("replace", subject, reason, is_removal=True)
         if before is not None:
             yield from plan_roles(subject, before.roles, after.roles)
+
+
+def advise_on_former_hosts(new: Declaration, state: RingState) -> Iterator[str]:
+    """Say how the lost hosts that have left the file can also leave the ring."""
+    for member_id in new.former_hosts:
+        host = state.members.get(member_id)
+        if host is not None and not host.is_reachable and not host.claimed_roles:
+            yield f"{host.name} is not in the file; if it is lost: stead ring depart {member_id}"
 
 
 def plan_roles(subject: str, before: Collection[str], after: Collection[str]) -> Iterator[Step]:

@@ -7,6 +7,7 @@ in the order in which they are shown, and completes the declaration that carries
 from __future__ import annotations
 
 from collections.abc import Mapping
+from typing import Any
 
 from msgspec import Struct
 from msgspec.structs import replace
@@ -14,7 +15,7 @@ from msgspec.structs import replace
 from stead.fleet import placement
 from stead.fleet.checks import check_hosts, list_replaced_services, warn_about_loopback_binds
 from stead.fleet.electors import plan_electors
-from stead.fleet.fleet_file import FleetFile
+from stead.fleet.fleet_file import UNBUILT_VERSION, FleetFile
 from stead.fleet.groups import GroupPlan, plan_groups
 from stead.fleet.placement import HostSetup
 from stead.fleet.ring import RingState
@@ -98,11 +99,12 @@ def build_plan(inputs: PlanInputs) -> FleetPlan:
         secrets=secrets,
         replaced_services=replaced_services,
         has_unchecked_groups=bool(unchecked),
-        steps=steps,
+        steps=list(map(hide_placeholders, steps)),
         drift=[*describe(findings), *secrets.drift],
         notes=[
             *secrets.notes,
             *electors.notes,
+            *placement.advise_on_former_hosts(new, state),
             *unchecked,
             *groups.notes,
             *map(_warn_about_replacement, replaced_services),
@@ -112,15 +114,26 @@ def build_plan(inputs: PlanInputs) -> FleetPlan:
     )
 
 
+def hide_placeholders(step: Step) -> Step:
+    """Return a step that says "a new build" in place of a release that has yet to be built."""
+
+    def describe_value(value: Any) -> Any:
+        is_placeholder = isinstance(value, str) and f"/{UNBUILT_VERSION}/" in value
+        return "a new build" if is_placeholder else value
+
+    changes = tuple(replace(change, after=describe_value(change.after)) for change in step.changes)
+    return replace(step, reason=describe_value(step.reason), changes=changes)
+
+
 def _warn_about_unchecked_groups(inputs: PlanInputs) -> list[str]:
-    # Hosts trust a new depot only after the publication.
-    old, new = inputs.state.fleet.declaration, inputs.declaration
-    is_depot_new = new.depot_authority != old.depot_authority
-    return [
-        f"{group} is not validated yet: {'the depot is new' if is_depot_new else reason}"
-        for group in new.list_groups()
-        if (reason := inputs.verdicts[group].unchecked_reason)
-    ]
+    notes = []
+    for group in inputs.declaration.list_groups():
+        service = inputs.declaration.find_service(group)
+        if service is not None and service.parse().ident.version == UNBUILT_VERSION:
+            notes.append(f"{group} is validated only after its build")
+        elif reason := inputs.verdicts[group].unchecked_reason:
+            notes.append(f"{group} is not validated yet: {reason}")
+    return notes
 
 
 def _warn_about_replacement(name: str) -> str:

@@ -5,6 +5,7 @@ from __future__ import annotations
 import sys
 from collections.abc import Iterator, Sequence
 from contextlib import contextmanager
+from typing import Final
 
 from msgspec import Struct
 
@@ -14,6 +15,8 @@ from steadlib.listing import summarize_names
 from steadlib.messages import to_plain
 from supervisor.cli.host.host_file import confirm_steps, format_changes
 from supervisor.model.messages.config_view import KeyChange
+
+FLEET_WAIT_S: Final = 600.0  # Hosts download packages, and then restart in turns.
 
 
 class Step(Struct, frozen=True):
@@ -66,7 +69,9 @@ class StepLog:
 
 def show_steps(steps: Sequence[Step]) -> None:
     for step in steps:
-        symbol = "+" if step.action in ("add", "set up", "start", "store") else "~"
+        symbol = (
+            "+" if step.action in ("add", "build", "set up", "start", "store", "upload") else "~"
+        )
         if step.is_removal:
             symbol = "-"
         place = f" on {summarize_names(step.hosts)}" if step.hosts else ""

@@ -37,12 +37,20 @@ def fetch_verdicts(
     drafts: Mapping[str, GroupDraft],
     *,
     depot_url: str = "",
+    depot_authority: str = "",
     origin_keys: tuple[str, ...] = (),
 ) -> dict[str, GroupVerdict]:
     verdicts: dict[str, GroupVerdict] = {}
     for names in split_by_size({name: item.spec + item.config for name, item in drafts.items()}):
         batch = {name: drafts[name] for name in names}
-        reply = ring.send(CheckGroups(drafts=batch, depot_url=depot_url, origin_keys=origin_keys))
+        reply = ring.send(
+            CheckGroups(
+                drafts=batch,
+                depot_url=depot_url,
+                depot_authority=depot_authority,
+                origin_keys=origin_keys,
+            )
+        )
         verdicts.update(reply)
     return verdicts
 

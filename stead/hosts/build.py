@@ -232,7 +232,8 @@ class Builder:
             if should_rebuild and lock and update.conda_lock:
                 write_atomic(lock, update.conda_lock.encode(), mode=0o644)
                 say(
-                    f"updated {lock.relative_to(self._source.directory)}: {update.reason}; commit it"
+                    f"updated {lock.relative_to(self._source.directory)}: {update.reason}; "
+                    "commit it"
                 )
         return updates
 

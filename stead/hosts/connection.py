@@ -6,11 +6,12 @@ of a project command, the client.
 
 from __future__ import annotations
 
+import os
 import subprocess
 import sys
 import tempfile
 import threading
-from collections.abc import Callable, Generator, Iterable
+from collections.abc import Callable, Generator, Iterable, Mapping
 from contextlib import suppress
 from typing import Any
 
@@ -56,10 +57,12 @@ class Agent:
     """A connection to an agent, which runs one operation at a time.
 
     `id` identifies the host regardless of the name used to reach it. If `ssh` is None, the agent
-    runs on the local machine.
+    runs on the local machine, with the additional variables in `environ`.
     """
 
-    def __init__(self, ssh: Ssh | None, *, as_root: bool = True) -> None:
+    def __init__(
+        self, ssh: Ssh | None, *, as_root: bool = True, environ: Mapping[str, str] | None = None
+    ) -> None:
         self._ssh = ssh
         self.is_remote = ssh is not None
         self._runs_as_root = as_root  # An agent that only builds does not run as root.
@@ -71,7 +74,11 @@ class Agent:
         else:
             argv = [sys.executable, "-P", "-m", "stead", "agent", "--builder"]
             self._process = subprocess.Popen(
-                argv, stdin=subprocess.PIPE, stdout=subprocess.PIPE, stderr=self._stderr_file
+                argv,
+                stdin=subprocess.PIPE,
+                stdout=subprocess.PIPE,
+                stderr=self._stderr_file,
+                env={**os.environ, **(environ or {})},
             )
         self._write_lock = threading.Lock()
         self._operation_lock = threading.Lock()

@@ -6,7 +6,7 @@ import hmac
 import secrets
 import threading
 from collections.abc import Iterator, Mapping
-from contextlib import closing, contextmanager
+from contextlib import ExitStack, closing, contextmanager
 from http import HTTPStatus
 from http.client import HTTPException, HTTPResponse
 from http.server import BaseHTTPRequestHandler
@@ -29,17 +29,17 @@ class LocalServer(ThreadingTCPServer):
 
 
 @contextmanager
-def serve_dashboard(ssh: Ssh, token: str, service: str) -> Iterator[str]:
-    """Forward the dashboard, and yield a link that signs in and opens the project's page."""
+def serve_dashboard(ssh: Ssh, token: str, page: str) -> Iterator[str]:
+    """Forward the dashboard, and yield a link that signs in and opens a page."""
 
     class Relay(BaseRequestHandler):
         def handle(self) -> None:
             ssh.relay(self.request, HTTP_PORT)
 
     # The links in notifications use the same port as the host.
-    with serve(Relay, preferred_port=HTTP_PORT) as port:
+    with serve(Relay, preferred_port=HTTP_PORT) as port, ExitStack() as stack:
         try:
-            cookie, page = sign_in(port, token, f"/projects/{service}")
+            link = stack.enter_context(serve_signed_in(port, token, page))
         except (OSError, HTTPException) as error:
             raise UnavailableError(
                 f"the dashboard of {ssh.login.label}",
@@ -49,8 +49,15 @@ def serve_dashboard(ssh: Ssh, token: str, service: str) -> Iterator[str]:
                     f"supervisor listens on {LOOPBACK}:{HTTP_PORT}"
                 ),
             ) from error
-        with serve_one_time_link(cookie, f"http://{LOOPBACK}:{port}{page}") as link:
-            yield link
+        yield link
+
+
+@contextmanager
+def serve_signed_in(port: int, token: str, page: str) -> Iterator[str]:
+    """Yield a link that signs in to the dashboard on a loopback port, and opens a page."""
+    cookie, page = sign_in(port, token, page)
+    with serve_one_time_link(cookie, f"http://{LOOPBACK}:{port}{page}") as link:
+        yield link
 
 
 @contextmanager

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Collection, Mapping
+from contextlib import ExitStack, closing
 from typing import Protocol
 
 from hart.installed.c_library import parse_version
@@ -13,6 +14,7 @@ from stead.hosts.bundles.sources import UPGRADE_ERRORS, Sources
 from stead.hosts.confirmation import confirm_plan
 from stead.hosts.host import map_concurrently
 from stead.hosts.local_state import Archive, build_no_archive_error
+from stead.hosts.login import Login
 from stead.hosts.preflight import Survey
 from stead.hosts.ssh import Ssh
 from steadlib.cli.console import warn
@@ -115,3 +117,13 @@ def install(archives: Mapping[Ssh, Archive]) -> None:
         archive.verify()
     with show_still_running("the installation of Stead"):
         map_concurrently(archives, lambda ssh: upload.send(ssh, archives[ssh]))
+
+
+def prepare_builder(login: Login, cleanup: ExitStack, *, yes: bool) -> Ssh:
+    """Log in to a machine that only builds, and install or upgrade Stead on it."""
+    ssh = cleanup.enter_context(closing(Ssh(login)))
+    ssh.become_root()
+    surveys = survey_hosts([ssh])
+    preflight.check_host_requirements(login, surveys[ssh], runs_services=False, web=False)
+    install(plan_installs(surveys, Sources(cleanup), yes=yes))
+    return ssh

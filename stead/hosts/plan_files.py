@@ -9,7 +9,7 @@ import tarfile
 from collections.abc import Iterable, Iterator, Mapping
 from contextlib import suppress
 from pathlib import Path
-from typing import IO, TYPE_CHECKING, Final
+from typing import IO, TYPE_CHECKING, Any, Final
 
 import msgspec
 from msgspec.structs import replace
@@ -181,3 +181,12 @@ def stream_archive(directory: Path, names: Iterable[str]) -> Iterator[bytes]:
 def _filter_member(member: tarfile.TarInfo) -> tarfile.TarInfo | None:
     """Omit excluded paths, and the pipes and devices that the receiver would refuse."""
     return None if member.isdev() or EXCLUDED_PATH.search(member.name) else member
+
+
+def flatten(table: Mapping[str, object], prefix: str = "") -> Iterator[tuple[str, Any]]:
+    """Yield (dotted key, value) pairs, treating each secret reference as a single value."""
+    for name, value in table.items():
+        if isinstance(value, Mapping) and set(value) != {"secret"}:
+            yield from flatten(value, f"{prefix}{name}.")
+        else:
+            yield f"{prefix}{name}", value

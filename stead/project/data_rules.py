@@ -13,7 +13,8 @@ from typing import Final
 
 from stead.project import desired_state
 from stead.project.agent_protocol.replies import Package
-from stead.project.configuration.project_file import PROJECT_FILE, Project
+from stead.project.configuration.project_file import Project
+from stead.project_location import PROJECT_FILE
 from steadlib.errors import ConflictError
 from steadlib.listing import summarize_names
 

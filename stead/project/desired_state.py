@@ -21,8 +21,9 @@ from hart.runtime.resource_limits import parse_limits
 from hart.version import ident_key
 from stead.hosts.login import Login
 from stead.project.agent_protocol.replies import Package
-from stead.project.configuration.project_file import PROJECT_FILE, Project
+from stead.project.configuration.project_file import Project
 from stead.project.stored_options import ISOLATE_OPTION
+from stead.project_location import PROJECT_FILE
 from steadlib.cli.duration import format_duration
 from steadlib.errors import ConflictError, FormatError
 from steadlib.messages import from_plain, to_plain

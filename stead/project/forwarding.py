@@ -9,12 +9,13 @@ import os
 from collections.abc import Generator, Sequence
 from contextlib import closing
 
+from stead.environments import PRODUCTION
 from stead.hosts.login import Login
+from stead.hosts.options import show_equivalent_command
 from stead.hosts.preflight import PROGRAM
 from stead.hosts.ssh import Ssh
-from stead.project.cli.options import show_equivalent_command
 from stead.project.configuration import project_directory
-from stead.project.configuration.project_file import PRODUCTION, PROJECT_FILE
+from stead.project_location import PROJECT_FILE
 from steadlib.cli.console import warn
 from steadlib.errors import NotFoundError, UnavailableError
 

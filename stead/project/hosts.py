@@ -24,12 +24,13 @@ from stead.hosts.operations import Lock, ReadSnapshot
 from stead.hosts.protocol import Operation
 from stead.hosts.ssh import Ssh, is_interactive
 from stead.project.agent_protocol.operations import ReadRecord, SaveRecord
-from stead.project.configuration.project_file import PROJECT_FILE, Project
+from stead.project.configuration.project_file import Project
 from stead.project.desired_state import choose_isolation
 from stead.project.differences import Change
 from stead.project.history import is_fork
 from stead.project.signing import sign_for_agent
 from stead.project.snapshot import Snapshots
+from stead.project_location import PROJECT_FILE
 from steadlib.cli.console import warn
 from steadlib.errors import ConflictError, NotFoundError, SteadError, UnavailableError
 from steadlib.messages import to_plain

@@ -6,7 +6,8 @@ from typing import Final
 
 from hart.runtime.postgresql_variant import Variant
 from stead.project.agent_protocol.database_operations import PostgresqlRelease
-from stead.project.configuration.project_file import PROJECT_FILE, Project
+from stead.project.configuration.project_file import Project
+from stead.project_location import PROJECT_FILE
 from steadlib.errors import ConflictError
 
 # The pg_restore of older versions cannot load the dumps of their successors.

@@ -12,8 +12,9 @@ from typing import Final
 
 from stead.hosts.host import map_concurrently
 from stead.project.agent_protocol.operations import GetInventory
-from stead.project.configuration.project_file import PROJECT_FILE, Project
+from stead.project.configuration.project_file import Project
 from stead.project.hosts import Host, Hosts
+from stead.project_location import PROJECT_FILE
 from steadlib.cli.console import say, warn
 from steadlib.errors import ConflictError, SteadError
 from steadlib.http.loopback import is_loopback

@@ -35,7 +35,7 @@ from stead.project.agent_protocol.operations import DescribePackage, GetBackupSt
 from stead.project.agent_protocol.replies import Package
 from stead.project.backups import lineage
 from stead.project.configuration.project_directory import ProjectDirectory
-from stead.project.configuration.project_file import BACKUPS_DISABLED, PROJECT_FILE
+from stead.project.configuration.project_file import BACKUPS_DISABLED
 from stead.project.data_rules import reject_split_data
 from stead.project.hosts import Hosts
 from stead.project.restoring import restore, reverted_hosts
@@ -62,6 +62,7 @@ from stead.project.steps import (
 )
 from stead.project.steps.build import preview_package
 from stead.project.steps.postgresql_releases import warn_about_mismatch
+from stead.project_location import PROJECT_FILE
 from steadlib.cli.console import say, warn
 from steadlib.errors import ConflictError, NotFoundError, ServiceError, UnavailableError
 from steadlib.spelling import did_you_mean

@@ -52,6 +52,16 @@ last_message_s = time.monotonic()  # The time of the last message.
 _warning_collectors: Final[list[Callable[[str], None]]] = []
 
 
+class HintRewriters(Struct):
+    """Functions that add the running command's target to the commands that its output suggests."""
+
+    messages: Callable[[str], str] = str
+    data: Callable[[str], str] = str
+
+
+hint_rewriters: Final = HintRewriters()
+
+
 def supports_color(stream: IO[str] | None) -> bool:
     """Return whether the stream is a colour terminal and NO_COLOR is not set."""
     return (
@@ -155,7 +165,8 @@ def write_stderr_line(line: str) -> None:
         return
     try:
         # Use a single write so that lines from different threads do not interleave.
-        print(f"{erase_sequence}{line}\n", end="", file=sys.stderr, flush=True)
+        text = hint_rewriters.messages(line)
+        print(f"{erase_sequence}{text}\n", end="", file=sys.stderr, flush=True)
     except OSError:
         sys.stderr = None  # Otherwise Python fails at exit when it flushes the unwritten text.
 
@@ -212,10 +223,10 @@ def standard_output() -> Iterator[TextIO]:
 
 
 def show_lines(lines: Iterable[str]) -> None:
-    """Print lines to standard output unchanged."""
+    """Print lines to standard output."""
     with standard_output() as out:
         for line in lines:
-            print(line, file=out)
+            print(hint_rewriters.data(line), file=out)
 
 
 def get_encoding(stream: IO[str] | None) -> str:
@@ -292,7 +303,9 @@ def show_rows(
         )
     else:
         formatted = [
-            {column: format_cell(column, row.get(column)) for column in columns} for row in rows
+            # Wrapping could separate `stead` from its command, so hints are rewritten first.
+            {name: hint_rewriters.data(format_cell(name, row.get(name))) for name in columns}
+            for row in rows
         ]
         show_lines(
             format_table(
@@ -337,7 +350,7 @@ def show_fields(record: Mapping[str, object] | Struct, *, as_json: bool) -> None
 
 def wrap_message(message: str) -> list[str]:
     """Split a message into lines, and wrap them if standard error is a terminal."""
-    lines = message.split("\n")
+    lines = hint_rewriters.messages(message).split("\n")
     if sys.stderr is None or not sys.stderr.isatty():
         return lines
     return [

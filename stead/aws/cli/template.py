@@ -31,7 +31,9 @@ from stead.aws.template.service_roles import add_service_roles
 from stead.aws.template.stack import build_fleet_template
 from stead.aws.template.terraform.module import render_module
 from stead.aws.template.yaml_text import render_yaml
+from stead.environments import ENVIRONMENT_VARIABLE
 from stead.fleet.fleet_file import FleetFile, is_fleet_file, parse_fleet_file
+from stead.fleet.selector import Selector
 from steadlib.cli import declare
 from steadlib.cli.console import format_json, show_rows, standard_output, warn
 from steadlib.cli.file_arguments import read_argument_text
@@ -520,7 +522,8 @@ def build_fleet(
     source = host_file.name if host_file is not None else ""
     document = loads(file_text, thing=f"--file {source}", limit=HOST_FILE_MAX)
     if is_fleet_file(document):
-        file = parse_fleet_file(document, source)
+        environment = Selector.parse(os.environ.get(ENVIRONMENT_VARIABLE, "")).environment
+        file = parse_fleet_file(document, source, environment)
         _refuse_declared_options(file, fleet)
         fleet = add_roles(fleet, file)
         _warn_about_missing_settings(fleet, has_file=False)

@@ -3,21 +3,22 @@
 from __future__ import annotations
 
 from stead.fleet import placement
-from stead.fleet.apply import ApplyOptions, apply_to_ring
+from stead.fleet.apply import ApplyOptions, apply_to_ring, plan_new_ring, show_plan_without_ring
 from stead.fleet.checks import check_references
-from stead.fleet.fleet_file import FleetFile
+from stead.fleet.fleet_file import DEPOT_ROLE, FleetFile
+from stead.fleet.packages.site import Site
 from stead.fleet.placement import HostSetup
 from stead.fleet.ring import Ring, RingState
 from stead.fleet.ssh.connections import Connections
+from stead.fleet.ssh.packages import SshDepot, SshHosts
+from stead.fleet.ssh.settled import find_settled_members
 from stead.fleet.ssh.setup import Setup
 from stead.fleet.steps import Step, confirm, show_steps
-from steadlib.cli.console import show_json
+from steadlib.cli.console import say
 from steadlib.cli.invocation import use_relay
-from steadlib.errors import EXIT_DIFFERS, SteadError
+from steadlib.errors import SteadError
 from supervisor.features.fleet.core.declaration import Declaration
 from supervisor.features.fleet.core.validation import validate
-from supervisor.features.fleet.messages import FleetState
-from supervisor.features.fleet.planning_messages import RingFacts
 
 
 class SshRing(Ring):
@@ -33,42 +34,68 @@ class SshRing(Ring):
 
 def apply_over_ssh(fleet: FleetFile, options: ApplyOptions) -> int:
     with Connections(fleet) as connections, use_relay(fleet.source, connections.relay):
-        setup = Setup(connections, assume_yes=options.yes)
-        setup.survey()
-        steps = [Step("set up", host, ", ".join(lines)) for host, lines in setup.describe().items()]
-        is_new_ring = not any(survey.ring_keys for survey in setup.surveys.values())
-        first_steps = plan_new_ring(fleet) if is_new_ring else []
-        if steps and not options.dry_run:
-            check_against_ring(setup)
-        if not options.as_json:
-            show_steps([*steps, *first_steps] if options.dry_run else steps)
-        if not options.dry_run:
-            if not options.yes:
-                confirm(steps, can_prompt=options.can_prompt)
-            setup.run()
-        elif members := setup.list_members():
-            setup.choose_contact(members, skips_old=True)  # The setup would upgrade them.
-        if not connections.contact:  # This dry run has no supervisor to ask.
-            if options.as_json:
-                rows = [step.to_json_row() for step in (*steps, *first_steps)]
+        setup, steps = Setup(connections, assume_yes=options.yes), list[Step]()
+        if (member_ids := find_settled_members(setup)) is not None:
+            if not options.dry_run:
+                connections.lock([connections.contact], "apply")
+        else:
+            steps = set_up_hosts(setup, options)
+            if not connections.contact:  # This dry run has no supervisor to ask.
+                first_steps = plan_new_ring(fleet) if setup.is_new_ring else []
                 drift = list(map(str, connections.failures.values()))
-                show_json(
-                    {"steps": rows, "drift": drift, "notes": [], "revision": 0, "applied": False}
-                )
-            return EXIT_DIFFERS
-        members = setup.list_members() if options.dry_run else connections.usable
+                return show_plan_without_ring(fleet, [*steps, *first_steps], drift, options)
+            if options.dry_run and not options.as_json:
+                show_steps(steps)
+            members = setup.list_members() if options.dry_run else connections.usable
+            member_ids = {entry: connections.open_member(entry).member_id for entry in members}
+        has_chosen_depot = setup.depot_host and not fleet.list_hosts([DEPOT_ROLE])
         result = HostSetup(
-            member_ids={entry: connections.open_member(entry).member_id for entry in members},
+            member_ids=member_ids,
             depot_url=setup.depot.url if setup.depot else "",
             depot_authority=setup.depot.authority if setup.depot else "",
+            depot_host=setup.depot_host if has_chosen_depot else "",
             steps=tuple(steps),
             failures=tuple(connections.failures.values()),
         )
-        return apply_to_ring(SshRing(result), fleet, options, result)
+        site = Site(
+            fleet=fleet,
+            cleanup=connections,
+            assume_yes=options.yes,
+            own_depot=SshDepot(connections, setup.depot_host, setup.depot) if setup.depot else None,
+            hosts=SshHosts(connections),
+        )
+        return apply_to_ring(SshRing(result), fleet, options, result, site)
 
 
-def check_against_ring(setup: Setup) -> None:
-    """Reject an invalid file before the setup changes any host, if a member can be asked."""
+def set_up_hosts(setup: Setup, options: ApplyOptions) -> list[Step]:
+    """Plan the setup of all hosts, carry it out unless this is a dry run, and return its steps."""
+    fleet = setup.fleet
+    setup.survey()
+    state = read_ring(setup)
+    setup.place_depot(state.fleet.declaration if state else Declaration())
+    steps = [Step("set up", host, ", ".join(lines)) for host, lines in setup.describe().items()]
+    # An invalid file is rejected before the setup changes any host.
+    if setup.is_new_ring:
+        plan_new_ring(fleet)
+    elif state is not None and state.fleet.revision:
+        check_references(fleet, state)
+        validate(placement.build_declaration(fleet, state, HostSetup()))
+    if options.dry_run:
+        if members := setup.list_members():
+            setup.choose_contact(members, skips_old=True)  # The setup would upgrade them.
+        return steps
+    if steps and not options.as_json:
+        say(f"setting up the hosts of the fleet {fleet.name}")
+        show_steps(steps)
+    if not options.yes:
+        confirm(steps, can_prompt=options.can_prompt)
+    setup.run()
+    return steps
+
+
+def read_ring(setup: Setup) -> RingState | None:
+    """Return the state of the ring before the setup, if a member can be asked."""
+    state = None
     for entry in setup.list_members():
         try:
             with use_relay(entry, setup.connections.relay):
@@ -78,16 +105,5 @@ def check_against_ring(setup: Setup) -> None:
         finally:
             setup.connections.close_agent(entry)  # It must not outlive an upgrade.
         if state.fleet.revision:
-            check_references(setup.fleet, state)
-            validate(placement.build_declaration(setup.fleet, state, HostSetup()))
-            return
-
-
-def plan_new_ring(fleet: FleetFile) -> list[Step]:
-    """Validate the file against an empty ring, and return the services that would start."""
-    empty = FleetState(ring=fleet.name, revision=0, declaration=Declaration(), history=[], hosts=[])
-    state = RingState(empty, RingFacts(member_id="", now=0, is_locked=False, groups={}), {})
-    check_references(fleet, state)
-    declaration = placement.build_declaration(fleet, state, HostSetup())
-    validate(declaration)
-    return list(placement.plan_services(declaration, state))
+            break
+    return state

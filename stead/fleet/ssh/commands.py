@@ -1,32 +1,26 @@
-"""Connect a command that runs in the directory of fleet.toml to that fleet's hosts or depot."""
+"""Connect a command to the SSH hosts of the selected fleet, or to the depot on one of them."""
 
 from __future__ import annotations
 
 from collections.abc import Iterator, Sequence
-from contextlib import contextmanager, suppress
+from contextlib import contextmanager
 from socketserver import BaseRequestHandler
 from typing import Final
 
-from msgspec.structs import replace
-
-from depot.client.default_depot import DefaultDepot, use_default_depot
+from depot.client.default_depot import DefaultDepot
 from stead.fleet.fleet_file import (
     FleetFile,
     find_depot_host,
-    is_fleet_file,
-    parse_fleet_file,
-    parse_hosts,
-    read_document,
 )
 from stead.fleet.ssh.connections import Connections
 from stead.fleet.ssh.operations import GrantDepotAccess
 from stead.fleet.ssh.rules import DEPOT_PORT
 from stead.hosts.dashboard_tunnel import serve
-from steadlib.cli.console import say, warn
+from steadlib.cli.console import say
 from steadlib.cli.invocation import use_relay
-from steadlib.errors import SteadError, UsageError
-from steadlib.fields import Fields
+from steadlib.errors import UsageError
 from steadlib.http.connection import LOOPBACK
+from supervisor.features.fleet.messages import GetFleet
 
 # These commands concern one host but change nothing, so Stead may choose the host.
 ANY_HOST_COMMANDS: Final = frozenset(
@@ -35,27 +29,8 @@ ANY_HOST_COMMANDS: Final = frozenset(
 ALL_HOSTS_COMMANDS: Final = frozenset({"doctor", "sup status", "svc status"})
 
 
-def read_fleet(file: str) -> FleetFile | None:
-    """Read as much of a file as is needed to reach the fleet, or return None."""
-    try:
-        document = read_document(file)
-        if not is_fleet_file(document):
-            return None
-        with suppress(SteadError):
-            return parse_fleet_file(document, file)
-        # A mistake elsewhere must not block commands such as a rollback.
-        top = Fields(document, file)
-        table = top.subtable("fleet").table
-        settings = {key: table[key] for key in ("name", "depot") if key in table}
-        fleet = parse_fleet_file({"fleet": settings}, file)
-        return replace(fleet, hosts=parse_hosts(top.subtable("hosts")))
-    except SteadError as error:
-        warn(f"ignoring {error}")
-        return None
-
-
 @contextmanager
-def connect_supervisors(
+def relay_requests(
     fleet: FleetFile, path: str, arguments: Sequence[str], host: str, *, is_per_host: bool
 ) -> Iterator[list[str]]:
     """Relay supervisor requests over SSH, and yield the options to put before the command."""
@@ -69,7 +44,10 @@ def connect_supervisors(
     with Connections(fleet) as connections, use_relay(fleet.source, connections.relay):
         if needs_host and path in ANY_HOST_COMMANDS:
             connections.choose_contact(list_service_hosts(fleet, arguments) or fleet.ssh_hosts)
-            say(f"on {connections.contact}; choose another host with stead --on HOST {path}")
+            say(
+                f"on {connections.contact} of {fleet.name}; "
+                f"choose another host with stead --on HOST {path}"
+            )
         else:
             say(f"using the fleet {fleet.name} from {fleet.source}")
         if not is_per_host and not host:
@@ -91,17 +69,12 @@ def list_service_hosts(fleet: FleetFile, arguments: Sequence[str]) -> list[str]:
 
 
 @contextmanager
-def connect_depot(fleet: FleetFile) -> Iterator[None]:
-    """Make the fleet's depot the default of this process, through SSH if Stead runs that depot."""
-    if fleet.depot_url:
-        say(f"using {fleet.depot_url} from {fleet.source}; to send your token, set STEAD_DEPOT_URL")
-        with use_default_depot(DefaultDepot(fleet.depot_url)):
-            yield
-        return
-    if not (entry := find_depot_host(fleet)):
-        yield
-        return
+def open_depot_tunnel(fleet: FleetFile) -> Iterator[DefaultDepot | None]:
+    """Yield a tunnel to the depot that Stead runs for the fleet, or None if there is none."""
     with Connections(fleet) as connections:
+        if not (entry := find_depot_host(fleet) or find_shared_depot_host(connections)):
+            yield None
+            return
         host = connections.open_agent(entry)
         access = host.call(GrantDepotAccess())
 
@@ -111,6 +84,11 @@ def connect_depot(fleet: FleetFile) -> Iterator[None]:
 
         with serve(Relay) as port:
             url = f"https://{LOOPBACK}:{port}"
-            say(f"{url} is an SSH tunnel to the depot on {host.label}")
-            with use_default_depot(DefaultDepot(url, access.token, access.authority)):
-                yield
+            say(f"{url} is an SSH tunnel to the depot of the fleet {fleet.name} on {host.label}")
+            yield DefaultDepot(url, access.token, access.authority)
+
+
+def find_shared_depot_host(connections: Connections) -> str:
+    connections.choose_contact(connections.logins)
+    entry = connections.open_member(connections.contact).send(GetFleet()).declaration.depot_host
+    return entry if entry in connections.logins else ""

@@ -6,14 +6,16 @@ import threading
 from collections.abc import Callable, Iterable, Mapping
 from contextlib import ExitStack, suppress
 from functools import partial
+from itertools import pairwise
 from typing import Any
 
 from msgspec.structs import replace
 
+from stead.clones import get_deployer_name
 from stead.fleet.fleet_file import FleetFile
 from stead.hosts.host import HostConnection, is_set_up, map_concurrently
 from stead.hosts.login import Login
-from stead.hosts.operations import Forward
+from stead.hosts.operations import Forward, Lock
 from stead.hosts.signing import sign_forwarded
 from stead.hosts.ssh import Ssh, is_interactive
 from steadlib.cli.console import say, warn
@@ -22,6 +24,7 @@ from steadlib.listing import summarize_names
 from steadlib.messages import to_plain
 from steadlib.wire import decode_map
 from supervisor.base.control.client import PartCallback, ProgressCallback, ignore
+from supervisor.features.fleet.core.validation import MEMBER_ID
 from supervisor.features.fleet.messages import GetFleet
 from supervisor.model.messages.ring import ListMembers
 
@@ -32,7 +35,7 @@ class Connections(ExitStack):
     A host is identified by its entry in [hosts]. `failures` holds the hosts that are given up.
     """
 
-    def __init__(self, fleet: FleetFile) -> None:
+    def __init__(self, fleet: FleetFile, former_entries: Iterable[str] = ()) -> None:
         super().__init__()
         if not fleet.name:
             raise FormatError(
@@ -49,12 +52,19 @@ class Connections(ExitStack):
         self._agents: dict[str, HostConnection] = {}
         self._locks = {entry: threading.RLock() for entry in self.logins}
         self._prompt_lock = threading.Lock()
+        self.former_logins: dict[str, Login] = {}  # The hosts that are no longer in the file.
+        self.add_former_hosts(former_entries)
         self.callback(map_concurrently, self._sessions.values(), Ssh.close)
         self.callback(map_concurrently, self._agents.values(), HostConnection.close)
 
     @property
     def usable(self) -> list[str]:
         return [entry for entry in self.logins if entry not in self.failures]
+
+    def add_former_hosts(self, entries: Iterable[str]) -> None:
+        for entry in entries:
+            self.former_logins[entry] = Login.parse(entry)
+            self._locks.setdefault(entry, threading.RLock())
 
     def try_each(self, work: Callable[[str], object], entries: Iterable[str] | None = None) -> None:
         """Work on all usable hosts at once, and give up each host on which the work fails."""
@@ -73,7 +83,7 @@ class Connections(ExitStack):
             if entry in self.failures:
                 raise self.failures[entry]
             if entry not in self._sessions:
-                self._sessions[entry] = Ssh(self.logins[entry])
+                self._sessions[entry] = Ssh(self.logins.get(entry) or self.former_logins[entry])
                 with self._prompt_lock if is_interactive() else ExitStack():
                     self._sessions[entry].become_root()
             return self._sessions[entry]
@@ -106,6 +116,21 @@ class Connections(ExitStack):
                 entry, f"is not in the ring {self.fleet.name}", next=f"correct {self.fleet.source}"
             )
         return host
+
+    def lock(self, entries: Iterable[str], command: str) -> None:
+        """Lock the hosts until the command exits, in the order that all commands use."""
+        agents = map(self.open_agent, entries)
+        hosts = sorted(agents, key=lambda host: host.id)
+        for first, second in pairwise(hosts):
+            if first.id == second.id:
+                raise ConflictError(
+                    f"{first.ssh.login} and {second.ssh.login}",
+                    "are the same host",
+                    next="list it once; if they are clones of the same disk, reinstall one",
+                )
+        user_name = get_deployer_name(self.fleet.directory)
+        for host in hosts:
+            host.call(Lock(f"`stead {command}` by {user_name}"), told=host.say)
 
     def choose_contact(self, entries: Iterable[str]) -> None:
         """Make the first host that responds the contact, or raise the last host's error."""
@@ -177,6 +202,9 @@ class Connections(ExitStack):
         operation = Forward(str(fields.pop("command")), fields, with_parts=on_part is not ignore)
         decode = partial(decode_map, subject="reply")
         host = self.open_member(self.find_entry(target))
+        if MEMBER_ID.fullmatch(target) and target != host.member_id:
+            cause = f"is no longer the member {target}"
+            raise ConflictError(host.label, cause, next="wait a minute, and apply the file again")
         is_for_ring = target in ("", self.fleet.source)
         lists_members = is_for_ring and request["command"] == ListMembers.command_name()
         try:

@@ -3,39 +3,50 @@
 from __future__ import annotations
 
 import asyncio
-import json
 import shutil
 import socket
 import time
-from collections.abc import Sequence
 from contextlib import suppress
 from pathlib import Path
 from typing import Final
 
 from depot.client.api import Depot
 from depot.client.lifecycle import fetch_inventory
-from hart.keys.format import parse_key
+from hart.root import DEFAULT_ROOT, Root
+from stead.fleet.packages import own_depot
 from stead.fleet.ssh.depot_certificate import ensure_certificate, read_authority
-from stead.fleet.ssh.operations import DepotAccess, DepotAddress, GrantDepotAccess, StartDepot
-from stead.fleet.ssh.rules import DEPOT_PORT, DEPOT_UNIT, UNIT_MARK
+from stead.fleet.ssh.operations import (
+    INCOMING_DIR,
+    DeleteReleases,
+    DepotAccess,
+    DepotAddress,
+    GrantDepotAccess,
+    PublishPackages,
+    StartDepot,
+)
+from stead.fleet.ssh.rules import (
+    DEPOT_DATA_DIR,
+    DEPOT_PORT,
+    DEPOT_SETTINGS_DIR,
+    DEPOT_UNIT,
+    UNIT_MARK,
+)
 from stead.hosts.agent.channel import Channel
 from stead.hosts.preflight import PROGRAM
-from stead.project.agent.projects import ROOT
 from steadlib import about
-from steadlib.errors import ConflictError, DeniedError, ServiceError, UnavailableError, UsageError
+from steadlib.errors import DeniedError, ServiceError, UnavailableError, UsageError
+from steadlib.files import write_atomic
 from steadlib.http.connection import LOOPBACK
-from steadlib.linux.program import run_program
 from steadlib.polling import poll_until
 from supervisor.base import clock
 from supervisor.cli.systemd.host_setup import SYSTEM, add_user, run_system_command, write_if_changed
 from supervisor.cli.systemd.systemd_unit import adapt_to_selinux, render_unit
 from supervisor.features.pipeline.release_reporter import read_report_token, write_report_token
 
-DATA_DIR: Final = "/var/lib/stead-depot"
-TLS_FILE: Final = Path("/etc/stead-depot/tls.pem")
+ROOT: Final = Root(DEFAULT_ROOT)
+TLS_FILE: Final = Path(DEPOT_SETTINGS_DIR, "tls.pem")
 STARTED_FILE: Final = TLS_FILE.with_name("started")  # The build and the unit of the last start.
-ACCOUNT: Final = "fleet"  # This account owns the origins.
-TOKEN_LIFETIME: Final = "2h"  # noqa: S105  A token serves one command, such as a slow upload.
+TOKEN_FILE: Final = TLS_FILE.with_name("token")  # The token with which this agent uploads.
 START_TIMEOUT_S: Final = 90.0
 
 
@@ -53,19 +64,43 @@ def start_depot(request: StartDepot, channel: Channel) -> DepotAddress:
         channel.say("starting the depot")
         restart_unit(unit)
         write_if_changed(STARTED_FILE, stamp)
-    access = grant_access(GrantDepotAccess())
-    asyncio.run(add_keys(create_client(access.token), request.origin_keys))
+    if request.origin_keys:
+        asyncio.run(own_depot.add_keys(open_own_client(), request.origin_keys))
     host = f"[{request.address}]" if is_ipv6 else request.address
     url = f"https://{host}:{DEPOT_PORT}"
     if not asyncio.run(is_accepted(read_report_token(ROOT, url))):
         write_report_token(ROOT, url, create_token("read", "10y"))
-    return DepotAddress(url, access.authority)
+    return DepotAddress(url, read_authority(TLS_FILE))
 
 
 def create_client(token: str) -> Depot:
     return Depot(
         f"https://{LOOPBACK}:{DEPOT_PORT}", token=token, authority=read_authority(TLS_FILE)
     )
+
+
+def open_own_client() -> Depot:
+    """Return a client that may change the depot. Creating a token is slow, so one is stored."""
+    require_running()
+    token = TOKEN_FILE.read_text() if TOKEN_FILE.exists() else ""
+    if not asyncio.run(is_accepted(token)):
+        token = create_token("admin", "10y")
+        write_atomic(TOKEN_FILE, token.encode(), mode=0o600)
+    return create_client(token)
+
+
+def publish_packages(request: PublishPackages) -> None:
+    paths = [Path(INCOMING_DIR, Path(name).name) for name in request.names]
+    try:
+        asyncio.run(own_depot.publish(open_own_client(), paths, request.keys, request.channel))
+    finally:
+        for path in paths:
+            for file in path.parent.glob(f"{path.name}*"):  # This includes the attestations.
+                file.unlink()
+
+
+def delete_releases(request: DeleteReleases) -> None:
+    asyncio.run(own_depot.delete(open_own_client(), request.releases))
 
 
 async def is_accepted(token: str) -> bool:
@@ -98,28 +133,22 @@ def is_listening() -> bool:
     return False
 
 
-async def add_keys(depot: Depot, keys: Sequence[str]) -> None:
-    async with depot:
-        for text in keys:
-            with suppress(ConflictError):  # The origin exists.
-                await depot.create_origin(parse_key(text, thing="origin key").key.name)
-            await depot.upload_public_key(text)
+def require_running() -> None:
+    if not (TLS_FILE.exists() and is_listening()):
+        raise UnavailableError("the depot", "is not running", next="run stead apply fleet.toml")
 
 
 def grant_access(_: GrantDepotAccess) -> DepotAccess:
-    if not (TLS_FILE.exists() and is_listening()):
-        raise UnavailableError("the depot", "is not running", next="run stead apply fleet.toml")
-    return DepotAccess(create_token("admin", TOKEN_LIFETIME), read_authority(TLS_FILE))
+    require_running()
+    return DepotAccess(create_token("admin", own_depot.TOKEN_LIFETIME), read_authority(TLS_FILE))
 
 
 def create_token(scope: str, lifetime: str) -> str:
-    options = [f"--data={DATA_DIR}", f"--account={ACCOUNT}", f"--expires={lifetime}"]
-    result = run_program(
-        [PROGRAM, "depot", "token", "create", *options, f"--scope={scope}", "--json"]
-    )
-    if not result.ok:
-        raise ServiceError("the depot", result.reason, next=f"journalctl -u {DEPOT_UNIT}")
-    return str(json.loads(result.text)["token"])
+    try:
+        return own_depot.create_token([PROGRAM], f"--data={DEPOT_DATA_DIR}", scope, lifetime)
+    except ServiceError as error:
+        error.next = f"journalctl -u {DEPOT_UNIT}"
+        raise
 
 
-OPERATIONS = (start_depot, grant_access)
+OPERATIONS = (start_depot, grant_access, publish_packages, delete_releases)

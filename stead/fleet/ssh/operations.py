@@ -1,8 +1,12 @@
-"""The agent operations for a fleet's depot, which depot_agent.py implements."""
+"""The agent operations for fleets, which depot_agent.py and host_agent.py implement."""
+
+from typing import Final
 
 from msgspec import Struct
 
-from stead.hosts.protocol import Operation
+from stead.hosts.protocol import PROJECTS_DIR, Operation
+
+INCOMING_DIR: Final = f"{PROJECTS_DIR}/.incoming-packages"
 
 
 class DepotAddress(Struct, frozen=True):
@@ -21,4 +25,22 @@ class StartDepot(Operation[DepotAddress], tag="start_depot"):
 
 
 class GrantDepotAccess(Operation[DepotAccess], tag="depot_access"):
+    pass
+
+
+class PublishPackages(Operation[None], tag="publish_packages"):
+    names: list[str]  # The files in INCOMING_DIR. Dependencies come first.
+    keys: list[str]  # The public keys with which they are verified.
+    channel: str = ""
+
+
+class DeleteReleases(Operation[None], tag="delete_releases"):
+    releases: list[str]
+
+
+class StopHost(Operation[None], tag="stop_fleet_host"):
+    dry_run: bool = False
+
+
+class PurgeHost(Operation[list[str]], tag="purge_fleet_host"):
     pass

@@ -2,22 +2,30 @@
 
 from __future__ import annotations
 
-from collections.abc import Collection, Mapping
+from collections.abc import Collection, Mapping, Sequence
 from typing import Final
 
 from msgspec import Struct
 
+from stead.fleet.fleet_file import DEPOT_ROLE, FleetFile, find_depot_host
 from stead.hosts import preflight
 from steadlib.errors import ConflictError, UnavailableError
+from supervisor.features.fleet.core.declaration import Declaration
 
 DEPOT_PORT: Final = 9636
 DEPOT_UNIT: Final = "stead-depot"
+DEPOT_DATA_DIR: Final = "/var/lib/stead-depot"
+DEPOT_SETTINGS_DIR: Final = "/etc/stead-depot"
+RENEWAL_DAYS: Final = 1800  # This is just under half of the lifetime of the depot's certificate.
+PROBED_RELEASE: Final = "stead/probe/0/20000101000000"  # No depot has it.
 UNIT_MARK: Final = "# Managed by stead apply."
 SURVEY_SCRIPT: Final = rf"""{preflight.SURVEY_SCRIPT}
 tell keys "$(cd /hab/cache/keys 2>/dev/null && ls | sed -n 's/\.sym\.key$//p' | xargs)"
 tell supervisor "$(systemctl is-active stead 2>/dev/null)"
 tell depot "$(systemctl is-active {DEPOT_UNIT} 2>/dev/null)"
 tell depot_unit "$(systemctl cat {DEPOT_UNIT} 2>/dev/null | sed -n 2p | sed 's/^$/-/')"
+tell depot_build "$(head -n 1 {DEPOT_SETTINGS_DIR}/started 2>/dev/null)"
+tell certificate "$(find {DEPOT_SETTINGS_DIR}/tls.pem -mtime -{RENEWAL_DAYS} 2>/dev/null)"
 """
 
 
@@ -29,6 +37,9 @@ class HostSurvey(Struct, frozen=True, kw_only=True):
     runs_supervisor: bool = False
     runs_depot: bool = False
     has_foreign_depot: bool = False
+    has_own_depot: bool = False
+    depot_build: str = ""  # The build of Stead with which that depot was last started.
+    has_fresh_certificate: bool = False
 
     @classmethod
     def parse(cls, output: str) -> HostSurvey:
@@ -39,6 +50,9 @@ class HostSurvey(Struct, frozen=True, kw_only=True):
             runs_supervisor=facts.get("supervisor") == "active",
             runs_depot=facts.get("depot") == "active",
             has_foreign_depot=facts.get("depot_unit", "") not in ("", UNIT_MARK),
+            has_own_depot=facts.get("depot_unit") == UNIT_MARK,
+            depot_build=facts.get("depot_build", ""),
+            has_fresh_certificate=bool(facts.get("certificate")),
         )
 
 
@@ -60,13 +74,40 @@ def check_membership(ring: str, surveys: Mapping[str, HostSurvey]) -> None:
             )
 
 
+def find_declared_depot_host(declaration: Declaration) -> str:
+    """Return the host on which Stead runs the declared depot, or "" if it runs none."""
+    with_role = (key for key, host in declaration.hosts.items() if DEPOT_ROLE in host.roles)
+    return declaration.depot_host or (next(with_role, "") if declaration.depot_authority else "")
+
+
+def choose_depot_host(
+    fleet: FleetFile, declaration: Declaration, usable: Sequence[str], *, is_new: bool
+) -> str:
+    """Return the host that runs the fleet's depot, or "" if Stead runs none.
+
+    Unless the file chooses, the depot shares a host, and stays there while that host is listed. An
+    existing fleet without plans gets none, because its hosts may have their own depot's URL.
+    """
+    if fleet.depot_url or fleet.list_hosts([DEPOT_ROLE]):
+        return find_depot_host(fleet)
+    needs_packages = any(service.spec.url is None for service in fleet.services.values())
+    if not (fleet.plans or declaration.depot_host or (is_new and needs_packages)):
+        return ""
+    previous = find_declared_depot_host(declaration)
+    # An unreachable depot may hold channels, which the hosts' copies cannot replace.
+    may_move = fleet.plans.keys() == fleet.services.keys()
+    if previous in usable or (previous in fleet.ssh_hosts and not may_move):
+        return previous
+    return next(iter(usable), "")
+
+
 def check_depot_host(host: str, survey: HostSurvey) -> None:
     is_port_taken = DEPOT_PORT in survey.system.listening_ports and not survey.runs_depot
     if survey.has_foreign_depot or is_port_taken:
         raise ConflictError(
             host,
             f"has a depot, or another program on port {DEPOT_PORT}, that this file has not set up",
-            next="give the role to another host, or set depot in [fleet] to that depot's URL",
+            next="give the role depot to another host, or set depot in [fleet] to that depot's URL",
         )
 
 

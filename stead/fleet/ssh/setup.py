@@ -7,11 +7,9 @@ fails is left out of the later steps.
 from __future__ import annotations
 
 import time
+from collections.abc import Sequence
 from contextlib import suppress
-from itertools import pairwise
-from pathlib import Path
 
-from stead.fleet.fleet_file import find_depot_host
 from stead.fleet.ssh import rules
 from stead.fleet.ssh.connections import Connections
 from stead.fleet.ssh.operations import DepotAddress, StartDepot
@@ -19,13 +17,13 @@ from stead.fleet.ssh.rules import HostSurvey
 from stead.hosts import install, operations, ring
 from stead.hosts.bundles import upload
 from stead.hosts.bundles.sources import Sources
+from stead.hosts.host import HostConnection
 from stead.hosts.preflight import check_host_requirements
 from stead.hosts.ring import wait_for_replication
-from stead.hosts.ring_addresses import assign_addresses, get_ip
-from stead.project.configuration.project_file import Project
-from stead.project.hosts import Hosts
-from steadlib.errors import ConflictError, ErrorCode, SteadError, UnavailableError
+from stead.hosts.ring_addresses import AddressSettings, assign_addresses, get_ip
+from steadlib.errors import ErrorCode, SteadError, UnavailableError
 from steadlib.polling import poll_until
+from supervisor.features.fleet.core.declaration import Declaration
 from supervisor.features.fleet.messages import GetFleet
 from supervisor.model.messages.ring import JoinRing
 
@@ -36,34 +34,54 @@ class Setup:
     def __init__(self, connections: Connections, *, assume_yes: bool) -> None:
         self.connections = connections
         self.fleet = connections.fleet
-        self.depot_host = find_depot_host(self.fleet)
-        self.surveys: dict[str, HostSurvey] = {}
+        self.depot_host = ""
         self.depot: DepotAddress | None = None
-        # The steps that are shared with `stead up` see a project without an application.
-        project = Project(name=self.fleet.name, private_network=False)
-        self._hosts = connections.enter_context(Hosts(project, Path.cwd(), assume_yes=assume_yes))
+        self.surveys: dict[str, HostSurvey] = {}
+        self._assume_yes = assume_yes
+        self._sources = Sources(connections)
+
+    @property
+    def is_new_ring(self) -> bool:
+        return not any(survey.ring_keys for survey in self.surveys.values())
+
+    def survey_host(self, entry: str) -> None:
+        output = self.connections.log_in(entry).run(rules.SURVEY_SCRIPT)
+        self.surveys[entry] = HostSurvey.parse(output)
 
     def survey(self) -> None:
         """Inspect the hosts, and raise an error if the file must not be applied to them."""
-
-        def inspect(entry: str) -> None:
-            output = self.connections.log_in(entry).run(rules.SURVEY_SCRIPT)
-            self.surveys[entry] = HostSurvey.parse(output)
-
-        self.connections.try_each(inspect)
+        self.connections.try_each(self.survey_host)
         for entry, survey in self.surveys.items():
             login = self.connections.logins[entry]
             check_host_requirements(login, survey.system, runs_services=True, web=False)
-            if entry == self.depot_host:
-                rules.check_depot_host(entry, survey)
         rules.check_membership(self.fleet.name, self.surveys)
         if not self._list_key_holders():
             self._refuse_second_ring(list(self.fleet.hosts))
 
+    def place_depot(self, declaration: Declaration) -> None:
+        """Choose the depot's host. Until the depot is started, it has its declared address."""
+        usable = self.connections.usable
+        # An interrupted first apply may have started a depot that no revision records.
+        started = [entry for entry in usable if self.surveys[entry].has_own_depot]
+        is_new = self.is_new_ring or (bool(started) and not declaration.hosts)
+        candidates = list(dict.fromkeys([*started, *usable]))
+        self.depot_host = rules.choose_depot_host(
+            self.fleet, declaration, candidates, is_new=is_new
+        )
+        self.depot = None
+        if self.depot_host in usable:
+            rules.check_depot_host(self.depot_host, self.surveys[self.depot_host])
+        if self.depot_host and self.depot_host == rules.find_declared_depot_host(declaration):
+            self.depot = DepotAddress(declaration.depot_url, declaration.depot_authority)
+        # A host that is leaving the file may have the only copy of a package.
+        self.connections.add_former_hosts(
+            key for key in declaration.hosts if "@" in key and key not in self.fleet.hosts
+        )
+
     def describe(self) -> dict[str, list[str]]:
-        """Return the steps of each host that needs any."""
-        sources, steps = Sources(self._hosts), {}
-        for entry in self.connections.usable:
+        """Return the steps of each surveyed host that needs any."""
+        sources, steps = self._sources, {}
+        for entry in filter(self.surveys.__contains__, self.connections.usable):
             survey = self.surveys[entry]
             release, _ = install.choose_release(survey.system, sources, survey.system.stead_release)
             steps[entry] = rules.describe_setup(
@@ -82,14 +100,15 @@ class Setup:
     def run(self) -> None:
         connections = self.connections
         self._install()
-        self._lock()
+        connections.lock(connections.usable, "apply")
         self.survey()  # Another operator may have created the ring meanwhile.
         self._share_ring_key()
         connections.try_each(lambda entry: ring.start_supervisor(connections.open_agent(entry)))
         self.choose_contact(connections.usable)
-        self._hosts.configured = list(map(connections.open_member, self._require_usable()))
-        with assign_addresses(self._hosts):
-            connections.try_each(self._join)
+        members = list(map(connections.open_member, self._require_usable()))
+        settings = AddressSettings(file=self.fleet.source, assume_yes=self._assume_yes)
+        with assign_addresses(members, settings):
+            connections.try_each(lambda entry: self._join(entry, members))
         if self.depot_host in connections.usable:
             connections.try_each(self._start_depot, [self.depot_host])
 
@@ -128,7 +147,7 @@ class Setup:
     def _install(self) -> None:
         log_in = self.connections.log_in
         surveys = {log_in(entry): self.surveys[entry].system for entry in self.connections.usable}
-        archives = install.plan_installs(self._hosts, surveys)
+        archives = install.plan_installs(surveys, self._sources, yes=self._assume_yes)
         for archive in set(archives.values()):
             archive.verify()
 
@@ -138,20 +157,6 @@ class Setup:
             self.connections.open_agent(entry)
 
         self.connections.try_each(prepare)
-
-    def _lock(self) -> None:
-        """Lock the hosts until the command exits, in the order that all commands use."""
-        agents = map(self.connections.open_agent, self.connections.usable)
-        hosts = sorted(agents, key=lambda host: host.id)
-        for first, second in pairwise(hosts):
-            if first.id == second.id:
-                raise ConflictError(
-                    f"{first.ssh.login} and {second.ssh.login}",
-                    "are the same host",
-                    next="list it once; if they are clones of the same disk, reinstall one",
-                )
-        for host in hosts:
-            host.call(operations.Lock(f"`stead apply` by {self._hosts.user_name}"), told=host.say)
 
     def _share_ring_key(self) -> None:
         open_agent, holders = self.connections.open_agent, self._list_key_holders()
@@ -168,13 +173,13 @@ class Setup:
             lambda entry: open_agent(entry).call(operations.ImportKey(key)), new_hosts
         )
 
-    def _join(self, entry: str) -> None:
+    def _join(self, entry: str, members: Sequence[HostConnection]) -> None:
         host = self.connections.open_member(entry)
         contact = self.connections.open_member(self.connections.contact)
         if host is contact or not ring.find_unseen_hosts(contact, [contact, host]):
             return
         host.say("joining the ring")
-        peers = [other.ring_address for other in self._hosts.configured if other is not host]
+        peers = [other.ring_address for other in members if other is not host]
         with suppress(UnavailableError):  # The error below is more helpful.
             host.send(JoinRing(addresses=peers))
         for _ in poll_until(time.monotonic() + ring.JOIN_TIMEOUT_S, 0.2):

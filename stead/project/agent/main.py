@@ -39,7 +39,7 @@ MODULES: Final = (
     *("database_access.servers", "database_access.importing", "database_access.usage"),
     *("included_packages", "stead.hosts.agent.received_images"),
     *("backup_and_restore.sources", "backup_and_restore.staging", "backup_and_restore.cutover"),
-    *("stead.compat.legacy_clients", "stead.fleet.ssh.depot_agent"),
+    *("stead.compat.legacy_clients", "stead.fleet.ssh.depot_agent", "stead.fleet.ssh.host_agent"),
 )
 
 

@@ -14,21 +14,23 @@ from msgspec.structs import replace
 
 from hart.archive.tar_sink import open_tar_sink
 from stead.hosts.operations import RunJob
+from stead.hosts.options import show_equivalent_command, yes_option
 from stead.project.agent_protocol.operations import BackupKey, ListBackups, PackBackups
 from stead.project.backups.backup_catalog import ListedBackup, describe_backup
 from stead.project.backups.backup_copy import read_catalog, update_copy
 from stead.project.backups.backup_location import BackupPlace
 from stead.project.cli.operate import connect_hosts
-from stead.project.cli.options import env_option, hosts_option, show_equivalent_command, yes_option
+from stead.project.cli.options import env_option, hosts_option
 from stead.project.cli.up import show_result
 from stead.project.configuration import project_directory
-from stead.project.configuration.project_file import BACKUPS_DISABLED, PROJECT_FILE, Project
+from stead.project.configuration.project_file import BACKUPS_DISABLED, Project
 from stead.project.hosts import Hosts
 from stead.project.recovery import restore_project
 from stead.project.restoring import choice, moments, plan
 from stead.project.restoring.restore import RestoreOptions
 from stead.project.steps import archivers, backups
 from stead.project.up import Request, build_and_lock
+from stead.project_location import PROJECT_FILE
 from steadlib.cli import declare
 from steadlib.cli.console import say, show_outcome, show_rows, warn
 from steadlib.cli.file_arguments import read_argument_bytes

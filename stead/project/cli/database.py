@@ -18,13 +18,14 @@ import click
 from hart.runtime.backing_services import BACKING_SERVICES
 from hart.runtime.postgresql_variant import POSTGRESQL
 from stead.hosts.confirmation import confirm_plan
+from stead.hosts.dashboard import CONNECTION_CHECK_S
 from stead.hosts.host import map_concurrently
+from stead.hosts.options import yes_option
 from stead.hosts.preflight import PROGRAM
 from stead.hosts.protocol import CHUNK_SIZE
 from stead.project.agent_protocol.database_operations import DumpDatabase, GetDatabaseLogin
-from stead.project.cli.dashboard import CONNECTION_CHECK_S
 from stead.project.cli.operate import connect_hosts
-from stead.project.cli.options import env_option, yes_option
+from stead.project.cli.options import env_option
 from stead.project.database.importing import replace_database
 from stead.project.database.tunnel import open_tunnel
 from stead.project.hosts import Host, Hosts

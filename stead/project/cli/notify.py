@@ -10,10 +10,11 @@ import click
 from hart.config.secret_names import generate_secret
 from stead.hosts.confirmation import confirm_plan
 from stead.hosts.host import map_concurrently
+from stead.hosts.options import show_equivalent_command, yes_option
 from stead.hosts.ring import wait_for_replication
 from stead.project.agent_protocol.operations import CheckWebhook, StoreSecrets, TryWebhook
 from stead.project.cli.operate import connect_hosts
-from stead.project.cli.options import env_option, show_equivalent_command, yes_option
+from stead.project.cli.options import env_option
 from stead.project.cli.settings import read_secret
 from stead.project.hosts import Host
 from stead.project.steps import settings

@@ -7,12 +7,6 @@ hosts.
 
 from __future__ import annotations
 
-import heapq
-import json
-import re
-import threading
-from collections.abc import Callable
-from datetime import UTC, datetime
 from typing import Any
 
 import click
@@ -23,23 +17,26 @@ from stead.hosts import running_jobs
 from stead.hosts.confirmation import confirm_plan
 from stead.hosts.host import map_concurrently
 from stead.hosts.login import Login
+from stead.hosts.logs import (
+    log_options,
+    normalize_since,
+    show_merged_logs,
+)
 from stead.hosts.old_agent import format_logs_command
 from stead.hosts.operations import ReadLogs
+from stead.hosts.options import show_equivalent_command, yes_option
 from stead.hosts.preflight import PROGRAM
 from stead.project import job_scopes
-from stead.project.cli.options import env_option, show_equivalent_command, yes_option
+from stead.project.cli.options import env_option
 from stead.project.configuration import project_directory
-from stead.project.configuration.project_file import PROJECT_FILE
 from stead.project.hosts import Host, Hosts
 from stead.project.steps import application, operators, states
+from stead.project_location import PROJECT_FILE
 from steadlib.cli import declare
-from steadlib.cli.console import show_lines, show_outcome
+from steadlib.cli.console import show_outcome
 from steadlib.cli.options import json_option
-from steadlib.cli.text_layout import escape_controls
 from steadlib.errors import NotFoundError, UsageError
 from steadlib.spelling import did_you_mean
-from supervisor.base import clock
-from supervisor.base.duration import normalize_time
 from supervisor.cli.options import seconds_option
 from supervisor.features.projects.services import WEB_SERVER, select_project_services
 from supervisor.model.messages.service import StopService
@@ -90,23 +87,7 @@ def connect_hosts(
     synonyms="log",
 )
 @no_service_argument
-@click.option("-f", "--follow", is_flag=True, help="Follow the log output.")
-@click.option(
-    "-n",
-    "--lines",
-    type=click.IntRange(min=0),
-    metavar="N",
-    help="Show the last N lines from each host.",
-)
-@click.option(
-    "--since",
-    metavar="SPAN|TIME",
-    help="Show logs since a relative time (10m) or a UTC timestamp (2026-01-31T23:00).",
-)
-@click.option("--failed", is_flag=True, help="Show the output of the last failed start.")
-@click.option(
-    "--process", metavar="NAME", help="Show only the logs of this process, such as worker."
-)
+@log_options
 @click.option("--web-server", is_flag=True, help="Show the access log of the reverse proxy.")
 @host_option
 @env_option
@@ -120,81 +101,14 @@ def logs(
 
     Example:  stead logs -f
     """
-    # Normalize the time here, because older versions of Stead on the hosts accept fewer formats.
-    if options["since"]:
-        options["since"] = normalize_time(
-            options["since"], datetime.fromtimestamp(clock.wall(), UTC), option="--since"
-        )
+    options["since"] = normalize_since(options["since"])
     with connect_hosts(environment, "stead svc logs NAME", host) as hosts:
         hosts.choose_running_host()  # This raises an error if the application is not loaded.
         request = ReadLogs(
             WEB_SERVER if web_server else hosts.project.service, json=as_json, **options
         )
         show_equivalent_command(format_logs_command(request), "each host")
-        show_merged_logs(hosts, request)
-
-
-def show_merged_logs(hosts: Hosts, request: ReadLogs) -> None:
-    """Print the logs of all hosts, as lines arrive with `--follow` and otherwise sorted by time."""
-    # The (sort key, formatted line) pairs of each host.
-    lines_by_host = {source: list[tuple[str, str]]() for source in hosts.running}
-    output_lock = threading.Lock()
-
-    def handle_line(source: Host, line: str) -> None:
-        with output_lock:
-            formatted = add_host_label(
-                source.label, line, as_json=request.json, is_only_host=len(hosts.running) == 1
-            )
-            if request.follow:
-                show_lines([formatted])
-            else:
-                # An empty sort key keeps the output of each host's failed start together.
-                sort_key = "" if request.failed else extract_timestamp(line)
-                lines_by_host[source].append((sort_key, formatted))
-
-    def read(log_host: Host) -> NotFoundError | None:
-        try:
-            log_host.call(request, sink=make_line_sink(lambda line: handle_line(log_host, line)))
-        except NotFoundError as error:
-            # With --failed, some hosts may have no failed start to show.
-            return error
-        return None
-
-    errors = map_concurrently(hosts.running, read)
-    if all(errors) and errors[0] is not None:
-        raise errors[0]
-    # Merging preserves the order of each host's lines.
-    show_lines(
-        formatted for _, formatted in heapq.merge(*lines_by_host.values(), key=lambda pair: pair[0])
-    )
-
-
-def extract_timestamp(line: str) -> str:
-    """Return the timestamp of a text or JSON log line, or "" if it has none.
-
-    Using only the timestamp as the sort key keeps simultaneous lines in order.
-    """
-    match = re.search(r"\d{4}-\d\d-\d\dT[\d:.]+", line)
-    return match[0] if match else ""
-
-
-def add_host_label(label: str, line: str, *, as_json: bool, is_only_host: bool) -> str:
-    if as_json:
-        return json.dumps({"host": label, **json.loads(line)})
-    return escape_controls(line if is_only_host else f"{label} {line}")
-
-
-def make_line_sink(on_line: Callable[[str], None]) -> Callable[[bytes], None]:
-    """Return a function that accepts chunks of bytes and calls `on_line` for each whole line."""
-    partial_line = bytearray()
-
-    def feed(chunk: bytes) -> None:
-        *lines, remainder = bytes(partial_line + chunk).split(b"\n")
-        partial_line[:] = remainder
-        for line in lines:
-            on_line(line.decode(errors="replace"))
-
-    return feed
+        show_merged_logs(hosts.running, request)
 
 
 @declare.command(

@@ -1,4 +1,4 @@
-"""Describe a project's hosts for `stead host reboot`, which stead/fleet/ssh/cli.py declares."""
+"""Describe a project's hosts for `stead host reboot`, which stead/fleet/cli/ declares."""
 
 from __future__ import annotations
 
@@ -7,9 +7,9 @@ from functools import partial
 from stead.hosts.host import HostConnection
 from stead.hosts.reboot import RebootedHosts
 from stead.project import job_scopes
-from stead.project.configuration.project_file import PROJECT_FILE
 from stead.project.hosts import Hosts
 from stead.project.steps import private_network
+from stead.project_location import PROJECT_FILE
 
 
 def describe_for_reboot(hosts: Hosts) -> RebootedHosts:

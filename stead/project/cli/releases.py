@@ -8,10 +8,11 @@ import click
 from msgspec import Struct
 
 from stead.hosts.host import map_concurrently
+from stead.hosts.options import show_equivalent_command
 from stead.project import history
 from stead.project.agent_protocol.operations import GetInventory
 from stead.project.cli.operate import connect_hosts
-from stead.project.cli.options import env_option, show_equivalent_command
+from stead.project.cli.options import env_option
 from stead.project.configuration import variables
 from stead.project.health.examination import check_database_url, check_site, list_endpoints
 from stead.project.hosts import Host, Hosts

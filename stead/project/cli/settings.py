@@ -15,18 +15,19 @@ import click
 
 from hart.config.secret_names import generate_secret
 from stead.hosts.host import map_concurrently
+from stead.hosts.options import show_equivalent_command, yes_option
 from stead.hosts.plan_files import PLAN_PATHS
 from stead.hosts.ssh import is_interactive
 from stead.project.cli.operate import connect_hosts
-from stead.project.cli.options import env_option, show_equivalent_command, yes_option
+from stead.project.cli.options import env_option
 from stead.project.configuration import project_directory, variables
 from stead.project.configuration.development_values import find_unfit
-from stead.project.configuration.project_file import PROJECT_FILE
 from stead.project.hosts import Host, Hosts
 from stead.project.steps import application, claims, settings, states
 from stead.project.steps.build import preview_package
 from stead.project.steps.data import read_running_package
 from stead.project.steps.rollout_progress import follow_rollout
+from stead.project_location import PROJECT_FILE
 from steadlib.cli import declare
 from steadlib.cli.console import show_outcome, show_rows, warn
 from steadlib.cli.file_arguments import read_argument_bytes, read_argument_text
@@ -101,7 +102,7 @@ def set_values(
       stead set STRIPE_KEY
       stead set --from .env.production
     """
-    from stead.project.plan_questions import record_answers  # This loads the builder.
+    from stead.hosts.plan_questions import record_answers  # This loads the builder.
 
     plain_values, secret_values, imported = collect_values(
         assignments, file, environment, generate=generate
@@ -170,7 +171,7 @@ def find_bound_keys(hosts: Hosts, keys: set[str], imported: Mapping[str, str]) -
 
 def skip_development_values(project_dir: Path, file: str, imported: Mapping[str, str]) -> list[str]:
     """Warn about unfit values. Return their keys if the file is imported on Stead's advice."""
-    from stead.project.plan_questions import asks_for  # This loads the builder.
+    from stead.hosts.plan_questions import asks_for  # This loads the builder.
 
     keys = sorted(find_unfit(imported, Path(file).parent))
     if not keys:

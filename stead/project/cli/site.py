@@ -11,10 +11,10 @@ import click
 from stead.project import site_rules
 from stead.project.cli.operate import connect_hosts
 from stead.project.cli.options import env_option
-from stead.project.configuration.project_file import PROJECT_FILE
 from stead.project.health import inside
 from stead.project.hosts import Hosts
 from stead.project.steps import web
+from stead.project_location import PROJECT_FILE
 from steadlib.cli import declare
 from steadlib.cli.console import say, show_json, show_lines, show_outcome
 from steadlib.cli.options import json_option

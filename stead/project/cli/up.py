@@ -9,7 +9,8 @@ import click
 from hart.ident import Ident
 from stead.hosts.build import PlanChoice
 from stead.hosts.login import Login
-from stead.project.cli.options import env_option, hosts_option, yes_option
+from stead.hosts.options import yes_option
+from stead.project.cli.options import env_option, hosts_option
 from stead.project.configuration import project_directory
 from stead.project.database import upgrade
 from stead.project.up import Request, Result

@@ -9,7 +9,8 @@ from msgspec import Struct
 
 from stead.hosts.login import Login
 from stead.project.configuration import project_file
-from stead.project.configuration.project_file import PROJECT_FILE, Project
+from stead.project.configuration.project_file import Project
+from stead.project_location import PROJECT_FILE, find_project_path
 from steadlib.errors import InputError, NotFoundError, UsageError
 from steadlib.files import read_text, write_atomic
 from steadlib.limits import TOML_MAX
@@ -38,16 +39,6 @@ class ProjectDirectory(Struct, frozen=True, kw_only=True):
                 self.text.encode(),
                 mode=file.stat().st_mode & 0o777 if file.exists() else 0o644,
             )
-
-
-def find_project_path(start: Path) -> Path | None:
-    """Return the nearest directory with a stead.toml, searching up to the repository root."""
-    for directory in (start, *start.parents):
-        if (directory / PROJECT_FILE).exists():
-            return directory
-        if (directory / ".git").exists():
-            break
-    return None
 
 
 def find_project(

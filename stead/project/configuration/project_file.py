@@ -22,9 +22,11 @@ from hart.runtime.backing_services import BACKING_SERVICES
 from hart.runtime.postgresql_variant import Variant, read_variant, require_supported
 from hart.runtime.resource_limits import normalize_amount, parse_amount
 from hart.toml import loads
+from stead.environments import PRODUCTION, find_overrides
 from stead.hosts.login import Login
 from stead.project.backups.backup_location import BackupPlace
-from steadlib.errors import FormatError, NotFoundError
+from stead.project_location import PROJECT_FILE
+from steadlib.errors import FormatError
 from steadlib.fields import Fields
 from steadlib.schedules import schedule
 from steadlib.spelling import did_you_mean
@@ -36,8 +38,6 @@ from supervisor.model.spec.spec import SETTINGS, JobMode
 from supervisor.model.spec.update_policy import PERIOD, TrafficCheck
 from supervisor.ring.addresses import is_usable
 
-PROJECT_FILE: Final = "stead.toml"
-PRODUCTION: Final = "production"
 # The keys that environments do not inherit.
 UNINHERITED_KEYS: Final = (
     "hosts",
@@ -210,30 +210,13 @@ def parse(text: str, environment: str) -> Project:
     """
     top_level = Fields(loads(text, thing=PROJECT_FILE), PROJECT_FILE)
     reject_unknown_keys(top_level, ("name", "environments", *ENVIRONMENT_KEYS))
-    environments = top_level.subtable("environments")
-    if PRODUCTION in environments:
-        raise FormatError(
-            PROJECT_FILE,
-            f"must not contain an [environments.{PRODUCTION}] table",
-            next="move its keys to the top level of the file",
-        )
+    advice = f"to create it: stead up --env {environment} --host USER@HOST"
     table = dict(top_level.table)
-    if environment != PRODUCTION:
-        if environment not in environments:
-            cause = (
-                f"has no environment {environment}"
-                f"{did_you_mean(environment, [PRODUCTION, *environments.table])}"
-            )
-            raise NotFoundError(
-                PROJECT_FILE,
-                cause,
-                next=f"to create it: stead up --env {environment} --host USER@HOST",
-            )
-        reject_unknown_keys(
-            environments.subtable(validate_name(environment, "environment")), ENVIRONMENT_KEYS
-        )
+    if (overrides := find_overrides(top_level, environment, advice=advice)) is not None:
+        validate_name(environment, "environment")
+        reject_unknown_keys(overrides, ENVIRONMENT_KEYS)
         inherited = {key: value for key, value in table.items() if key not in UNINHERITED_KEYS}
-        table = inherited | dict(environments.subtable(environment).table)
+        table = inherited | dict(overrides.table)
     project = build_project(Fields(table, PROJECT_FILE), environment)
     reserved = (*RESERVED_NAMES, *([NETWORK_SERVICE] if project.private_network else []))
     if project.service.endswith(RESERVED_SUFFIXES) or project.service in reserved:

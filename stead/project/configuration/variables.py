@@ -9,13 +9,14 @@ change is rolled out with health checks and can be rolled back.
 from __future__ import annotations
 
 import re
-from collections.abc import Collection, Iterator, Mapping, Sequence
+from collections.abc import Collection, Mapping, Sequence
 from typing import Any, Final
 
 from hart.config import dotenv
 from hart.config.dotenv import LineProblem
 from hart.config.redacted import redact_url_passwords
 from hart.config.secret_names import is_secret
+from stead.hosts.plan_files import flatten
 from steadlib.errors import FormatError, LimitError, UsageError
 
 # The limit for a single `stead set`. Each secret has up to five stored values, and all of them must
@@ -147,15 +148,6 @@ def unflatten(values: Mapping[str, object]) -> dict[str, Any]:
                 )
         table[last_name] = value
     return root_table
-
-
-def flatten(table: Mapping[str, object], prefix: str = "") -> Iterator[tuple[str, Any]]:
-    """Yield (dotted key, value) pairs, treating each secret reference as a single value."""
-    for name, value in table.items():
-        if isinstance(value, Mapping) and set(value) != {"secret"}:
-            yield from flatten(value, f"{prefix}{name}.")
-        else:
-            yield f"{prefix}{name}", value
 
 
 def list_for_display(table: Mapping[str, object]) -> list[tuple[str, Any]]:

@@ -21,7 +21,6 @@ from stead.project.agent_protocol.database_operations import (
     PostgresqlRelease,
 )
 from stead.project.agent_protocol.operations import ListBackups
-from stead.project.configuration.project_file import PROJECT_FILE
 from stead.project.database import pause
 from stead.project.hosts import Host, Hosts
 from stead.project.recovery import restore_project
@@ -37,6 +36,7 @@ from stead.project.steps import (
 )
 from stead.project.steps.refresh import format_package
 from stead.project.up import RunContext, check_can_deploy, start_generation_if_outdated
+from stead.project_location import PROJECT_FILE
 from steadlib.cli.console import say
 from steadlib.errors import ConflictError, ServiceError, SteadError
 from supervisor.features.projects.record import Deployment

@@ -8,7 +8,7 @@ from msgspec import Struct
 
 from stead.hosts.login import Login
 from stead.project import site_rules
-from stead.project.configuration.project_file import BACKUPS_DISABLED, PROJECT_FILE
+from stead.project.configuration.project_file import BACKUPS_DISABLED
 from stead.project.endpoints import Endpoint
 from stead.project.health import database_usage, inside
 from stead.project.hosts import Host, Hosts
@@ -23,6 +23,7 @@ from stead.project.steps import (
     settings,
     web,
 )
+from stead.project_location import PROJECT_FILE
 from supervisor.base import clock
 from supervisor.base.domain_names import can_be_certified
 from supervisor.features.certificates.core.documents import covers

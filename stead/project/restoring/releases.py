@@ -16,11 +16,11 @@ from stead.hosts.confirmation import confirm_plan
 from stead.project import desired_state
 from stead.project.agent_protocol.operations import GetInventory, InstallKeptRelease
 from stead.project.agent_protocol.replies import APPLICATION, Package
-from stead.project.configuration.project_file import PROJECT_FILE
 from stead.project.hosts import Hosts
 from stead.project.restoring.restore import Backup
 from stead.project.steps import backing_services, packages
 from stead.project.steps.postgresql_releases import choose_for_restore
+from stead.project_location import PROJECT_FILE
 from steadlib.cli.console import say, warn
 from steadlib.errors import SteadError
 from supervisor.features.projects.record import Deployment

@@ -20,9 +20,9 @@ from stead.project.authority_change import (
     choose_action,
     find_affected_names,
 )
-from stead.project.configuration.project_file import PROJECT_FILE
 from stead.project.hosts import Hosts
 from stead.project.steps import settings
+from stead.project_location import PROJECT_FILE
 from steadlib.cli.console import say, warn
 from steadlib.errors import ConflictError, UnavailableError
 from steadlib.files import read_text

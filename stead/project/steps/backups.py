@@ -27,9 +27,10 @@ from stead.project.agent_protocol.operations import (
     SetBackupLogin,
 )
 from stead.project.backups.backup_location import DEFAULT_LOCATION, BackupPlace
-from stead.project.configuration.project_file import BACKUPS_DISABLED, PROJECT_FILE
+from stead.project.configuration.project_file import BACKUPS_DISABLED
 from stead.project.hosts import Host, Hosts
 from stead.project.steps import archivers
+from stead.project_location import PROJECT_FILE
 from steadlib.cli.console import say, warn
 from steadlib.errors import DeniedError, SteadError
 from steadlib.files import make_dirs, write_atomic

@@ -89,9 +89,15 @@ def open_builder(
 
 def check_questions(project: Project, project_dir: Path, choice: PlanChoice) -> None:
     if (project_dir / "habitat/questions.toml").exists():
-        from stead.project.plan_questions import require_answers  # Few deployments need this.
+        from stead.hosts.plan_questions import require_answers  # Few deployments need this.
 
-        require_answers(project, project_dir, choice.accepted)
+        require_answers(
+            project_dir,
+            project.environment,
+            choice.accepted,
+            command=project.format_command("up"),
+            set_command=project.format_command("set"),
+        )
 
 
 def check_new_builder(ssh: Ssh, architecture: str, project_dir: Path, choice: PlanChoice) -> None:

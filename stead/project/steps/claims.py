@@ -13,8 +13,8 @@ from hart.ident import Ident
 from stead.hosts.host import map_concurrently
 from stead.project.agent_protocol.operations import GetInventory, ListClaims
 from stead.project.agent_protocol.replies import Claim
-from stead.project.configuration.project_file import PROJECT_FILE
 from stead.project.hosts import Host, Hosts
+from stead.project_location import PROJECT_FILE
 from steadlib.errors import ConflictError, UnavailableError
 from supervisor.features.projects.services import ARCHIVER_SUFFIX, list_project_groups
 

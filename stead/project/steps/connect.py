@@ -16,7 +16,6 @@ from stead.hosts.preflight import Survey, check_host_requirements
 from stead.hosts.ssh import Ssh
 from stead.project.bundles import programs
 from stead.project.configuration.project_directory import ProjectDirectory
-from stead.project.configuration.project_file import PROJECT_FILE
 from stead.project.data_rules import reject_split_data
 from stead.project.hosts import Hosts
 from stead.project.steps import removal
@@ -28,6 +27,7 @@ from stead.project.steps.build import (
     preview_package,
     start_local_agent,
 )
+from stead.project_location import PROJECT_FILE
 from steadlib.errors import ConflictError, UnavailableError
 
 

@@ -11,9 +11,9 @@ from typing import Final
 from stead.hosts import running_jobs
 from stead.hosts.build import Builder
 from stead.project import desired_state, job_scopes
-from stead.project.configuration.project_file import PROJECT_FILE
 from stead.project.hosts import Host, Hosts
 from stead.project.steps import refresh
+from stead.project_location import PROJECT_FILE
 from steadlib.cli.console import warn
 from steadlib.errors import ConflictError, ServiceError
 from supervisor.model.messages.service import LoadOptions, LoadService

@@ -9,10 +9,10 @@ from msgspec.structs import replace
 
 from stead import clones
 from stead.hosts.confirmation import confirm_plan
-from stead.project.configuration.project_file import PROJECT_FILE
 from stead.project.hosts import Host, Hosts
 from stead.project.steps import private_network, tls_keys
 from stead.project.steps.authority import PROXY_GROUP
+from stead.project_location import PROJECT_FILE
 from steadlib.cli.console import say, warn
 from steadlib.errors import ConflictError, DeniedError, NotFoundError, SteadError, UnavailableError
 from supervisor.base.control.messages import OperatorRole

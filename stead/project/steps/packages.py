@@ -21,8 +21,9 @@ from stead.hosts import operations as host_operations
 from stead.hosts.build import Builder
 from stead.hosts.connection import Agent
 from stead.hosts.host import map_concurrently
-from stead.hosts.protocol import CHUNK_SIZE, PACKAGES_DIR, Operation
+from stead.hosts.protocol import PACKAGES_DIR
 from stead.hosts.replies import Artifact
+from stead.hosts.transfer import upload
 from stead.project.agent_protocol import operations
 from stead.project.agent_protocol.replies import Inventory
 from stead.project.hosts import Host, Hosts
@@ -215,11 +216,6 @@ def send_patch(
         return True
 
     return list(compress(inventories, map_concurrently(inventories, send)))
-
-
-def upload(host: Host, request: Operation[None], file: Path) -> None:
-    with file.open("rb") as content:
-        host.call(request, source=iter(partial(content.read, CHUNK_SIZE), b""))
 
 
 def install(

@@ -15,9 +15,9 @@ from stead.project import postgresql_rules
 from stead.project.agent_protocol.database_operations import DescribePostgresql, FindReleaseForData
 from stead.project.agent_protocol.operations import GetInventory
 from stead.project.agent_protocol.replies import Package
-from stead.project.configuration.project_file import PROJECT_FILE
 from stead.project.hosts import Hosts
 from stead.project.steps import packages
+from stead.project_location import PROJECT_FILE
 from steadlib.cli.console import warn
 
 

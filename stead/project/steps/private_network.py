@@ -22,10 +22,10 @@ from stead.hosts.operations import ReadFile
 from stead.hosts.ring import wait_for_replication
 from stead.project import job_scopes, network_rules
 from stead.project.agent_protocol.operations import GetInventory
-from stead.project.configuration.project_file import PROJECT_FILE
 from stead.project.differences import TUNNEL_PACKAGE, find_newest, plan_tunnel
 from stead.project.hosts import Host, Hosts
 from stead.project.steps import application, backing_services, settings
+from stead.project_location import PROJECT_FILE
 from steadlib.cli.console import say, warn
 from steadlib.errors import (
     ConflictError,

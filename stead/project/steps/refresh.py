@@ -137,7 +137,7 @@ def list_outdated_warnings(hosts: Hosts) -> list[str]:
     save([f"{CHECK_FAILED}: the last check did not finish; {next_step}"], has_failed=True)
     say("checking for updates of the runtimes and databases, once a day")
     try:
-        updates = open_builder(hosts).check_packages(included, should_rebuild=False)
+        updates = connect_to_builder(hosts).check_packages(included, should_rebuild=False)
     except SteadError as error:
         return save([f"{CHECK_FAILED}: {error}"], has_failed=True)
     warnings = [describe_update(update, next_step) for update in updates]
@@ -148,7 +148,7 @@ def get_last_check_path(hosts: Hosts) -> Path:
     return get_state_dir() / "update-checks" / hosts.project.service
 
 
-def open_builder(hosts: Hosts) -> Builder:
+def connect_to_builder(hosts: Hosts) -> Builder:
     surveys = install.survey_hosts([host.ssh for host in hosts.configured])
     return open_builder(hosts, connect.connect_builder(hosts, surveys))
 

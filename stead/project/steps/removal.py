@@ -21,6 +21,7 @@ from msgspec import structs
 from stead.hosts import running_jobs
 from stead.hosts.login import Login
 from stead.hosts.operations import StopSupervisor
+from stead.hosts.plan_files import flatten
 from stead.project import data_rules, job_scopes, local_state
 from stead.project.agent_protocol.operations import (
     DeleteSecrets,
@@ -31,11 +32,10 @@ from stead.project.agent_protocol.operations import (
 )
 from stead.project.backups import lineage
 from stead.project.backups.backup_location import DEFAULT_LOCATION
-from stead.project.configuration import variables
-from stead.project.configuration.project_file import PROJECT_FILE
 from stead.project.hosts import Host, Hosts
 from stead.project.steps import data, packages, private_network, settings, tls_keys
 from stead.project.steps.web import PROXY_GROUP
+from stead.project_location import PROJECT_FILE
 from steadlib.cli.console import warn
 from steadlib.errors import (
     ConflictError,
@@ -332,7 +332,7 @@ def warn_about_exposed_secrets(hosts: Hosts, label: str) -> None:
     config = settings.read_applied_config(hosts.data_host, hosts.project.group)
     names = sorted(
         dotted_name.removeprefix("env.")
-        for dotted_name, value in variables.flatten(config)
+        for dotted_name, value in flatten(config)
         if isinstance(value, Mapping)  # A value that is a mapping refers to a secret.
     )
     if names:

@@ -14,6 +14,7 @@ from typing import Any
 from msgspec import UNSET
 
 from hart.runtime.backing_services import BACKING_SERVICES
+from stead.hosts.plan_files import flatten
 from stead.hosts.ring import wait_for_replication
 from stead.project import desired_state
 from stead.project.agent_protocol.operations import (
@@ -46,7 +47,7 @@ def list_host_specific_keys(
         connections.add("env.DATABASE_URL")
     derived = {
         key
-        for key, value in variables.flatten(backup_settings.config)
+        for key, value in flatten(backup_settings.config)
         if is_derived_from_domains(key, value, backup_settings.config)
     }
     return {"port", "host", "web.domains", *derived}, connections
@@ -124,7 +125,7 @@ def rewrite_url_copies(backup_settings: GroupSettings, old_url: str, url: str) -
     old, new = GENERATED_URL.fullmatch(old_url), GENERATED_URL.fullmatch(url)
     if not (old and new) or url == old_url:
         return {}
-    values = dict(variables.flatten(backup_settings.config))
+    values = dict(flatten(backup_settings.config))
     for key, name in variables.map_keys_to_secret_names(backup_settings.config).items():
         values[key] = backup_settings.secrets.get(name)
     parts = dict(zip(old.groups(), new.groups(), strict=True))
@@ -149,9 +150,7 @@ def extract_plain_settings(config: Mapping[str, object]) -> GroupSettings:
 
     The server's secrets are left out because they cannot be moved to another host.
     """
-    plain = {
-        key: value for key, value in variables.flatten(config) if not isinstance(value, Mapping)
-    }
+    plain = {key: value for key, value in flatten(config) if not isinstance(value, Mapping)}
     return GroupSettings(config=variables.unflatten(plain), secrets={})
 
 
@@ -186,13 +185,11 @@ def restore_group(
         host.call(ReplaceFiles(group=group, files=backup_settings.files, by=hosts.user_name))
     current = {
         key: value
-        for key, value in variables.flatten(settings.read_applied_config(host, group))
+        for key, value in flatten(settings.read_applied_config(host, group))
         if key in kept_keys and key not in obsolete
     }
     restored = {
-        key: value
-        for key, value in variables.flatten(backup_settings.config)
-        if key not in skipped_keys
+        key: value for key, value in flatten(backup_settings.config) if key not in skipped_keys
     }
     settings.apply_config(
         hosts, host, group, variables.unflatten(restored | current), replace=True, wait=False

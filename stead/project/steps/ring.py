@@ -22,9 +22,9 @@ from stead.hosts.ring import (
 )
 from stead.hosts.ring_addresses import AddressSettings, assign_addresses, get_ip
 from stead.project.agent_protocol import operations
-from stead.project.configuration.project_file import PROJECT_FILE
 from stead.project.hosts import Host, Hosts
 from stead.project.steps.operators import pin_on_new_hosts
+from stead.project_location import PROJECT_FILE
 from steadlib.cli.console import say, warn
 from steadlib.errors import ConflictError, UnavailableError
 from supervisor.model.messages.ring import JoinRing

@@ -13,9 +13,9 @@ from stead.hosts.host import map_concurrently
 from stead.hosts.login import Login
 from stead.project import history
 from stead.project.configuration.project_directory import ProjectDirectory, read_hosts
-from stead.project.configuration.project_file import PROJECT_FILE
 from stead.project.hosts import Host, Hosts
 from stead.project.steps import removal, settings
+from stead.project_location import PROJECT_FILE
 from steadlib.errors import ConflictError, NotFoundError
 from supervisor.base import clock
 from supervisor.features.projects.record import Deployment, FailedDeployment, Member, State

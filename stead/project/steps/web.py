@@ -20,12 +20,12 @@ from stead.project.agent_protocol.operations import (
     ProbeSite,
 )
 from stead.project.agent_protocol.replies import SiteResponse
-from stead.project.configuration.project_file import PROJECT_FILE
 from stead.project.differences import plan_proxy
 from stead.project.endpoints import Endpoint, list_port_endpoints
 from stead.project.hosts import Host, Hosts
 from stead.project.outside_check import OutsideCheck
 from stead.project.steps import authority, settings, tls_keys
+from stead.project_location import PROJECT_FILE
 from steadlib.cli.console import say, warn
 from steadlib.compat import legacy_text
 from steadlib.errors import ConflictError, NotFoundError, ServiceError, UnavailableError

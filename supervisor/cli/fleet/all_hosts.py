@@ -80,11 +80,10 @@ def run_on_all(args: list[str], run: RunOnMember, command_names: Collection[str]
     """
     command_line = " ".join(args)
     if not matches_command(args, command_names):
-        raise UsageError(
-            f"--on all {command_line[:60]}",
-            "is not a per-host command",
-            next=f"run stead {command_line[:60]}, which applies to the whole ring",
-        )
+        advice = f"run stead {command_line[:60]}, which applies to the whole ring"
+        if args[:2] == ["sup", "uninstall"]:  # That would uninstall Stead on this machine.
+            advice = "to remove a fleet from its hosts: stead down --purge"
+        raise UsageError(f"--on all {command_line[:60]}", "is not a per-host command", next=advice)
     if args[0] in SINGLE_HOST_COMMANDS:
         raise UsageError(
             f"--on all {command_line[:60]}",

@@ -1,6 +1,8 @@
-"""The `stead fleet status` command."""
+"""The `stead fleet status` and `stead fleet releases` commands."""
 
 from __future__ import annotations
+
+from collections.abc import Sequence
 
 import click
 
@@ -12,7 +14,7 @@ from steadlib.listing import summarize_names
 from steadlib.messages import to_plain
 from supervisor.base import clock
 from supervisor.cli.options import send
-from supervisor.features.fleet.messages import FleetRevision, GetFleetStatus
+from supervisor.features.fleet.messages import FleetRevision, GetFleet, GetFleetStatus
 
 COLUMNS = ("group", "declared", "running", "healthy", "release", "leader", "drift")
 HISTORY_COLUMNS = ("revision", "at", "by", "commit", "summary")
@@ -26,6 +28,29 @@ def build_history_row(revision: FleetRevision, *, as_json: bool) -> dict[str, ob
         return {**row, "commit": None, "dirty": False}
     commit = checkout.commit if as_json else str(checkout)
     return {**row, "commit": commit, "dirty": checkout.dirty}
+
+
+def require_history(history: Sequence[FleetRevision]) -> None:
+    if not history:
+        raise NotFoundError("this ring", "has no fleet file", next="stead apply fleet.toml")
+
+
+@declare.command("fleet releases", "List the latest revisions of the fleet", scope="ring")
+@root_option
+@json_option
+def releases(root: str | None, *, as_json: bool) -> None:
+    """List the fleet's last 20 revisions with their commits, starting with the current one.
+
+    Pass a revision's number to `stead rollback` to return to it. Beside fleet.toml, you can also
+    run this command as `stead releases`.
+    """
+    history = send(root, GetFleet()).history
+    require_history(history)
+    rows = [build_history_row(revision, as_json=as_json) for revision in reversed(history)]
+    for row in rows:
+        row["result"] = "failed" if row["has_failed"] else "applied"
+    columns = ("revision", "at", "by", "commit", "result", "summary")
+    show_rows(rows, columns, as_json=as_json, empty_message="")
 
 
 @declare.command(
@@ -51,8 +76,7 @@ def status(root: str | None, *, check: bool, history: bool, as_json: bool) -> in
     Example:  stead fleet status --check
     """
     reply = send(root, GetFleetStatus())
-    if not reply.history:
-        raise NotFoundError("this ring", "has no fleet file", next="stead apply fleet.toml")
+    require_history(reply.history)
     if history:
         rows = [build_history_row(revision, as_json=as_json) for revision in reply.history]
         show_rows(rows, HISTORY_COLUMNS, as_json=as_json, empty_message="")
@@ -60,7 +84,9 @@ def status(root: str | None, *, check: bool, history: bool, as_json: bool) -> in
         show_json(reply)
     else:
         latest = max(reply.history, key=lambda row: row.revision)
-        say(f"revision {latest.revision} by {latest.by} at {clock.format_timestamp(latest.at)}")
+        source = f", from commit {latest.checkout}" if latest.checkout else ""
+        applied_at = clock.format_timestamp(latest.at)
+        say(f"revision {latest.revision} by {latest.by} at {applied_at}{source}")
         rows = [
             {**to_plain(row), "release": ", ".join(row.releases), "drift": "; ".join(row.drift)}
             for row in reply.groups

@@ -14,6 +14,9 @@ from typing import Final
 
 from msgspec.structs import replace
 
+from hart.installed.c_library import get_host_glibc
+from hart.target import host_target
+from steadlib import about
 from steadlib.errors import ConflictError, InputError, SteadError, with_next
 from supervisor.api.host import Host
 from supervisor.base import clock
@@ -26,6 +29,7 @@ from supervisor.features.fleet.core.declaration import Declaration
 from supervisor.features.fleet.core.document import FORMAT, Document, pack, read_document
 from supervisor.features.fleet.core.first_format import REJECTIONS_FACT, REJECTIONS_KEY
 from supervisor.features.fleet.core.reports import Report
+from supervisor.features.fleet.core.state import HostSystem
 from supervisor.features.fleet.core.statuses import REASON_MAX
 from supervisor.features.fleet.core.validation import SUBJECT, validate_role
 from supervisor.features.fleet.declared_services import DeclaredServices
@@ -57,7 +61,10 @@ class Converger(HostPart):
         self.memory = MemoryFile(host)
         # A forgotten option or an unreadable tag must not unload anything.
         self._claimed_roles = host.settings.roles or self.memory.current.claimed_roles
-        self.report = Report(format=FORMAT, claimed_roles=self._claimed_roles)
+        self._system = HostSystem(
+            build=about.build(), target=str(host_target()), glibc=get_host_glibc() or ""
+        )
+        self.report = self._begin_report()
         self._facts = self._encode_facts()
         self._reported_at = -inf
         self._drivers: dict[str, ServiceDriver] = {}
@@ -150,8 +157,11 @@ class Converger(HostPart):
         is_failing = any(service.state is Convergence.FAILED for service in services)
         return RETRY_S / 2 if is_failing or report.problem or report != self.report else inf
 
+    def _begin_report(self) -> Report:
+        return Report(format=FORMAT, claimed_roles=self._claimed_roles, system=self._system)
+
     async def _step(self) -> Report:
-        report = Report(format=FORMAT, claimed_roles=self._claimed_roles)
+        report = self._begin_report()
         try:
             document = read_document(self._host.records)
             if self.memory.current.is_ahead_of(document.content):
@@ -184,6 +194,7 @@ class Converger(HostPart):
         )
         return Report(
             format=FORMAT,
+            system=self._system,
             revision=document.revision,
             revision_id=content.id,
             claimed_roles=claimed_roles,

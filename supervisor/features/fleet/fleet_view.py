@@ -36,7 +36,7 @@ from supervisor.features.fleet.core.declaration import ConfigScope, parse_spec
 from supervisor.features.fleet.core.document import Document, read_document
 from supervisor.features.fleet.core.selection import OpenChange
 from supervisor.features.fleet.core.serving import Expectation, require_serving
-from supervisor.features.fleet.core.state import FleetHost, FleetService
+from supervisor.features.fleet.core.state import FleetHost, FleetRevision, FleetService
 from supervisor.features.fleet.core.statuses import CONVERGED
 from supervisor.features.fleet.group_states import NO_CONFIG, GroupStates
 from supervisor.features.fleet.permits import is_approval_usable
@@ -157,6 +157,14 @@ class FleetView:
     @cached_property
     def _steps_by_group(self) -> dict[str, tuple[ChangeProgress, StepProgress]]:
         return {step.step.group: (change, step) for change in self.changes for step in change.steps}
+
+    def list_history(self) -> list[FleetRevision]:
+        """Return the latest revisions, oldest first, and say which ones have failed."""
+        failed = {progress.change.revision for progress in self.changes if progress.has_failed}
+        return [
+            replace(entry, has_failed=True) if entry.revision in failed else entry
+            for entry in self.document.history
+        ]
 
     def find_step(self, group: str) -> tuple[ChangeProgress, StepProgress] | None:
         return self._steps_by_group.get(group)

@@ -171,6 +171,8 @@ class GroupCheck:
 
     async def _download_package(self, ident: Ident) -> Metadata:
         depots, spec = self._host.depots, self._spec or ServiceSpec(ident=ident)
+        if self._request.depot_authority:
+            depots = depots.with_declared(self._request.depot_url, self._request.depot_authority)
         with TemporaryDirectory(prefix="stead-check-") as directory:
             keys = KeyCache(Path(directory, "keys"))
             for entry in depots.keys.list():

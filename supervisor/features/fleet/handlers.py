@@ -13,7 +13,14 @@ from supervisor.api.waiter import wait_for_all, wait_for_change
 from supervisor.base.control.client import ProgressCallback, ignore
 
 # Importing these modules registers the handlers of the other requests.
-from supervisor.features.fleet import drift, electors, group_checks, planning, publisher  # noqa: F401
+from supervisor.features.fleet import (  # noqa: F401
+    depot_checks,
+    drift,
+    electors,
+    group_checks,
+    planning,
+    publisher,
+)
 from supervisor.features.fleet.core.document import FORMAT
 from supervisor.features.fleet.core.group_status import build_group_status, describe_other_drift
 from supervisor.features.fleet.core.outcome import Finding, Kind
@@ -36,7 +43,7 @@ def build_state(host: Host, say: ProgressCallback = ignore) -> FleetState:
         ring=host.ring.name,
         revision=view.document.revision,
         declaration=view.declaration,
-        history=list(view.document.history),
+        history=view.list_history(),
         hosts=view.settled_hosts,
         format=FORMAT,
         findings=drift.list_group_findings(view),
@@ -60,6 +67,7 @@ async def get_status(host: Host, request: GetFleetStatus, say: ProgressCallback)
         Finding(Kind.NOTICE, f"its keys may differ; apply with --rotate {name}", f"secret {name}")
         for name in list_diverged_secrets(host, declaration)
     ]
+    findings += await depot_checks.list_findings(view)
     groups = [
         build_group_status(name, declaration, hosts, census, findings)
         for name in sorted(declaration.services)
@@ -68,7 +76,7 @@ async def get_status(host: Host, request: GetFleetStatus, say: ProgressCallback)
     return FleetStatus(
         groups=groups,
         undeclared=sorted(group for group in others if census.serving_members(group)),
-        history=list(view.document.history),
+        history=view.list_history(),
         drift=describe_other_drift(declaration, hosts, findings),
     )
 

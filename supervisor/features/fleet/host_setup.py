@@ -5,21 +5,45 @@ Origin keys verify the signatures of packages, and the depot serves the packages
 - Only a host with a role, which assigns it services, gets them.
 - A key that the file has removed stops being trusted once its change has succeeded, because a group
   that returns to its old release may need it. Keys that the file never declared are left alone.
+- The host also creates the user and the group of each package that it is about to run.
 - Users are never removed, because they own data.
 """
 
 from __future__ import annotations
 
 import asyncio
+import threading
 from collections.abc import Sequence
+from typing import Final
 
+from hart.image.settings import read_image_settings
+from hart.installed.tree import InstalledPackage
 from hart.keys.cache import KeyKind, parse_key
 from steadlib.files import translate_os_errors
+from steadlib.linux.account import HABITAT_USER
 from supervisor.api.host import Host
-from supervisor.cli.systemd.host_setup import add_user
+from supervisor.cli.systemd.host_setup import add_user, has_group, run_system_command
 from supervisor.features.fleet.core.declaration import Declaration
+from supervisor.features.fleet.core.validation import USER_NAME
 from supervisor.features.fleet.fleet_view import FleetView
 from supervisor.features.fleet.memory import MemoryFile
+
+ACCOUNT_LOCK: Final = threading.Lock()  # useradd fails if another one holds its lock for long.
+
+
+def provide_account(package: InstalledPackage) -> None:
+    """Create a package's user and group unless they exist. An image has its own users."""
+    metadata = package.metadata
+    user = metadata.svc_user or HABITAT_USER
+    group = metadata.svc_group or user
+    if user == HABITAT_USER or read_image_settings(metadata) is not None:
+        return
+    if not (USER_NAME.fullmatch(user) and USER_NAME.fullmatch(group)):
+        return  # The start reports the missing user.
+    with ACCOUNT_LOCK:
+        add_user(user)
+        if not has_group(group):
+            run_system_command("groupadd", "--system", group)
 
 
 class HostSetup:
@@ -37,6 +61,8 @@ class HostSetup:
         inputs = (view.content.id, keys, has_role)
         if inputs == self._inputs:
             return
+        may_add_users = has_role and self._host.can_switch_user
+        self._host.depots.provide_account = provide_account if may_add_users else None
         if declaration.services:  # A file that was emptied by mistake must not revoke every key.
             removed = [text for text in memory.current.origin_keys if text not in keys]
             await asyncio.to_thread(self._remove_keys, removed)
@@ -55,7 +81,8 @@ class HostSetup:
             self._host.depots.keys.store(parse_key(text.encode(), thing="an origin key"))
         if self._host.can_switch_user:
             for user in declaration.users:
-                add_user(user)
+                with ACCOUNT_LOCK:
+                    add_user(user)
 
     def _remove_keys(self, texts: Sequence[str]) -> None:
         directory = self._host.depots.keys.path

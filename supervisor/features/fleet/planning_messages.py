@@ -89,4 +89,14 @@ class CheckGroups(Request[dict[str, GroupVerdict]], tag="fleet check"):
     required_role = OperatorRole.ADMINISTER
     drafts: dict[str, GroupDraft]
     depot_url: str = ""
+    depot_authority: str = ""  # The CA certificate of a depot that is not declared yet.
     origin_keys: tuple[str, ...] = ()
+
+
+class CheckDepot(Request[list[str]], tag="fleet depot"):
+    """Return those of the releases that a depot lacks. An empty `url` means the host's own."""
+
+    required_role = OperatorRole.ADMINISTER
+    url: str
+    authority: str
+    releases: list[str]

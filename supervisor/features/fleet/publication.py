@@ -27,7 +27,14 @@ from supervisor.features.fleet.core.change_building import (
     find_removals,
 )
 from supervisor.features.fleet.core.declaration import ConfigScope, Declaration, parse_spec
-from supervisor.features.fleet.core.document import FORMAT, Content, Document, GroupMove, revise
+from supervisor.features.fleet.core.document import (
+    FORMAT,
+    HISTORY_KEPT,
+    Content,
+    Document,
+    GroupMove,
+    revise,
+)
 from supervisor.features.fleet.core.first_format import has_same_first_fields
 from supervisor.features.fleet.core.selection import Treatment, select_groups
 from supervisor.features.fleet.fleet_view import FleetView
@@ -107,6 +114,7 @@ class Publication:
         moves = self._list_moves(revision, preparations)
         return replace(
             content,
+            earlier=tuple(view.list_history()[1 - HISTORY_KEPT :]),
             changes=changes,
             moves=moves,
             base_specs=self._list_base_specs(changes, moves, drafts),

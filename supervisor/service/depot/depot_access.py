@@ -17,12 +17,12 @@ import asyncio
 from collections import defaultdict
 from collections.abc import AsyncIterator, Callable, Collection, Mapping
 from contextlib import asynccontextmanager
+from copy import copy
 from functools import partial
 from pathlib import Path
-from typing import Any, Final
-from urllib.parse import urlsplit
+from typing import Any, Final, Self
 
-from depot.address import get_plaintext_token_warning
+from depot.address import get_plaintext_token_warning, parse_server
 from depot.channels import UNSTABLE
 from depot.client import install_hook, lifecycle
 from depot.client.api import Depot
@@ -92,10 +92,22 @@ class Depots:
         # Cached here because every request opens a new depot client.
         self._role_tokens: RoleTokens | None = None
         self._declared_url = self.declared_authority = ""
+        # On a fleet's host, this creates the user and the group that a package needs.
+        self.provide_account: Callable[[InstalledPackage], None] | None = None
 
     def use_declared(self, url: str, authority: str) -> None:
         """Make a fleet's depot the default, and trust a CA certificate for that depot alone."""
         self._declared_url, self.declared_authority = url, authority
+
+    def with_declared(self, url: str, authority: str) -> Self:
+        """Return a client for a depot that a fleet file has yet to declare."""
+        depots = copy(self)
+        depots.use_declared(url, authority)
+        return depots
+
+    async def prepare_account(self, package: InstalledPackage) -> None:
+        if self.provide_account is not None:
+            await asyncio.to_thread(self.provide_account, package)
 
     @asynccontextmanager
     async def _open_client(
@@ -307,6 +319,8 @@ class Depots:
                 channel=channel,
                 target=str(host_target()),
                 progress=progress,
+                # A depot that Stead runs for a fleet is refilled from the hosts' archives.
+                needs_archive=bool(self.declared_authority),
             )
             return report.package
 
@@ -376,6 +390,7 @@ class Depots:
 
         `timeout_s` is the timeout that the operator configured. Raise ServiceError if a hook fails.
         """
+        await self.prepare_account(package)
         for dependency in reversed(self.tree.closure(package)):
             if install_hooks_due(dependency):
                 await self._hook_locks[dependency.ident].run(
@@ -406,19 +421,3 @@ class Depots:
             key: self._environ[key] for key in variables(name) if key in self._environ
         }
         return {**clean_environment(self._environ, get_current_account()), **package_variables}
-
-
-def parse_server(url: str) -> tuple[str, str | None, int | None] | None:
-    """Return the (scheme, host, port) of a URL, or None if the URL is invalid.
-
-    The depot client rejects an invalid URL later, with an explanation.
-    """
-    try:
-        parts = urlsplit(url)
-        return (
-            parts.scheme,
-            parts.hostname,
-            parts.port or {"http": 80, "https": 443}.get(parts.scheme),
-        )
-    except ValueError:
-        return None

@@ -20,8 +20,8 @@ from builder.plan.model import Plan
 from builder.plan.plan_toml import read_plan
 from builder.plan.questions import read_questions
 from hart.image.launcher.relay import plan_routes
+from stead.hosts import plan_questions
 from stead.hosts.plan_files import list_image_files
-from stead.project import plan_questions
 from stead.project.cli import settings
 from steadlib.errors import ConflictError, NotFoundError, PlanError, UsageError
 
@@ -368,7 +368,7 @@ def list_open_questions(*accepted: str, environment: str = "production") -> list
     """Return the omissions for which `stead up` stops."""
     try:
         plan_questions.require_answers(
-            Mock(format_command=str, environment=environment), Path(), accepted
+            Path(), environment, accepted, command="up", set_command="set"
         )
     except ConflictError as error:
         return error.data["omissions"]

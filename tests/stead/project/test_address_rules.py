@@ -7,8 +7,9 @@ in stead.toml.
 import pytest
 from msgspec.structs import replace
 
+from stead.environments import PRODUCTION
 from stead.hosts.address_rules import HostAddresses, choose_addresses
-from stead.project.configuration.project_file import PRODUCTION, parse
+from stead.project.configuration.project_file import parse
 from steadlib.errors import FormatError
 
 PUBLIC, PRIVATE, VPN, NAT = "198.51.100.", "10.0.0.", "100.64.0.", "203.0.113."

@@ -51,6 +51,8 @@ def test_a_reboot_affects_all_local_jobs_and_the_clients_of_a_database(neighbor,
     """Host web1 reboots. Jobs on web2 are affected only if their database runs on web1."""
     first, second = JobHost("web1", "shop", neighbor), JobHost("web2", "shop", "forum")
     hosts = SimpleNamespace(project=Project(name="shop"), connected=[first, second])
-    jobs = running_jobs.read_running(job_scopes.select_host(hosts, first))
+    jobs = running_jobs.read_running(
+        job_scopes.select_host(hosts.project.service, hosts.connected, first)
+    )
     assert [job.service for job in jobs if job.host == "web1"] == ["shop", neighbor]
     assert [job.service for job in jobs if job.host == "web2"] == clients

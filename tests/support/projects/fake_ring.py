@@ -13,6 +13,7 @@ from msgspec.structs import replace
 
 from stead.hosts import operations as host_operations
 from stead.hosts.login import Login
+from stead.hosts.plan_files import flatten
 from stead.project.agent_protocol import operations
 from stead.project.agent_protocol.replies import Inventory
 from stead.project.configuration import variables
@@ -126,7 +127,7 @@ class FakeHost(Host):
                 del self.loaded[request.name]
             case config.ApplyConfig():
                 values = self.ring.configs[request.group]
-                values.update(variables.flatten(tomllib.loads(request.body.decode())))
+                values.update(flatten(tomllib.loads(request.body.decode())))
                 prefixes = tuple(f"{key}." for key in request.unset)
                 for key in [key for key in values if f"{key}.".startswith(prefixes)]:
                     del values[key]

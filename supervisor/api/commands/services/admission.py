@@ -308,6 +308,7 @@ async def admit(
         warning = await host.depots.check_channel(spec.url, spec.ident.origin, spec.channel)
         if warning:
             say(progress.warning(warning))
+    await host.depots.prepare_account(package)
     prepared = prepare_release(host, spec, package)
     check_binds(spec, package.metadata.binds)
     check_unused_binds(spec, host.specs.get(spec.name), prepared.declared_binds, say)

@@ -45,6 +45,15 @@ class ConfigScope(Struct, frozen=True, kw_only=True, omit_defaults=True):
     secret_keys: tuple[str, ...] = ()
 
 
+class Build(Struct, frozen=True, kw_only=True, omit_defaults=True):
+    """A release that `stead apply` has built from a plan. Only the command reads these records."""
+
+    sources: str  # The hash of the sources.
+    release: str
+    keys: tuple[str, ...]  # The names of the keys that have signed it and its dependencies.
+    plan_hash: str = ""  # For a plan that ships with Stead, the hash of its files at that time.
+
+
 class Declaration(Struct, frozen=True, kw_only=True, omit_defaults=True):
     """The part of a fleet file that has no other document in the ring."""
 
@@ -53,7 +62,10 @@ class Declaration(Struct, frozen=True, kw_only=True, omit_defaults=True):
     roles: dict[str, dict[str, object]] = {}  # The [role] tables.
     depot_url: str = ""
     depot_authority: str = ""  # The PEM certificate that hosts trust for that depot alone.
+    depot_host: str = ""  # The host that runs the depot, if Stead has chosen it.
     origin_keys: tuple[str, ...] = ()  # The texts of the trusted public keys.
+    deployers: dict[str, str] = {}  # The owner of each trusted key that the file lacks, by name.
+    builds: tuple[Build, ...] = ()  # The releases that run come first, then the last earlier ones.
     users: tuple[str, ...] = ()
     config_scopes: dict[str, ConfigScope] = {}  # For each group that the file configures.
     # The version that has the file's settings, and its hash, by group. The publisher sets them.
@@ -69,6 +81,12 @@ class Declaration(Struct, frozen=True, kw_only=True, omit_defaults=True):
         """Return the groups of the services, and those that the file only configures."""
         groups = {str(service.parse().service_group) for service in self.services.values()}
         return sorted(groups.union(self.config_scopes))
+
+    def list_built_releases(self) -> dict[str, str]:
+        """Return the release of each service that has a plan."""
+        built = {build.release for build in self.builds}
+        idents = {name: str(service.parse().ident) for name, service in self.services.items()}
+        return {name: ident for name, ident in idents.items() if ident in built}
 
     def find_service(self, group: str) -> DeclaredService | None:
         service = self.services.get(group.partition(".")[0])

@@ -168,6 +168,7 @@ def _parse_record(record: Record) -> Document:
         summary=body.why,
         services=services,
         checkout=body.checkout,
+        releases=content.declaration.list_built_releases(),
     )
     return Document(revision, content, (*content.earlier, latest), spec_changes)
 

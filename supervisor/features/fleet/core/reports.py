@@ -18,7 +18,7 @@ from steadlib.limits import KIB
 from supervisor.features.fleet.core.declaration import parse_spec
 from supervisor.features.fleet.core.document import Content, Document, unpack
 from supervisor.features.fleet.core.first_format import REJECTIONS_FACT, REJECTIONS_KEY
-from supervisor.features.fleet.core.state import Convergence, FleetHost, FleetService
+from supervisor.features.fleet.core.state import Convergence, FleetHost, FleetService, HostSystem
 from supervisor.gossip.membership.members import RingMember
 from supervisor.gossip.messages import MemberHealth, MemberId
 from supervisor.gossip.record_types import fact_prefix
@@ -45,6 +45,7 @@ class Report(Struct, frozen=True, kw_only=True, omit_defaults=True):
     claimed_roles: tuple[str, ...] = ()
     services: dict[str, FleetService] = {}
     problem: str = ""  # Why the host cannot follow the declaration at all.
+    system: HostSystem = HostSystem()
 
 
 def read_report(records: Records, member: MemberId) -> Report | None:
@@ -142,4 +143,5 @@ def iter_hosts(
             revision=report.revision,
             services=services,
             problem=report.problem,
+            system=report.system,
         )

@@ -31,6 +31,14 @@ class FleetService(Struct, frozen=True, kw_only=True, omit_defaults=True):
     job_release: str = ""  # A job's release. The census has those of other services.
 
 
+class HostSystem(Struct, frozen=True, kw_only=True, omit_defaults=True):
+    """What decides which packages a host can run. Older versions of Stead report nothing."""
+
+    build: str = ""  # The build ID of its Stead.
+    target: str = ""
+    glibc: str = ""
+
+
 class FleetHost(Struct, kw_only=True):
     name: str
     member_id: str
@@ -42,6 +50,7 @@ class FleetHost(Struct, kw_only=True):
     claimed_roles: list[str] = []  # The roles from its own options or its EC2 tag.
     revision: int = 0  # The newest revision that it has seen.
     services: dict[str, FleetService] = {}
+    system: HostSystem = HostSystem()
 
 
 class Checkout(Struct, frozen=True, kw_only=True):
@@ -50,7 +59,7 @@ class Checkout(Struct, frozen=True, kw_only=True):
     by: Annotated[str, Meta(max_length=FACT_NAME_MAX)]  # The user, as Git knows them.
     commit: HexHash
     committed_at: float  # A Unix time.
-    dirty: bool  # Whether the file had uncommitted changes.
+    dirty: bool  # Whether the file or the sources of its plans had uncommitted changes.
     file_hash: HexHash  # It identifies the file's text after a rebase or a squash.
 
     def __str__(self) -> str:
@@ -65,6 +74,8 @@ class FleetRevision(Struct, kw_only=True):
     summary: str
     services: list[str] = []  # The services that it has changed.
     checkout: Checkout | None = None  # None if the file was not in Git.
+    releases: dict[str, str] = {}  # The release of each service that has a plan.
+    has_failed: bool = False
 
 
 class GroupStatus(Struct, kw_only=True):

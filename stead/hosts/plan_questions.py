@@ -19,9 +19,8 @@ from builder.plan.questions import (
 )
 from hart.image.build_values import read_values
 from hart.toml import loads
+from stead.hosts.plan_files import flatten
 from stead.hosts.ssh import is_interactive
-from stead.project.configuration.project_file import Project
-from stead.project.configuration.variables import flatten
 from steadlib.cli.console import say, warn
 from steadlib.cli.questions import confirm
 from steadlib.errors import ConflictError
@@ -29,10 +28,19 @@ from steadlib.files import read_text, translate_os_errors, write_atomic
 from steadlib.limits import PLAN_MAX
 
 
-def require_answers(project: Project, project_dir: Path, accepted: Collection[str]) -> None:
-    """Raise ConflictError if an omission remains. `accepted` holds IDs, or "all"."""
+def require_answers(
+    project_dir: Path,
+    environment: str,
+    accepted: Collection[str],
+    *,
+    command: str,
+    set_command: str,
+) -> None:
+    """Raise ConflictError if an omission remains. `accepted` holds IDs, or "all".
+
+    `command` repeats the deployment, and `set_command` sets a variable.
+    """
     path = project_dir / "habitat" / QUESTIONS_FILE
-    environment = project.environment
     stored, names = read_questions(path), _list_plan_names(path.parent)
     needs_inputs = any(BUILD_INPUTS in question.needs for question in stored.values())
     if needs_inputs and _has_build_inputs(path.parent):
@@ -48,12 +56,11 @@ def require_answers(project: Project, project_dir: Path, accepted: Collection[st
     say("the plan omits parts of the application:")
     for name, question in questions.items():
         say(f"  {name}: {question.problem}")
-        for line in question.advice.replace("stead set", project.format_command("set")).split("\n"):
+        for line in question.advice.replace("stead set", set_command).split("\n"):
             say(f"      {line}")
     if is_interactive() and confirm("deploy without them?"):
         _save(path, _accept(stored, questions, environment))
         return
-    command = project.format_command("up")
     raise ConflictError(
         "the plan",
         "has omissions that change how the application behaves, so nothing was deployed",

@@ -3,16 +3,16 @@
 from __future__ import annotations
 
 from pathlib import Path
-from typing import Final
 
 import click
+from click.core import ParameterSource
 
 from hart.toml import dumps
 from stead.fleet.fleet_file import is_fleet_file, name_source, parse_fleet_file, read_document
-from stead.fleet.steps import has_terminal
+from stead.fleet.selector import Selector, repeat_in_hints, selector_option
+from stead.fleet.steps import FLEET_WAIT_S, has_terminal
 from steadlib.cli import declare
 from steadlib.cli.console import say, show_json, show_toml
-from steadlib.cli.invocation import get_remote_host
 from steadlib.cli.options import json_option, root_option
 from steadlib.errors import UsageError
 from steadlib.files import write_atomic
@@ -20,13 +20,12 @@ from supervisor.cli.host.host_file import apply_host_file, export_host
 from supervisor.cli.host.host_plan import parse_tables, refuse_empty
 from supervisor.cli.options import seconds_option
 
-FLEET_WAIT_S: Final = 600.0  # Hosts download packages, and then restart in turns.
-
 
 @declare.command(
     "apply", "Configure a fleet or this host from a file", section=declare.Section.RUN, scope="host"
 )
-@click.argument("file", metavar="FILE|-")
+@click.argument("file", metavar="[FILE|-]", required=False)
+@selector_option
 @root_option
 @click.option(
     "--dry-run",
@@ -59,6 +58,23 @@ FLEET_WAIT_S: Final = 600.0  # Hosts download packages, and then restart in turn
 @click.option(
     "--retry", is_flag=True, help="Try the changes of a fleet file again that were rolled back."
 )
+@click.option(
+    "--rebuild",
+    multiple=True,
+    metavar="SERVICE",
+    help="Build this service's plan even if its sources are unchanged; may be repeated.",
+)
+@click.option(
+    "--from",
+    "promoted",
+    metavar="NAME",
+    help="Take the releases that another environment has built, and build nothing.",
+)
+@click.option(
+    "--accept",
+    metavar="ID,...",
+    help="Build a generated plan although it omits these parts of the application, or `all`.",
+)
 @seconds_option(
     "--wait",
     "wait_s",
@@ -67,7 +83,7 @@ FLEET_WAIT_S: Final = 600.0  # Hosts download packages, and then restart in turn
 )
 @json_option
 def apply(
-    file: str,
+    file: str | None,
     root: str | None,
     dry_run: bool,
     yes: bool,
@@ -78,8 +94,15 @@ def apply(
     keep_config: bool,
     rotate: tuple[str, ...] = (),
     retry: bool = False,
+    selector: str = "",
+    rebuild: tuple[str, ...] = (),
+    promoted: str | None = None,
+    accept: str | None = None,
 ) -> int:
-    """Configure a whole fleet, or this host, to match FILE.
+    """Configure a whole fleet, or this host, to match FILE, which is fleet.toml by default.
+
+    For a fleet, the command sets up the hosts, builds the plans whose sources have changed, and
+    rolls everything out as one change.
 
     FILE describes the services, their binds, channels and start order, and the configuration of
     their groups. You can create it with `stead export`. In a listed service, an omitted key returns
@@ -108,13 +131,27 @@ def apply(
     [config."web.default"]                     # the group's complete configuration
     port = 8080
     """
+    selected = Selector.parse(selector)
+    selected = selected if file is None else selected.with_file(file)
+    file = selected.file
     document = read_document(file)
     if rotate and (wait_s == 0 or not is_fleet_file(document)):
         advice = "omit --wait 0" if wait_s == 0 else "stead config apply --secret GROUP KEY"
         raise UsageError("--rotate", "needs a fleet file, and waits for its hosts", next=advice)
-    if retry and not is_fleet_file(document):
-        raise UsageError("--retry", "needs a fleet file", next="omit --retry")
     if not is_fleet_file(document):
+        is_option = (
+            click.get_current_context().get_parameter_source("selector")
+            is ParameterSource.COMMANDLINE
+        )
+        fleet_options = {
+            "--retry": retry,
+            "--rebuild": rebuild,
+            "--from": promoted,
+            "--accept": accept,
+        }
+        for option, value in {**fleet_options, "--env": is_option and selector}.items():
+            if value:
+                raise UsageError(option, "needs a fleet file", next=f"omit {option}")
         desired = parse_tables(document, name_source(file))
         if prune:
             refuse_empty(desired, name_source(file))
@@ -133,9 +170,12 @@ def apply(
         option = "--prune" if prune else "--keep-config"
         raise UsageError(option, "does not apply to a fleet file", next=f"omit {option}")
     # Import lazily, because a host file needs none of these modules.
-    from stead.fleet.apply import ApplyOptions, apply_fleet
+    from stead.fleet.apply import ApplyOptions
+    from stead.fleet.cli.applying import apply_anywhere, promote
     from stead.fleet.commits import find_clone
+    from stead.fleet.packages.releases import BuildOptions
 
+    repeat_in_hints(selected)
     options = ApplyOptions(
         root=root,
         dry_run=dry_run,
@@ -146,13 +186,13 @@ def apply(
         rotated_secrets=tuple(dict.fromkeys(rotate)),
         retry=retry,
         clone=find_clone(file),
+        builds=BuildOptions(rebuilt=rebuild, accepted=tuple(accept.split(",") if accept else ())),
     )
-    fleet = parse_fleet_file(document, file)
-    if fleet.ssh_hosts and not root and not get_remote_host():
-        from stead.fleet.ssh.apply import apply_over_ssh
-
-        return apply_over_ssh(fleet, options)
-    return apply_fleet(fleet, options)
+    fleet = parse_fleet_file(document, file, selected.environment)
+    if promoted is None:
+        return apply_anywhere(fleet, options)
+    source = Selector.parse(promoted)
+    return promote(fleet, options, source if source.names_file else source._replace(file=file))
 
 
 @declare.command(

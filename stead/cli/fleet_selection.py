@@ -1,0 +1,77 @@
+"""Run a command for the fleet that `--env`, STEAD_ENV or the current directory selects."""
+
+import os
+from collections.abc import Callable
+from pathlib import Path
+
+from stead.cli.fleet_commands import EVERYDAY_COMMANDS, RAW_OUTPUT_COMMANDS, CommandLine, find_scope
+from stead.cli.project_commands import parse_project_command
+from stead.environments import DEFAULT_SUPERVISOR_DIR, ENVIRONMENT_VARIABLE
+from stead.fleet.selector import Selector, has_project, repeat_in_hints
+from steadlib.cli.console import warn
+from steadlib.errors import SteadError
+
+Runner = Callable[[list[str]], int]
+
+
+def run_for_fleet(args: list[str], run_here: Runner, run_without_fleet: Runner) -> int:
+    """Run a command line, with one of the two functions, and return its exit code."""
+    line = CommandLine.parse(args)
+    if not line.path:
+        return run_without_fleet(line.to_args())
+    plain_line, option = line.split_selector()
+    selector = Selector.parse(option or os.environ.get(ENVIRONMENT_VARIABLE, ""))
+    has_file = selector.names_file or Path(selector.file).is_file()
+    prefers_project = not selector.names_file and (not has_file or has_project())
+    if line.path in EVERYDAY_COMMANDS and not prefers_project:
+        line = line.to_fleet_command()
+        plain_line = line.split_selector()[0]
+    if line.has_own_selector:
+        return run_here(line.to_args())
+    if line.options & {"-h", "--help"}:
+        return run_here(plain_line.to_args())
+    has_local_supervisor = os.path.isdir(DEFAULT_SUPERVISOR_DIR)  # noqa: PTH112  must not raise
+    if prefers_project:
+        command = parse_project_command(
+            line.to_args(), os.environ, has_local_supervisor=has_local_supervisor
+        )
+        if command is not None or not (has_file or option):
+            return run_without_fleet(line.to_args())
+    scope = find_scope(
+        plain_line,
+        os.environ,
+        has_local_supervisor=has_local_supervisor,
+        is_explicit=selector.is_explicit,
+    )
+    if selector.is_explicit or scope:
+        repeat_in_hints(selector, has_raw_output=line.path.startswith(RAW_OUTPUT_COMMANDS))
+    if option:  # Commands such as `aws template` read their fleet file themselves.
+        os.environ[ENVIRONMENT_VARIABLE] = option
+    if not scope:
+        return run_here(plain_line.to_args())
+    return run_in_scope(plain_line, selector, scope, run_here)
+
+
+def run_in_scope(line: CommandLine, selector: Selector, scope: str, run_here: Runner) -> int:
+    # Import lazily, because local commands do not need these modules.
+    from stead.fleet.cli import routing
+    from stead.fleet.destination import Destination, choose_destination, read_fleet
+
+    try:
+        fleet = read_fleet(selector)
+    except SteadError as error:
+        if selector.is_explicit:
+            raise
+        if not error.data.get("is_host_file"):
+            warn(f"ignoring {error}")
+        return run_here(line.to_args())
+    if scope == "depot":
+        with routing.connect_depot(fleet, is_explicit=selector.is_explicit):
+            return run_here(line.to_args())
+    if choose_destination(fleet) is Destination.SUPERVISOR and not selector.is_explicit:
+        return run_here(line.to_args())
+    host, path, arguments = line
+    with routing.connect_supervisors(
+        fleet, path, arguments, host, is_per_host=scope == "host"
+    ) as on:
+        return run_here([*on, *line._replace(host="").to_args()])

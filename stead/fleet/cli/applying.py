@@ -1,0 +1,54 @@
+"""Apply a fleet file wherever its hosts are, and read the state of a fleet for other commands."""
+
+from __future__ import annotations
+
+from typing import assert_never
+
+from msgspec.structs import replace
+
+from stead.fleet.apply import ApplyOptions, apply_fleet
+from stead.fleet.destination import Destination, choose_destination, read_fleet
+from stead.fleet.fleet_file import FleetFile
+from stead.fleet.packages.releases import Promotion
+from stead.fleet.records import read_records
+from stead.fleet.selector import Selector
+from steadlib.cli.invocation import get_remote_host
+from steadlib.errors import UsageError
+from supervisor.features.fleet.messages import GetFleet
+
+
+def apply_anywhere(fleet: FleetFile, options: ApplyOptions) -> int:
+    """Apply a file, and return the exit code. `--root` and `--on` choose the supervisor."""
+    is_named = options.root or get_remote_host()
+    destination = Destination.SUPERVISOR if is_named else choose_destination(fleet)
+    match destination:  # Each destination has its own modules, which are slow to import.
+        case Destination.SSH_HOSTS:
+            from stead.fleet.ssh.apply import apply_over_ssh
+
+            return apply_over_ssh(fleet, options)
+        case Destination.THIS_MACHINE:
+            from stead.fleet.local.apply import apply_locally
+
+            return apply_locally(fleet, options)
+        case Destination.SUPERVISOR:
+            return apply_fleet(fleet, options)
+        case _:
+            assert_never(destination)
+
+
+def promote(fleet: FleetFile, options: ApplyOptions, source: Selector) -> int:
+    """Apply a file with the releases that another environment has built from the same sources."""
+    from stead.fleet.ssh.connections import Connections
+    from stead.fleet.ssh.packages import SshHosts
+
+    other = read_fleet(source)
+    if not other.ssh_hosts or other.name == fleet.name:
+        cause = "is not another fleet with hosts that are listed as USER@HOST"
+        raise UsageError(f"--from {source}", cause, next="name one, such as --from staging")
+    with Connections(other) as connections:
+        connections.choose_contact(other.ssh_hosts)
+        declaration = connections.open_member(connections.contact).send(GetFleet()).declaration
+        records = read_records(declaration, fleet.origin_keys)
+        promotion = Promotion(other.name, records, SshHosts(connections))
+        builds = replace(options.builds, promotion=promotion)
+        return apply_anywhere(fleet, replace(options, builds=builds))

@@ -1,0 +1,94 @@
+"""The `stead host reboot` command, for the SSH hosts of a project or a fleet."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from contextlib import contextmanager
+from functools import partial
+from pathlib import Path
+from typing import Final
+
+import click
+
+from stead.fleet.destination import select_fleet
+from stead.fleet.selector import Selector, selector_option
+from stead.fleet.ssh.connections import Connections
+from stead.hosts.host import HostConnection, map_concurrently
+from stead.hosts.options import yes_option
+from stead.hosts.reboot import RebootedHosts, confirm_and_reboot
+from stead.project.cli.operate import connect_hosts
+from stead.project.cli.reboot import describe_for_reboot
+from stead.project_location import PROJECT_FILE
+from steadlib.cli import declare
+from steadlib.cli.console import say, show_outcome
+from steadlib.cli.options import json_option
+from steadlib.errors import UsageError
+from supervisor.cli.options import seconds_option
+
+# This allows for the drain, the firmware of a physical server and the recovery of a database.
+REBOOT_TIMEOUT_S: Final = 900.0
+
+
+@contextmanager
+def connect(text: str) -> Iterator[RebootedHosts]:
+    """Connect to the hosts of this directory's project, or else to those of the selected fleet."""
+    selector = Selector.parse(text)
+    has_fleet = Path(selector.file).is_file() and not Path(PROJECT_FILE).exists()
+    fleet = select_fleet(text) if selector.names_file or has_fleet else None
+    if fleet is None:
+        with connect_hosts(selector.environment, is_quiet=True) as hosts:
+            yield describe_for_reboot(hosts)
+        return
+    if not fleet.ssh_hosts:
+        raise UsageError(fleet.source, "lists no hosts as USER@HOST, which this command needs")
+    with Connections(fleet) as connections:
+        say(f"using the fleet {fleet.name} from {fleet.source}")
+        members = map_concurrently(fleet.ssh_hosts, connections.open_member)
+        map_concurrently(members, HostConnection.refresh_services)
+        yield RebootedHosts(
+            members=members,
+            cleanup=connections,
+            file=fleet.source,
+            last_label=members[0].label,
+            status_command="stead fleet status",
+            upgrade_command="stead apply fleet.toml",
+            reboot_command="stead host reboot",
+            lock=partial(connections.lock, fleet.ssh_hosts, "host reboot"),
+            select_jobs=lambda host: {host: list(host.services)},
+        )
+
+
+@declare.command(
+    "host reboot",
+    "Drain and reboot a project's or fleet's hosts, one at a time",
+    affects_others=True,
+    synonyms="restart",
+)
+@click.argument("names", nargs=-1, metavar="[HOST]...")
+@seconds_option(
+    "--wait",
+    "wait_s",
+    "Wait up to SECONDS each for a host's jobs, its turn and its recovery [default: 900].",
+    minimum=1,
+)
+@selector_option
+@yes_option
+@json_option
+def reboot(
+    names: tuple[str, ...], wait_s: float | None, selector: str, *, yes: bool, as_json: bool
+) -> None:
+    """Reboot the given hosts, or all hosts of the project or fleet.toml, one at a time.
+
+    Each host finishes its jobs and requests first, and the next one follows when its services are
+    healthy again. The command refuses to reboot a host while another one is down, and stops at the
+    first host that does not recover. The plan lists the services that will be unavailable, such as
+    a database.
+
+    \b
+    Examples:
+      stead host reboot
+      stead host reboot web2.example.org --yes
+    """
+    with connect(selector) as hosts:
+        order = confirm_and_reboot(hosts, names, wait_s or REBOOT_TIMEOUT_S, yes=yes)
+    show_outcome({"rebooted": order}, f"rebooted {', '.join(order)}", as_json=as_json)

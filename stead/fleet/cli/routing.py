@@ -1,0 +1,130 @@
+"""Send a command's requests to the selected fleet's supervisors or depot."""
+
+from __future__ import annotations
+
+import os
+from collections.abc import Iterator, Sequence
+from contextlib import contextmanager
+from typing import assert_never
+
+import click
+
+from depot.address import parse_server
+from depot.client.default_depot import DefaultDepot, use_default_depot
+from stead.environments import DEPOT_VARIABLES, TARGET_VARIABLES
+from stead.fleet.destination import Destination, choose_destination
+from stead.fleet.fleet_file import FleetFile
+from stead.fleet.ring import Ring
+from steadlib.cli.console import say
+from steadlib.errors import ConflictError, NotFoundError, UnavailableError
+from supervisor.features.fleet.messages import FleetState, GetFleet
+
+
+@contextmanager
+def connect_supervisors(
+    fleet: FleetFile, path: str, arguments: Sequence[str], host: str, *, is_per_host: bool
+) -> Iterator[list[str]]:
+    """Direct the requests of a command to the fleet, and yield the options to put before it."""
+    destination = choose_destination(fleet)
+    match destination:
+        case Destination.SSH_HOSTS:
+            from stead.fleet.ssh import commands
+
+            with commands.relay_requests(
+                fleet, path, arguments, host, is_per_host=is_per_host
+            ) as on:
+                yield [*on, *(["--on", host] if host else [])]
+        case Destination.THIS_MACHINE:
+            use_local_supervisor(fleet)
+            yield []  # It has only one host.
+        case Destination.SUPERVISOR:
+            yield choose_remote_host(fleet, host)
+        case _:
+            assert_never(destination)
+
+
+def use_local_supervisor(fleet: FleetFile) -> None:
+    from stead.fleet.local.machine import LocalMachine
+
+    machine = LocalMachine(fleet)
+    if machine.read_supervisor_build() is None:
+        cause = "is not running on this machine"
+        raise UnavailableError(f"the fleet {machine.ring}", cause, next="stead apply fleet.toml")
+    say(f"using the fleet {machine.ring} from {fleet.source}")
+    for name in TARGET_VARIABLES:
+        os.environ.pop(name, None)
+    os.environ["STEAD_ROOT"] = str(machine.root.path)
+
+
+def choose_remote_host(fleet: FleetFile, host: str) -> list[str]:
+    """Return the option for a fleet without SSH hosts, after checking that it is the right ring."""
+    ring = Ring(None)
+    with click.Context(click.Command(None)):  # A request reads `--on` from the running command.
+        require_same_ring(fleet, ring.send(GetFleet()))
+    say(f"using the fleet {fleet.name} from {fleet.source}")
+    host = host or ring.remote_host
+    return ["--on", host] if host else []
+
+
+def require_same_ring(fleet: FleetFile, state: FleetState) -> None:
+    if fleet.name not in ("", state.ring):
+        raise ConflictError(
+            fleet.source,
+            f"is for the ring {fleet.name!r}, but this command reaches {state.ring!r}",
+            next="set STEAD_SUP_URL and STEAD_SUP_TOKEN for a host of that ring",
+        )
+
+
+def fetch_fleet_state(fleet: FleetFile) -> FleetState:
+    """Return the declaration and the history of a fleet, wherever its hosts are."""
+    destination = choose_destination(fleet)
+    if destination is Destination.SSH_HOSTS:
+        from stead.fleet.ssh.connections import Connections
+
+        with Connections(fleet) as connections:
+            connections.choose_contact(fleet.ssh_hosts)
+            return connections.open_member(connections.contact).send(GetFleet())
+    if destination is Destination.THIS_MACHINE:
+        use_local_supervisor(fleet)
+    state = Ring(None).send(GetFleet())
+    require_same_ring(fleet, state)
+    return state
+
+
+@contextmanager
+def connect_depot(fleet: FleetFile, *, is_explicit: bool) -> Iterator[None]:
+    """Make the fleet's depot the default. An explicit selector overrides another depot's URL."""
+    for name in DEPOT_VARIABLES if is_explicit else ():
+        if parse_server(os.environ.get(name, "")) != parse_server(fleet.depot_url or "-"):
+            os.environ.pop(name, None)
+    with find_depot(fleet) as depot:
+        if depot is None and is_explicit:
+            raise NotFoundError(fleet.source, "has no depot", next="pass the depot's --url")
+        if depot is None:
+            yield
+            return
+        with use_default_depot(depot):
+            yield
+
+
+@contextmanager
+def find_depot(fleet: FleetFile) -> Iterator[DefaultDepot | None]:
+    destination = choose_destination(fleet)
+    if fleet.depot_url:
+        say(f"using {fleet.depot_url} from {fleet.source}; to send your token, set STEAD_DEPOT_URL")
+        yield DefaultDepot(fleet.depot_url)
+    elif destination is Destination.SSH_HOSTS:
+        from stead.fleet.ssh.commands import open_depot_tunnel
+
+        with open_depot_tunnel(fleet) as depot:
+            yield depot
+    elif destination is Destination.THIS_MACHINE:
+        from stead.fleet.local.machine import LocalMachine
+
+        local = LocalMachine(fleet).depot
+        if not local.is_running:
+            raise UnavailableError("the depot", "is not running", next="stead apply fleet.toml")
+        say(f"using the depot of the fleet {fleet.name} on this machine")
+        yield DefaultDepot(local.url, local.token)
+    else:
+        yield None

@@ -1,0 +1,214 @@
+"""The commands that stop a whole fleet, and that take hosts out of it."""
+
+from __future__ import annotations
+
+import sys
+from collections.abc import Sequence
+from contextlib import redirect_stdout, suppress
+
+import click
+from msgspec.structs import replace
+
+from hart.config.toml_edit import delete_value
+from hart.toml import loads
+from stead.environments import PRODUCTION
+from stead.fleet.apply import ApplyOptions
+from stead.fleet.cli.applying import apply_anywhere
+from stead.fleet.cli.routing import fetch_fleet_state
+from stead.fleet.cli.services import require_login
+from stead.fleet.commits import find_clone
+from stead.fleet.destination import Destination, select_fleet
+from stead.fleet.fleet_file import FleetFile, parse_fleet_file
+from stead.fleet.packages.releases import BuildOptions
+from stead.fleet.selector import Selector, selector_option
+from stead.fleet.ssh import teardown
+from stead.fleet.ssh.connections import Connections
+from stead.fleet.steps import FLEET_WAIT_S, has_terminal
+from stead.hosts.confirmation import confirm_plan
+from stead.hosts.login import Login
+from stead.hosts.options import yes_option
+from steadlib.cli import declare
+from steadlib.cli.console import say, show_outcome, warn
+from steadlib.cli.options import json_option
+from steadlib.errors import NotFoundError, SteadError, UsageError, joined
+from steadlib.files import read_text, write_atomic
+from steadlib.limits import HOST_FILE_MAX
+from steadlib.spelling import did_you_mean
+from supervisor.features.fleet.messages import FleetState, GetFleet
+from supervisor.model.messages.ring import DepartRing
+
+purge_option = click.option(
+    "--purge", is_flag=True, help="Also delete Stead, the depot and all data, logs and secrets."
+)
+
+
+@declare.command("fleet down", "Stop the fleet on all its hosts", affects_others=True)
+@purge_option
+@selector_option
+@yes_option
+@json_option
+def down(selector: str, *, purge: bool, yes: bool, as_json: bool) -> None:
+    """Stop all services, the supervisors and the depot, after asking for confirmation.
+
+    They stay stopped after a reboot, and the next `stead apply` starts them with their data. With
+    --purge, nothing of the fleet remains on its hosts. Beside fleet.toml, you can also run this
+    command as `stead down`.
+
+    Example:  stead down --env staging --purge
+    """
+    fleet = select_fleet(selector)
+    destination = require_login(fleet, "on each host, run stead sup uninstall")
+    say(f"using the fleet {fleet.name} from {fleet.source}")
+    if destination is Destination.THIS_MACHINE:
+        stopped = stop_local_fleet(fleet, purge=purge, yes=yes)
+    else:
+        stopped = stop_ssh_hosts(fleet, purge=purge, yes=yes)
+    outcome = "is deleted" if purge else "is stopped; to start it again: stead apply fleet.toml"
+    result = {"fleet": fleet.name, "stopped": stopped, "purged": purge}
+    show_outcome(result, f"the fleet {fleet.name} {outcome}", as_json=as_json)
+
+
+def stop_local_fleet(fleet: FleetFile, *, purge: bool, yes: bool) -> list[str]:
+    from stead.fleet.local.machine import LocalMachine  # Fleets on SSH hosts do not need this.
+
+    machine = LocalMachine(fleet)
+    if not machine.directory.exists():
+        return []
+    deletion = [f"delete {machine.directory} with all data"] if purge else []
+    confirm_plan(["stop all services of the fleet on this machine", *deletion], yes=yes)
+    machine.create_directory()
+    machine.stop()
+    if purge:
+        machine.delete()
+    return list(fleet.hosts)
+
+
+def stop_ssh_hosts(fleet: FleetFile, *, purge: bool, yes: bool) -> list[str]:
+    with Connections(fleet) as connections:
+        surveys = teardown.survey_hosts(connections, fleet.ssh_hosts)
+        others = list_other_members(
+            connections, [key for key in surveys if surveys[key].runs_supervisor]
+        )
+        notes = [
+            f"{name} is in the ring but not in the file, so it keeps running" for name in others
+        ]
+        confirm_plan(teardown.describe(surveys, purge=purge), yes=yes, notes=notes)
+        teardown.stop_hosts(connections, list(surveys), purge=purge)
+        if connections.failures:
+            raise joined(list(connections.failures.values()))
+        for name in others:
+            warn(f"{name} still runs Stead; to remove it, run stead sup uninstall --purge there")
+        return list(surveys)
+
+
+def list_other_members(connections: Connections, running: Sequence[str]) -> list[str]:
+    """Return the names of the reachable members for which the file has no SSH login."""
+    with suppress(SteadError):
+        for entry in running[:1]:
+            state = connections.open_member(entry).send(GetFleet())
+            listed = {connections.open_member(other).member_id for other in running}
+            return [
+                host.name
+                for host in state.hosts
+                if host.is_reachable and host.member_id not in listed
+            ]
+    return []
+
+
+@declare.command(
+    "fleet remove-host", "Drain hosts and remove them from the fleet", affects_others=True
+)
+@click.argument("hosts", nargs=-1, required=True, metavar="HOST...")
+@purge_option
+@selector_option
+@yes_option
+@json_option
+def remove_host(
+    hosts: tuple[str, ...], selector: str, *, purge: bool, yes: bool, as_json: bool
+) -> None:
+    """Delete the hosts' lines from the fleet file, apply it, and take them out of the ring.
+
+    The services keep their releases. A host whose line is already gone must be given as USER@HOST.
+    Without --purge, its data stays. Beside fleet.toml, you can also run this command as
+    `stead host remove`.
+
+    Example:  stead host remove app3.example.org --purge
+    """
+    present, file = select_fleet(selector), Selector.parse(selector).file
+    entries = list(dict.fromkeys(find_entry(present, host) for host in hosts))
+    if not set(present.ssh_hosts) - set(entries):
+        raise UsageError(present.source, "would have no SSH hosts left", next="stead down --purge")
+    text = read_text(present.path, limit=HOST_FILE_MAX)
+    table: tuple[str, ...] = ("hosts",)
+    if present.environment != PRODUCTION:
+        table = ("environments", present.environment, *table)
+    for entry in set(entries) & present.hosts.keys():
+        text = delete_value(text, (*table, entry), thing=file)
+    fleet = parse_fleet_file(loads(text, thing=file), file, present.environment)
+    state = fetch_fleet_state(fleet)
+    with Connections(fleet, former_entries=entries) as connections:
+        surveys = teardown.survey_hosts(connections, entries)
+        member_ids = identify_members(connections, entries, state)
+        plan = [f"remove {entry} from the fleet {fleet.name} and from {file}" for entry in entries]
+        confirm_plan([*plan, *teardown.describe(surveys, purge=purge)], yes=yes)
+        apply_without_hosts(fleet, state, yes=yes)
+        path = present.path.resolve()
+        write_atomic(path, text.encode(), mode=path.stat().st_mode & 0o777)
+        teardown.stop_hosts(connections, list(surveys), purge=purge)
+        connections.choose_contact(fleet.ssh_hosts)
+        for member_id in member_ids:
+            contact = connections.open_member(connections.contact)
+            contact.send(DepartRing(member=member_id, reason="it was removed from the fleet"))
+        if purge and connections.failures:
+            raise joined(list(connections.failures.values()))
+    outcome = f"removed {', '.join(entries)} from the fleet {fleet.name}; commit {file}"
+    show_outcome({"fleet": fleet.name, "removed": entries}, outcome, as_json=as_json)
+
+
+def find_entry(fleet: FleetFile, host: str) -> str:
+    """Return the key of [hosts] that a name means, or the name itself if it is a former login."""
+    labels = {Login.parse(entry).label: entry for entry in fleet.ssh_hosts}
+    if (entry := labels.get(Login.parse(host).label)) is not None:
+        return entry
+    if "@" not in host:
+        raise NotFoundError(
+            f"host {host}",
+            f"is not an SSH host of {fleet.source}{did_you_mean(host, labels)}",
+            next="if its line is already gone, give its login as USER@HOST",
+        )
+    return host
+
+
+def identify_members(
+    connections: Connections, entries: Sequence[str], state: FleetState
+) -> list[str]:
+    """Return the IDs of the hosts in the ring. Refuse a host that another line also names."""
+    member_ids = set()
+    for entry in entries:
+        if declared := state.declaration.hosts.get(entry):
+            member_ids.add(declared.member_id)
+        with suppress(SteadError):
+            member_ids.add(connections.open_member(entry).member_id)
+    for key, declared in state.declaration.hosts.items():
+        if key in connections.fleet.hosts and declared.member_id in member_ids:
+            raise UsageError(key, "is the same host, and stays in the file", next=f"name {key}")
+    return sorted(member_ids & {host.member_id for host in state.hosts})
+
+
+def apply_without_hosts(fleet: FleetFile, state: FleetState, *, yes: bool) -> None:
+    """Apply the file with the running releases, whatever the working tree's sources are."""
+    clone = find_clone(str(fleet.path))
+    if clone is not None:  # The file is saved only once the hosts have left.
+        clone = replace(clone, checkout=replace(clone.checkout, dirty=True))
+    options = ApplyOptions(
+        root=None,
+        dry_run=False,
+        yes=yes,
+        can_prompt=has_terminal(),
+        as_json=False,
+        wait_s=FLEET_WAIT_S,
+        clone=clone,
+        builds=BuildOptions(pinned=state.declaration.list_built_releases()),
+    )
+    with redirect_stdout(sys.stderr):  # The command prints only its own result.
+        apply_anywhere(fleet, options)

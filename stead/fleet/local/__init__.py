@@ -1,0 +1,1 @@
+"""Run a fleet whose only host is `localhost` on this machine, without SSH, systemd or root."""

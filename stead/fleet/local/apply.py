@@ -1,0 +1,48 @@
+"""Apply a fleet file on this machine: start its supervisor and its depot, and then apply it."""
+
+from __future__ import annotations
+
+from contextlib import ExitStack
+
+from msgspec.structs import replace
+
+from stead.fleet.apply import ApplyOptions, apply_to_ring, plan_new_ring, show_plan_without_ring
+from stead.fleet.fleet_file import LOCAL_HOST, FleetFile
+from stead.fleet.local.machine import LocalMachine
+from stead.fleet.packages.site import Site
+from stead.fleet.placement import HostSetup
+from stead.fleet.ring import Ring
+from stead.fleet.steps import Step
+from supervisor.model.messages.ring import GetRingStatus
+
+
+def apply_locally(fleet: FleetFile, options: ApplyOptions) -> int:
+    machine = LocalMachine(fleet)
+    first_steps = plan_new_ring(fleet)
+    if options.dry_run and machine.read_supervisor_build() is None:
+        setup_step = Step("set up", LOCAL_HOST, f"start a supervisor in {machine.directory}")
+        return show_plan_without_ring(fleet, [setup_step, *first_steps], [], options)
+    # The packages of plans are built for this machine, and stay on it.
+    uses_own_depot = not fleet.depot_url or len(fleet.plans) == len(fleet.services)
+    if not options.dry_run:
+        machine.create_directory()
+        machine.start_supervisor()
+        if uses_own_depot:
+            machine.depot.start()
+            if fleet.origin_keys:
+                machine.depot.add_keys(fleet.origin_keys)
+    if uses_own_depot:
+        fleet = replace(fleet, depot_url="")
+    ring = Ring(str(machine.root.path))
+    setup = HostSetup(
+        member_ids={LOCAL_HOST: ring.send(GetRingStatus()).member},
+        depot_url=machine.depot.url if uses_own_depot else "",
+    )
+    with ExitStack() as cleanup:
+        site = Site(
+            fleet=replace(fleet, builder=""),
+            cleanup=cleanup,
+            own_depot=machine.depot if uses_own_depot else None,
+            build_environ=machine.build_environ,
+        )
+        return apply_to_ring(ring, fleet, options, setup, site)

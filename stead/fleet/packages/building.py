@@ -1,0 +1,80 @@
+"""Prepare the build of one service's plan, with the builder that projects use."""
+
+from __future__ import annotations
+
+import shutil
+from collections.abc import Mapping, Sequence
+from functools import partial
+from pathlib import Path
+from tempfile import TemporaryDirectory
+
+from msgspec import Struct
+
+from hart.keys.format import parse_key
+from stead.clones import get_deployer_name
+from stead.fleet.fleet_file import FleetFile
+from stead.fleet.packages.site import Archives, Site
+from stead.fleet.records import DeployerKey
+from stead.hosts.build import Builder
+from stead.hosts.build_source import BuildSource
+from stead.hosts.login import Login
+from stead.hosts.operations import ListArtifacts, ReadFile
+from stead.hosts.plan_questions import require_answers
+from supervisor.features.fleet.core.state import HostSystem
+
+
+class BuildJob(Struct, frozen=True):
+    """The build of a service for a target. `hosts` has the service's hosts, by their keys."""
+
+    fleet: FleetFile
+    site: Site
+    service: str
+    target: str
+    hosts: Mapping[str, HostSystem]
+
+    def open_builder(self, accepted: Sequence[str]) -> Builder:
+        fleet, directory = self.fleet, self._provide_directory()
+        source = BuildSource(
+            origin=fleet.origin,
+            name=f"{fleet.origin}.{self.service}",
+            directory=directory,
+            user_name=get_deployer_name(fleet.directory),
+            depot_url=self.site.depot_url,
+            has_chosen_builder=bool(fleet.builder),
+            glibc_by_host={
+                Login.parse(host): system.glibc
+                for host, system in self.hosts.items()
+                if system.glibc
+            },
+            glibc_advice='set builder = "{login}" in [fleet]',
+            check_plan=partial(
+                require_answers,
+                directory,
+                fleet.environment,
+                accepted,
+                command="stead apply fleet.toml",
+                set_command="add to the service's [config] table:",
+            ),
+        )
+        return Builder(self.site.open_builder(self.target, list(self.hosts)), source)
+
+    def _provide_directory(self) -> Path:
+        """Return the plan's directory. A shipped plan is copied, because a build may edit it."""
+        plan = self.fleet.plans[self.service]
+        if not plan.is_shipped:
+            return plan.directory
+        parent = self.site.cleanup.enter_context(TemporaryDirectory(prefix="stead-plan-"))
+        return shutil.copytree(plan.directory, Path(parent, plan.text))
+
+    def read_result(
+        self, builder: Builder, release: str
+    ) -> tuple[Archives, dict[str, DeployerKey]]:
+        """Return a release's archives, and the public keys that have signed them by name."""
+        agent, owner = builder.agent, get_deployer_name(self.fleet.directory)
+        artifacts = agent.call(ListArtifacts(ident=release, folder=builder.artifacts_dir))
+        keys = {}
+        for name in {artifact.key for artifact in artifacts}:
+            chunks: list[bytes] = []
+            agent.call(ReadFile(f"{builder.keys_dir}/{name}.pub"), sink=chunks.append)
+            keys[name] = DeployerKey(parse_key(b"".join(chunks)).text(), owner)
+        return Archives(agent, artifacts), keys

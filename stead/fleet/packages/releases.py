@@ -1,0 +1,301 @@
+"""Find or build the release of each plan, and make sure that the depot has every release.
+
+For each plan, the first of these applies:
+
+1. The command names the release, as a rollback does.
+2. Another environment has built the same sources, and the command promotes from it.
+3. The fleet has built the same sources (see ../records.py), and the depot or a host has them.
+4. The plan is built.
+
+Nothing here changes what runs. An upload only adds a release to the depot's `unstable` channel.
+A dry run uploads and builds nothing, and gives an unbuilt plan a placeholder as its release.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Mapping, Sequence
+from pathlib import Path
+from typing import TYPE_CHECKING, NamedTuple
+
+from msgspec import Struct
+
+from hart.ident import Ident
+from hart.target import host_target
+from stead.fleet.fleet_file import FleetFile, make_unbuilt_ident
+from stead.fleet.packages.site import HostAccess, Site
+from stead.fleet.records import DeployerKey, Records, read_records, update_records
+from stead.fleet.ring import Ring, RingState
+from stead.fleet.steps import Step
+from steadlib.cli.console import say
+from steadlib.errors import ConflictError, NotFoundError, SteadError, UsageError
+from steadlib.listing import summarize_names
+from steadlib.spelling import did_you_mean
+from supervisor.features.fleet.core.declaration import Build
+from supervisor.features.fleet.core.state import HostSystem
+from supervisor.features.fleet.planning_messages import CheckDepot
+
+if TYPE_CHECKING:
+    from stead.fleet.packages.sources import Sources
+
+
+class Promotion(NamedTuple):
+    """Another environment, whose builds this one takes."""
+
+    name: str
+    records: Records
+    hosts: HostAccess
+
+
+class BuildOptions(Struct, frozen=True, kw_only=True):
+    """What the command line says about builds.
+
+    Attributes:
+        rebuilt: The services to build even if their sources are unchanged.
+        accepted: The omissions of generated plans that the user accepts.
+        pinned: The releases to use instead of those of the sources, by service.
+    """
+
+    rebuilt: tuple[str, ...] = ()
+    accepted: tuple[str, ...] = ()
+    pinned: Mapping[str, str] = {}
+    promotion: Promotion | None = None
+
+
+class Releases(Struct, frozen=True, kw_only=True):
+    """The outcome. A dry run shows `steps`, and a real run has already made them."""
+
+    idents: Mapping[str, Ident] = {}  # By service.
+    records: Records = Records()
+    source_paths: tuple[Path, ...] = ()
+    steps: tuple[Step, ...] = ()
+    notes: tuple[str, ...] = ()
+    drift: tuple[str, ...] = ()
+
+
+class ReleaseFinder:
+    """The search for one file's releases. `systems` has each service's hosts, by their keys."""
+
+    def __init__(
+        self,
+        fleet: FleetFile,
+        ring: Ring,
+        state: RingState,
+        site: Site,
+        systems: Mapping[str, Mapping[str, HostSystem]],
+        options: BuildOptions,
+        *,
+        is_dry_run: bool,
+    ) -> None:
+        self._fleet, self._ring, self._state, self._site = fleet, ring, state, site
+        self._systems, self._options, self._is_dry_run = systems, options, is_dry_run
+        self._earlier = read_records(state.fleet.declaration, fleet.origin_keys)
+        self._keys: dict[str, DeployerKey] = dict(self._earlier.keys)
+        self._sources: dict[str, Sources] = {}  # By service.
+        self._found: dict[str, Build | None] = {}  # By the hash of the sources.
+        self._steps: list[Step] = []
+        self._notes: list[str] = []
+        self._drift: list[str] = []
+        self._missing: set[str] = set()
+
+    def run(self) -> Releases:
+        fleet, options = self._fleet, self._options
+        for name in sorted(set(options.rebuilt) - fleet.plans.keys()):
+            cause = f"is not a service with a plan{did_you_mean(name, fleet.plans)}"
+            raise UsageError(f"--rebuild {name}", cause)
+        recorded = {name: self._find_recorded(name) for name in sorted(fleet.plans)}
+        running = dict(self._list_running_releases())
+        candidates = [build.release for build in recorded.values() if build is not None]
+        self._missing = self._list_missing([*candidates, *running.values()])
+        # A rebuild comes first, so that other services with the same plan get its result.
+        names = sorted(recorded, key=lambda name: name not in options.rebuilt)
+        builds = {name: self._provide(name, recorded[name]) for name in names}
+        for name, release in running.items():
+            channel = fleet.services[name].spec.channel
+            if release in self._missing and not self._restore(name, release, channel):
+                advice = f"stead pkg upload FILE --channel {channel}"
+                self._drift.append(f"{name}: the depot lacks {release}; next: {advice}")
+        current = [build for _, build in sorted(builds.items()) if build is not None]
+        return Releases(
+            idents={
+                name: Ident.parse_full(build.release) if build else self._make_placeholder(name)
+                for name, build in builds.items()
+            },
+            records=update_records(current, self._earlier, self._keys, fleet.origin_keys),
+            source_paths=tuple(path for item in self._sources.values() for path in item.paths),
+            steps=tuple(self._steps),
+            notes=tuple(self._notes),
+            drift=tuple(self._drift),
+        )
+
+    # --- What the fleet has
+
+    def _find_recorded(self, name: str) -> Build | None:
+        builds = self._earlier.builds
+        if release := self._options.pinned.get(name):
+            for build in builds:
+                if build.release == release:
+                    return build
+            advice = "check out that revision's commit, and apply the file"
+            raise NotFoundError(f"release {release}", "is no longer recorded", next=advice)
+        key = self._read_sources(name).key
+        # After a rebuild, the sources have two releases. The one that runs is listed first.
+        return next((build for build in builds if build.sources == key), None)
+
+    def _read_sources(self, name: str) -> Sources:
+        from stead.fleet.packages import sources  # This loads a part of the builder.
+
+        plan, target = self._fleet.plans[name], self._choose_target(name)
+        for other, known in self._sources.items():
+            if (self._fleet.plans[other], self._choose_target(other)) == (plan, target):
+                return self._sources.setdefault(name, known)
+        self._sources[name] = sources.read_sources(plan, target, self._fleet.list_own_paths())
+        return self._sources[name]
+
+    def _choose_target(self, name: str) -> str:
+        """Return the target of a service's hosts. Without any, it is that of the other hosts."""
+        targets = {system.target for system in self._systems[name].values()} - {""}
+        if len(targets) > 1:
+            raise ConflictError(
+                f"{self._fleet.source} [service.{name}]",
+                f"has hosts with different architectures: {', '.join(sorted(targets))}",
+                next="give each architecture its own role and service",
+            )
+        others = {host.system.target for host in self._state.fleet.hosts} - {""}
+        return min(targets or others, default=str(host_target()))
+
+    def _list_running_releases(self) -> Iterator[tuple[str, str]]:
+        """Yield the services without a plan that keep their release, and that release."""
+        if not self._site.depot_url:
+            return
+        for name, service in self._fleet.services.items():
+            spec = service.spec
+            release = self._state.get_group(spec.service_group).release
+            is_from_depot = name not in self._fleet.plans and spec.url is None
+            if release and is_from_depot and Ident.parse(release).satisfies(spec.ident):
+                yield name, release
+
+    def _list_missing(self, releases: Sequence[str]) -> set[str]:
+        if not releases:
+            return set()
+        url, authority = self._site.depot_url, self._site.depot_authority
+        request = CheckDepot(url=url, authority=authority, releases=sorted(set(releases)))
+        try:
+            missing = self._ring.send(request)
+        except SteadError as error:  # A change of a setting needs no depot.
+            if self._fleet.plans:
+                self._notes.append(f"the depot is not checked: {error}")
+            return set()
+        return set(missing)
+
+    # --- Providing a release
+
+    def _provide(self, name: str, recorded: Build | None) -> Build | None:
+        """Return a service's build, which is then in the depot, or None if a dry run lacks it."""
+        if name in self._options.pinned:
+            assert recorded is not None
+            if not self._is_available(name, recorded):
+                advice = "check out its commit, and apply the file to build it again"
+                cause = "is neither in the depot nor on a host"
+                raise NotFoundError(f"release {recorded.release}", cause, next=advice)
+            return recorded
+        key = self._sources[name].key
+        if key not in self._found:
+            self._found[key] = self._find_or_build(name, recorded)
+        return self._found[key]
+
+    def _find_or_build(self, name: str, recorded: Build | None) -> Build | None:
+        if name in self._options.rebuilt:
+            return self._build(name, "--rebuild asks for it")
+        if self._options.promotion is not None:
+            return self._promote(name, self._options.promotion)
+        if recorded is None:
+            is_new = name not in self._state.fleet.declaration.list_built_releases()
+            return self._build(name, "it has no release yet" if is_new else "its sources differ")
+        if not self._is_available(name, recorded):
+            return self._build(name, f"neither the depot nor a host has {recorded.release}")
+        if recorded.plan_hash != self._sources[name].plan_hash:
+            self._notes.append(
+                f"your Stead has another plan for {name} than {recorded.release} was built from; "
+                f"to use it: stead apply fleet.toml --rebuild {name}"
+            )
+        return recorded
+
+    def _is_available(self, name: str, build: Build) -> bool:
+        return build.release not in self._missing or self._restore(name, build.release)
+
+    def _restore(self, name: str, release: str, channel: str = "") -> bool:
+        """Copy a release from a host to the depot, and return whether that is possible."""
+        depot = self._site.own_depot
+        archives = self._site.find_copy(release, list(self._systems[name])) if depot else None
+        if depot is None or archives is None:
+            return False
+        self._take(
+            Step("upload", release, f"the depot lacks it, and {archives.agent.label} has it")
+        )
+        if not self._is_dry_run:
+            depot.store(archives, self._list_trusted_keys(), channel)
+        self._missing.discard(release)
+        return True
+
+    def _promote(self, name: str, promotion: Promotion) -> Build:
+        key = self._sources[name].key
+        build = next((item for item in promotion.records.builds if item.sources == key), None)
+        if build is None:
+            raise NotFoundError(
+                f"the sources of {name}",
+                f"have no release in {promotion.name}",
+                next=f"check out the commit that {promotion.name} runs, or omit --from",
+            )
+        self._keys = {**promotion.records.keys, **self._keys}
+        if not self._list_missing([build.release]):
+            return build
+        depot = self._site.own_depot
+        archives = promotion.hosts.find_copy(build.release, []) if depot else None
+        if depot is None or archives is None:
+            advice = f"apply the file to {promotion.name} first"
+            cause = f"is neither in this depot nor on a host of {promotion.name}"
+            raise NotFoundError(f"release {build.release}", cause, next=advice)
+        self._take(Step("upload", build.release, f"{promotion.name} has it"))
+        if not self._is_dry_run:
+            depot.store(archives, self._list_trusted_keys())
+        return build
+
+    def _build(self, name: str, reason: str) -> Build | None:
+        self._take(Step("build", name, f"{reason}; plan: {self._fleet.plans[name].text}"))
+        if self._is_dry_run:
+            return None
+        from stead.fleet.packages import building, sources  # Most commands build nothing.
+
+        self._site.check_upload()
+        fleet, target, before = self._fleet, self._choose_target(name), self._sources[name]
+        job = building.BuildJob(fleet, self._site, name, target, self._systems[name])
+        builder = job.open_builder(self._options.accepted)
+        release = builder.build_application(force=name in self._options.rebuilt)
+        after = sources.read_sources(fleet.plans[name], target, fleet.list_own_paths())
+        if edits := before.list_edits(after):
+            cause = f"have changed during the build: {summarize_names(edits)}"
+            advice = "apply the file again; if the build writes these files, let Git ignore them"
+            raise ConflictError(f"the sources of {name}", cause, next=advice)
+        if after.files != before.files:
+            self._notes.append(f"the build has pinned the downloads of {name}; commit its plan")
+        archives, keys = job.read_result(builder, release)
+        self._keys = {**keys, **self._keys}
+        if self._site.own_depot is not None:
+            self._site.own_depot.store(archives, self._list_trusted_keys())
+        else:
+            builder.upload([artifact.path for artifact in archives.artifacts])
+        names = tuple(sorted(keys))
+        return Build(sources=after.key, release=release, keys=names, plan_hash=after.plan_hash)
+
+    def _list_trusted_keys(self) -> list[str]:
+        return [*self._fleet.origin_keys, *(key.text for key in self._keys.values())]
+
+    def _take(self, step: Step) -> None:
+        self._steps.append(step)
+        if not self._is_dry_run:
+            say(f"{step}: {step.reason}")
+
+    def _make_placeholder(self, name: str) -> Ident:
+        declared = self._state.fleet.declaration.services.get(name)
+        package = declared.parse().ident.name if declared is not None else name
+        return make_unbuilt_ident(self._fleet.origin, package)

@@ -1,0 +1,143 @@
+"""Hash the sources of a plan, so that every clone of a commit arrives at the same value.
+
+- The sources are the files that the build may read, as builder/inputs/scope.py finds them. Files
+  that Git ignores count only if the plan names them. Fleet files never count.
+- A file counts with its path, its content and whether it is executable.
+- The architecture, an image's build arguments and the variables in `pass_env` count too.
+- Nothing about this machine counts, nor does the commit itself. A revert therefore has the same
+  hash as the commit that it returns to.
+- A plan that ships with Stead counts only with its name, so that a colleague's other version of
+  Stead restarts no database.
+"""
+
+from __future__ import annotations
+
+import json
+import os
+import stat
+from collections.abc import Collection, Iterable, Iterator, Mapping
+from hashlib import blake2b, file_digest
+from pathlib import Path
+from typing import Final
+
+from msgspec import Struct
+
+from builder.inputs.scope import find_scope, resolve, walk_filtered
+from builder.plan.folder import locate, read_text
+from builder.plan.model import Plan
+from builder.plan.plan_toml import read_plan
+from builder.source.folder import select_files
+from hart.image.build_values import locate_files, read_values
+from stead.fleet.plan_source import PlanSource
+from steadlib.errors import NotFoundError
+from steadlib.files import translate_os_errors, walk
+
+HASH_BYTES: Final = 12
+# A first build pins its downloads in these files.
+PINNING_FILES: Final = ("plan.toml", "conda.lock", "pylock.toml")
+
+
+class Sources(Struct, frozen=True, kw_only=True):
+    """The inputs of a plan's build.
+
+    Attributes:
+        files: The digest of each file, by its path relative to the plan's directory.
+        settings: The other inputs.
+        paths: The files and directories in which the sources lie.
+    """
+
+    files: Mapping[str, str]
+    settings: Mapping[str, str]
+    paths: tuple[Path, ...] = ()
+    is_shipped: bool = False
+
+    @property
+    def key(self) -> str:
+        """The hash under which the release is recorded."""
+        return _hash([self.settings] if self.is_shipped else [self.settings, self.files])
+
+    @property
+    def plan_hash(self) -> str:
+        return _hash(self.files) if self.is_shipped else ""
+
+    def list_edits(self, later: Sources) -> list[str]:
+        """Return the files that differ in a later state, except for those that a build pins."""
+        names = self.files.keys() | later.files.keys()
+        changed = (name for name in names if self.files.get(name) != later.files.get(name))
+        return sorted(name for name in changed if Path(name).name not in PINNING_FILES)
+
+
+def read_sources(source: PlanSource, target: str, ignored: Collection[Path]) -> Sources:
+    """Read the sources for one architecture, without the `ignored` files and directories."""
+    if source.is_shipped:
+        # A wheel has copies in place of the repository's symlinks.
+        paths = {name: source.directory / name for name, _ in walk(resolve(source.directory))}
+        files = {name: _hash_file(path) for name, path in paths.items() if path.is_file()}
+        return Sources(
+            files=files, settings={"target": target, "plan": source.text}, is_shipped=True
+        )
+    try:
+        place = locate(source.directory, target)
+    except NotFoundError as error:
+        error.next = f"correct the path, or generate a plan: cd {source.text} && stead plan init"
+        raise
+    plan = Plan(origin=None, name="any", version="0")  # A plan.sh has to run to say more.
+    if not place.is_shell:
+        plan = read_plan(read_text(place.file), thing=str(place.file))
+    application, skipped = resolve(place.application), set(map(resolve, ignored))
+    scope = find_scope(place, plan, skipped)
+    tops = {scope.own, *scope.filtered, *scope.named, *scope.links}
+    if scope.reads_project or scope.unknown:
+        tops.add(scope.project)
+    tops = {top for top in tops if top.is_relative_to(scope.project) or top == scope.own}
+    found = {
+        resolve(place.file),
+        *(path for top in tops for path in _list_files(top, scope.outputs)),
+    }
+    for folder in plan.folders:
+        found.update(select_files(folder, application, without=list(skipped)).files)
+    secrets = locate_files(plan.image.secrets.values() if plan.image else (), application)
+    found -= {*skipped, *secrets.values()}
+    return Sources(
+        files=_read_digests(found, resolve(source.directory)),
+        settings={"target": target, **_read_variables(plan, application)},
+        paths=tuple(sorted(tops)),
+    )
+
+
+def _list_files(top: Path, skipped: Collection[Path]) -> Iterator[Path]:
+    if top.is_dir() and not top.is_symlink():
+        yield from walk_filtered(top, skipped)
+    else:
+        yield top
+
+
+def _read_digests(paths: Iterable[Path], base: Path) -> dict[str, str]:
+    digests = {}
+    for path in paths:
+        name = os.path.relpath(path, base)
+        with translate_os_errors(path):
+            if path.is_symlink():
+                digests[name] = f"link {path.readlink()}"
+            elif path.is_file():
+                kind = "program" if path.stat().st_mode & stat.S_IXUSR else "file"
+                digests[name] = f"{kind} {_hash_file(path)}"
+    return digests
+
+
+def _hash_file(path: Path) -> str:
+    with path.open("rb") as file:
+        return file_digest(file, "sha256").hexdigest()
+
+
+def _read_variables(plan: Plan, application: Path) -> dict[str, str]:
+    variables = {f"variable {name}": os.environ.get(name, "") for name in plan.build.pass_env}
+    if plan.image is not None:
+        values = read_values(list(plan.image.args_from_env.values()), application, os.environ)
+        variables |= {f"argument {name}": value.hex() for name, value in values.items() if value}
+    # A proxy selects the route of a download, not its content.
+    return {name: value for name, value in variables.items() if "_PROXY" not in name.upper()}
+
+
+def _hash(value: object) -> str:
+    return blake2b(json.dumps(value, sort_keys=True).encode(), digest_size=HASH_BYTES).hexdigest()

@@ -1,0 +1,40 @@
+"""The `plan` of a service: a directory beside the fleet file, or a plan that ships with Stead."""
+
+from __future__ import annotations
+
+import os
+from pathlib import Path
+from typing import Final
+
+from msgspec import Struct
+
+from steadlib.errors import FormatError
+from steadlib.spelling import did_you_mean
+
+SHIPPED_DIR: Final = Path(__file__).parent / "plans"
+
+
+class PlanSource(Struct, frozen=True):
+    """The directory of a plan. `text` is how the fleet file names it."""
+
+    text: str
+    directory: Path
+    is_shipped: bool = False
+
+
+def list_shipped_plans() -> list[str]:
+    return sorted(path.name for path in SHIPPED_DIR.iterdir() if path.is_dir())
+
+
+def parse_plan(text: str, base: Path, subject: str) -> PlanSource:
+    """Parse the key `plan`. A directory is not read, so that a status works without it."""
+    if "/" in text or text in (".", ".."):
+        return PlanSource(text, Path(os.path.abspath(base / text)))  # noqa: PTH100  Links stay.
+    shipped = list_shipped_plans()
+    if text not in shipped:
+        raise FormatError(
+            subject,
+            f"no plan named {text!r} ships with Stead{did_you_mean(text, shipped)}",
+            next=f'for a directory, write plan = "./{text}"; or use one of {", ".join(shipped)}',
+        )
+    return PlanSource(text, SHIPPED_DIR / text, is_shipped=True)

@@ -1,0 +1,76 @@
+"""Decide which builds and deployer keys a fleet's declaration records.
+
+A *build* ties the hash of a plan's sources to the release that was built from them. Any clone that
+finds its hash in the declaration takes that release. A *deployer key* is the signing key of a user
+or a CI job that has built something. The hosts trust it for as long as a recorded build needs it.
+
+The declaration keeps the builds that run, and the last earlier ones, to which a revert can return.
+"""
+
+from __future__ import annotations
+
+from collections import Counter
+from collections.abc import Iterable, Mapping, Sequence
+from typing import Final
+
+from msgspec import Struct
+
+from hart.ident import Ident
+from hart.keys.format import parse_key
+from supervisor.features.fleet.core.declaration import Build, Declaration
+
+# These limits keep the records below a quarter of the declaration's size limit.
+EARLIER_PER_PACKAGE_MAX: Final = 20
+EARLIER_MAX: Final = 100
+
+
+class DeployerKey(Struct, frozen=True):
+    text: str
+    owner: str
+
+
+class Records(Struct, frozen=True, kw_only=True):
+    """The builds of a declaration, and the keys that they need besides those of the file."""
+
+    builds: tuple[Build, ...] = ()
+    keys: Mapping[str, DeployerKey] = {}  # By name.
+
+
+NO_RECORDS: Final = Records()
+
+
+def get_key_name(text: str) -> str:
+    return str(parse_key(text).key)
+
+
+def read_records(declaration: Declaration, file_keys: Iterable[str]) -> Records:
+    """Return the recorded builds, except those with a key that the file has stopped trusting."""
+    texts = {get_key_name(text): text for text in declaration.origin_keys}
+    keys = {
+        name: DeployerKey(texts[name], owner)
+        for name, owner in declaration.deployers.items()
+        if name in texts
+    }
+    trusted = {*keys, *map(get_key_name, file_keys)}
+    builds = tuple(build for build in declaration.builds if trusted.issuperset(build.keys))
+    return Records(builds=builds, keys=keys)
+
+
+def update_records(
+    current: Sequence[Build],
+    earlier: Records,
+    new_keys: Mapping[str, DeployerKey],
+    file_keys: Iterable[str],
+) -> Records:
+    """Return the records of a revision that runs the `current` builds."""
+    current = list(dict.fromkeys(current))
+    counts, kept = Counter[Ident](), list[Build]()
+    for build in earlier.builds:
+        family = Ident.parse(build.release).family
+        if build not in current and counts[family] < EARLIER_PER_PACKAGE_MAX:
+            counts[family] += 1
+            kept.append(build)
+    builds = (*current, *kept[:EARLIER_MAX])
+    needed = {name for build in builds for name in build.keys} - set(map(get_key_name, file_keys))
+    known = {**new_keys, **earlier.keys}
+    return Records(builds=builds, keys={name: known[name] for name in sorted(needed)})

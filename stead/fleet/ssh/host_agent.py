@@ -1,0 +1,59 @@
+"""Agent operations that stop a fleet's host, and remove everything that Stead has put on it."""
+
+from __future__ import annotations
+
+import pwd
+from pathlib import Path
+
+from hart.root import DEFAULT_ROOT, Root
+from stead.fleet.ssh.operations import PurgeHost, StopHost
+from stead.fleet.ssh.rules import DEPOT_DATA_DIR, DEPOT_SETTINGS_DIR, DEPOT_UNIT, UNIT_MARK
+from stead.hosts.protocol import PROJECTS_DIR
+from stead.project.agent.uninstall import delete, find_installation, remove_stead
+from steadlib.errors import ConflictError
+from steadlib.linux.program import run_program
+from supervisor.cli.systemd.host_setup import SYSTEM, USER_COMMENT, run_system_command
+
+DEPOT_UNIT_FILE = SYSTEM.unit.with_stem(DEPOT_UNIT)
+
+
+def has_own_depot() -> bool:
+    return DEPOT_UNIT_FILE.exists() and DEPOT_UNIT_FILE.read_text().startswith(UNIT_MARK)
+
+
+def stop_host(request: StopHost) -> None:
+    """Stop the supervisor and the depot, also across reboots. The next apply starts them again."""
+    if projects := sorted(Path(PROJECTS_DIR).glob("*/record.json")):
+        raise ConflictError(
+            f"the project {projects[0].parent.name}",
+            "also runs here, and would stop with the fleet",
+            next="in that project, run stead host remove --purge for this host first",
+        )
+    if request.dry_run:
+        return
+    if SYSTEM.unit.exists():
+        run_system_command("systemctl", "disable", "--now", SYSTEM.unit.name)
+    if has_own_depot():
+        run_system_command("systemctl", "disable", "--now", DEPOT_UNIT)
+
+
+def purge_host(_: PurgeHost) -> list[str]:
+    """Delete Stead with all data, the depot and their users. Return the paths that remain.
+
+    Afterwards, the agent can no longer import modules.
+    """
+    stop_host(StopHost())
+    root, remaining = Root(DEFAULT_ROOT), []
+    if has_own_depot():
+        # The unit goes last, because it tells a repeated command that the rest is Stead's.
+        remaining = delete(Path(DEPOT_DATA_DIR), Path(DEPOT_SETTINGS_DIR))
+        remaining += delete(DEPOT_UNIT_FILE)
+    installation = find_installation(root, SYSTEM)
+    remaining += remove_stead(installation, purge=True)
+    if not remaining:
+        for user in [entry.pw_name for entry in pwd.getpwall() if entry.pw_gecos == USER_COMMENT]:
+            run_program(["userdel", user])
+    return [*remaining, *map(str, installation.foreign)]
+
+
+OPERATIONS = (stop_host, purge_host)

@@ -1,0 +1,79 @@
+"""Recognize a fleet whose hosts need no setup, without logging in to all of them.
+
+The ring knows which of its members are alive, and which build of Stead each one runs. If every
+listed host is such a member, runs the same build as the first host, and that host and the depot
+need nothing, then the setup would change nothing. An ordinary apply therefore costs the same for
+three hosts and for three hundred. Any doubt leads to the full setup, which reports the problem.
+"""
+
+from __future__ import annotations
+
+from stead.fleet.fleet_file import FleetFile
+from stead.fleet.ssh import rules
+from stead.fleet.ssh.operations import DepotAddress
+from stead.fleet.ssh.setup import Setup
+from stead.hosts.host import map_concurrently
+from stead.hosts.operations import GetBuild
+from steadlib.errors import SteadError
+from supervisor.features.fleet.messages import FleetState, GetFleet
+from supervisor.features.fleet.planning_messages import CheckDepot
+
+
+def find_settled_members(setup: Setup) -> dict[str, str] | None:
+    """Return the member ID of each SSH host if none needs any setup, and otherwise None."""
+    connections, contact = setup.connections, setup.fleet.ssh_hosts[0]
+    connections.try_each(connections.log_in, [contact])
+    if contact in connections.failures:
+        return None
+    try:
+        state = _read_state(setup, contact)
+        members = _identify_members(
+            setup.fleet, state, connections.open_agent(contact).call(GetBuild())
+        )
+        is_known = members and members[contact] == connections.open_member(contact).member_id
+        if is_known and _is_depot_settled(setup, state, contact) and not setup.describe():
+            connections.contact = contact
+            return members
+    except SteadError:
+        pass
+    connections.close_agent(contact)  # It must not outlive an upgrade.
+    return None
+
+
+def _read_state(setup: Setup, contact: str) -> FleetState:
+    """Survey a host and start its agent at the same time, and ask it for the fleet."""
+    tasks = (setup.survey_host, setup.connections.open_member)
+    map_concurrently(tasks, lambda task: task(contact))
+    return setup.connections.open_member(contact).send(GetFleet())
+
+
+def _identify_members(fleet: FleetFile, state: FleetState, build: str) -> dict[str, str] | None:
+    current = {
+        host.member_id
+        for host in state.hosts
+        if host.is_reachable and host.system.build == build and host.revision <= state.revision
+    }
+    pinned = {key: host.member_id for key, host in state.declaration.hosts.items()}
+    members = {entry: pinned.get(entry, "") for entry in fleet.ssh_hosts}
+    return members if current.issuperset(members.values()) else None
+
+
+def _is_depot_settled(setup: Setup, state: FleetState, contact: str) -> bool:
+    fleet, declaration = setup.fleet, state.declaration
+    setup.depot_host = rules.choose_depot_host(fleet, declaration, fleet.ssh_hosts, is_new=False)
+    if not setup.depot_host:
+        return True
+    is_declared = rules.find_declared_depot_host(declaration) == setup.depot_host
+    if not is_declared or not set(fleet.origin_keys).issubset(declaration.origin_keys):
+        return False
+    if setup.depot_host != contact:
+        setup.survey_host(setup.depot_host)
+    host = setup.connections.open_member(contact)
+    survey = setup.surveys[setup.depot_host]
+    if not survey.has_fresh_certificate or survey.depot_build != host.call(GetBuild()):
+        return False
+    setup.depot = DepotAddress(declaration.depot_url, declaration.depot_authority)
+    # Asking for any release proves that the depot responds at its declared address.
+    url, authority = declaration.depot_url, declaration.depot_authority
+    host.send(CheckDepot(url=url, authority=authority, releases=[rules.PROBED_RELEASE]))
+    return True

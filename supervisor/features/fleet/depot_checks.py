@@ -1,0 +1,66 @@
+"""Find the releases that a fleet's depot lacks. A new host could not install them."""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Sequence
+from typing import Final
+
+from hart.ident import Ident
+from steadlib.errors import SteadError, UnavailableError
+from supervisor.api.commands.handlers import handler
+from supervisor.api.host import Host
+from supervisor.base.control.client import ProgressCallback
+from supervisor.features.fleet.core.outcome import Finding, Kind
+from supervisor.features.fleet.fleet_view import FleetView
+from supervisor.features.fleet.planning_messages import CheckDepot
+from supervisor.service.depot.depot_access import Depots
+
+STATUS_TIMEOUT_S: Final = 3.0  # A lost depot must not hold up the status during an outage.
+REQUESTS_AT_ONCE: Final = 8
+APPLY_AGAIN: Final = "apply the file again"
+
+
+async def list_missing(depots: Depots, releases: Sequence[Ident]) -> list[Ident]:
+    missing = []
+    for start in range(0, len(releases), REQUESTS_AT_ONCE):
+        batch = releases[start : start + REQUESTS_AT_ONCE]
+        requests = (depots.has_release(None, release) for release in batch)
+        results = await asyncio.gather(*requests, return_exceptions=True)
+        for release, result in zip(batch, results, strict=True):
+            if isinstance(result, BaseException):
+                raise result
+            if not result:
+                missing.append(release)
+    return missing
+
+
+@handler()
+async def check_depot(host: Host, request: CheckDepot, _: ProgressCallback) -> list[str]:
+    depots = host.depots.with_declared(request.url, request.authority)
+    missing = await list_missing(depots, list(map(Ident.parse_full, request.releases)))
+    return list(map(str, missing))
+
+
+async def list_findings(view: FleetView) -> list[Finding]:
+    """Return a finding for each group whose release is not in the declared depot."""
+    declaration, releases = view.declaration, {}
+    for service in declaration.services.values():
+        spec = service.parse()
+        release = view.states.find_good_release(spec.service_group)
+        if declaration.depot_url and spec.url is None and release is not None:
+            releases[str(spec.service_group)] = release
+    depots = view.host.depots.with_declared(declaration.depot_url, declaration.depot_authority)
+    try:
+        async with asyncio.timeout(STATUS_TIMEOUT_S):
+            missing = await list_missing(depots, list(dict.fromkeys(releases.values())))
+    except (SteadError, OSError) as error:
+        is_lost = isinstance(error, UnavailableError | TimeoutError)
+        if is_lost and declaration.depot_authority:  # Only a depot that Stead runs is in the fleet.
+            return [Finding(Kind.NOTICE, f"does not respond; {APPLY_AGAIN}", "the depot")]
+        return []
+    return [
+        Finding(Kind.NOTICE, f"the depot lacks {release}; {APPLY_AGAIN}", group)
+        for group, release in releases.items()
+        if release in missing
+    ]
