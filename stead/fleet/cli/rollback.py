@@ -1,7 +1,7 @@
 """The `stead fleet rollback` command, which applies an earlier revision's file and releases.
 
 The ring records each revision's commit, the hash of its file and its releases. The file's text
-comes from Git, and the releases from the depot, so nothing is built. The hosts stay as they are now.
+comes from Git, and the releases from the depot, so nothing is built. The hosts stay as they are.
 """
 
 from __future__ import annotations
