@@ -10,7 +10,8 @@ from steadlib.errors import InputError
 from tests.support.errors import raises_error
 
 MANUAL = Path(__file__).parents[3] / "docs/reference/fleet-file.md"
-EXAMPLE = MANUAL.read_text().split("```toml\n")[1].split("```")[0]
+SECTION = MANUAL.read_text().split("\n## Packages from a depot\n")[1]
+EXAMPLE = SECTION.split("```toml\n")[1].split("```")[0]
 KEY = generate_signing_pair("acme", "20260101000000", bytes(32))
 
 
