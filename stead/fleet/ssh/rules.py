@@ -2,15 +2,13 @@
 
 from __future__ import annotations
 
-from collections.abc import Collection, Mapping, Sequence
+from collections.abc import Collection, Mapping
 from typing import Final
 
 from msgspec import Struct
 
-from stead.fleet.fleet_file import DEPOT_ROLE, FleetFile, find_depot_host
 from stead.hosts import preflight
 from steadlib.errors import ConflictError, UnavailableError
-from supervisor.features.fleet.core.declaration import Declaration
 
 DEPOT_PORT: Final = 9636
 DEPOT_UNIT: Final = "stead-depot"
@@ -72,33 +70,6 @@ def check_membership(ring: str, surveys: Mapping[str, HostSurvey]) -> None:
                 f"belong to different rings that are both named {ring}",
                 next="remove the host of the other ring from [hosts]",
             )
-
-
-def find_declared_depot_host(declaration: Declaration) -> str:
-    """Return the host on which Stead runs the declared depot, or "" if it runs none."""
-    with_role = (key for key, host in declaration.hosts.items() if DEPOT_ROLE in host.roles)
-    return declaration.depot_host or (next(with_role, "") if declaration.depot_authority else "")
-
-
-def choose_depot_host(
-    fleet: FleetFile, declaration: Declaration, usable: Sequence[str], *, is_new: bool
-) -> str:
-    """Return the host that runs the fleet's depot, or "" if Stead runs none.
-
-    Unless the file chooses, the depot shares a host, and stays there while that host is listed. An
-    existing fleet without plans gets none, because its hosts may have their own depot's URL.
-    """
-    if fleet.depot_url or fleet.list_hosts([DEPOT_ROLE]):
-        return find_depot_host(fleet)
-    needs_packages = any(service.spec.url is None for service in fleet.services.values())
-    if not (fleet.plans or declaration.depot_host or (is_new and needs_packages)):
-        return ""
-    previous = find_declared_depot_host(declaration)
-    # An unreachable depot may hold channels, which the hosts' copies cannot replace.
-    may_move = fleet.plans.keys() == fleet.services.keys()
-    if previous in usable or (previous in fleet.ssh_hosts and not may_move):
-        return previous
-    return next(iter(usable), "")
 
 
 def check_depot_host(host: str, survey: HostSurvey) -> None:

@@ -10,6 +10,7 @@ from __future__ import annotations
 
 from stead.fleet.fleet_file import FleetFile
 from stead.fleet.ssh import rules
+from stead.fleet.ssh.depot_host import choose_depot_host, find_declared_depot_host
 from stead.fleet.ssh.operations import DepotAddress
 from stead.fleet.ssh.setup import Setup
 from stead.hosts.host import map_concurrently
@@ -60,10 +61,10 @@ def _identify_members(fleet: FleetFile, state: FleetState, build: str) -> dict[s
 
 def _is_depot_settled(setup: Setup, state: FleetState, contact: str) -> bool:
     fleet, declaration = setup.fleet, state.declaration
-    setup.depot_host = rules.choose_depot_host(fleet, declaration, fleet.ssh_hosts, is_new=False)
+    setup.depot_host = choose_depot_host(fleet, declaration, fleet.ssh_hosts, is_new=False)
     if not setup.depot_host:
         return True
-    is_declared = rules.find_declared_depot_host(declaration) == setup.depot_host
+    is_declared = find_declared_depot_host(declaration) == setup.depot_host
     if not is_declared or not set(fleet.origin_keys).issubset(declaration.origin_keys):
         return False
     if setup.depot_host != contact:

@@ -12,6 +12,7 @@ from contextlib import suppress
 
 from stead.fleet.ssh import rules
 from stead.fleet.ssh.connections import Connections
+from stead.fleet.ssh.depot_host import choose_depot_host, find_declared_depot_host
 from stead.fleet.ssh.operations import DepotAddress, StartDepot
 from stead.fleet.ssh.rules import HostSurvey
 from stead.hosts import install, operations, ring
@@ -65,13 +66,11 @@ class Setup:
         started = [entry for entry in usable if self.surveys[entry].has_own_depot]
         is_new = self.is_new_ring or (bool(started) and not declaration.hosts)
         candidates = list(dict.fromkeys([*started, *usable]))
-        self.depot_host = rules.choose_depot_host(
-            self.fleet, declaration, candidates, is_new=is_new
-        )
+        self.depot_host = choose_depot_host(self.fleet, declaration, candidates, is_new=is_new)
         self.depot = None
         if self.depot_host in usable:
             rules.check_depot_host(self.depot_host, self.surveys[self.depot_host])
-        if self.depot_host and self.depot_host == rules.find_declared_depot_host(declaration):
+        if self.depot_host and self.depot_host == find_declared_depot_host(declaration):
             self.depot = DepotAddress(declaration.depot_url, declaration.depot_authority)
         # A host that is leaving the file may have the only copy of a package.
         self.connections.add_former_hosts(

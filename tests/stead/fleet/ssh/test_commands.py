@@ -3,18 +3,21 @@
 import pytest
 
 from depot.client.command_options import create_depot_client
-from stead.fleet.ssh.commands import connect_depot, list_service_hosts, read_fleet
+from stead.fleet.cli.routing import connect_depot
+from stead.fleet.destination import read_fleet
+from stead.fleet.selector import Selector
+from stead.fleet.ssh.commands import list_service_hosts
 
 
 def read(tmp_path, text):
     (tmp_path / "fleet.toml").write_text(text)
-    return read_fleet(str(tmp_path / "fleet.toml"))
+    return read_fleet(Selector(str(tmp_path / "fleet.toml")))
 
 
 @pytest.mark.parametrize("variable", ["STEAD_TOKEN", "HAB_AUTH_TOKEN"])
 def test_a_cloned_file_does_not_receive_the_users_token(tmp_path, monkeypatch, variable):
     monkeypatch.setenv(variable, "mine")
-    with connect_depot(read(tmp_path, 'fleet.depot = "https://127.0.0.1:1"')):
+    with connect_depot(read(tmp_path, 'fleet.depot = "https://127.0.0.1:1"'), is_explicit=False):
         assert not create_depot_client(None, None).has_token
         assert create_depot_client(None, "explicit").has_token
         assert create_depot_client("https://127.0.0.1:1", None).has_token
@@ -23,11 +26,6 @@ def test_a_cloned_file_does_not_receive_the_users_token(tmp_path, monkeypatch, v
 def test_a_mistake_in_a_service_does_not_hide_the_hosts(tmp_path):
     fleet = read(tmp_path, 'hosts."me@a" = ["web"]\n[service.api]\nidnet = "t/api"')
     assert fleet.ssh_hosts == ["me@a"]
-
-
-@pytest.mark.parametrize("text", ["[", "fleet = 1", "[hosts.a]\nport = 1", "other = 1"])
-def test_another_tools_file_is_ignored(tmp_path, text):
-    assert read(tmp_path, text) is None
 
 
 def test_logs_come_from_a_host_of_the_service(tmp_path):

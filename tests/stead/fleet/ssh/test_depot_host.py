@@ -1,0 +1,44 @@
+"""Which host runs a fleet's depot."""
+
+from stead.fleet.fleet_file import parse_fleet_file
+from stead.fleet.ssh.depot_host import choose_depot_host
+from supervisor.features.fleet.core.declaration import Declaration, DeclaredHost
+
+PLAN, IDENT = {"plan": "./api"}, {"ident": "t/api"}
+SHARED_B = Declaration(depot_host="me@b")
+
+
+def choose(service, declaration, usable="abc", *, is_new=False, role=(), **settings):
+    document = {
+        "fleet": {"name": "shop", **settings},
+        "hosts": {"me@a": ["web"], "me@b": ["web"], "me@c": ["web", *role]},
+        "service": {"api": {**service, "roles": ["web"]}},
+    }
+    fleet, logins = parse_fleet_file(document, "fleet.toml"), [f"me@{name}" for name in usable]
+    return choose_depot_host(fleet, declaration, logins, is_new=is_new)
+
+
+def test_the_file_may_choose_the_depot():
+    assert choose(PLAN, SHARED_B, role=["depot"]) == "me@c"
+    assert choose(PLAN, SHARED_B, depot="https://depot.example.org") == ""
+
+
+def test_the_depot_shares_the_first_usable_host_and_stays_there():
+    assert choose(PLAN, Declaration(), "bc") == "me@b"
+    assert choose(PLAN, SHARED_B) == "me@b"
+
+
+def test_the_depot_stays_when_its_role_is_removed():
+    declaration = Declaration(hosts={"me@c": DeclaredHost(("depot",))}, depot_authority="PEM")
+    assert choose(PLAN, declaration) == "me@c"
+
+
+def test_an_unreachable_depot_moves_only_if_it_holds_no_channel_or_leaves_the_file():
+    assert choose(PLAN, SHARED_B, "ac") == "me@a"
+    assert choose(IDENT, SHARED_B, "ac") == "me@b"
+    assert choose(IDENT, Declaration(depot_host="me@lost")) == "me@a"
+
+
+def test_an_existing_fleet_without_plans_gets_no_depot():
+    assert choose(IDENT, Declaration()) == ""
+    assert choose(IDENT, Declaration(), is_new=True) == "me@a"
