@@ -39,7 +39,7 @@ from supervisor.features.fleet.core.state import FleetRevision
 def choose_target(history: Sequence[FleetRevision], number: int | None) -> FleetRevision:
     """Return the revision to return to. `history` starts with the oldest one.
 
-    Without a number, that is the last good revision before the present state first appeared. A
+    Without a number, that is the last good revision before the present state first succeeded. A
     second rollback therefore goes back further, instead of undoing the first.
     """
     if number is not None:
@@ -51,10 +51,12 @@ def choose_target(history: Sequence[FleetRevision], number: int | None) -> Fleet
         (item.checkout.file_hash if item.checkout else item.revision, item.releases)
         for item in history
     ]
-    is_failed = bool(history) and history[-1].has_failed
-    first_index = len(history) - 1 if is_failed or not history else states.index(states[-1])
-    for index in reversed(range(first_index)):
-        if not history[index].has_failed and states[index] != states[-1]:
+    good_indexes = [index for index, item in enumerate(history) if not item.has_failed]
+    first_index = len(history) - 1
+    if first_index in good_indexes:
+        first_index = next(index for index in good_indexes if states[index] == states[-1])
+    for index in reversed(good_indexes):
+        if index < first_index and states[index] != states[-1]:
             return history[index]
     raise ConflictError("the fleet", "has no earlier good revision", next="stead fleet releases")
 
