@@ -28,6 +28,8 @@ def list_shipped_plans() -> list[str]:
 
 def parse_plan(text: str, base: Path, subject: str) -> PlanSource:
     """Parse the key `plan`. A directory is not read, so that a status works without it."""
+    if "\0" in text:
+        raise FormatError(subject, "plan contains a NUL character", next="correct the path")
     if "/" in text or text in (".", ".."):
         return PlanSource(text, Path(os.path.abspath(base / text)))  # noqa: PTH100  Links stay.
     shipped = list_shipped_plans()

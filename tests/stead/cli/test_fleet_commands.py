@@ -1,10 +1,54 @@
 """Which commands use the fleet of the current directory."""
 
+import os
+from contextlib import nullcontext
+from unittest.mock import patch
+
 import pytest
 
 from depot.client.command_options import create_depot_client
 from depot.client.default_depot import DefaultDepot, use_default_depot
-from stead.cli.fleet_commands import parse_fleet_command
+from stead.cli.fleet_commands import CommandLine, find_scope
+from stead.cli.fleet_selection import run_for_fleet
+from stead.fleet.cli import routing
+from steadlib.cli.console import hint_rewriters
+from tests.support.errors import raises_error
+
+FILE = """
+fleet.name = "shop"
+hosts."me@a" = ["depot"]
+environments.staging.hosts."me@b" = ["depot"]
+"""
+
+
+@pytest.fixture
+def route(tmp_path, monkeypatch):
+    """Return a function that says which part of which fleet a command line would connect to."""
+    connections = []
+
+    def connect_supervisors(fleet, *_, is_per_host):
+        connections.append((fleet.name, "host" if is_per_host else "ring"))
+        return nullcontext([])
+
+    def connect_depot(fleet, **_):
+        connections.append((fleet.name, "depot"))
+        return nullcontext()
+
+    def run(line, *variables):
+        environ = dict(variable.partition("=")[::2] for variable in variables if variable)
+        with patch.dict(os.environ, environ, clear=True):
+            run_for_fleet(line.split(), lambda _: 0, lambda _: 0)
+        return connections.pop() if connections else None
+
+    (tmp_path / ".git").mkdir()
+    (tmp_path / "fleet.toml").write_text(FILE)
+    monkeypatch.chdir(tmp_path)
+    monkeypatch.setattr("stead.cli.fleet_selection.DEFAULT_SUPERVISOR_DIR", tmp_path / "none")
+    monkeypatch.setattr(routing, "connect_supervisors", connect_supervisors)
+    monkeypatch.setattr(routing, "connect_depot", connect_depot)
+    for stream in ("messages", "data"):  # A command replaces them.
+        monkeypatch.setattr(hint_rewriters, stream, str)
+    return run
 
 
 @pytest.mark.parametrize(
@@ -26,13 +70,48 @@ from stead.cli.fleet_commands import parse_fleet_command
         ("--on", "", None),
     ],
 )
-def test_an_explicit_destination_takes_precedence(line, variable, scope):
-    command = parse_fleet_command(line.split(), {variable: "x"}, has_local_supervisor=False)
-    assert (command and command.scope) == scope
+def test_an_explicit_destination_takes_precedence(route, line, variable, scope):
+    assert route(line, variable and f"{variable}=x") == (scope and ("shop", scope))
+
+
+@pytest.mark.parametrize(
+    ("line", "variable"),
+    [
+        ("--env staging rollout status", ""),
+        ("-e staging --on b rollout status", ""),
+        ("rollout status --env=staging", ""),
+        ("rollout status -e fleet.toml:staging", ""),
+        ("rollout status", "STEAD_ENV=staging"),
+        ("rollout status --env staging", "STEAD_ENV=production"),
+        ("rollout status --env staging", "STEAD_SUP_URL=x"),
+        ("status --env staging", ""),
+    ],
+)
+def test_a_selected_environment_takes_precedence_over_variables(route, line, variable):
+    assert route(line, variable) == ("shop-staging", "ring")
+
+
+def test_an_unknown_environment_does_not_fall_back_to_production(route):
+    with raises_error("not_found", thing="fleet.toml"):
+        route("rollout status --env stagign")
+
+
+@pytest.mark.parametrize("line", ["svc exec web grep -e x", "svc run-once job -- --env x"])
+def test_another_programs_option_selects_no_environment(line):
+    command = CommandLine.parse(line.split())
+    assert command.split_selector() == (command, "")
+
+
+@pytest.mark.parametrize("text", ["[", "fleet = 1", "[hosts.a]\nport = 1", "other = 1"])
+def test_another_tools_file_is_ignored(route, tmp_path, text):
+    (tmp_path / "fleet.toml").write_text(text)
+    assert route("rollout status") is None
 
 
 def test_a_local_supervisor_takes_precedence():
-    assert parse_fleet_command(["svc", "status"], {}, has_local_supervisor=True) is None
+    line = CommandLine.parse(["svc", "status"])
+    assert not find_scope(line, {}, has_local_supervisor=True, is_explicit=False)
+    assert find_scope(line, {}, has_local_supervisor=True, is_explicit=True) == "host"
 
 
 def test_the_fleets_token_goes_to_no_other_depot():

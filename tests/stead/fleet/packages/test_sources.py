@@ -1,0 +1,126 @@
+"""The hash of a plan's sources, which decides whether `stead apply` builds."""
+
+import shutil
+
+import pytest
+
+from stead.clones import run_git
+from stead.fleet.fleet_file import parse_fleet_file
+from stead.fleet.packages.sources import read_sources
+from stead.fleet.plan_source import PlanSource
+from tests.support.errors import raises_error
+
+TARGET = "x86_64-linux"
+FILES = {
+    "plan.toml": """\
+[package]
+name = "api"
+version = "1"
+[build]
+pass_env = ["EDITION", "https_proxy"]
+[service]
+run = "exec sleep 100"
+""",
+    "hooks/init": "#!/bin/sh\n",
+    ".gitignore": "*.log\n",
+    "fleet.toml": "[hosts]\n",
+}
+
+
+def git(directory, *arguments):
+    result = run_git(directory, "-c", "user.name=A", "-c", "user.email=a@example.org", *arguments)
+    assert result.ok, result
+
+
+def read(directory, plan=".", target=TARGET):
+    document = {
+        "fleet": {"name": "shop"},
+        "hosts": {"localhost": ["web"]},
+        "service": {"api": {"plan": plan, "roles": ["web"]}},
+    }
+    fleet = parse_fleet_file(document, str(directory / "fleet.toml"))
+    return read_sources(fleet.plans["api"], target, fleet.list_own_paths())
+
+
+def write(path, text):
+    path.parent.mkdir(parents=True, exist_ok=True)
+    path.write_text(text)
+
+
+@pytest.fixture
+def clone(tmp_path):
+    directory = tmp_path / "first"
+    for name, text in FILES.items():
+        write(directory / name, text)
+    git(directory, "init")
+    git(directory, "add", ".")
+    git(directory, "commit", "-m", "First")
+    return directory
+
+
+def test_another_clone_has_the_same_hash(clone, tmp_path):
+    git(tmp_path, "clone", "first", "second")
+    (tmp_path / "second/hooks/init").chmod(0o600)  # Its user has another umask.
+    assert read(tmp_path / "second").key == read(clone).key
+
+
+def test_a_revert_returns_to_the_earlier_hash(clone):
+    first = read(clone).key
+    write(clone / "hooks/init", "#!/bin/sh\ntrue\n")
+    edited = read(clone).key
+    git(clone, "commit", "-am", "Second")
+    assert read(clone).key == edited != first
+    git(clone, "revert", "--no-edit", "HEAD")
+    assert read(clone).key == first
+
+
+@pytest.mark.parametrize("name", ["debug.log", "fleet.toml", "staging.toml", ".stead/shop/lock"])
+def test_ignored_files_fleet_files_and_local_state_do_not_count(clone, name):
+    before = read(clone).key
+    write(clone / name, "[hosts]\nh1 = []\n")
+    assert read(clone).key == before
+
+
+def test_a_files_presence_name_and_executable_bit_count(clone):
+    keys = [read(clone).key]
+    write(clone / "hooks/post-run", "")
+    keys.append(read(clone).key)
+    (clone / "hooks/post-run").rename(clone / "hooks/post-stop")
+    keys.append(read(clone).key)
+    (clone / "hooks/post-stop").chmod(0o755)
+    keys.append(read(clone).key)
+    assert len(set(keys)) == len(keys)
+
+
+def test_the_architecture_and_passed_variables_count_but_a_proxy_does_not(clone, monkeypatch):
+    before = read(clone).key
+    assert read(clone, target="aarch64-linux").key != before
+    monkeypatch.setenv("https_proxy", "http://127.0.0.1:1")
+    assert read(clone).key == before
+    monkeypatch.setenv("EDITION", "second")
+    assert read(clone).key != before
+
+
+def test_pinning_a_download_is_no_edit_during_a_build(clone):
+    before = read(clone)
+    write(clone / "plan.toml", FILES["plan.toml"] + "# Pinned.\n")
+    (clone / "hooks/init").unlink()
+    assert before.list_edits(read(clone)) == ["hooks/init"]
+
+
+def test_another_version_of_a_shipped_plan_keeps_its_release(clone, tmp_path):
+    newer = shutil.copytree(clone / "hooks", tmp_path / "newer")
+    write(newer / "run", "")
+    old, new = (
+        read_sources(PlanSource("redis", directory, is_shipped=True), TARGET, [])
+        for directory in (clone / "hooks", newer)
+    )
+    assert old.key == new.key
+    assert old.plan_hash != new.plan_hash
+
+
+@pytest.mark.parametrize("plan", ["./missing", "./empty"])
+def test_a_directory_without_a_plan_is_refused(tmp_path, plan):
+    (tmp_path / "empty").mkdir()
+    with raises_error("not_found", thing=str(tmp_path / plan)):
+        read(tmp_path, plan)
