@@ -32,6 +32,8 @@ OMITTED_KEYS = {
     *("isolate", "publish", "aws_role", "config_from", "instances", "run_on"),
     # These need a real endpoint, or have their own simulations.
     *("load_balancers", "alarms", "error_counter"),
+    # The command resolves these before it plans, so no supervisor sees them.
+    *("plan", "origin", "builder"),
 }
 
 

@@ -98,6 +98,19 @@ def build_variant(name, source, replacements, files=None):
     return build_archives(name, build, sources=[source], recipe=repr((replacements, files)))
 
 
+def read_example():
+    """Return the example's file for production, with packages from a channel in place of plans.
+
+    The tests publish their own variants of the packages, which are built once and cached.
+    """
+    file = tomllib.loads((EXAMPLE / "fleet.toml").read_text())
+    del file["environments"]
+    for name, service in file["service"].items():
+        del service["plan"]
+        service |= {"ident": f"acme/{name}", "update_strategy": "rolling"}
+    return file
+
+
 def build_releases():
     api = "examples/three-tier/api"
     migration = {"app/migrations/002_note.sql": "ALTER TABLE orders ADD note text;"}
@@ -128,7 +141,9 @@ class ThreeTiers(Lab):
         self.writes = {client: [] for client in PROXY_PORTS}
         self.login = ("shop", "first")
         url = f"http://{self.network.address(OUTSIDE)}:{DEPOT_PORT}"
-        self.file = tomllib.loads((EXAMPLE / "fleet.toml").read_text() + DIRECT_TIERS)
+        self.file = read_example()
+        for section, tables in tomllib.loads(DIRECT_TIERS).items():
+            self.file[section] |= tables
         keys = [str(path) for path in self.keys.path.glob("*.pub")]
         self.file["fleet"] = {"name": RING_KEY.key.name, "depot": url, "origin_keys": keys}
         self.file["hosts"], self.secret_values = {}, {}

@@ -19,7 +19,13 @@ from supervisor.base.text import flatten_table
 from supervisor.model.spec.spec import ServiceSpec
 from tests.support.network_isolation import entered
 from tests.support.plans.packages import build_plan
-from tests.support.plans.three_tier import EXAMPLE, PROXY_PORTS, ThreeTiers, build_variant
+from tests.support.plans.three_tier import (
+    EXAMPLE,
+    PROXY_PORTS,
+    ThreeTiers,
+    build_variant,
+    read_example,
+)
 
 CLIENT = "members"
 WRITERS = 3
@@ -85,7 +91,7 @@ class ThreeTiersInGit(ThreeTiers):
             self.publish(release)
         for number in range(3):
             self.add_host(number)
-        example = tomllib.loads((EXAMPLE / "fleet.toml").read_text())
+        example = read_example()
         self.file |= {table: example[table] for table in ("service", "config")}
         for service in self.file["service"].values():
             service |= {"health_check_interval": 1, "update": {"min_healthy_time": "2s"}}
