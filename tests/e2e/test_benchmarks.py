@@ -27,6 +27,7 @@ PARSE_ONLY_COMMANDS = (
     # Even with --quick, these build a release or deploy one. `make benchmarks NAMES=...` runs them.
     "benchmarks/bundle.py",
     "benchmarks/failover.py",
+    "benchmarks/fleet_apply.py",
     "benchmarks/idle_host.py",
     "benchmarks/large/environment_update.py",
     "benchmarks/large/image_conversion.py",

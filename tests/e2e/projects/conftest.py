@@ -9,6 +9,7 @@ import pytest
 
 from tests.support import debian, release_builds
 from tests.support.certificates import pebble
+from tests.support.lab.apt_mirror import build_mirror
 from tests.support.lab.lab import PACKAGES, Lab, create_lab, find_skip_reason
 from tests.support.lab.laptop import Laptop
 from tests.support.lab.unpacked_bundle import unpack_bundle
@@ -33,6 +34,7 @@ def system() -> Path:
         pytest.skip(reason)
     root = debian.minimal_system(*PACKAGES)
     pebble.programs()  # The lab's network cannot reach Go's module proxy.
+    build_mirror(root)  # Nor can most tests reach Debian's mirror.
     assert not list(root.glob("usr/bin/python*"))
     return root
 

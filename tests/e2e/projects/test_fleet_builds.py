@@ -1,0 +1,107 @@
+"""One command takes a commit to running hosts: builds, clones, reverts, depots and environments."""
+
+import re
+import shlex
+
+import pytest
+
+from tests.support.lab.laptop import Exit
+from tests.support.lab.small_fleet import create_repository, format_hosts
+
+pytestmark = [pytest.mark.slow, pytest.mark.timeout(1200)]
+
+
+def read_process(lab, host):
+    """Return the ID and the user of the service's process."""
+    return lab.run(host, "ps -C sleep -o pid=,user=,args= | grep 9999").stdout.split()[:2]
+
+
+def read_release(lab, host):
+    return re.search(r"shop/web/1.0.0/\d+", lab.run(host, "stead svc status web").stdout)[0]
+
+
+def list_actions(laptop, *options):
+    """Return the actions in the plan of a dry run that finds changes."""
+    plan = laptop.json("apply", "--dry-run", *options, code=Exit.PROBLEM_FOUND)
+    return {step["act"] for step in plan["steps"]}
+
+
+def test_the_commit_determines_the_release_and_the_depot_needs_no_attention(lab, ann):
+    first, second, third, fourth = lab.boot(4)
+    create_repository(ann, first, second)
+    assert "build" in list_actions(ann)
+    assert not (ann.home / "data").exists()
+    ann.run("apply")
+    release, process = read_release(lab, first), read_process(lab, first)
+    assert process[1] == "webber"
+
+    bob = ann.clone("bob").enter_lab_network()
+    bob.run("apply")
+    assert read_process(lab, first) == process
+    assert not list(bob.home.rglob("*.hart"))
+
+    bob.commit("web/src/word", "first", "second")
+    bob.run("apply")
+    newer = read_release(lab, second)
+    assert newer != release
+    assert "second" in bob.stead("logs", "web")
+    bob.git("revert", "--no-edit", "HEAD")
+    assert "build" not in list_actions(bob)
+    bob.run("apply")
+    assert read_release(lab, second) == release
+    assert len(bob.json("releases")) == 3
+    bob.run("rollback", "--yes")
+    assert read_release(lab, second) == newer
+    bob.run("status", code=Exit.PROBLEM_FOUND)
+    bob.run("apply", "--yes")
+    bob.run("status")
+    assert bob.run("run", "web", "--", "id", "-un").stdout.split() == ["webber"]
+
+    # The depot's host is lost, and the only other copy of the release is on the second host.
+    assert lab.run(first, "pgrep -f 'depot serve'").returncode == 0
+    lab.power_off(first)
+    process = read_process(lab, second)
+    bob.commit("fleet.toml", first, third)
+    bob.run("apply", "--yes")
+    bob.commit("fleet.toml", "[hosts]\n", f"[hosts]\n{format_hosts(fourth)}")
+    bob.run("apply")
+    assert read_release(lab, third) == read_release(lab, fourth) == release
+    assert read_process(lab, second) == process
+
+    bob.commit("fleet.toml", format_hosts(fourth), "")
+    bob.run("apply", "--yes")
+    bob.run("host", "remove", fourth, "--purge", "--yes")
+    assert bob.run("down", "--purge", code=None).returncode
+    assert read_process(lab, second) == process
+    bob.run("down", "--purge", "--yes")
+    for host in (second, third, fourth):
+        assert (
+            lab.run(host, "ls -d /hab /usr/local/bin/stead; pgrep -f '[s]tead|[s]leep 9999'").stdout
+            == ""
+        )
+
+
+def test_staging_never_touches_production_until_it_is_promoted(lab, ann):
+    production, staging = lab.boot(2)
+    create_repository(ann, production)
+    ann.commit("fleet.toml", new=f"[environments.staging.hosts]\n{format_hosts(staging)}")
+    ann.run("apply")
+    process = read_process(lab, production)
+
+    ann.commit("web/src/word", "first", "second")
+    ann.run("apply", "--env", "staging")
+    ann.commit("web/plan.toml", "exec sleep 9999", "exit 1")
+    output = ann.stead("apply", "--env", "staging", code=Exit.SERVICE_FAILED)
+    output += ann.stead("status", "--env", "staging", code=None)
+    hints = re.findall(r"next: .*?\b(stead [^,;\n]+)", output)
+    assert hints
+    for hint in hints:
+        assert "--env staging" in hint
+        ann.run(*shlex.split(hint)[1:], code=None)
+    assert read_process(lab, production) == process
+
+    ann.git("revert", "--no-edit", "HEAD")
+    ann.run("apply", "--env", "staging")
+    assert "build" not in list_actions(ann, "--from", "staging")
+    ann.run("apply", "--from", "staging")
+    assert read_release(lab, production) == read_release(lab, staging)
