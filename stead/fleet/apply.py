@@ -142,7 +142,8 @@ def find_undone_revision(plan: FleetPlan, options: ApplyOptions) -> FleetRevisio
 
 def show_heading(name: str, clone: Clone | None) -> None:
     source = f", from commit {clone.checkout}" if clone is not None else ""
-    say(f"plan for the fleet {name}{source}")
+    subject = f"the fleet {name}" if name else "the fleet"  # A ring without a key has no name.
+    say(f"plan for {subject}{source}")
 
 
 def delete_old_builds(plan: FleetPlan, site: Site) -> None:
