@@ -4,14 +4,10 @@ from __future__ import annotations
 
 from collections.abc import Callable, Mapping
 from pathlib import Path
-from typing import TYPE_CHECKING
 
 from msgspec import Struct
 
 from stead.hosts.login import Login
-
-if TYPE_CHECKING:
-    pass
 
 
 class BuildSource(Struct, frozen=True, kw_only=True):

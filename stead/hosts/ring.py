@@ -6,9 +6,8 @@ import time
 from collections.abc import Mapping, Sequence
 from typing import Final
 
-from stead.hosts import operations as host_operations
 from stead.hosts.host import HostConnection
-from stead.hosts.operations import ListVersions
+from stead.hosts.operations import GetBuild, ListVersions, StartSupervisor, UpgradeSupervisor
 from steadlib.errors import UnavailableError
 from steadlib.polling import poll_until
 from supervisor.model.messages.ring import ListMembers
@@ -45,7 +44,7 @@ RING_PORT: Final = 9638
 
 
 def start_supervisor(host: HostConnection) -> None:
-    has_just_started = host.call(host_operations.StartSupervisor())
+    has_just_started = host.call(StartSupervisor())
     if has_just_started:
         host.say("starting the supervisor")
         host.forget_replies()
@@ -53,10 +52,10 @@ def start_supervisor(host: HostConnection) -> None:
         running_build = host.send(GetSupervisorStatus()).build
     except UnavailableError:
         running_build = host.send(GetSupervisorStatus(), starts_s=START_TIMEOUT_S).build
-    installed_build = host.call(host_operations.GetBuild())
+    installed_build = host.call(GetBuild())
     if running_build != installed_build:
         host.say("upgrading the supervisor")
-        host.call(host_operations.UpgradeSupervisor())
+        host.call(UpgradeSupervisor())
     host.refresh_services()
 
 

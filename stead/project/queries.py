@@ -8,7 +8,7 @@ from __future__ import annotations
 from collections.abc import Iterator
 
 from hart.runtime.backing_services import BACKING_SERVICES
-from stead.hosts import operations as host_operations
+from stead.hosts.operations import GetBuild, ReadFile
 from stead.project.agent_protocol import operations
 from stead.project.agent_protocol.database_operations import GetDatabaseUsage
 from stead.project.configuration.project_file import BACKUPS_DISABLED
@@ -48,12 +48,12 @@ def iter_before_rollout(hosts: Hosts, host: Host, release: str = "") -> Iterator
     else:
         yield from (operations.ReadRecord(project.service), operations.ListClaims())
         yield from (
-            host_operations.GetBuild(),
+            GetBuild(),
             GetSupervisorStatus(),
             GetRingStatus(),
             ListMembers(),
         )
-        yield host_operations.ReadFile(f"/hab/svc/{NETWORK_SERVICE}/{STATUS_FILE}")
+        yield ReadFile(f"/hab/svc/{NETWORK_SERVICE}/{STATUS_FILE}")
     if _speaks_for_ring(hosts, host):
         yield from (GetLock(), GetHostState(), _list_secrets(PROXY_GROUP))
         if project.domains:

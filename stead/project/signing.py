@@ -8,7 +8,7 @@ from __future__ import annotations
 
 from typing import Any, Final
 
-from stead.hosts import operations as host_operations
+from stead.hosts.operations import ChooseAuthority, Forward, Lock
 from stead.hosts.protocol import Operation, SignatureRequest
 from stead.hosts.signing import is_sent_request
 from stead.project.agent_protocol import operations
@@ -22,7 +22,7 @@ GROUP_OPERATIONS: Final = (
     operations.StoreSecrets,
     operations.ForgetSecrets,
     operations.ReplaceFiles,
-    host_operations.ChooseAuthority,
+    ChooseAuthority,
 )
 PROJECT_OPERATIONS: Final = (
     operations.LoadNeeds,
@@ -49,8 +49,8 @@ def may_sign(
     Taking a host's lock settles an interrupted restore. Only `stead restore` signs for that,
     because every command locks every host.
     """
-    is_settling = is_restore and isinstance(operation, host_operations.Lock)
-    if isinstance(operation, host_operations.Forward):
+    is_settling = is_restore and isinstance(operation, Lock)
+    if isinstance(operation, Forward):
         return is_sent_request(operation, fields)
     if isinstance(operation, GROUP_OPERATIONS):
         groups = {operation.group}

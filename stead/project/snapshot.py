@@ -10,7 +10,17 @@ from __future__ import annotations
 from collections.abc import Iterable, Mapping
 from typing import Any, Final
 
-from stead.hosts import operations as host_operations
+from stead.hosts.operations import (
+    Forward,
+    ImportKey,
+    InstallFiles,
+    InstallRelease,
+    ReadFile,
+    ReadSnapshot,
+    StartSupervisor,
+    WriteFile,
+    WritePatched,
+)
 from stead.hosts.protocol import Operation, Response, pack_frame
 from stead.project.agent_protocol import operations
 from stead.project.agent_protocol.database_operations import (
@@ -31,22 +41,22 @@ NARROW_EFFECTS: Final[Mapping[type, tuple[type, ...]]] = {
     operations.FindUnsavedData: (),
     operations.GetBackupStatus: (),
     operations.GetDatabasePassword: (),
-    host_operations.ImportKey: PACKAGE_QUERIES,
-    host_operations.InstallFiles: PACKAGE_QUERIES,
-    host_operations.InstallRelease: PACKAGE_QUERIES,
+    ImportKey: PACKAGE_QUERIES,
+    InstallFiles: PACKAGE_QUERIES,
+    InstallRelease: PACKAGE_QUERIES,
     operations.KeepPackages: (),
     operations.MarkSent: (),
     operations.PrepareImage: (),
     operations.ProbeSite: (),
     operations.Prune: (operations.GetInventory,),
     operations.ReadConfig: (),
-    host_operations.ReadFile: (),
-    host_operations.ReadSnapshot: (),
+    ReadFile: (),
+    ReadSnapshot: (),
     operations.SaveRecord: (operations.ReadRecord, operations.ListClaims),
-    host_operations.StartSupervisor: (),  # Its caller clears the snapshots if it had an effect.
+    StartSupervisor: (),  # Its caller clears the snapshots if it had an effect.
     operations.SurveyCopy: (),
-    host_operations.WriteFile: (operations.GetInventory, host_operations.ReadFile),
-    host_operations.WritePatched: PACKAGE_QUERIES,
+    WriteFile: (operations.GetInventory, ReadFile),
+    WritePatched: PACKAGE_QUERIES,
 }
 
 
@@ -82,10 +92,7 @@ class Snapshots:
 
     def discard_outdated(self, host_id: str, operation: Operation[Any]) -> None:
         """Discard the replies that an operation on a host may have outdated."""
-        is_status = (
-            isinstance(operation, host_operations.Forward)
-            and operation.command == GetStatus.command_name()
-        )
+        is_status = isinstance(operation, Forward) and operation.command == GetStatus.command_name()
         if is_status or not self._replies or pack_frame(operation) in self._known_queries:
             return
         if (kinds := NARROW_EFFECTS.get(type(operation))) is None:

@@ -344,18 +344,18 @@ supervisor.monitoring.notifications -> supervisor.features.notifications: messag
 supervisor.monitoring.notifications.core -> supervisor.features.notifications.core: alerts chat
     error_response event_sender events expiry=events incident_rules projects
 supervisor.needs -> supervisor.api.backing_services: sharing unbound
-supervisor.project -> stead.project: commit consent=confirmation hosts places=local_state
-    survey=preflight up wishes=desired_state
-supervisor.project -> stead.project.agent_protocol: protocol
+supervisor.project -> stead.hosts: connection consent=confirmation protocol ssh survey=preflight
+supervisor.project -> stead.project: commit hosts places=local_state up wishes=desired_state
 supervisor.project -> stead.project.backups: backup_place=backup_location
 supervisor.project -> stead.project.configuration: folder=project_directory project_file variables
-supervisor.project -> stead.project.ssh_transport: connection ssh
 supervisor.project -> supervisor.features.projects: backup_state record
-supervisor.project.agent -> stead.project.agent: channel commands databases main projects system
+supervisor.project.agent -> stead.hosts.agent: channel commands system
+supervisor.project.agent -> stead.project.agent: databases main projects
 supervisor.project.agent -> stead.project.agent.backup_and_restore: backups restic
 supervisor.project.cli -> stead.project.cli: backup deployer notify operate options settings up
+supervisor.project.steps -> stead.hosts: install
 supervisor.project.steps -> stead.project.restoring: restore
-supervisor.project.steps -> stead.project.steps: application backups build install
+supervisor.project.steps -> stead.project.steps: application backups build
     needs=backing_services packages removal ring settings web
 supervisor.remote -> supervisor.ring.remote_commands: calls client control conversation
     member_stream operators permissions

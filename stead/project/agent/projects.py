@@ -21,8 +21,8 @@ from hart.installed.ownership import OwnedPackages
 from hart.installed.tree import InstalledTree
 from hart.root import DEFAULT_ROOT, Root
 from hart.toml import loads
-from stead.hosts import operations as host_operations
 from stead.hosts.agent.control import send
+from stead.hosts.operations import ListVersions
 from stead.hosts.protocol import PACKAGES_DIR, PROJECTS_DIR
 from stead.project.agent_protocol import operations
 from stead.project.agent_protocol.replies import Inventory, Package
@@ -152,7 +152,7 @@ def read_applied_config(request: operations.ReadConfig) -> dict[str, Any]:
     return dict(json.loads(json.dumps(table, default=str)))
 
 
-def list_document_versions(_: host_operations.ListVersions) -> dict[str, int]:
+def list_document_versions(_: ListVersions) -> dict[str, int]:
     """Return the version of each service group's configuration, secrets and files, by key."""
     try:
         return send(GetGroupVersions())

@@ -17,10 +17,20 @@ from pathlib import Path, PurePosixPath
 from typing import Final
 
 from hart.ident import Ident
-from stead.hosts import operations as host_operations
 from stead.hosts.build import Builder
 from stead.hosts.connection import Agent
 from stead.hosts.host import map_concurrently
+from stead.hosts.operations import (
+    CopyFile,
+    ImportKey,
+    InstallFiles,
+    InstallRelease,
+    ListArtifacts,
+    ReadFile,
+    ReadPatch,
+    WriteFile,
+    WritePatched,
+)
 from stead.hosts.protocol import PACKAGES_DIR
 from stead.hosts.replies import Artifact
 from stead.hosts.transfer import upload
@@ -54,9 +64,7 @@ def copy_from_builder(
     hosts: Hosts, builder: Builder, release: str, targets: Sequence[Host]
 ) -> None:
     """Copy a release and the user's public signing key from the builder to hosts."""
-    artifacts = builder.agent.call(
-        host_operations.ListArtifacts(ident=release, folder=builder.artifacts_dir)
-    )
+    artifacts = builder.agent.call(ListArtifacts(ident=release, folder=builder.artifacts_dir))
     hosts.update_record(
         deployers={
             **hosts.project_record.deployers,
@@ -115,27 +123,21 @@ def distribute_release(
         map_concurrently(targets, partial(install_from_depot, hosts, release))
     elif source_hosts:
         source = source_hosts[0]
-        artifacts = source.call(host_operations.ListArtifacts(ident=release, folder=PACKAGES_DIR))
+        artifacts = source.call(ListArtifacts(ident=release, folder=PACKAGES_DIR))
         copy_artifacts(hosts, source, HOST_KEYS_DIR, artifacts, targets)
     else:
         raise NotFoundError("its package", "is not on any host")
 
 
 def install_from_depot(hosts: Hosts, release: str, host: Host) -> None:
-    host.call(
-        host_operations.InstallRelease(
-            release, hosts.project.depot_url, os.environ.get("STEAD_TOKEN", "")
-        )
-    )
+    host.call(InstallRelease(release, hosts.project.depot_url, os.environ.get("STEAD_TOKEN", "")))
 
 
 def copy_signing_key(source: Agent, keys_dir: str, key: str, targets: Sequence[Host]) -> None:
     if targets:
         chunks: list[bytes] = []
-        source.call(host_operations.ReadFile(f"{keys_dir}/{key}.pub"), sink=chunks.append)
-        map_concurrently(
-            targets, lambda host: host.call(host_operations.ImportKey(b"".join(chunks)))
-        )
+        source.call(ReadFile(f"{keys_dir}/{key}.pub"), sink=chunks.append)
+        map_concurrently(targets, lambda host: host.call(ImportKey(b"".join(chunks))))
 
 
 @show_still_running("the transfer of the packages")
@@ -172,14 +174,14 @@ def copy_artifacts(
                 continue
             for host in [host for host in receivers if host.can_copy_from(source)]:
                 host.call(operations.MarkSent([file.name]))
-                host.call(host_operations.CopyFile(artifact.path, f"{PACKAGES_DIR}/{file.name}"))
+                host.call(CopyFile(artifact.path, f"{PACKAGES_DIR}/{file.name}"))
                 delivered.add((host, file))
                 del receivers[host]
             for host in send_patch(source, artifact, receivers, file):
                 delivered.add((host, file))
             if any((host, file) not in delivered for host in receivers):
                 with file.open("wb") as sink:
-                    source.call(host_operations.ReadFile(artifact.path), sink=sink.write)
+                    source.call(ReadFile(artifact.path), sink=sink.write)
         map_concurrently(
             files_by_host, lambda host: install(hosts, host, files_by_host[host], delivered)
         )
@@ -198,7 +200,7 @@ def send_patch(
     patch = file.with_suffix(".patch")
     try:
         with patch.open("wb") as sink:
-            base = source.call(host_operations.ReadPatch(artifact.path, bases), sink=sink.write)
+            base = source.call(ReadPatch(artifact.path, bases), sink=sink.write)
     except (FormatError, TrustError):  # The old archive is damaged or in Habitat's format.
         return []
     size = patch.stat().st_size
@@ -209,7 +211,7 @@ def send_patch(
         host.say(f"sending the changes since {base.split('/', 1)[1]}, {math.ceil(size / 1000)} kB")
         host.call(operations.MarkSent([file.name]))
         try:
-            upload(host, host_operations.WritePatched(f"{PACKAGES_DIR}/{file.name}", base), patch)
+            upload(host, WritePatched(f"{PACKAGES_DIR}/{file.name}", base), patch)
         except (FormatError, TrustError):
             host.say("the changes do not reproduce the package, so it is sent in full")
             return False
@@ -233,11 +235,9 @@ def install(
     megabytes = math.ceil(sum(file.stat().st_size for file in unsent) / 10**6)
     host.say(f"installing {names}, {megabytes} MB" if unsent else f"installing {names}")
     for file in unsent:
-        upload(host, host_operations.WriteFile(f"{PACKAGES_DIR}/{file.name}"), file)
+        upload(host, WriteFile(f"{PACKAGES_DIR}/{file.name}"), file)
     try:
-        host.call(
-            host_operations.InstallFiles([f"{PACKAGES_DIR}/{file.name}" for file in files.values()])
-        )
+        host.call(InstallFiles([f"{PACKAGES_DIR}/{file.name}" for file in files.values()]))
     except UsageError as error:
         if "needed" in error.data:  # The host lacks a C library that the package needs.
             error.next = (

@@ -9,10 +9,10 @@ import time
 from collections.abc import Sequence
 from contextlib import suppress
 
-from stead.hosts import operations as host_operations
 from stead.hosts import running_jobs
 from stead.hosts.confirmation import confirm_plan
 from stead.hosts.host import map_concurrently
+from stead.hosts.operations import ExportRingKey, GenerateRingKey, ImportKey, MarkRestart
 from stead.hosts.ring import (
     JOIN_TIMEOUT_S,
     RING_PORT,
@@ -78,16 +78,16 @@ def form_ring(hosts: Hosts, *, yes: bool) -> None:
     if keyless_hosts:
         running_jobs.finish(jobs)
         # A supervisor reads the ring key only at startup, so it must be restarted to use the key.
-        map_concurrently(keyless_hosts, lambda host: host.call(host_operations.MarkRestart()))
+        map_concurrently(keyless_hosts, lambda host: host.call(MarkRestart()))
         if not key_names_by_host[key_source]:
-            key_source.call(host_operations.GenerateRingKey("stead"))
+            key_source.call(GenerateRingKey("stead"))
         # A key file is named RING-REVISION.sym.key. A newly created ring is named `stead`.
         newest_key_file = max(key_names_by_host[key_source], default="stead-")
         ring_name = newest_key_file.rpartition("-")[0]
-        key = key_source.call(host_operations.ExportRingKey(ring_name))
+        key = key_source.call(ExportRingKey(ring_name))
         map_concurrently(
             [host for host in keyless_hosts if host is not key_source],
-            lambda host: host.call(host_operations.ImportKey(key)),
+            lambda host: host.call(ImportKey(key)),
         )
     map_concurrently(hosts.connected, start_supervisor)
     new_hosts = [host for host in keyless_hosts if host is not key_source]

@@ -50,6 +50,8 @@ async def list_findings(view: FleetView) -> list[Finding]:
         release = view.states.find_good_release(spec.service_group)
         if declaration.depot_url and spec.url is None and release is not None:
             releases[str(spec.service_group)] = release
+    if not releases:
+        return []
     depots = view.host.depots.with_declared(declaration.depot_url, declaration.depot_authority)
     try:
         async with asyncio.timeout(STATUS_TIMEOUT_S):

@@ -62,7 +62,7 @@ class HostSetup:
         if inputs == self._inputs:
             return
         may_add_users = has_role and self._host.can_switch_user
-        self._host.depots.provide_account = provide_account if may_add_users else None
+        self._host.depots.use_account_provider(provide_account if may_add_users else None)
         if declaration.services:  # A file that was emptied by mistake must not revoke every key.
             removed = [text for text in memory.current.origin_keys if text not in keys]
             await asyncio.to_thread(self._remove_keys, removed)

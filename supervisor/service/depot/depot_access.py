@@ -92,8 +92,7 @@ class Depots:
         # Cached here because every request opens a new depot client.
         self._role_tokens: RoleTokens | None = None
         self._declared_url = self.declared_authority = ""
-        # On a fleet's host, this creates the user and the group that a package needs.
-        self.provide_account: Callable[[InstalledPackage], None] | None = None
+        self._provide_account: Callable[[InstalledPackage], None] | None = None
 
     def use_declared(self, url: str, authority: str) -> None:
         """Make a fleet's depot the default, and trust a CA certificate for that depot alone."""
@@ -105,9 +104,13 @@ class Depots:
         depots.use_declared(url, authority)
         return depots
 
+    def use_account_provider(self, provide: Callable[[InstalledPackage], None] | None) -> None:
+        """Set the function with which a fleet's host creates a package's user and group."""
+        self._provide_account = provide
+
     async def prepare_account(self, package: InstalledPackage) -> None:
-        if self.provide_account is not None:
-            await asyncio.to_thread(self.provide_account, package)
+        if self._provide_account is not None:
+            await asyncio.to_thread(self._provide_account, package)
 
     @asynccontextmanager
     async def _open_client(

@@ -9,11 +9,10 @@ import pytest
 
 from builder.image import obtain
 from hart.target import host_target
+from stead.hosts.build_source import BuildSource
 from stead.hosts.local_image import LocalImage
-from stead.hosts.login import Login
 from stead.hosts.operations import ProbeBuilder
 from stead.hosts.replies import BuilderFacts
-from stead.project.configuration.project_file import Project
 from steadlib.cli.console import collect_warnings
 from tests.support.packages.oci_archive import file, make_layer, write_image
 
@@ -44,7 +43,8 @@ def application(request, tmp_path, monkeypatch) -> Path:
 def connect(application: Path, remote_engine: str = "") -> LocalImage:
     facts = BuilderFacts(target=str(host_target()), engine=remote_engine)
     agent = MagicMock(call=lambda request, **_: facts if request == ProbeBuilder() else [])
-    return LocalImage(Project(name="shop", hosts=(Login.parse("a"),)), application, agent, "")
+    source = BuildSource(origin="shop", name="shop", directory=application, user_name="ann")
+    return LocalImage(source, agent, "")
 
 
 def test_a_directory_mode_is_an_input_but_a_timestamp_is_not(application) -> None:

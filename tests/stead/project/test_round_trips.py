@@ -9,7 +9,7 @@ from unittest.mock import Mock
 
 import pytest
 
-from stead.hosts import operations as host_operations
+from stead.hosts.operations import Forward, InstallFiles, ReadSnapshot
 from stead.hosts.protocol import ABILITIES, SNAPSHOTS, Response
 from stead.hosts.replies import Artifact
 from stead.project import snapshot, up
@@ -102,8 +102,8 @@ def test_host_with_missing_project_record_receives_it(ring):
     [
         (operations.GetInventory(), 0, ["web1", "web2"]),
         (operations.GetInventory(), snapshot.AGE_MAX_S + 1, []),
-        (host_operations.InstallFiles([]), 0, ["web2"]),
-        (host_operations.Forward("a new command", {}), 0, []),
+        (InstallFiles([]), 0, ["web2"]),
+        (Forward("a new command", {}), 0, []),
         (operations.Uninstall(), 0, []),
     ],
 )
@@ -124,7 +124,7 @@ def test_snapshot_stops_querying_unavailable_supervisor(monkeypatch, error, expe
     """`expected` is how many of the three queries are attempted. A failed query yields None."""
     dispatch = Mock(return_value=Response(error=error_to_wire(error("supervisor", "fails"))))
     monkeypatch.setattr(main, "dispatch", dispatch)
-    request = host_operations.ReadSnapshot([operations.ListClaims().to_call()] * 3)
+    request = ReadSnapshot([operations.ListClaims().to_call()] * 3)
     assert main.read_snapshot(request, None) == [None] * 3
     assert dispatch.call_count == expected
 

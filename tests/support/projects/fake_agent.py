@@ -11,9 +11,9 @@ from types import SimpleNamespace, UnionType
 import msgspec
 from msgspec.structs import replace
 
-from stead.hosts import operations as host_operations
 from stead.hosts import protocol
 from stead.hosts.login import Login
+from stead.hosts.operations import Forward, InstallFiles, ReadSnapshot
 from stead.hosts.protocol import Call, Hello, Operation, Response
 from stead.project.agent_protocol import operations
 from stead.project.agent_protocol.replies import BackupStatus, Inventory, Package, SiteResponse
@@ -100,9 +100,9 @@ class FakeAgent:
 
     def run(self, operation, sink):  # noqa: C901
         match operation:
-            case host_operations.ReadSnapshot():
+            case ReadSnapshot():
                 return list(map(self.respond, operation.queries))
-            case host_operations.Forward():
+            case Forward():
                 return self.send(decode(Request, operation.command, operation.fields))
             case operations.ReadRecord():
                 return self.record
@@ -112,7 +112,7 @@ class FakeAgent:
                 return Inventory(
                     installed=self.installed, packages=self.archives, keys=self.keys, has_nft=True
                 )
-            case host_operations.InstallFiles():
+            case InstallFiles():
                 self.archives += [path.rpartition("/")[2] for path in operation.paths]
                 self.installed.append("/".join(self.archives[-1].split("-")[:4]))
             case operations.DescribePackage():

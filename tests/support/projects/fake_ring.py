@@ -11,8 +11,8 @@ from typing import Any
 import msgspec
 from msgspec.structs import replace
 
-from stead.hosts import operations as host_operations
 from stead.hosts.login import Login
+from stead.hosts.operations import ListVersions, ReadFile
 from stead.hosts.plan_files import flatten
 from stead.project.agent_protocol import operations
 from stead.project.agent_protocol.replies import Inventory
@@ -153,10 +153,10 @@ class FakeHost(Host):
                 return Inventory(
                     installed=[f"{TUNNEL_PACKAGE}/1/20260101000000"], packages=[], keys=[]
                 )
-            case host_operations.ReadFile():
+            case ReadFile():
                 links = self.probe() if self.links is None else self.links
                 options["sink"](msgspec.json.encode(TunnelStatus(self.id, links=links)))
-            case host_operations.ListVersions():
+            case ListVersions():
                 return {}
             case operations.SaveRecord():
                 self.ring.record = Record.from_wire(operation.value)

@@ -59,7 +59,7 @@ def trace_round_trips():
     """Yield a function that returns the name and duration of each request and build so far."""
     CHAIN.set(())
     with ExitStack() as stack:
-        stack.enter_context(patch("stead.project.hosts.ThreadPoolExecutor", BranchingPool))
+        stack.enter_context(patch("stead.hosts.host.ThreadPoolExecutor", BranchingPool))
         for owner, name in ((Agent, "_exchange"), (Ssh, "start"), (Ssh, "_probe")):
             stack.enter_context(record_calls(owner, name))
         yield CHAIN.get

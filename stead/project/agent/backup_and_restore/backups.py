@@ -19,9 +19,9 @@ from msgspec.structs import asdict, replace
 
 from hart.ident import Ident
 from hart.installed.tree import InstalledTree
-from stead.hosts import operations as host_operations
 from stead.hosts.agent.channel import Channel
 from stead.hosts.agent.commands import pack
+from stead.hosts.operations import Pack
 from stead.project.agent.backup_and_restore.restic import Repository
 from stead.project.agent.projects import ROOT, ensure_project_dir
 from stead.project.agent_protocol import operations
@@ -160,7 +160,7 @@ def list_backups(request: operations.ListBackups) -> list[ListedBackup]:
 def pack_backups(request: operations.PackBackups, channel: Channel) -> None:
     """Send the project's backup repository to the client as a tar archive."""
     with lock_backups(request.service):
-        pack(host_operations.Pack(request.folder, [request.service]), channel)
+        pack(Pack(request.folder, [request.service]), channel)
 
 
 @contextmanager

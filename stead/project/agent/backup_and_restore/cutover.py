@@ -24,10 +24,10 @@ from typing import Final
 
 from msgspec.structs import replace
 
-from stead.hosts import operations as host_operations
 from stead.hosts.agent.channel import Channel
 from stead.hosts.agent.control import send
 from stead.hosts.agent.lock import take_lock
+from stead.hosts.operations import ListVersions
 from stead.hosts.preflight import PROGRAM
 from stead.hosts.protocol import JOURNAL_FILE, LOCK_PATH, PROJECTS_DIR
 from stead.project.agent import group_state, projects
@@ -273,7 +273,7 @@ def announce_outcome(journal: Journal, outcome: Outcome) -> None:
     """
     versions = {
         key: version
-        for key, version in projects.list_document_versions(host_operations.ListVersions()).items()
+        for key, version in projects.list_document_versions(ListVersions()).items()
         if is_setting(key, journal)
     }
     # A version counts the changes to a setting.
@@ -307,7 +307,7 @@ def await_outcome(journal: Journal, timeout_s: float = float("inf")) -> Outcome 
         time.sleep(POLL_S)
     deadline = time.monotonic() + GOSSIP_TIMEOUT_S
     for _ in poll_until(deadline, POLL_S):
-        versions = projects.list_document_versions(host_operations.ListVersions())
+        versions = projects.list_document_versions(ListVersions())
         if not is_behind(versions, announcement.versions):
             break
     return announcement.outcome

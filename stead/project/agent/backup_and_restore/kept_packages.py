@@ -17,9 +17,9 @@ from hart.artifact import read_header
 from hart.installed.tree import InstalledPackage
 from hart.runtime.backing_services import BACKING_SERVICES
 from hart.target import host_target
-from stead.hosts import operations as host_operations
 from stead.hosts.agent import commands
 from stead.hosts.agent.channel import Channel
+from stead.hosts.operations import ImportKey, InstallFiles, ListArtifacts
 from stead.hosts.protocol import PACKAGES_DIR
 from stead.project.agent import databases, keys, projects
 from stead.project.agent.projects import ROOT, ensure_project_dir
@@ -91,13 +91,13 @@ def link(name: str, sources: Sequence[Path], target: Path) -> Path:
 
 def install(release: str, directory: Path, channel: Channel) -> list[str]:
     """Install a release from a downloaded directory, and return the keys that have signed it."""
-    artifacts = commands.list_artifacts(host_operations.ListArtifacts(release, str(directory)))
+    artifacts = commands.list_artifacts(ListArtifacts(release, str(directory)))
     key_names = sorted({artifact.key for artifact in artifacts})
     for name in key_names:
-        keys.import_key(host_operations.ImportKey((directory / f"{name}.pub").read_bytes()))
+        keys.import_key(ImportKey((directory / f"{name}.pub").read_bytes()))
     names = [Path(artifact.path).name for artifact in artifacts]
     projects.mark_sent(operations.MarkSent(names))
     make_dirs(Path(PACKAGES_DIR), mode=0o700)
     paths = [str(link(name, [directory], Path(PACKAGES_DIR))) for name in names]
-    commands.install_files(host_operations.InstallFiles(paths), channel)
+    commands.install_files(InstallFiles(paths), channel)
     return key_names

@@ -9,10 +9,10 @@ from stead.fleet.cli.schema import UNSETTABLE_KEYS, build_schema
 from stead.fleet.fleet_file import FLEET_KEYS, PLACEMENT_KEYS, TABLES
 from supervisor.model.spec.spec import SPEC_KEYS
 from supervisor.model.spec.update_policy import POLICY_KEYS
-from tests.stead.fleet.test_fleet_file import EXAMPLE as MANUAL_EXAMPLE
 from tests.support.paths import PROJECT
 
 EXAMPLE = (PROJECT / "examples/three-tier/fleet.toml").read_text()
+MANUAL = (PROJECT / "docs/reference/fleet-file.md").read_text()
 
 
 def list_errors(text):
@@ -24,7 +24,8 @@ def list_errors(text):
 
 def test_the_schema_is_valid_and_accepts_the_examples():
     pytest.importorskip("jsonschema").Draft7Validator.check_schema(build_schema())
-    assert list_errors(EXAMPLE) == list_errors(MANUAL_EXAMPLE) == []
+    assert list_errors(EXAMPLE) == []
+    assert list_errors(MANUAL.split("```toml\n")[1].split("```")[0]) == []
 
 
 @pytest.mark.parametrize(

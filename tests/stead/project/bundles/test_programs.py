@@ -10,11 +10,11 @@ from unittest.mock import Mock
 import pytest
 
 from stead.bundle.parts import BASE, PROXY, TUNNEL
+from stead.hosts import local_state
 from stead.hosts.bundles import builds, upload
 from stead.hosts.local_state import Archive
 from stead.hosts.login import Login
 from stead.hosts.preflight import Survey
-from stead.project import local_state
 from stead.project.bundles.programs import plan_installs
 from stead.project.configuration.project_file import Project
 from steadlib.errors import BuildError, NotFoundError, StorageError
