@@ -1,0 +1,174 @@
+"""A fleet on `localhost`, with real processes, from its first dry run to its deletion."""
+
+import json
+import os
+import signal
+import subprocess
+from contextlib import suppress
+from pathlib import Path
+
+import pytest
+
+from stead.clones import run_git
+from steadlib.errors import EXIT_DIFFERS
+from steadlib.linux import procfs
+from tests.support.errors import assert_error
+from tests.support.supervisor.real_supervisor import STEAD
+from tests.support.waiting import until
+
+pytestmark = [pytest.mark.long, pytest.mark.timeout(600)]
+FLEET = """\
+[fleet]
+name = "shop"
+
+[hosts]
+"deploy@production.invalid" = ["web"]
+
+[service.api]
+plan = "./api"
+roles = ["web"]
+update.min_healthy_time = "1s"
+
+[environments.local]
+hosts.localhost = ["web"]
+"""
+PLAN = """\
+[package]
+name = "api"
+version = "1"
+
+[service]
+user = "root"
+group = "root"
+run = '''
+echo "serving WORD"
+exec sleep 100000
+'''
+"""
+
+
+class LocalFleet:
+    """A repository whose commands select the environment `local`, and have their own home."""
+
+    def __init__(self, base):
+        self.base, self.home, self.directory = base, base / "home", base / "shop"
+        self.home.mkdir()
+        (self.directory / "api").mkdir(parents=True)
+        (self.directory / "fleet.toml").write_text(FLEET)
+        self.git("init")
+        self.git("config", "user.name", "Ann")
+        self.git("config", "user.email", "ann@example.org")
+
+    def git(self, *arguments):
+        result = run_git(self.directory, *arguments)
+        assert result.ok, (arguments, result)
+        return result.text.strip()
+
+    def commit_word(self, word):
+        (self.directory / "api/plan.toml").write_text(PLAN.replace("WORD", word))
+        self.git("add", ".")
+        self.git("commit", "-m", word)
+
+    def run(self, *arguments, code=0):
+        result = subprocess.run(
+            [*STEAD, "--env", "local", *arguments],
+            cwd=self.directory,
+            env={"PATH": os.environ["PATH"], "HOME": str(self.home)},
+            stdin=subprocess.DEVNULL,
+            capture_output=True,
+            text=True,
+            check=False,
+        )
+        assert code in (result.returncode, None), f"{arguments}: {result.stdout}{result.stderr}"
+        return result
+
+    def query(self, *arguments, code=0):
+        return json.loads(self.run(*arguments, "--json", code=code).stdout)
+
+    def apply(self, *options, code=0):
+        """Apply the file, and return the action of each step."""
+        return [step["act"] for step in self.query("apply", *options, code=code)["steps"]]
+
+    def read_instance(self):
+        (row,) = self.query("svc", "status")
+        return row["release"], row["pid"]
+
+    def list_archives(self):
+        return {path.name for path in self.base.rglob("*.hart")}
+
+    def list_processes(self):
+        """Return the processes that work in the test's directory."""
+
+        def is_own(process):
+            with suppress(OSError):
+                return Path(f"/proc/{process.pid}/cwd").readlink().is_relative_to(self.base)
+            return False
+
+        return procfs.find_live_processes(is_own)
+
+
+@pytest.fixture
+def fleet(tmp_path):
+    fleet = LocalFleet(tmp_path)
+    yield fleet
+    for pid in fleet.list_processes():
+        with suppress(ProcessLookupError):
+            os.kill(pid, signal.SIGKILL)
+
+
+def test_each_commit_runs_on_this_machine_and_a_purge_leaves_nothing(fleet):
+    fleet.commit_word("first")
+    assert "build" in fleet.apply("--dry-run", code=EXIT_DIFFERS)
+    assert not (fleet.directory / ".stead").exists()
+    assert not fleet.list_processes()
+
+    assert "build" in fleet.apply()
+    first, pid = fleet.read_instance()
+    assert pid in fleet.list_processes()
+    assert fleet.git("status", "--porcelain") == ""
+    fleet.run("status")
+
+    assert fleet.apply() == []
+    assert fleet.read_instance() == (first, pid)
+
+    archives = fleet.list_archives()
+    fleet.commit_word("second")
+    assert "build" in fleet.apply("--dry-run", code=EXIT_DIFFERS)
+    assert (fleet.list_archives(), fleet.read_instance()) == (archives, (first, pid))
+    assert "build" in fleet.apply()
+    second, _ = fleet.read_instance()
+    assert second != first
+    until("the new release logs", lambda: "serving second" in fleet.run("logs").stdout)
+
+    archives = fleet.list_archives()
+    fleet.git("revert", "--no-edit", "HEAD")
+    assert "build" not in fleet.apply()
+    assert fleet.read_instance()[0] == first
+
+    revisions = fleet.query("releases")
+    assert [row["releases"]["api"] for row in revisions] == [first, second, first]
+    commits = fleet.git("rev-list", "HEAD").split()
+    assert [row["commit"] for row in revisions] == commits
+
+    fleet.run("rollback", str(revisions[1]["revision"]), "--yes")
+    assert fleet.read_instance()[0] == second
+    fleet.run("rollback", "--yes")
+    assert fleet.read_instance()[0] == first
+    assert fleet.list_archives() == archives
+
+    # The run hook comes first, and no output is rewritten as a hint.
+    result = fleet.run("run", "api", "sh", "-c", "echo stead why; exit 42", code=42)
+    assert result.stdout.splitlines() == ["serving first", "stead why"]
+
+    assert fleet.run("down", "--purge", code=None).returncode != 0  # It is not confirmed.
+    assert fleet.read_instance()[0] == first
+    fleet.run("down", "--yes")
+    assert not fleet.list_processes()
+    assert_error(fleet.run("status", "--json", code=None), "unavailable")
+    assert "build" not in fleet.apply()
+    until("the service runs again", lambda: fleet.read_instance()[1])
+
+    fleet.run("down", "--purge", "--yes")
+    assert not fleet.list_processes()
+    assert not (fleet.directory / ".stead").exists()
+    assert [path for path in fleet.home.rglob("*") if path.is_file()] == []
