@@ -9,7 +9,7 @@ import tarfile
 from collections.abc import Iterable, Iterator, Mapping
 from contextlib import suppress
 from pathlib import Path
-from typing import IO, TYPE_CHECKING, Any, Final
+from typing import IO, Any, Final
 
 import msgspec
 from msgspec.structs import replace
@@ -24,9 +24,6 @@ from steadlib.errors import FormatError
 from steadlib.files import read_text, walk
 from steadlib.git import require_complete_checkout
 from steadlib.limits import PLAN_MAX
-
-if TYPE_CHECKING:
-    pass
 
 PLAN_PATHS: Final = ("habitat/plan.toml", "habitat/plan.sh", "plan.toml", "plan.sh")
 # The paths that `plan init` and the first build create.

@@ -9,7 +9,6 @@ from concurrent.futures import Future, ThreadPoolExecutor
 from contextlib import ExitStack, closing, suppress
 from functools import partial
 from pathlib import Path
-from typing import TYPE_CHECKING
 
 from hart.runtime.backing_services import BACKING_SERVICES
 from hart.target import Target
@@ -18,13 +17,8 @@ from stead.hosts.build import Builder, PlanChoice, can_build_locally
 from stead.hosts.build_source import BuildSource
 from stead.hosts.connection import Agent
 from stead.hosts.login import Login
-from stead.hosts.operations import (
-    OpenWorkplace,
-)
-from stead.hosts.plan_files import (
-    PLAN_PATHS,
-    read_plan_outline,
-)
+from stead.hosts.operations import OpenWorkplace
+from stead.hosts.plan_files import PLAN_PATHS, read_plan_outline
 from stead.hosts.ssh import Ssh
 from stead.project.agent_protocol.replies import Package
 from stead.project.configuration.project_file import Project
@@ -33,9 +27,6 @@ from stead.project.hosts import Hosts
 from steadlib.errors import FormatError
 from steadlib.files import read_text
 from steadlib.limits import TOML_MAX
-
-if TYPE_CHECKING:
-    pass
 
 
 def choose_builder(project: Project, architecture: str) -> Login | None:

@@ -43,7 +43,8 @@ def test_declared_data_on_two_hosts_is_refused_before_installing_or_building(
     hosts = MagicMock(project=PROJECT, project_dir=tmp_path, log_in=lambda _: list(surveys))
     installer, builder = MagicMock(survey_hosts=lambda _: surveys), MagicMock()
     monkeypatch.setattr(connect, "install", installer)
-    monkeypatch.setattr(connect, "Builder", builder)
+    monkeypatch.setattr(connect, "programs", installer)
+    monkeypatch.setattr(connect, "open_builder", builder)
     with pytest.raises(ConflictError) if is_refused else nullcontext():
         connect.connect(hosts, MagicMock(), needs_builder=True, before_new_hosts=list)
     assert {installer.plan_installs.called, builder.called} == {not is_refused}
@@ -115,7 +116,8 @@ def test_a_dockerfile_that_no_machine_can_build_is_refused_before_installing(
     hosts = MagicMock(project=PROJECT, project_dir=tmp_path, log_in=lambda _: [ssh])
     installer = MagicMock(survey_hosts=lambda _: surveys)
     monkeypatch.setattr(connect, "install", installer)
-    monkeypatch.setattr(connect, "Builder", MagicMock())
+    monkeypatch.setattr(connect, "programs", installer)
+    monkeypatch.setattr(connect, "open_builder", MagicMock())
     monkeypatch.setattr(connect, "choose_builder", lambda *_: ssh.login)
     with pytest.raises(NotFoundError) if is_refused else nullcontext():
         connect.connect(

@@ -60,9 +60,11 @@ def test_required_glibc_is_checked_before_anything_is_installed(
     hosts = MagicMock(project_dir=tmp_path, unreachable={}, log_in=lambda _: list(surveys))
     installer = MagicMock(survey_hosts=lambda _: surveys)
     monkeypatch.setattr(connect, "install", installer)
+    monkeypatch.setattr(connect, "programs", installer)
     monkeypatch.setattr(connect, "choose_builder", lambda *_: None)
     monkeypatch.setattr(connect, "get_host_glibc", lambda: "2.41")
-    monkeypatch.setattr(build, "Agent", lambda *_, **_options: MagicMock(call=respond))
+    agent = MagicMock(call=respond, is_remote=False)
+    monkeypatch.setattr(build, "Agent", lambda *_, **_options: agent)
 
     def deploy() -> None:
         builder, _ = connect.connect(hosts, MagicMock(), needs_builder=True, before_new_hosts=list)
