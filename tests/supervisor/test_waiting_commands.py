@@ -9,7 +9,6 @@ import pytest
 
 from stead.cli import index
 from stead.hosts import reboot
-from stead.project.configuration.project_file import Project
 from steadlib.errors import ServiceError, SteadError
 from supervisor.api.commands.handlers import HANDLERS
 from supervisor.cli.host import host_file
@@ -209,11 +208,11 @@ def test_exit_code_of_a_reboot(monkeypatch, situation, state):
         row = ServiceRow(service="web", state=state, ready=state == "ready", desired="up")
         return Mock(label="h1", services={"web": row})
 
-    monkeypatch.setattr(reboot, "Host", lambda _: connect(state))
-    monkeypatch.setattr(reboot.private_network, "are_links_up", lambda *_: True)
+    monkeypatch.setattr(reboot, "HostConnection", lambda _: connect(state))
+    hosts = Mock(service="web", status_command="stead status", are_links_up=lambda _: True)
     exit_code = 0
     try:
-        reboot.wait_until_recovered(Mock(project=Project(name="web")), connect("ready"), 0)
+        reboot.wait_until_recovered(hosts, connect("ready"), 0)
     except SteadError as error:
         exit_code = error.exit_code
     assert exit_code == EXIT_CODES[situation]

@@ -9,8 +9,8 @@ from unittest.mock import Mock
 
 import pytest
 
+from stead.hosts import local_state
 from stead.hosts.preflight import Survey
-from stead.project import local_state
 from stead.project.bundles.programs import plan_installs
 from steadlib.errors import NotFoundError, TrustError
 from tests.support.aws.fake_aws import serving
