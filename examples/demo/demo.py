@@ -1,8 +1,9 @@
 """Run `make demo`: build real software, deploy it to three hosts and verify each step.
 
-Every step prints the `stead` command that it runs. The origin key, sources and artifacts are cached
-in `.demo/build`; everything else starts empty. The demo exits with 0 only if every check passes,
-and it stops all processes that it started.
+Every step prints the `stead` command that it runs. A release is an edit of the source, followed by
+`stead apply`. The builder keeps its deployer key, downloads and artifacts in `.demo/build`;
+everything else starts empty. The demo exits with 0 only if every check passes, and it stops all
+processes that it started.
 """
 
 from __future__ import annotations
@@ -22,11 +23,13 @@ from collections.abc import Iterator
 from contextlib import contextmanager
 
 from fleet import (
-    apply_fleet_file,
+    GUESTBOOK_SERVICES,
+    HELLO_SERVICE,
     grow_to_three,
     roll_back_bad_configuration,
     roll_back_bad_release,
     roll_out,
+    write_fleet_file,
 )
 from stage import (
     BUILD,
@@ -36,20 +39,19 @@ from stage import (
     HOSTS,
     LOGS,
     ORIGIN,
-    PROJECT,
+    PLANS,
     STEAD,
     WAIT_S,
     ClaimError,
     Demo,
     Ports,
-    build,
     check,
+    copy_plan,
+    edit_guestbook,
     find_free_port,
     find_leftover_processes,
     get_services,
     make_environment,
-    make_second_release,
-    publish,
     request_page,
     set_host_port,
 )
@@ -64,62 +66,25 @@ def run_steps(demo: Demo) -> None:
         ring=(find_free_port(), find_free_port(), find_free_port()),
         gateway=find_free_port(),
     )
-    fingerprint = ensure_origin_key(demo)
-    depot = start_depot(demo)
-    redis, guestbook = build_both(demo)
-    publish_both(demo, redis, guestbook, depot)
-    supervisor = start_supervisor(demo, depot, fingerprint, ports)
+    start_depot(demo)
+    supervisor = start_supervisor(demo, ports)
     if demo.is_full_tour:
-        run_first_service(demo, depot)
-    load_both(demo, depot["STEAD_DEPOT_URL"], ports)
+        run_first_service(demo)
+    deploy_guestbook(demo, ports)
     if demo.is_full_tour:
         visitor = use_guestbook(demo, ports)
         reconfigure(demo, ports)
-        move_to_second_release(demo, depot, ports, visitor)
-    others = grow_to_three(demo, depot, ports)
-    roll_back_bad_release(demo, depot, ports)
-    roll_out(demo, depot, ports)
+        edit_and_revert(demo, ports, visitor)
+    others = grow_to_three(demo, ports)
+    roll_back_bad_release(demo, ports)
+    roll_out(demo, ports)
     if demo.is_full_tour:
         roll_back_bad_configuration(demo, ports)
     stop_everything(demo, [*others, supervisor], ports)
 
 
-def ensure_origin_key(demo: Demo) -> str:
-    """Return the origin key's fingerprint, generating the key on the first run."""
-    demo.step(
-        "Create an origin key",
-        "Packages are signed, and a key can only sign for its own origin. "
-        "This demo uses the origin `demo`.",
-    )
-    keys = json.loads(demo.stead("origin", "key", "list", "--json", root=BUILD, show=False))
-    if not any(key["name"] == ORIGIN for key in keys):
-        demo.stead("origin", "key", "generate", ORIGIN, root=BUILD)
-        keys = json.loads(demo.stead("origin", "key", "list", "--json", root=BUILD, show=False))
-    fingerprint = next(key["fingerprint"] for key in keys if key["name"] == ORIGIN)
-    demo.claim(f"the key of {ORIGIN} is {fingerprint}")
-    return str(fingerprint)
-
-
-def build_both(demo: Demo) -> tuple[str, str]:
-    """Build redis and the guestbook, and return their idents."""
-    demo.step(
-        "Package redis",
-        "Redis comes from conda-forge, and each file is verified against the SHA-256 in the plan's "
-        "lock file. Later runs reuse the result from .demo/build.",
-    )
-    redis = build(demo, PROJECT / "plans" / "redis")
-
-    demo.step(
-        "Build a web application",
-        "Flask, a redis client and a WSGI server come from PyPI, each pinned by SHA-256. "
-        "This takes a few seconds.",
-    )
-    guestbook = build(demo, PROJECT / "plans" / "guestbook")
-    return redis, guestbook
-
-
-def start_depot(demo: Demo) -> dict[str, str]:
-    """Start a depot and return the environment variables needed to publish to it."""
+def start_depot(demo: Demo) -> None:
+    """Start a depot, and store the environment variables that an upload to it needs."""
     demo.step(
         "Start a depot",
         "The depot is one process with a SQLite file and a directory. It needs no configuration.",
@@ -154,41 +119,19 @@ def start_depot(demo: Demo) -> dict[str, str]:
         "--json",
         root=BUILD,
     )
-    depot = {"STEAD_DEPOT_URL": depot_url, "STEAD_TOKEN": json.loads(token_json)["token"]}
-    demo.stead("origin", "create", ORIGIN, root=BUILD, **depot)
+    token = json.loads(token_json)["token"]
+    demo.depot_variables = {"STEAD_DEPOT_URL": depot_url, "STEAD_TOKEN": token}
+    demo.stead("origin", "create", ORIGIN, root=BUILD, **demo.depot_variables)
     demo.claim(f"the depot is listening on {depot_url} and has the origin {ORIGIN}")
-    return depot
 
 
-def publish_both(demo: Demo, redis: str, guestbook: str, depot: dict[str, str]) -> None:
-    """Publish both packages to the unstable and stable channels."""
-    demo.step(
-        "Publish both packages",
-        "Hosts follow a channel of the depot, in this case `stable`.",
-    )
-    publish(demo, redis, depot)
-    publish(demo, guestbook, depot)
-
-
-def start_supervisor(
-    demo: Demo, depot: dict[str, str], fingerprint: str, ports: Ports
-) -> subprocess.Popen[bytes]:
-    """Start a supervisor that trusts the origin key."""
-    depot_url = depot["STEAD_DEPOT_URL"]
+def start_supervisor(demo: Demo, ports: Ports) -> subprocess.Popen[bytes]:
+    """Start the first supervisor, which has both roles."""
     demo.step(
         "Start a supervisor",
-        "The supervisor runs unprivileged in its own root directory. "
-        "The demo verifies the origin key's fingerprint.",
+        "The supervisor runs unprivileged in its own root directory. It learns the depot and the "
+        "keys to trust from `stead apply`.",
     )
-    public = {"STEAD_DEPOT_URL": depot_url}
-    downloaded = json.loads(
-        demo.stead("origin", "key", "download", ORIGIN, "--json", root=HOST, **public)
-    )
-    check(
-        fingerprint in {key["fingerprint"] for key in downloaded},
-        f"the depot serves a different key: {downloaded}",
-    )
-    demo.claim("the depot serves the key that the demo generated")
     listen_options = (
         "--listen-gossip",
         f"127.0.0.1:{ports.ring[0]}",
@@ -199,10 +142,7 @@ def start_supervisor(
         "sup",
         "run",
         "--own-user",
-        "--update-period",
-        "1",
-        "--url",
-        depot_url,
+        *("--hostname", HOST.name),
         *("--role", "web", "--role", "cache"),
         *listen_options,
         root=HOST,
@@ -213,34 +153,37 @@ def start_supervisor(
     return supervisor
 
 
-def run_first_service(demo: Demo, depot: dict[str, str]) -> None:
+def run_first_service(demo: Demo) -> None:
     """Generate a minimal plan, and run it as a service."""
     demo.step(
         "Build a first service",
-        "`stead plan init` writes a plan that prints a greeting. The build takes a few seconds.",
+        "`stead plan init` writes a plan that prints a greeting, and `stead apply` runs it.",
     )
-    shutil.rmtree(HOME / "plans" / "hello", ignore_errors=True)
-    demo.stead("plan", "init", str(HOME / "plans" / "hello"), root=BUILD)
-    hello = build(demo, HOME / "plans" / "hello")
-    publish(demo, hello, depot)
-    demo.stead("svc", "load", f"{ORIGIN}/hello", "--wait", f"{WAIT_S:g}", root=HOST)
+    demo.stead("plan", "init", str(PLANS / "hello"), root=BUILD, STEAD_ORIGIN=ORIGIN)
+    write_fleet_file(demo, HELLO_SERVICE)
+    demo.apply()
     demo.wait_until(
         "the service has printed its greeting",
         lambda: "Hello" in demo.stead("svc", "logs", "hello", root=HOST, show=False),
     )
     demo.run_and_print("svc", "logs", "hello", root=HOST)
     demo.claim("the first service is running, and its log contains the greeting")
-    demo.stead("svc", "unload", "hello", root=HOST)
 
 
-def load_both(demo: Demo, depot_url: str, ports: Ports) -> None:
-    """Declare redis and the guestbook, and wait until both are ready and healthy."""
+def deploy_guestbook(demo: Demo, ports: Ports) -> None:
+    """Apply a file with redis and the guestbook, and wait until both are ready and healthy."""
     demo.step(
-        "Declare both services",
-        "A fleet file says which roles run which services. This host has both roles.",
+        "Build and deploy two services",
+        "`stead apply` builds each plan, signs and uploads the package, and starts it on the hosts "
+        "with its role. Redis comes from conda-forge and Flask from PyPI, pinned by SHA-256. Later "
+        "runs reuse the builds in .demo/build.",
     )
+    copy_plan("redis")
+    copy_plan("guestbook")
     set_host_port(HOST, ports.web)
-    apply_fleet_file(demo, depot_url, ports)
+    services = GUESTBOOK_SERVICES.format(redis_port=ports.redis, deadline_s=demo.deadline_s())
+    write_fleet_file(demo, services)
+    demo.apply()
     demo.wait_until(
         "both services are ready and healthy",
         lambda: (
@@ -313,31 +256,38 @@ def reconfigure(demo: Demo, ports: Ports) -> None:
     demo.claim("a misspelled key is rejected with a suggestion, and nothing changed")
 
 
-def move_to_second_release(demo: Demo, depot: dict[str, str], ports: Ports, visitor: str) -> None:
-    """Update the guestbook by promoting a second release."""
+def edit_and_revert(demo: Demo, ports: Ports, visitor: str) -> None:
+    """Release an edit of the source, and return to the first release by reverting the edit."""
     demo.step(
-        "Publish a second release",
-        "The host follows the channel: it installs the new release next to the old one, then "
-        "updates the service.",
+        "Release an edit",
+        "Only the plan whose sources have changed is built. The host installs the new release next "
+        "to the old one, then updates the service.",
     )
-    second = build(demo, make_second_release())
-    publish(demo, second, depot)
-    demo.wait_until(
-        "the page comes from the second release",
-        lambda: request_page(ports.page)["release"] == "/".join(second.split("/")[2:]),
-    )
-    demo.wait_until(
-        "the second release is healthy",
-        lambda: get_services(demo)["guestbook"]["health"] == "healthy",
-    )
+    first_release = request_page(ports.page)["release"]
+    original = '"entries": entries,'
+    edited = '"entries": entries, "signed": book.llen("guestbook:entries"),'
+    edit_guestbook(original, edited)
+    demo.apply()
     response = request_page(ports.page)
     print(f"   GET {ports.page} → {json.dumps(response)}", flush=True)
+    check(response.get("signed") == 1, f"the page lacks the edit: {response}")
     check(
-        (response["signed"], response["entries"], response["title"])
-        == (1, [visitor], "Our guests"),
+        (response["entries"], response["title"]) == ([visitor], "Our guests"),
         f"data or configuration was lost: {response}",
     )
-    demo.claim(f"the service was updated to {second}; entries and configuration are unchanged")
+    demo.claim(
+        f"the service was updated to {response['release']}; entries and configuration are unchanged"
+    )
+
+    demo.step(
+        "Revert the edit",
+        "The sources determine the release, and the depot already has the one for these sources.",
+    )
+    edit_guestbook(edited, original)
+    demo.apply()
+    release = request_page(ports.page)["release"]
+    check(release == first_release, f"the service runs {release} instead of {first_release}")
+    demo.claim(f"the service runs {first_release} again; nothing was built")
 
 
 def stop_everything(demo: Demo, supervisors: list[subprocess.Popen[bytes]], ports: Ports) -> None:
@@ -370,7 +320,7 @@ def lock_demo_directory() -> Iterator[None]:
             fcntl.flock(lock, fcntl.LOCK_EX | fcntl.LOCK_NB)
         except BlockingIOError:
             raise ClaimError(f"another demo is running in {HOME}") from None
-        for stale in (DEPOT, *HOSTS, LOGS):
+        for stale in (DEPOT, *HOSTS, LOGS, PLANS):
             shutil.rmtree(stale, ignore_errors=True)
         LOGS.mkdir()
         yield

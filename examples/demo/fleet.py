@@ -21,63 +21,60 @@ from stage import (
     WAIT_S,
     Demo,
     Ports,
-    build,
     check,
-    get_services,
-    make_broken_release,
-    make_corrected_release,
+    edit_guestbook,
     make_environment,
-    publish,
     request_page,
     set_host_port,
 )
 
 GROUP = "guestbook.default"
-FLEET_FILE = """\
-fleet.depot = "{depot_url}"
+EXIT_ROLLED_BACK = 11
+READY_LINE = 'return {"redis": "answers"}'
+MISTYPED_READY_LINE = 'return {"redis": config["reddis"]}'
+FLEET_SETTINGS = """\
+fleet = {{ origin = "{origin}", depot = "{depot_url}" }}
 role = {{ web = {{}}, cache = {{}} }}
+"""
+HELLO_SERVICE = """
+[service.hello]
+plan = "./plans/hello"
+roles = ["web"]
+update.min_healthy_time = "3s"
+"""
+GUESTBOOK_SERVICES = """\
 config."redis.default".port = {redis_port}
 
 [service.redis]
-ident = "{origin}/redis"
+plan = "./plans/redis"
 roles = ["cache"]
+update.min_healthy_time = "3s"
 
 [service.guestbook]
-ident = "{origin}/guestbook"
+plan = "./plans/guestbook"
 roles = ["web"]
 binds = ["redis:redis.default"]
-update_strategy = "rolling"
-update_condition = "track-channel"
 update = {{ min_healthy_time = "3s", deadline = "{deadline_s:.0f}s" }}
 """
 
 
-def apply_fleet_file(demo: Demo, depot_url: str, ports: Ports) -> None:
-    text = FLEET_FILE.format(
-        origin=ORIGIN, depot_url=depot_url, redis_port=ports.redis, deadline_s=demo.deadline_s()
-    )
+def write_fleet_file(demo: Demo, services: str) -> None:
+    depot_url = demo.depot_variables["STEAD_DEPOT_URL"]
+    text = FLEET_SETTINGS.format(origin=ORIGIN, depot_url=depot_url) + services
     (HOME / "fleet.toml").write_text(text)
     print(textwrap.indent(text, "     "), flush=True)
-    demo.stead("apply", "fleet.toml", "--yes", root=HOST)
 
 
-def grow_to_three(demo: Demo, depot: dict[str, str], ports: Ports) -> list[subprocess.Popen[bytes]]:
+def grow_to_three(demo: Demo, ports: Ports) -> list[subprocess.Popen[bytes]]:
     """Start two more supervisors in the first one's ring and return their processes."""
     demo.step(
         "Three hosts",
-        "Two more supervisors join the ring with the role web, and start the guestbook unaided.",
+        "Two more supervisors join the ring with the role web, and start the guestbook unaided. "
+        "All hosts share this machine, so Stead's warning that they cannot reach redis on "
+        "127.0.0.1 does not apply.",
     )
     started = []
     for root, port, ring in zip(HOSTS[1:], ports.others, ports.ring[1:], strict=True):
-        demo.stead(
-            "origin",
-            "key",
-            "download",
-            ORIGIN,
-            root=root,
-            show=False,
-            STEAD_DEPOT_URL=depot["STEAD_DEPOT_URL"],
-        )
         set_host_port(root, port)
         where = (
             "--listen-gossip",
@@ -86,7 +83,7 @@ def grow_to_three(demo: Demo, depot: dict[str, str], ports: Ports) -> list[subpr
             f"127.0.0.1:{ports.ring[0]}",
             "--http-disable",
         )
-        options = ("--own-user", "--update-period", "1", "--role", "web")
+        options = ("--own-user", "--hostname", root.name, "--role", "web")
         started.append(
             demo.serve("sup", "run", *options, *where, root=root, log=f"{root.name}.log")
         )
@@ -155,26 +152,26 @@ def get_rollout(demo: Demo) -> dict[str, object]:
     return rollout
 
 
-def watch_rollout(demo: Demo, target: str) -> dict[str, object]:
-    """Print the progress of the rollout to `target` and return its final status."""
-    demo.wait_until(
-        "the rollout has started", lambda: str(get_rollout(demo).get("to", "")).startswith(target)
+def get_releases(demo: Demo) -> set[str]:
+    """Return the releases of the guestbook that the three hosts run."""
+    outputs = (
+        demo.stead("svc", "status", "guestbook", "--json", root=root, show=False) for root in HOSTS
     )
-    demo.run_and_print("rollout", "status", GROUP, "--watch", root=HOST)
-    return get_rollout(demo)
+    return {json.loads(output)[0]["release"] for output in outputs}
 
 
-def roll_out(demo: Demo, depot: dict[str, str], ports: Ports) -> None:
+def roll_out(demo: Demo, ports: Ports) -> None:
     """Roll out a working release under load."""
     demo.step(
         "Roll out a corrected release under load",
-        "One host polls the depot and tells the ring. Each host in turn drains, switches and "
+        "The next edits fix the typo and add a greeting. Each host in turn drains, switches and "
         "passes its health checks.",
     )
-    corrected = build(demo, make_corrected_release())
+    edit_guestbook(MISTYPED_READY_LINE, READY_LINE)
+    edit_guestbook('"entries": entries,', '"entries": entries, "greeting": "welcome",')
     with Visitors(ports) as visitors:
-        publish(demo, corrected, depot)
-        rollout = watch_rollout(demo, corrected)
+        demo.apply()
+    rollout = get_rollout(demo)
     check(
         rollout["result"] == "done",
         f"the rollout's result is {rollout['result']}: {rollout['because']}",
@@ -193,43 +190,34 @@ def roll_out(demo: Demo, depot: dict[str, str], ports: Ports) -> None:
         "not all hosts run the new release",
     )
     demo.claim(
-        f"{corrected} runs on all three hosts; {visitors.request_count} requests, none failed, "
+        f"the new release runs on all three hosts; {visitors.request_count} requests, none failed, "
         "and at least two hosts were always serving"
     )
 
 
-def roll_back_bad_release(demo: Demo, depot: dict[str, str], ports: Ports) -> None:
+def roll_back_bad_release(demo: Demo, ports: Ports) -> None:
     """Check that a broken release is rolled back automatically after the first host."""
     demo.step(
-        "Publish a broken release",
-        "The release starts but never becomes ready. The first host rolls back at its deadline, "
-        "and "
-        "the others never start it.",
+        "Apply a broken release under load",
+        "After this typo, the guestbook starts but never becomes ready. The first host rolls back "
+        "at its deadline, and the others never start the release.",
     )
-    before = get_services(demo)["guestbook"]["release"]
-    broken = build(demo, make_broken_release())
+    before = get_releases(demo)
+    edit_guestbook(READY_LINE, MISTYPED_READY_LINE)
     with Visitors(ports) as visitors:
-        publish(demo, broken, depot)
-        rollout = watch_rollout(demo, broken)
+        demo.apply(expected_code=EXIT_ROLLED_BACK)
         demo.wait_until("all three serve again", lambda: len(get_serving_ports(ports)) == 3)
+    rollout = get_rollout(demo)
     check(rollout["result"] == "rolled back", f"the rollout's result is {rollout['result']}")
     check(
         not visitors.failed,
         f"{len(visitors.failed)} of {visitors.request_count} requests failed: "
         f"{visitors.failed[:3]}",
     )
-    running = {
-        json.loads(demo.stead("svc", "status", "guestbook", "--json", root=root, show=False))[0][
-            "release"
-        ]
-        for root in HOSTS
-    }
-    check(
-        running == {before},
-        f"not all hosts rolled back: {running}",
-    )
+    running = get_releases(demo)
+    check(running == before, f"not all hosts rolled back: {running}")
     demo.claim(
-        f"{broken} reached one host and is quarantined; all hosts run the previous release; "
+        "the broken release was rolled back; all hosts run the previous release; "
         f"{visitors.request_count} requests, none failed"
     )
 
@@ -251,7 +239,7 @@ def roll_back_bad_configuration(demo: Demo, ports: Ports) -> None:
         check=False,
     )
     demo.show("config", "apply", GROUP, "--wait", f"{WAIT_S:g}", stdin=taken)
-    check(refused.returncode == 11, f"the command exited with {refused.returncode}")
+    check(refused.returncode == EXIT_ROLLED_BACK, f"the command exited with {refused.returncode}")
     shown = json.loads(demo.stead("config", "show", GROUP, "--json", root=HOST, show=False))[
         "config"
     ]

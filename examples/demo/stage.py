@@ -1,4 +1,4 @@
-"""Provide the demo's helpers: run commands, check results, stop processes and create releases."""
+"""Provide the demo's helpers: run commands, check results, stop processes and edit sources."""
 
 from __future__ import annotations
 
@@ -23,6 +23,7 @@ from pathlib import Path
 PROJECT = Path(__file__).resolve().parents[2]
 HOME = Path(os.environ.get("STEAD_DEMO_DIR", PROJECT / ".demo")).resolve()
 BUILD, DEPOT, HOST, LOGS = HOME / "build", HOME / "depot", HOME / "host", HOME / "logs"
+PLANS = HOME / "plans"  # The demo edits these copies, never the plans in the repository.
 HOSTS = [HOST, HOME / "host2", HOME / "host3"]
 STEAD = [str(Path(sys.executable).with_name("stead"))]
 ORIGIN = "demo"
@@ -48,6 +49,7 @@ class Demo:
         self.steps = 0
         self.claims = 0
         self.children: list[subprocess.Popen[bytes]] = []
+        self.depot_variables: dict[str, str] = {}  # `stead apply` needs these for its uploads.
 
     # --- Output
 
@@ -117,6 +119,39 @@ class Demo:
             ).returncode
             == 0,
             "the command failed",
+        )
+
+    def apply(self, *, expected_code: int = 0) -> None:
+        """Apply the fleet file and print the progress. Only the full tour shows build logs."""
+        args = ("apply", "fleet.toml", "--yes")
+        self.show(*args)
+        build_log = []
+        with subprocess.Popen(
+            [*STEAD, *args],
+            stdin=subprocess.DEVNULL,
+            stdout=subprocess.PIPE,
+            stderr=subprocess.STDOUT,
+            text=True,
+            cwd=HOME,
+            env=make_environment(HOST, **self.depot_variables),
+        ) as process:
+            assert process.stdout is not None
+            is_building = False
+            try:
+                for line in process.stdout:
+                    is_build_log = is_building and line.startswith("  ")
+                    is_building = is_build_log or line.startswith("building on ")
+                    if is_build_log and not self.is_full_tour:
+                        build_log.append(line)
+                    else:
+                        print(f"   {line}", end="", flush=True)
+            except BaseException:
+                process.terminate()  # Otherwise, an interrupted demo would wait for the rollout.
+                raise
+        check(
+            process.returncode == expected_code,
+            f"stead apply exited with {process.returncode} instead of {expected_code}"
+            + format_errors("".join(build_log)),
         )
 
     def show(self, *args: str, stdin: str | None = None) -> None:
@@ -201,7 +236,13 @@ def make_environment(root: Path, **more: str) -> dict[str, str]:
     kept = {
         name: value for name, value in os.environ.items() if not name.startswith(("STEAD_", "HAB_"))
     }
-    return kept | {"STEAD_ROOT": str(root), "STEAD_ORIGIN": ORIGIN} | more
+    own = {
+        "STEAD_ROOT": str(root),
+        "XDG_STATE_HOME": str(BUILD),  # The builder keeps its deployer key and its cache here.
+        # The demo's sources belong to no commit of the repository around them.
+        "GIT_CEILING_DIRECTORIES": str(HOME.parent),
+    }
+    return kept | own | more
 
 
 def find_free_port() -> int:
@@ -245,86 +286,24 @@ def find_leftover_processes() -> list[str]:
     return processes
 
 
-def build(demo: Demo, plan: Path) -> str:
-    demo.stead("pkg", "build", str(plan), "--if-changed", root=BUILD)
-    build_info = dict(
-        line.split("=", 1)
-        for line in (HOME / "results" / "last_build.env").read_text().splitlines()
-    )
-    artifact = BUILD / "cache" / "artifacts" / build_info["pkg_artifact"]
-    if not demo.is_full_tour:
-        return build_info["pkg_ident"]
-    demo.stead("pkg", "verify", str(artifact), root=BUILD)
-    demo.claim(
-        f"{build_info['pkg_ident']} is built and its signature verifies "
-        f"({artifact.stat().st_size / 1e6:.1f} MB)"
-    )
-    return build_info["pkg_ident"]
-
-
-def publish(demo: Demo, ident: str, depot: dict[str, str]) -> None:
-    artifact = BUILD / "cache" / "artifacts" / f"{ident.replace('/', '-')}-{target()}.hart"
-    if not demo.is_full_tour:
-        demo.stead("pkg", "upload", str(artifact), "--channel", "stable", root=BUILD, **depot)
-        return
-    demo.stead("pkg", "upload", str(artifact), root=BUILD, **depot)
-    demo.stead("pkg", "promote", ident, "stable", root=BUILD, **depot)
-    rows = json.loads(
-        demo.stead("pkg", "channels", ident, "--json", root=BUILD, show=False, **depot)
-    )
-    channels = {row["name"] for row in rows}
-    check(channels >= {"unstable", "stable"}, f"{ident} is in {channels}")
-    demo.claim(f"{ident} is in the channels unstable and stable")
-
-
-def target() -> str:
-    return f"{os.uname().machine}-linux"
-
-
 def check(condition: object, message: str) -> None:
     if not condition:
         raise ClaimError(message)
 
 
-def copy_plan_with_change(version: str, old: str, new: str) -> Path:
-    """Copy the guestbook's plan with a new version and one code change."""
-    plan = HOME / "plans" / "guestbook"
-    shutil.rmtree(plan, ignore_errors=True)
-    shutil.copytree(PROJECT / "plans" / "guestbook", plan, ignore=shutil.ignore_patterns("results"))
-    edit(plan / "plan.toml", 'version = "1.0.0"', f'version = "{version}"')
-    edit(plan / "app" / "guestbook.py", old, new)
-    return plan
-
-
-def make_second_release() -> Path:
-    """Create a release whose page shows the number of entries."""
-    return copy_plan_with_change(
-        "1.1.0",
-        '"entries": entries,',
-        '"entries": entries,\n                "signed": book.llen("guestbook:entries"),',
+def copy_plan(name: str) -> None:
+    shutil.copytree(
+        PROJECT / "plans" / name, PLANS / name, ignore=shutil.ignore_patterns("results")
     )
 
 
-def make_corrected_release() -> Path:
-    """Create a release whose page includes a greeting."""
-    return copy_plan_with_change(
-        "1.3.0",
-        '"entries": entries,',
-        '"entries": entries,\n                "greeting": "welcome",',
-    )
-
-
-def make_broken_release() -> Path:
-    """Create a release with a mistyped key: it serves the page but never becomes ready."""
-    return copy_plan_with_change(
-        "1.2.0", 'return {"redis": "answers"}', 'return {"redis": config["reddis"]}'
-    )
-
-
-def edit(path: Path, old: str, new: str) -> None:
+def edit_guestbook(old: str, new: str) -> None:
+    """Replace a part of the guestbook's source code, and show the edit."""
+    path = PLANS / "guestbook" / "app" / "guestbook.py"
     text = path.read_text()
     check(text.count(old) == 1, f"{path}: {old!r} does not occur exactly once")
     path.write_text(text.replace(old, new))
+    print(f"   edit {path.relative_to(HOME)}\n     - {old}\n     + {new}", flush=True)
 
 
 def set_host_port(root: Path, port: int) -> None:

@@ -16,6 +16,8 @@ from tests.support.paths import PROJECT
 
 NOBODY = 65534
 SHORT_DEMO_LINES_MAX = 150  # About three screens.
+# The full tour builds hello, redis, its conda package and four releases of the guestbook.
+ARTIFACT_COUNT = 7
 pytestmark = [pytest.mark.network, pytest.mark.slow, pytest.mark.timeout(1800)]
 
 
@@ -46,8 +48,11 @@ def test_the_demo_runs_unprivileged_and_reuses_its_builds(request: pytest.Fixtur
             for path in (home, *home.rglob("*")):
                 os.chown(path, NOBODY, NOBODY, follow_symlinks=False)
         run_demo(["make", "demo", "FULL=1"], clone, **unprivileged)
+        artifacts = list_artifacts(clone)
+        assert len(artifacts) == ARTIFACT_COUNT
         with isolation.entered() if isolation is not None else nullcontext():
             output = run_demo([str(clone / ".venv/bin/python"), "examples/demo/demo.py"], clone)
+        assert list_artifacts(clone) == artifacts
         assert isolation is None or isolation.sent() == []
         assert len(output.splitlines()) <= SHORT_DEMO_LINES_MAX
     finally:
@@ -72,8 +77,12 @@ def run_demo(command: list[str], clone: Path, **user: Any) -> str:
     assert "\x1b[" not in output, "The output has colors, although it is not a terminal."
     assert re.search(r"All \d+ claims checked", output)
     assert not find_processes_in(clone.parent)
-    assert len(list((clone / ".demo/build/cache/artifacts").glob("*.hart"))) == 7
+    assert not (clone.parent / ".local").exists(), "The builder's state is outside .demo/."
     return output
+
+
+def list_artifacts(clone: Path) -> list[Path]:
+    return sorted((clone / ".demo/build/stead/root/cache/artifacts").glob("*.hart"))
 
 
 def copy_checkout(clone: Path) -> Path:
