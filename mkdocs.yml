@@ -101,6 +101,7 @@ nav:
           - guides/clusters.md
           - guides/lock.md
           - guides/depot.md
+          - guides/fleet-channels.md
           - guides/aws.md
           - guides/aws-fleet-file.md
           - guides/zero-downtime.md
