@@ -66,6 +66,7 @@ class GroupCheck:
         self._current_config = read_table(self._current.config)
         self._serving = [item.sys.member_id for item in self._host.census.serving_members(name)]
         self._packages: dict[Ident, Metadata] = {}
+        self._downloaded: set[Ident] = set()
 
     async def run(self) -> GroupVerdict:
         view, draft, name = self._view, self._draft, str(self._group)
@@ -124,14 +125,21 @@ class GroupCheck:
     def _name_release(self, candidate: Ident, release: Ident) -> str | None:
         """Return the release for the step. Each host of a new group takes the newest by itself.
 
-        In a locked ring, that would need a signature for every release in the channel.
+        In a locked ring, that would need a signature for every release in the channel. A host
+        prefers an installed release, so the newest is named if the package has been used before.
         """
         spec = self._spec
         is_delegated = spec is not None and follows_channel(spec) and not spec.policy.approve
         if self._host.records.is_locked and not is_delegated:
             return str(release)
         is_new = self._current.spec is None and not self._view.list_members(self._group)
-        return None if is_new and not candidate.is_full else str(release)
+        if not is_new or candidate.is_full:
+            return str(release)
+        was_used = (
+            self._host.installed_packages.find(candidate) is not None
+            or self._host.rollouts.get_rollout(self._group) is not None
+        )
+        return str(release) if was_used and candidate in self._downloaded else None
 
     async def _list_candidates(
         self, spec: ServiceSpec, running: ReleaseSettings | None
@@ -163,11 +171,13 @@ class GroupCheck:
         if installed is not None and ident.is_full:
             return installed.metadata
         try:
-            return await self._download_package(ident)
+            metadata = await self._download_package(ident)
         except SteadError:
             if installed is None:
                 raise
             return installed.metadata
+        self._downloaded.add(ident)
+        return metadata
 
     async def _download_package(self, ident: Ident) -> Metadata:
         depots, spec = self._host.depots, self._spec or ServiceSpec(ident=ident)

@@ -129,7 +129,7 @@ def list_file_keys(
         return list_declared_keys(record, is_behind=is_behind)
     # A host reports the services that it manages, also while it has yet to unload them.
     member_ids = {member.sys.member_id for member in view.list_members(group)}
-    if any(
+    if not view.is_stopped(group) and any(
         item.member_id in member_ids and group.service not in item.services for item in view.hosts
     ):
         return []  # Its service was loaded by hand, so the values are no longer the file's.

@@ -98,6 +98,8 @@ def is_due(view: FleetView, name: str) -> bool:
         return False
     declared = view.declaration.services.get(name)
     group = declared.parse().service_group if declared is not None else good.group
+    if group != good.group and _has_unfinished_step(view, group):
+        return False  # The service is moving to another group, and would start in the former one.
     if not is_awaiting_step(view, group):
         return True
     # In a locked ring, a host may get its permit only after it has loaded the service.
@@ -113,6 +115,11 @@ def is_awaiting_step(view: FleetView, group: ServiceGroup) -> bool:
         return False
     # The members of a new group can become known before the rollout with which they have started.
     return progress.step.is_addition or (not view.list_members(group) and _is_step_due(view, group))
+
+
+def _has_unfinished_step(view: FleetView, group: ServiceGroup) -> bool:
+    found = view.find_step(str(group))
+    return found is not None and found[1].state in (StepState.WAITING, StepState.RUNNING)
 
 
 def _is_step_due(view: FleetView, group: ServiceGroup) -> bool:

@@ -12,6 +12,7 @@ from dataclasses import replace
 
 from hart.version import ident_key
 from supervisor.cluster.rollout.core.document import Rollout
+from supervisor.cluster.rollout.core.fleet_mark import StepState
 from supervisor.cluster.rollout.core.proposal import (
     RolloutCandidate,
     choose_base,
@@ -61,7 +62,8 @@ def _choose_fleet_state(
 ) -> RolloutTarget:
     """Return the first state of a member that is not `rolling`, but follows a fleet's rollouts."""
     state = find_desired_state(rollout, others)
-    may_be_outdated = spec.strategy is Strategy.AT_ONCE and is_alone
+    is_just_chosen = rollout.mark is not None and rollout.mark.state is StepState.STARTING
+    may_be_outdated = spec.strategy is Strategy.AT_ONCE and is_alone and not is_just_chosen
     if may_be_outdated or explain_spec_mismatch(spec, state.release):
         return replace(state, release=None)
     return state

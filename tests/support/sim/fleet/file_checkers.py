@@ -12,6 +12,7 @@ from dataclasses import replace
 
 from hart.keys.format import parse_key
 from hart.toml import dumps
+from steadlib.errors import NotFoundError
 from supervisor.features.fleet.core.comparison import read_table
 from supervisor.features.fleet.core.declaration import parse_spec
 from supervisor.features.notifications.message import SECRETS_GROUP, URL_SECRET_NAME
@@ -108,7 +109,11 @@ def _is_waiting(file: FleetFile, service: ServiceFile) -> bool:
 
 
 def _compare_table(host: FleetHost, service: ServiceFile) -> Iterator[str]:
-    document = host.internals.proposer.latest_config(ServiceGroup.parse(service.group))
+    try:
+        document = host.internals.proposer.latest_config(ServiceGroup.parse(service.group))
+    except NotFoundError as error:  # A rollout can reach a host before its configuration does.
+        yield f"{host} lacks the configuration of {service.group}: {error}"
+        return
     table = read_table(document.text if document is not None else "")
     has_secret = table.pop("password", None) is not None
     if (table, has_secret) != (service.table or {}, service.has_secret):
