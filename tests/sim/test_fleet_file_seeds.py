@@ -59,13 +59,13 @@ def test_a_change_survives_a_fault() -> None:
 
 
 @pytest.mark.long
-@pytest.mark.parametrize("seed", [29, 50, 51, 61, 76, 116])
+@pytest.mark.parametrize("seed", [29, 50, 51, 61, 76, 116, 128, 225])
 def test_a_history_that_has_once_failed_breaks_no_rule(seed) -> None:
     assert describe_failure(seed, has_faults=True) == ""
 
 
 @pytest.mark.long
-@pytest.mark.parametrize("seed", [2, 3, 6, 18])
+@pytest.mark.parametrize("seed", [2, 3, 6, 63, 73, 80])
 def test_a_series_of_files_equals_its_last_good_one(seed) -> None:
     assert describe_failure(seed, has_faults=False) == ""
 

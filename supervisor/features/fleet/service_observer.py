@@ -54,6 +54,7 @@ def observe_service(
     should_run = parse_spec(managed.spec).should_run if managed is not None else spec.should_run
     is_outdated = managed is not None and not is_same_spec(managed.spec, expected)
     is_outdated = _has_never_started(view, spec) and (is_outdated or _has_other_pin(view, spec))
+    is_behind = _is_behind(view, spec)
     return Observation(
         is_assigned=True,
         is_loaded=True,
@@ -61,7 +62,8 @@ def observe_service(
         is_untouched=is_untouched,
         has_expected_spec=has_expected_spec,
         is_outdated_before_start=is_outdated,
-        is_behind=expected is None or _is_behind(view, spec),
+        is_stray=is_behind and _is_stray(view, spec),
+        is_behind=is_behind or expected is None,
         is_starting=managed is not None and managed.is_starting,
         is_stopped_by_hand=should_run and not spec.should_run,
         is_started_by_hand=spec.should_run and not should_run,
@@ -143,6 +145,17 @@ def _is_behind(view: FleetView, spec: ServiceSpec) -> bool:
         return False  # Its first start takes the group's state.
     running = host.rollout_driver.get_local_member(good.group).get_running_state()
     return not good.state.has_same_config(running)
+
+
+def _is_stray(view: FleetView, spec: ServiceSpec) -> bool:
+    """Return whether a service is in neither its declared group nor one that is moving there."""
+    if (declared := view.declaration.services.get(spec.name)) is None:
+        return False
+    group = declared.parse().service_group
+    move = view.content.moves.get(str(group))
+    former_group = parse_spec(move.former_spec).service_group if move is not None else None
+    is_settled = not _has_unfinished_step(view, group)
+    return is_settled and spec.service_group not in (group, former_group)
 
 
 def _lacks_successor(view: FleetView, spec: ServiceSpec) -> bool:

@@ -30,6 +30,7 @@ class Observation(Struct, frozen=True, kw_only=True):
     is_untouched: bool = False  # No operator has changed its settings since then.
     has_expected_spec: bool = False  # Its spec belongs to its version of the configuration.
     is_outdated_before_start: bool = False  # No rollout can switch it, as it has no release yet.
+    is_stray: bool = False  # A lost revision has put it in a group from which nothing moves it.
     is_behind: bool = False  # The group's last rollout has ended without it.
     is_starting: bool = False  # It has yet to serve for a health-check period.
     is_stopped_by_hand: bool = False
@@ -46,6 +47,7 @@ class State(Enum):
     STOPPED_BY_HAND = auto()
     STARTED_BY_HAND = auto()
     OUTDATED_BEFORE_START = auto()
+    STRAY = auto()
     BEHIND = auto()
     OUTDATED = auto()
     STARTING = auto()
@@ -93,6 +95,7 @@ RULES: Final = {
     ),
     State.STARTED_BY_HAND: Rule(Action.NONE, MANUAL, "was started by hand", "stop"),
     State.OUTDATED_BEFORE_START: Rule(Action.REWRITE, PENDING, "catching up with its group"),
+    State.STRAY: Rule(Action.UNLOAD, PENDING, "leaving a group that the file does not have"),
     State.BEHIND: Rule(Action.WATCH_ROLLOUT, PENDING, "catching up with its group"),
     State.OUTDATED: Rule(Action.NONE, Convergence.FAILED, "has an earlier spec than its group"),
     State.STARTING: Rule(Action.WATCH_START, PENDING, "starting"),
@@ -121,6 +124,8 @@ def _classify_assigned(seen: Observation) -> State:
         return State.ADOPTABLE if seen.has_expected_spec else State.CHANGED_BY_HAND
     if seen.is_outdated_before_start:
         return State.OUTDATED_BEFORE_START
+    if seen.is_stray:
+        return State.STRAY
     if seen.is_behind:
         return State.BEHIND
     if not seen.has_expected_spec:

@@ -79,7 +79,20 @@ def iter_differences_after_failure(fleet: Fleet, old: FleetFile, new: FleetFile)
         yield from _compare_service(fleet, new if is_addition else old, name, hosts)
 
 
-def _compare_service(fleet: Fleet, file: FleetFile, name: str, hosts: set[str]) -> Iterator[str]:
+def iter_immediate_differences(fleet: Fleet, file: FleetFile) -> Iterator[str]:
+    """Yield the differences that must be gone at the moment when an apply succeeds.
+
+    The configuration of a stopped service may still be on its way, because nothing uses it.
+    """
+    for name in SERVICES:
+        is_stopped = name in file.services and file.services[name].mode == "down"
+        hosts = file.list_hosts(name)
+        yield from _compare_service(fleet, file, name, hosts, with_table=not is_stopped)
+
+
+def _compare_service(
+    fleet: Fleet, file: FleetFile, name: str, hosts: set[str], *, with_table: bool = True
+) -> Iterator[str]:
     for host in fleet.hosts:
         loaded, process = host.internals.services.get(name), host.process(name)
         if host.name not in hosts:
@@ -99,7 +112,8 @@ def _compare_service(fleet: Fleet, file: FleetFile, name: str, hosts: set[str]) 
                 yield f"{host} does not serve {name}"
             elif (state := read_process_state(host, process)) != service.state:
                 yield f"{host} runs {name} with {state} instead of {service.state}"
-        yield from _compare_table(host, service)
+        if with_table:
+            yield from _compare_table(host, service)
 
 
 def _is_waiting(file: FleetFile, service: ServiceFile) -> bool:

@@ -27,6 +27,7 @@ from tests.support.sim.fleet.file_checkers import (
     compare_keys,
     iter_differences,
     iter_differences_after_failure,
+    iter_immediate_differences,
 )
 from tests.support.sim.fleet.file_generator import FileEditor, FleetFile
 from tests.support.sim.fleet.fleet import Fleet
@@ -129,7 +130,7 @@ class FileScenario:
 
     def _apply_successfully(self, file: FleetFile, *arguments: str) -> None:
         self._require_code(self._apply(file, *arguments), 0)
-        self._await(lambda: self._compare_services(file), 0.0)
+        self._await(lambda: iter_immediate_differences(self.fleet, file), 0.0)
         self._await(lambda: iter_differences(self.fleet, file), SETTLE_S)
 
     def _await(self, list_differences: Callable[[], Iterable[str]], within_s: float) -> None:
