@@ -54,6 +54,7 @@ def observe_service(
     should_run = parse_spec(managed.spec).should_run if managed is not None else spec.should_run
     is_outdated = managed is not None and not is_same_spec(managed.spec, expected)
     is_outdated = _has_never_started(view, spec) and (is_outdated or _has_other_pin(view, spec))
+    is_behind = _is_behind(view, spec)
     return Observation(
         is_assigned=True,
         is_loaded=True,
@@ -61,7 +62,8 @@ def observe_service(
         is_untouched=is_untouched,
         has_expected_spec=has_expected_spec,
         is_outdated_before_start=is_outdated,
-        is_behind=expected is None or _is_behind(view, spec),
+        is_stray=is_behind and _is_stray(view, spec),
+        is_behind=is_behind or expected is None,
         is_starting=managed is not None and managed.is_starting,
         is_stopped_by_hand=should_run and not spec.should_run,
         is_started_by_hand=spec.should_run and not should_run,
@@ -98,6 +100,8 @@ def is_due(view: FleetView, name: str) -> bool:
         return False
     declared = view.declaration.services.get(name)
     group = declared.parse().service_group if declared is not None else good.group
+    if group != good.group and _has_unfinished_step(view, group):
+        return False  # The service is moving to another group, and would start in the former one.
     if not is_awaiting_step(view, group):
         return True
     # In a locked ring, a host may get its permit only after it has loaded the service.
@@ -113,6 +117,11 @@ def is_awaiting_step(view: FleetView, group: ServiceGroup) -> bool:
         return False
     # The members of a new group can become known before the rollout with which they have started.
     return progress.step.is_addition or (not view.list_members(group) and _is_step_due(view, group))
+
+
+def _has_unfinished_step(view: FleetView, group: ServiceGroup) -> bool:
+    found = view.find_step(str(group))
+    return found is not None and found[1].state in (StepState.WAITING, StepState.RUNNING)
 
 
 def _is_step_due(view: FleetView, group: ServiceGroup) -> bool:
@@ -136,6 +145,17 @@ def _is_behind(view: FleetView, spec: ServiceSpec) -> bool:
         return False  # Its first start takes the group's state.
     running = host.rollout_driver.get_local_member(good.group).get_running_state()
     return not good.state.has_same_config(running)
+
+
+def _is_stray(view: FleetView, spec: ServiceSpec) -> bool:
+    """Return whether a service is in neither its declared group nor one that is moving there."""
+    if (declared := view.declaration.services.get(spec.name)) is None:
+        return False
+    group = declared.parse().service_group
+    move = view.content.moves.get(str(group))
+    former_group = parse_spec(move.former_spec).service_group if move is not None else None
+    is_settled = not _has_unfinished_step(view, group)
+    return is_settled and spec.service_group not in (group, former_group)
 
 
 def _lacks_successor(view: FleetView, spec: ServiceSpec) -> bool:
