@@ -39,8 +39,9 @@ from supervisor.features.fleet.core.state import FleetRevision
 def choose_target(history: Sequence[FleetRevision], number: int | None) -> FleetRevision:
     """Return the revision to return to. `history` starts with the oldest one.
 
-    Without a number, that is the last good revision before the present state first succeeded. A
-    second rollback therefore goes back further, instead of undoing the first.
+    Without a number, that is the last good revision with another state, before the present commit
+    first succeeded. A rollback repeats an earlier commit, so a second one goes back further instead
+    of undoing the first. A revert is a new commit, which a rollback undoes like any other.
     """
     if number is not None:
         for revision in history:
@@ -51,10 +52,15 @@ def choose_target(history: Sequence[FleetRevision], number: int | None) -> Fleet
         (item.checkout.file_hash if item.checkout else item.revision, item.releases)
         for item in history
     ]
+    commits = [item.checkout.commit if item.checkout else "" for item in history]
     good_indexes = [index for index, item in enumerate(history) if not item.has_failed]
     first_index = len(history) - 1
     if first_index in good_indexes:
-        first_index = next(index for index in good_indexes if states[index] == states[-1])
+        first_index = next(
+            index
+            for index in good_indexes
+            if states[index] == states[-1] and commits[index] == commits[-1]
+        )
     for index in reversed(good_indexes):
         if index < first_index and states[index] != states[-1]:
             return history[index]

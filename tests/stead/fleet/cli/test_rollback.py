@@ -9,7 +9,10 @@ from tests.support.errors import raises_error
 
 
 def build_history(text):
-    """Return a revision for each word: a letter for its file, its release, and `!` if it failed."""
+    """Return a revision for each word: a letter for its file, its release, and `!` if it failed.
+
+    Equal words have the same commit. `r` marks a revert, which is a commit of its own.
+    """
     return [
         FleetRevision(
             revision=number,
@@ -17,7 +20,7 @@ def build_history(text):
             at=number,
             summary="",
             checkout=Checkout(
-                by="ann", commit=f"{number:040}", committed_at=0, dirty=False, file_hash=word[0]
+                by="ann", commit=word.strip("!"), committed_at=0, dirty=False, file_hash=word[0]
             ),
             releases={"api": word[1]},
             has_failed=word.endswith("!"),
@@ -35,6 +38,7 @@ def build_history(text):
         pytest.param("a1 a2! a3", 1, id="a failed revision is skipped"),
         pytest.param("a1 a2 a3!", 2, id="the last revision has failed"),
         pytest.param("a1 a2 a3 a2", 1, id="a second rollback goes further"),
+        pytest.param("a1 a2 a1r", 2, id="a revert is undone"),
         pytest.param("a1 a2! a3 a2", 3, id="a state that failed at first"),
     ],
 )
