@@ -1,8 +1,9 @@
-"""Follow the fleet tutorial on empty hosts. Run pytest with `-s` to see the durations."""
+"""Follow the fleet tutorial and the channel guide on empty hosts. `-s` shows the durations."""
 
 import json
 import os
 import re
+import shlex
 import shutil
 import subprocess
 import sys
@@ -24,10 +25,12 @@ from tests.support.waiting import until
 pytestmark = [pytest.mark.slow, pytest.mark.network, pytest.mark.timeout(2400)]
 
 TEXT = FLEET_TUTORIAL.read_text()
-COPY, BUILD, START, ORDER, INSPECT, APPLY, CI, BACKUP = (
+COPY, APPLY, ORDER, INSPECT, CHANGE, REVERT, STAGING, WORKFLOW, BACKUP, DOWN = (
     commands for commands, _ in parse_shell_blocks(TEXT)
 )
-_, BACKUP_TABLES, RESTORE_LINE = re.findall(r"```toml\n(.*?)```", TEXT, re.DOTALL)
+CHANNEL_GUIDE = (PROJECT / "docs/guides/fleet-channels.md").read_text()
+BUILD, START, CI = (commands for commands, _ in parse_shell_blocks(CHANNEL_GUIDE))
+_, _, BACKUP_TABLES, RESTORE_LINE = re.findall(r"```toml\n(.*?)```", TEXT, re.DOTALL)
 PSQL = (
     "cd /; runuser -u postgres -- stead pkg exec acme/postgresql "
     "psql -h /hab/svc/postgresql/data/pgdata -U postgres shop -Atc"
@@ -35,12 +38,14 @@ PSQL = (
 
 
 def follow(laptop, commands, host=""):
-    """Run a block of the tutorial, with `host` for the host that it names and without builds."""
+    """Run a block of the manual, with `host` for the host that it names and without `pkg build`."""
     commands = re.sub(r"app\d\.example\.org", host, commands)
     commands = re.sub(r"(?m)^stead (pkg build|origin key generate) .*", "", commands)
+    commands = commands.replace("curl ", f"{shlex.join(laptop.lab.nsenter)} curl --noproxy '*' ")
+    commands = commands.replace("~/", f"{laptop.home}/").replace("--purge", "--purge --yes")
     path = f"{Path(sys.executable).parent}:{laptop.env['PATH']}"
-    env = laptop.env | {"HOME": str(laptop.home), "PATH": path, "no_proxy": "*"}
-    argv = [*laptop.lab.nsenter, "sh", "-exc", commands]
+    env = laptop.env | {"PATH": path}
+    argv = ["sh", "-exc", commands]
     subprocess.run(argv, cwd=laptop.folder, env=env, stdin=subprocess.DEVNULL, check=True)
 
 
@@ -62,34 +67,49 @@ def assert_has_first_order(laptop, host):
     follow(laptop, ORDER, laptop.lab.address(host))
 
 
-def prepare(ann, tmp_path):
-    """Follow the tutorial up to its first apply, with cached packages and their key."""
+def copy_example(ann):
     ann.folder = ann.home / "shop"
     ann.folder.mkdir(parents=True)
     (ann.home / "stead").symlink_to(PROJECT)
+    follow(ann, COPY)
+
+
+def prepare_channels(ann, tmp_path):
+    """Follow the channel guide for all three services, with cached packages and their key."""
+    copy_example(ann)
     shutil.copytree(Workshop(tmp_path).keys.path, ann.home / ".stead/cache/keys")
-    follow(ann, COPY + BUILD)
+    follow(ann, BUILD)
     api = build_variant("api", "examples/three-tier/api", {})
     add_results(ann, [*build_plan("postgresql"), *build_plan("nginx"), *api])
     (ann.folder / ".gitignore").write_text("results/\n")
-    ann.git("init", "--quiet")
+    path = ann.folder / "fleet.toml"
+    followed = r'ident = "acme/\1"\nupdate_strategy = "rolling"'
+    text = re.sub(r'plan = "[./]*(\w+)"', followed, path.read_text())
+    path.write_text(text.replace("[fleet]\n", '[fleet]\norigin_keys = ["acme.pub"]\n'))
 
 
 @pytest.mark.cold
-def test_four_empty_hosts_serve_three_tiers_and_survive_changes_of_hosts(lab, ann, tmp_path):
-    assert len((COPY + BUILD + START + ORDER).splitlines()) <= 8
-    prepare(ann, tmp_path)
-    depot, first, second, third = hosts = lab.boot(4)
-    roles = dict.fromkeys(hosts, ["web", "db"]) | {depot: ["depot"]}  # noqa: RUF024
+def test_three_empty_hosts_serve_three_tiers_and_survive_changes_of_hosts(lab, ann):
+    assert APPLY == "stead apply\n"
+    copy_example(ann)
+    first, second, third = hosts = lab.boot(3)
+    roles = dict.fromkeys(hosts, ["web", "db"])  # noqa: RUF024
     list_hosts(ann, roles)
-    assert not ann.json("apply", "fleet.toml", "--dry-run", code=Exit.PROBLEM_FOUND)["applied"]
-    assert lab.run(depot, "test -e /hab").returncode == 1
+    assert not ann.json("apply", "--dry-run", code=Exit.PROBLEM_FOUND)["applied"]
+    assert lab.run(first, "test -e /hab").returncode == 1
 
     began_at = time.monotonic()
-    follow(ann, START + ORDER, lab.address(first))
+    follow(ann, APPLY + ORDER, lab.address(first))
     print(f"served after {time.monotonic() - began_at:.0f} s at a load of {os.getloadavg()[0]:.1f}")
     follow(ann, INSPECT, second)
     assert not subprocess.check_output(["git", "status", "--porcelain"], cwd=ann.folder)
+    follow(ann, CHANGE + REVERT + WORKFLOW)
+    revisions = ann.json("releases")
+    assert len(revisions) == 3
+
+    (staging,) = lab.boot(1)
+    ann.commit("fleet.toml", "deploy@test.example.org", staging)
+    follow(ann, STAGING + ORDER, lab.address(staging))
 
     bob = ann.clone("bob")
     added, replacement = lab.boot(2)
@@ -103,7 +123,7 @@ def test_four_empty_hosts_serve_three_tiers_and_survive_changes_of_hosts(lab, an
 
     lost_address = lab.address(third)
     lab.power_off(third)
-    assert "web4" in bob.stead("apply", "fleet.toml", code=Exit.UNAVAILABLE)
+    assert "web3" in bob.stead("apply", "fleet.toml", code=Exit.UNAVAILABLE)
     roles[replacement] = roles.pop(third)
     list_hosts(bob, roles)
     bob.run("apply", "fleet.toml", "--yes")
@@ -121,11 +141,14 @@ def test_four_empty_hosts_serve_three_tiers_and_survive_changes_of_hosts(lab, an
         output = command.communicate()[0]
     assert command.returncode == 0, output
     bob.run("fleet", "status", "--check")
-    bob.run("--on", depot, "ring", "depart", "web4")
+    bob.run("--on", first, "ring", "depart", "web3")
+    follow(bob, DOWN)
+    for host in (*roles, staging):
+        assert lab.run(host, "test -e /hab").returncode == 1
 
 
 def test_ci_releases_and_a_backup_restores_the_fleet_on_new_hosts(lab, ann, tmp_path):
-    prepare(ann, tmp_path)
+    prepare_channels(ann, tmp_path)
     first, second = lab.boot(2)
     list_hosts(ann, {first: ["db", "depot"], second: ["db", "web"]})
     with ann.start("apply", "fleet.toml") as interrupted:
@@ -163,11 +186,11 @@ def test_ci_releases_and_a_backup_restores_the_fleet_on_new_hosts(lab, ann, tmp_
 
 
 def test_a_locked_fleet_is_operated_from_a_terminal_and_replaces_its_depot(lab, ann, tmp_path):
-    prepare(ann, tmp_path)
+    prepare_channels(ann, tmp_path)
     depot, first, added = lab.boot(3)
     list_hosts(ann, {depot: ["depot"], first: ["db", "web"]})
     ann.commit("fleet.toml", 'settings.synchronous_standby_names = "ANY 1 (*)"', "port = 8080")
-    ann.commit("fleet.toml", "users =", "alerts = true\nusers =")
+    ann.commit("fleet.toml", "origin_keys =", "alerts = true\norigin_keys =")
     _, upload, _ = START.splitlines()
     ann.run_on_terminal("apply", "fleet.toml", code=Exit.UNAVAILABLE)
     follow(ann, upload)

@@ -2,6 +2,7 @@
 
 import re
 import shlex
+import subprocess
 
 import pytest
 
@@ -105,3 +106,21 @@ def test_staging_never_touches_production_until_it_is_promoted(lab, ann):
     assert "build" not in list_actions(ann, "--from", "staging")
     ann.run("apply", "--from", "staging")
     assert read_release(lab, production) == read_release(lab, staging)
+
+
+def test_a_locked_fleet_builds_only_for_its_operators(lab, ann, tmp_path):
+    (host,) = lab.boot(1)
+    create_repository(ann, host)
+    ann.run("apply")
+    release = read_release(lab, host)
+    ann.env["STEAD_OPERATOR_KEY"] = key = str(tmp_path / "operator")
+    subprocess.run(["ssh-keygen", "-qt", "ed25519", "-N", "", "-C", "ann", "-f", key], check=True)
+    ann.run("ring", "lock", f"{key}.pub")
+
+    bob = ann.clone("bob")
+    bob.commit("web/src/word", "first", "second")
+    bob.run("apply", "--yes", code=Exit.DENIED)
+    assert read_release(lab, host) == release
+    bob.env["STEAD_OPERATOR_KEY"] = key
+    bob.run("apply")
+    assert read_release(lab, host) != release
