@@ -210,6 +210,8 @@ class GroupPlanner:
         if changes := tuple(diff_fields(*map(get_non_default_fields, (before, after)))):
             default = ("change", "no restart is needed")
             action, reason = SPEC_STEPS.get(reconcile(before, after).action, default)
+            if action == "restart" and [change.key for change in changes] == ["ident"]:
+                reason = "its release differs; the hosts take turns"
             if leaves_group := before.service_group != after.service_group:
                 reason += f"; the configuration of {before.service_group} no longer applies"
             author, hosts = self._authors.get(name, ""), self._name_staying_hosts(name)
