@@ -39,8 +39,9 @@ PLAN_NAMES = ("plan.toml", "plan.sh")
 FILES = ("default.toml", "service.toml", "build.toml")
 FOLDERS = ("hooks", "config", "config_install", "tests")
 CHECKS = "checks.toml"
+FLEET_STATE_DIR: Final = ".stead"  # The state and the keys of a fleet that runs on this machine.
 # These directories are never part of a build's input.
-NOT_OF_THE_PLAN = (".git", ".hg", ".svn", ".stead", "__pycache__")
+NOT_OF_THE_PLAN = (".git", ".hg", ".svn", FLEET_STATE_DIR, "__pycache__")
 
 
 @dataclass(frozen=True, slots=True)

@@ -102,6 +102,14 @@ def find_scope(
     return "" if is_named or (is_ambient and not is_explicit) else scope
 
 
+def is_local_command(words: str) -> bool:
+    """Return whether the words start with a command that only ever acts on this machine."""
+    line = CommandLine.parse(words.split())
+    if not line.path or line.path.startswith("aws ") or VERBS[line.path].get("scope"):
+        return False
+    return not (needs_depot(line.path, {"--running"}) or line.has_own_selector)
+
+
 def needs_depot(path: str, options: set[str]) -> bool:
     if path == "pkg audit":
         return "--running" in options

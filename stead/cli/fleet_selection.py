@@ -4,12 +4,18 @@ import os
 from collections.abc import Callable
 from pathlib import Path
 
-from stead.cli.fleet_commands import EVERYDAY_COMMANDS, RAW_OUTPUT_COMMANDS, CommandLine, find_scope
+from stead.cli.fleet_commands import (
+    EVERYDAY_COMMANDS,
+    RAW_OUTPUT_COMMANDS,
+    CommandLine,
+    find_scope,
+    is_local_command,
+)
 from stead.cli.project_commands import parse_project_command
 from stead.environments import DEFAULT_SUPERVISOR_DIR, ENVIRONMENT_VARIABLE
 from stead.fleet.selector import Selector, has_project, repeat_in_hints
-from steadlib.cli.console import warn
-from steadlib.errors import SteadError
+from steadlib.cli.console import hint_rewriters, warn
+from steadlib.errors import SteadError, UsageError
 
 Runner = Callable[[list[str]], int]
 
@@ -19,6 +25,7 @@ def run_for_fleet(args: list[str], run_here: Runner, run_without_fleet: Runner) 
     line = CommandLine.parse(args)
     if not line.path:
         return run_without_fleet(line.to_args())
+    hint_rewriters.is_local = is_local_command
     plain_line, option = line.split_selector()
     selector = Selector.parse(option or os.environ.get(ENVIRONMENT_VARIABLE, ""))
     has_file = selector.names_file or Path(selector.file).is_file()
@@ -37,6 +44,10 @@ def run_for_fleet(args: list[str], run_here: Runner, run_without_fleet: Runner) 
         )
         if command is not None or not (has_file or option):
             return run_without_fleet(line.to_args())
+    if option and is_local_command(line.path):
+        cause = "acts only on this machine, so --env cannot apply to it"
+        advice = "omit --env; to run a program in a service's environment, use stead run"
+        raise UsageError(f"stead {line.path}", cause, next=advice)
     scope = find_scope(
         plain_line,
         os.environ,

@@ -27,7 +27,7 @@ from stead.fleet.ring import Ring, RingState, build_too_old_error
 from stead.fleet.secrets.runner import SecretRunner, read_inputs
 from stead.fleet.steps import Step, StepLog, confirm, show_steps
 from stead.fleet.verdicts import fetch_verdicts, require_valid, stage_configs
-from steadlib.cli.console import say, show_json, warn
+from steadlib.cli.console import hint_rewriters, say, show_json, warn
 from steadlib.errors import (
     EXIT_DIFFERS,
     InputError,
@@ -272,8 +272,9 @@ def show_result(plan: FleetPlan, setup: HostSetup, revision: int, options: Apply
     differs = bool(plan.steps or plan.drift or setup.steps or setup.failures)
     if options.as_json:
         steps = [step.to_json_row() for step in (*setup.steps, *plan.steps)]
-        drift = [*map(str, setup.failures), *plan.drift]
-        result = {"steps": steps, "drift": drift, "notes": plan.notes, "revision": revision}
+        drift = list(map(hint_rewriters.messages, [*map(str, setup.failures), *plan.drift]))
+        notes = list(map(hint_rewriters.messages, plan.notes))
+        result = {"steps": steps, "drift": drift, "notes": notes, "revision": revision}
         source = describe_source(plan.state.fleet.ring, options)
         show_json({**result, "applied": not options.dry_run, **source})
     elif not differs and revision == plan.state.fleet.revision:

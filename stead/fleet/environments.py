@@ -39,9 +39,11 @@ def select_environment(top: Fields, environment: str) -> dict[str, Any]:
         for name in services.table
     }
     settings = top.subtable("fleet")
-    if name := settings.text("name", ""):
-        inherited = {"origin": name.lower(), **settings.table}
-        document["fleet"] = {**inherited, "name": f"{name}-{environment}"}
+    if not (name := settings.text("name", "")):
+        cause = "needs a name in [fleet], which tells its ring from that of production"
+        raise FormatError(overrides.subject, cause, next='add name = "NAME" to [fleet]')
+    inherited = {"origin": name.lower(), **settings.table}
+    document["fleet"] = {**inherited, "name": f"{name}-{environment}"}
     for service, table in overrides.subtable("service").table.items():
         if isinstance(table, Mapping) and table.keys() & {"ident", "plan"}:  # Each excludes one.
             inherited_table = document["service"].get(service, {})

@@ -145,6 +145,8 @@ class FleetFile(Struct, frozen=True, kw_only=True):
 
 def _has_hosts_table(path: Path) -> bool:
     """Return whether a file is another fleet file, such as that of staging."""
+    if path.name == "default.toml":  # These are the settings of a plan in the same directory.
+        return False
     with suppress(OSError):
         return re.search(rb"(?m)^\[hosts\]", path.read_bytes()) is not None
     return False

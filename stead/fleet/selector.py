@@ -25,10 +25,10 @@ SELECTOR_HELP: Final = (
     "Environment to use, such as staging, or another fleet file with an optional environment "
     f"[default: STEAD_ENV, or production in {FLEET_FILE}]."
 )
-# This matches the start of a suggested command, unless it has a selector or is for one machine.
+# This matches the start of a suggested command, unless it has a selector or is for a host's shell.
 HINT: Final = re.compile(
-    r"(?<![\w/.@=-])(?<!sudo )(?<!-u )stead (?=[a-z]|--on )"
-    r"(?!(?:plan|pkg build|origin key generate|sup (?:install|run|uninstall|upgrade))\b)"
+    r"(?<![\w/.@=-])(?<!sudo )(?<!-u )(?<!on that host: )(?<!on each host: )stead "
+    r"(?=(?:--on \S+ )?(?P<words>[a-z][a-z -]*))"
 )
 DEFAULT_APPLY: Final = re.compile(rf"\bstead apply {re.escape(FLEET_FILE)}\b")
 
@@ -83,7 +83,12 @@ class Selector(NamedTuple):
             return text
         text = DEFAULT_APPLY.sub("stead apply", text)
         text = text.replace(f"stead apply {self.file}", "stead apply")
-        return HINT.sub(lambda _: f"stead --env {shlex.quote(str(self))} ", text)
+        return HINT.sub(self._extend_hint, text)
+
+    def _extend_hint(self, hint: re.Match[str]) -> str:
+        if hint_rewriters.is_local is not None and hint_rewriters.is_local(hint["words"]):
+            return hint[0]
+        return f"stead --env {shlex.quote(str(self))} "
 
 
 def has_project() -> bool:

@@ -57,6 +57,7 @@ class HintRewriters(Struct):
 
     messages: Callable[[str], str] = str
     data: Callable[[str], str] = str
+    is_local: Callable[[str], bool] | None = None  # Whether a command's words allow no target.
 
 
 hint_rewriters: Final = HintRewriters()

@@ -28,7 +28,7 @@ from builder.execution.sandbox.view import (
     compute_mounts,
     is_under,
 )
-from builder.plan.folder import PlanPlace
+from builder.plan.folder import FLEET_STATE_DIR, PlanPlace
 from hart.ident import Ident
 from hart.root import Root
 from steadlib.files import is_visible_dir, is_visible_path, make_dirs
@@ -100,7 +100,7 @@ def create_sandbox(
         },
         hidden={
             str(path): is_visible_dir(path)
-            for path in iter_secret_paths(project, root, key_dir, host.homes)
+            for path in iter_secret_paths(project, location.application, root, key_dir, host.homes)
             if is_visible_path(path)
         },
         network=network,
@@ -141,12 +141,18 @@ def is_reachable_by_root(path: Path) -> bool:
 
 
 def iter_secret_paths(
-    project: Path, root: Root, keys: Path, homes: Collection[str]
+    project: Path, application: Path, root: Root, keys: Path, homes: Collection[str]
 ) -> Iterator[Path]:
     """Yield the paths that must be hidden even if they are inside the project."""
     yield keys
     yield root.path
     yield project / ".env"
+    # A fleet that runs on this machine keeps its keys beside its file.
+    for parent in (application, *application.parents):
+        if parent.is_relative_to(project):
+            yield parent / FLEET_STATE_DIR
+    for depth in ("*", "*/*"):
+        yield from project.glob(f"{depth}/{FLEET_STATE_DIR}")
     for home in homes:
         if is_under(home, [str(project)]):
             yield from (Path(home, name) for name in HOME_SECRET_PATHS)

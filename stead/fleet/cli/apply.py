@@ -175,7 +175,7 @@ def apply(
     from stead.fleet.commits import find_clone
     from stead.fleet.packages.releases import BuildOptions
 
-    repeat_in_hints(selected)
+    repeat_in_hints(selected, has_raw_output=True)  # A plan shows configuration values.
     options = ApplyOptions(
         root=root,
         dry_run=dry_run,

@@ -10,8 +10,9 @@ from typing import Final
 
 import click
 
+from stead.environments import PRODUCTION
 from stead.fleet.destination import select_fleet
-from stead.fleet.selector import Selector, selector_option
+from stead.fleet.selector import Selector, has_project, selector_option
 from stead.fleet.ssh.connections import Connections
 from stead.hosts.host import HostConnection, map_concurrently
 from stead.hosts.options import yes_option
@@ -33,9 +34,13 @@ REBOOT_TIMEOUT_S: Final = 900.0
 def connect(text: str) -> Iterator[RebootedHosts]:
     """Connect to the hosts of this directory's project, or else to those of the selected fleet."""
     selector = Selector.parse(text)
-    has_fleet = Path(selector.file).is_file() and not Path(PROJECT_FILE).exists()
+    # In a project's subdirectory, a fleet file takes precedence unless an environment is named.
+    is_for_project = (
+        has_project() if selector.environment != PRODUCTION else Path(PROJECT_FILE).exists()
+    )
+    has_fleet = Path(selector.file).is_file() and not is_for_project
     fleet = select_fleet(text) if selector.names_file or has_fleet else None
-    if fleet is None:
+    if fleet is None or (has_project() and not selector.names_file and not fleet.ssh_hosts):
         with connect_hosts(selector.environment, is_quiet=True) as hosts:
             yield describe_for_reboot(hosts)
         return

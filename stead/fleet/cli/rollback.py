@@ -118,7 +118,7 @@ def rollback(number: int | None, selector: str, *, dry_run: bool, yes: bool, as_
     deploys the working tree again, so revert the commit too. Beside fleet.toml, you can also run
     this command as `stead rollback`.
     """
-    present = select_fleet(selector)
+    present = select_fleet(selector, has_raw_output=True)
     target = choose_target(fetch_fleet_state(present).history, number)
     text = read_applied_text(present.path, target)
     assert target.checkout is not None

@@ -73,7 +73,7 @@ def stop_local_fleet(fleet: FleetFile, *, purge: bool, yes: bool) -> list[str]:
 
     machine = LocalMachine(fleet)
     if not machine.directory.exists():
-        return []
+        return list(fleet.hosts) if machine.stop_orphans() else []
     deletion = [f"delete {machine.directory} with all data"] if purge else []
     confirm_plan(["stop all services of the fleet on this machine", *deletion], yes=yes)
     machine.create_directory()

@@ -15,7 +15,7 @@ import sys
 import time
 from collections.abc import Sequence
 from contextlib import suppress
-from functools import cached_property
+from functools import cached_property, partial
 from pathlib import Path
 from typing import Final
 
@@ -45,6 +45,14 @@ POLL_S: Final = 0.1
 STOP_TIMEOUT_S: Final = 30.0
 
 
+def is_server_in(directory: str, process: procfs.Stat) -> bool:
+    """Return whether a process is a supervisor or a depot that works in the directory."""
+    with suppress(OSError):
+        is_here = str(Path(f"/proc/{process.pid}/cwd").readlink()) == directory
+        return is_here and b"\0stead\0" in Path(f"/proc/{process.pid}/cmdline").read_bytes()
+    return False
+
+
 class LocalMachine:
     def __init__(self, fleet: FleetFile) -> None:
         if sys.platform != "linux":
@@ -62,6 +70,7 @@ class LocalMachine:
 
     def create_directory(self) -> None:
         """Create the directory, which Git ignores, and lock it until this process exits."""
+        self.stop_orphans()
         make_dirs(self.directory)
         write_atomic(self._top / ".gitignore", b"*\n", mode=0o644, durable=False)
         take_lock(str(self.directory / "lock"), "another command for this fleet", say)
@@ -151,16 +160,25 @@ class LocalMachine:
         if self.read_supervisor_build() is not None:
             send(str(self.root.path), Terminate())
         self.depot.stop()
-        for _ in poll_until(time.monotonic() + STOP_TIMEOUT_S, POLL_S):
-            if not procfs.find_live_processes(lambda process: self._owns(process.pid)):
-                return
+        self._await_exit(str(self.directory.resolve()))
 
-    def _owns(self, pid: int) -> bool:
-        """Return whether a process is one of the two servers, which work in the directory."""
-        with suppress(OSError):
-            is_here = Path(f"/proc/{pid}/cwd").readlink() == self.directory.resolve()
-            return is_here and b"\0stead\0" in Path(f"/proc/{pid}/cmdline").read_bytes()
-        return False
+    def stop_orphans(self) -> bool:
+        """Stop the servers whose directory was deleted, and return whether there were any."""
+        deleted = f"{self.directory.resolve()} (deleted)"
+        pids = procfs.find_live_processes(partial(is_server_in, deleted))
+        if pids:
+            say(f"stopping the fleet whose state was deleted from {self.directory}")
+        for pid in pids:
+            procfs.send_signal(pid, signal.SIGTERM, partial(is_server_in, deleted))
+        self._await_exit(deleted)
+        return bool(pids)
+
+    def _await_exit(self, directory: str) -> None:
+        for _ in poll_until(time.monotonic() + STOP_TIMEOUT_S, POLL_S):
+            if not (pids := procfs.find_live_processes(partial(is_server_in, directory))):
+                return
+        cause = f"still has the processes {', '.join(map(str, pids))}"
+        raise ServiceError(f"the fleet {self.ring}", cause, next="stop them, or repeat the command")
 
     def delete(self) -> None:
         """Delete all state, and that of builds unless another local fleet remains."""

@@ -18,6 +18,7 @@ from pathlib import Path
 from typing import TYPE_CHECKING, NamedTuple
 
 from msgspec import Struct
+from msgspec.structs import replace
 
 from hart.ident import Ident
 from hart.target import host_target
@@ -70,6 +71,13 @@ class Releases(Struct, frozen=True, kw_only=True):
     steps: tuple[Step, ...] = ()
     notes: tuple[str, ...] = ()
     drift: tuple[str, ...] = ()
+
+
+def refuse_edits(name: str, edits: Sequence[str]) -> None:
+    if edits:
+        cause = f"have changed during the build: {summarize_names(edits)}"
+        advice = "apply the file again; if the build writes these files, let Git ignore them"
+        raise ConflictError(f"the sources of {name}", cause, next=advice)
 
 
 class ReleaseFinder:
@@ -142,14 +150,18 @@ class ReleaseFinder:
         return next((build for build in builds if build.sources == key), None)
 
     def _read_sources(self, name: str) -> Sources:
-        from stead.fleet.packages import sources  # This loads a part of the builder.
-
         plan, target = self._fleet.plans[name], self._choose_target(name)
         for other, known in self._sources.items():
             if (self._fleet.plans[other], self._choose_target(other)) == (plan, target):
                 return self._sources.setdefault(name, known)
-        self._sources[name] = sources.read_sources(plan, target, self._fleet.list_own_paths())
+        self._sources[name] = self._hash_sources(name)
         return self._sources[name]
+
+    def _hash_sources(self, name: str) -> Sources:
+        from stead.fleet.packages.sources import read_sources  # This loads a part of the builder.
+
+        fleet, target = self._fleet, self._choose_target(name)
+        return read_sources(fleet.plans[name], fleet.origin, target, fleet.list_own_paths())
 
     def _choose_target(self, name: str) -> str:
         """Return the target of a service's hosts. Without any, it is that of the other hosts."""
@@ -213,12 +225,20 @@ class ReleaseFinder:
             return self._build(name, "it has no release yet" if is_new else "its sources differ")
         if not self._is_available(name, recorded):
             return self._build(name, f"neither the depot nor a host has {recorded.release}")
-        if recorded.plan_hash != self._sources[name].plan_hash:
-            self._notes.append(
-                f"your Stead has another plan for {name} than {recorded.release} was built from; "
-                f"to use it: stead apply fleet.toml --rebuild {name}"
-            )
+        if doubt := self._describe_doubt(name, recorded):
+            advice = f"to build it again: stead apply fleet.toml --rebuild {name}"
+            self._notes.append(f"{name} keeps {recorded.release}, although {doubt}; {advice}")
         return recorded
+
+    def _describe_doubt(self, name: str, recorded: Build) -> str:
+        """Return why a new build of the same sources might differ, or "" if it would not."""
+        sources = self._sources[name]
+        if sources.local_hash in ("", recorded.local_hash):
+            return sources.unknown
+        if self._fleet.plans[name].is_shipped:
+            return "your Stead has another plan for it"
+        names = summarize_names(sorted(sources.local_files))
+        return f"its build may read files that Git ignores, and they differ: {names}"
 
     def _is_available(self, name: str, build: Build) -> bool:
         return build.release not in self._missing or self._restore(name, build.release)
@@ -264,20 +284,22 @@ class ReleaseFinder:
         self._take(Step("build", name, f"{reason}; plan: {self._fleet.plans[name].text}"))
         if self._is_dry_run:
             return None
-        from stead.fleet.packages import building, sources  # Most commands build nothing.
+        from stead.fleet.packages import building  # Most commands build nothing.
 
         self._site.check_upload()
         fleet, target, before = self._fleet, self._choose_target(name), self._sources[name]
         job = building.BuildJob(fleet, self._site, name, target, self._systems[name])
         builder = job.open_builder(self._options.accepted)
         release = builder.build_application(force=name in self._options.rebuilt)
-        after = sources.read_sources(fleet.plans[name], target, fleet.list_own_paths())
-        if edits := before.list_edits(after):
-            cause = f"have changed during the build: {summarize_names(edits)}"
-            advice = "apply the file again; if the build writes these files, let Git ignore them"
-            raise ConflictError(f"the sources of {name}", cause, next=advice)
+        after = self._hash_sources(name)
+        refuse_edits(name, before.list_edits(after, with_pins=False))
+        is_pinned = False
         if after.files != before.files:
-            self._notes.append(f"the build has pinned the downloads of {name}; commit its plan")
+            # The build has pinned a download, or the user has edited the plan meanwhile. Only in
+            # the first case does the builder find nothing to do.
+            first_release, release = release, builder.build_application()
+            refuse_edits(name, after.list_edits(self._hash_sources(name)))
+            is_pinned = release == first_release
         archives, keys = job.read_result(builder, release)
         self._keys = {**keys, **self._keys}
         if self._site.own_depot is not None:
@@ -285,7 +307,12 @@ class ReleaseFinder:
         else:
             builder.upload([artifact.path for artifact in archives.artifacts])
         names = tuple(sorted(keys))
-        return Build(sources=after.key, release=release, keys=names, plan_hash=after.plan_hash)
+        build = Build(sources=after.key, release=release, keys=names, local_hash=after.local_hash)
+        if is_pinned:  # A CI job discards the pins, so the commit itself must find the release too.
+            self._notes.append(f"the build has pinned the downloads of {name}; commit its plan")
+            unpinned = replace(build, sources=before.key)
+            self._earlier = replace(self._earlier, builds=(unpinned, *self._earlier.builds))
+        return build
 
     def _list_trusted_keys(self) -> list[str]:
         return [*self._fleet.origin_keys, *(key.text for key in self._keys.values())]

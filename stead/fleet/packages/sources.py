@@ -1,13 +1,17 @@
 """Hash the sources of a plan, so that every clone of a commit arrives at the same value.
 
 - The sources are the files that the build may read, as builder/inputs/scope.py finds them. Files
-  that Git ignores count only if the plan names them. Fleet files never count.
+  that Git ignores count only if the plan names them, or if they are part of the plan itself.
+  Fleet files never count.
 - A file counts with its path, its content and whether it is executable.
-- The architecture, an image's build arguments and the variables in `pass_env` count too.
+- The origin, the architecture, an image's build arguments and those in `pass_env` count too.
 - Nothing about this machine counts, nor does the commit itself. A revert therefore has the same
   hash as the commit that it returns to.
 - A plan that ships with Stead counts only with its name, so that a colleague's other version of
   Stead restarts no database.
+
+Inputs that may differ between clones of one commit have a second hash. It causes no build, but the
+command says when it differs from the release's.
 """
 
 from __future__ import annotations
@@ -23,16 +27,18 @@ from typing import Final
 from msgspec import Struct
 
 from builder.inputs.scope import find_scope, resolve, walk_filtered
-from builder.plan.folder import locate, read_text
+from builder.plan.folder import FILES, NOT_OF_THE_PLAN, PlanPlace, locate, read_optional, read_text
 from builder.plan.model import Plan
-from builder.plan.plan_toml import read_plan
+from builder.plan.plan_toml import read_build_toml, read_plan
 from builder.source.folder import select_files
+from hart.editor_files import is_editor_file
 from hart.image.build_values import locate_files, read_values
 from stead.fleet.plan_source import PlanSource
 from steadlib.errors import NotFoundError
 from steadlib.files import translate_os_errors, walk
 
 HASH_BYTES: Final = 12
+INSTALLED_DIRS: Final = ("node_modules", ".venv", "venv")  # These are too large to read each time.
 # A first build pins its downloads in these files.
 PINNING_FILES: Final = ("plan.toml", "conda.lock", "pylock.toml")
 
@@ -43,47 +49,50 @@ class Sources(Struct, frozen=True, kw_only=True):
     Attributes:
         files: The digest of each file, by its path relative to the plan's directory.
         settings: The other inputs.
+        local_files: The digests of the inputs that do not follow from the commit: the files of a
+            plan that ships with Stead, or the ignored files in directories that the steps mention.
         paths: The files and directories in which the sources lie.
+        unknown: The reason why some inputs cannot be determined, or "".
     """
 
     files: Mapping[str, str]
     settings: Mapping[str, str]
+    local_files: Mapping[str, str] = {}
     paths: tuple[Path, ...] = ()
-    is_shipped: bool = False
+    unknown: str = ""
 
     @property
     def key(self) -> str:
         """The hash under which the release is recorded."""
-        return _hash([self.settings] if self.is_shipped else [self.settings, self.files])
+        return _hash([self.settings, self.files])
 
     @property
-    def plan_hash(self) -> str:
-        return _hash(self.files) if self.is_shipped else ""
+    def local_hash(self) -> str:
+        return _hash(self.local_files) if self.local_files else ""
 
-    def list_edits(self, later: Sources) -> list[str]:
-        """Return the files that differ in a later state, except for those that a build pins."""
+    def list_edits(self, later: Sources, *, with_pins: bool = True) -> list[str]:
+        """Return the files that differ in a later state, optionally without those of pins."""
         names = self.files.keys() | later.files.keys()
         changed = (name for name in names if self.files.get(name) != later.files.get(name))
-        return sorted(name for name in changed if Path(name).name not in PINNING_FILES)
+        return sorted(name for name in changed if with_pins or Path(name).name not in PINNING_FILES)
 
 
-def read_sources(source: PlanSource, target: str, ignored: Collection[Path]) -> Sources:
+def read_sources(
+    source: PlanSource, origin: str, target: str, ignored: Collection[Path]
+) -> Sources:
     """Read the sources for one architecture, without the `ignored` files and directories."""
+    settings = {"origin": origin, "target": target}
     if source.is_shipped:
         # A wheel has copies in place of the repository's symlinks.
         paths = {name: source.directory / name for name, _ in walk(resolve(source.directory))}
         files = {name: _hash_file(path) for name, path in paths.items() if path.is_file()}
-        return Sources(
-            files=files, settings={"target": target, "plan": source.text}, is_shipped=True
-        )
+        return Sources(files={}, settings={**settings, "plan": source.text}, local_files=files)
     try:
         place = locate(source.directory, target)
     except NotFoundError as error:
         error.next = f"correct the path, or generate a plan: cd {source.text} && stead plan init"
         raise
-    plan = Plan(origin=None, name="any", version="0")  # A plan.sh has to run to say more.
-    if not place.is_shell:
-        plan = read_plan(read_text(place.file), thing=str(place.file))
+    plan = _read_plan(place)
     application, skipped = resolve(place.application), set(map(resolve, ignored))
     scope = find_scope(place, plan, skipped)
     tops = {scope.own, *scope.filtered, *scope.named, *scope.links}
@@ -91,18 +100,51 @@ def read_sources(source: PlanSource, target: str, ignored: Collection[Path]) -> 
         tops.add(scope.project)
     tops = {top for top in tops if top.is_relative_to(scope.project) or top == scope.own}
     found = {
-        resolve(place.file),
+        *_list_plan_files(place),
         *(path for top in tops for path in _list_files(top, scope.outputs)),
     }
     for folder in plan.folders:
         found.update(select_files(folder, application, without=list(skipped)).files)
     secrets = locate_files(plan.image.secrets.values() if plan.image else (), application)
-    found -= {*skipped, *secrets.values()}
+    uncounted = {*skipped, *secrets.values()}
+    named = {path for top in scope.named & tops for path in _walk_written(top, scope.outputs)}
+    base = resolve(source.directory)
     return Sources(
-        files=_read_digests(found, resolve(source.directory)),
-        settings={"target": target, **_read_variables(plan, application)},
+        files=_read_digests(found - uncounted, base),
+        settings={**settings, **_read_variables(plan, application)},
+        local_files=_read_digests(named - found - uncounted, base),
         paths=tuple(sorted(tops)),
+        unknown=scope.unknown,
     )
+
+
+def _read_plan(place: PlanPlace) -> Plan:
+    if not place.is_shell:
+        return read_plan(read_text(place.file), thing=str(place.file))
+    text = read_optional(place.directory, "build.toml") or ""
+    build = read_build_toml(text, thing=str(place.directory / "build.toml"))
+    return Plan(origin=None, name="any", version="0", build=build)  # It has to run to say more.
+
+
+def _list_plan_files(place: PlanPlace) -> Iterator[Path]:
+    """Yield the files that the builder reads from a plan's directory, whatever Git ignores."""
+    directory = resolve(place.directory)
+    yield resolve(place.file)
+    yield from (directory / name for name in FILES)
+    for name in ("hooks", "config", "config_install"):
+        yield from _walk_written(directory / name, ())
+
+
+def _walk_written(top: Path, skipped: Collection[Path]) -> Iterator[Path]:
+    """Yield the files below a directory, except for those of editors and package managers."""
+    for base, directories, names in os.walk(top):
+        parent = Path(base)
+        directories[:] = [
+            name
+            for name in directories
+            if name not in (*NOT_OF_THE_PLAN, *INSTALLED_DIRS) and parent / name not in skipped
+        ]
+        yield from (parent / name for name in names if not is_editor_file(name))
 
 
 def _list_files(top: Path, skipped: Collection[Path]) -> Iterator[Path]:

@@ -17,7 +17,6 @@ from stead.fleet.steps import Step, confirm, show_steps
 from steadlib.cli.console import say
 from steadlib.cli.invocation import use_relay
 from steadlib.errors import SteadError
-from supervisor.features.fleet.core.declaration import Declaration
 from supervisor.features.fleet.core.validation import validate
 
 
@@ -72,7 +71,7 @@ def set_up_hosts(setup: Setup, options: ApplyOptions) -> list[Step]:
     fleet = setup.fleet
     setup.survey()
     state = read_ring(setup)
-    setup.place_depot(state.fleet.declaration if state else Declaration())
+    setup.place_depot(state.fleet if state else None)
     steps = [Step("set up", host, ", ".join(lines)) for host, lines in setup.describe().items()]
     # An invalid file is rejected before the setup changes any host.
     if setup.is_new_ring:

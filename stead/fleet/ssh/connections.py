@@ -98,7 +98,7 @@ class Connections(ExitStack):
                     if is_set_up(ssh):
                         raise
                     raise NotFoundError(
-                        entry, "is not set up", next=f"stead apply {self.fleet.source}"
+                        entry, "is not set up", next="stead apply fleet.toml"
                     ) from None
                 self._agents[entry].offer_signing(sign_forwarded)
             return self._agents[entry]

@@ -6,12 +6,22 @@ from collections.abc import Sequence
 
 from stead.fleet.fleet_file import DEPOT_ROLE, FleetFile, find_depot_host
 from supervisor.features.fleet.core.declaration import Declaration
+from supervisor.features.fleet.messages import FleetState
 
 
 def find_declared_depot_host(declaration: Declaration) -> str:
     """Return the host on which Stead runs the declared depot, or "" if it runs none."""
     with_role = (key for key, host in declaration.hosts.items() if DEPOT_ROLE in host.roles)
     return declaration.depot_host or (next(with_role, "") if declaration.depot_authority else "")
+
+
+def is_depot_alive(state: FleetState | None) -> bool:
+    """Return whether the ring reaches the host on which Stead runs the declared depot."""
+    if state is None:
+        return False
+    declared = state.declaration.hosts.get(find_declared_depot_host(state.declaration))
+    reachable = {host.member_id for host in state.hosts if host.is_reachable}
+    return declared is not None and declared.member_id in reachable
 
 
 def choose_depot_host(

@@ -12,7 +12,7 @@ from contextlib import suppress
 
 from stead.fleet.ssh import rules
 from stead.fleet.ssh.connections import Connections
-from stead.fleet.ssh.depot_host import choose_depot_host, find_declared_depot_host
+from stead.fleet.ssh.depot_host import choose_depot_host, find_declared_depot_host, is_depot_alive
 from stead.fleet.ssh.operations import DepotAddress, StartDepot
 from stead.fleet.ssh.rules import HostSurvey
 from stead.hosts import install, operations, ring
@@ -25,7 +25,7 @@ from stead.hosts.ring_addresses import AddressSettings, assign_addresses, get_ip
 from steadlib.errors import ErrorCode, SteadError, UnavailableError
 from steadlib.polling import poll_until
 from supervisor.features.fleet.core.declaration import Declaration
-from supervisor.features.fleet.messages import GetFleet
+from supervisor.features.fleet.messages import FleetState, GetFleet
 from supervisor.model.messages.ring import JoinRing
 
 
@@ -59,13 +59,17 @@ class Setup:
         if not self._list_key_holders():
             self._refuse_second_ring(list(self.fleet.hosts))
 
-    def place_depot(self, declaration: Declaration) -> None:
+    def place_depot(self, fleet_state: FleetState | None) -> None:
         """Choose the depot's host. Until the depot is started, it has its declared address."""
+        declaration = fleet_state.declaration if fleet_state else Declaration()
         usable = self.connections.usable
         # An interrupted first apply may have started a depot that no revision records.
         started = [entry for entry in usable if self.surveys[entry].has_own_depot]
         is_new = self.is_new_ring or (bool(started) and not declaration.hosts)
         candidates = list(dict.fromkeys([*started, *usable]))
+        previous = find_declared_depot_host(declaration)
+        if previous in self.fleet.hosts and is_depot_alive(fleet_state):
+            candidates.append(previous)  # One failed login must not move the depot.
         self.depot_host = choose_depot_host(self.fleet, declaration, candidates, is_new=is_new)
         self.depot = None
         if self.depot_host in usable:

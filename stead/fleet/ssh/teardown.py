@@ -60,6 +60,8 @@ def describe(surveys: dict[str, HostSurvey], *, purge: bool) -> list[str]:
             lines.append(f"{entry}: stop {services}; delete Stead and all data, logs and secrets")
         else:
             lines.append(f"{entry}: stop {services}; keep all data")
+        if purge and survey.has_own_depot:
+            lines.append(f"{entry}: delete the depot, with its channels and all uploaded releases")
     return lines
 
 

@@ -96,6 +96,13 @@ def test_an_unknown_environment_does_not_fall_back_to_production(route):
         route("rollout status --env stagign")
 
 
+@pytest.mark.parametrize("command", ["svc exec", "ring key list", "sup uninstall"])
+def test_a_command_for_this_machine_refuses_an_environment(route, command):
+    with raises_error("usage", thing=f"stead {command}"):
+        route(f"--env staging {command}")
+    assert route(command, "STEAD_ENV=staging") is None
+
+
 @pytest.mark.parametrize("line", ["svc exec web grep -e x", "svc run-once job -- --env x"])
 def test_another_programs_option_selects_no_environment(line):
     command = CommandLine.parse(line.split())

@@ -48,6 +48,7 @@ def test_tables_are_merged_and_other_values_are_replaced():
 
 def test_nothing_that_names_productions_resources_is_inherited():
     document = select(
+        'fleet.name = "shop"\n'
         'role.web.aws.instance_type = "t3.small"\n'
         'service.api = { roles = ["web"], aws_role = "x", load_balancers = ["y"], run_on = "a" }\n'
         f"[environments.staging]\n{HOSTS}"
@@ -74,3 +75,9 @@ def test_a_plan_and_an_ident_replace_each_other():
 def test_an_error_names_its_place(overrides, environment, code, thing):
     with raises_error(code, thing=thing):
         parse(overrides, environment)
+
+
+def test_an_environment_needs_a_name_to_get_its_own_ring():
+    document = {"hosts": {"a": []}, "environments": {"staging": {"hosts": {"b": []}}}}
+    with raises_error("format", thing="fleet.toml [environments] [staging]"):
+        parse_fleet_file(document, "fleet.toml", "staging")

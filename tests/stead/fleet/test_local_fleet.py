@@ -2,8 +2,10 @@
 
 import json
 import os
+import shutil
 import signal
 import subprocess
+from concurrent.futures import ThreadPoolExecutor
 from contextlib import suppress
 from pathlib import Path
 
@@ -44,6 +46,15 @@ run = '''
 echo "serving WORD"
 exec sleep 100000
 '''
+"""
+SHELL_PLAN = """\
+pkg_name=api
+pkg_version=1
+pkg_svc_user=root
+pkg_svc_group=root
+pkg_svc_run="sleep 100000"
+do_build() { :; }
+do_install() { find "$SRC_PATH" > "$pkg_prefix/listing"; }
 """
 
 
@@ -172,3 +183,36 @@ def test_each_commit_runs_on_this_machine_and_a_purge_leaves_nothing(fleet):
     assert not fleet.list_processes()
     assert not (fleet.directory / ".stead").exists()
     assert [path for path in fleet.home.rglob("*") if path.is_file()] == []
+
+
+def test_a_plan_that_is_edited_during_its_build_is_built_again(fleet):
+    fleet.commit_word("first")
+    plan, release = fleet.directory / "api/plan.toml", fleet.directory / "api/.continue"
+    (fleet.directory / ".gitignore").write_text(".continue\n")
+    wait = 'touch started; until ls -a "$plan_dir" | grep -q continue; do sleep 0.1; done'
+    plan.write_text(f"{plan.read_text()}[steps]\ninstall = '{wait}'\n")
+    with ThreadPoolExecutor() as pool:
+        applied = pool.submit(fleet.apply)
+        until("the build starts", lambda: any(fleet.base.rglob("started")), within_s=120)
+        plan.write_text(plan.read_text().replace("first", "second"))
+        release.touch()
+        applied.result()
+    until("the edited release logs", lambda: "serving second" in fleet.run("logs").stdout)
+    assert fleet.apply() == []
+
+
+def test_a_build_cannot_read_the_keys_and_deleted_state_leaves_no_process(fleet):
+    (fleet.directory / "fleet.toml").write_text(
+        FLEET.replace("./api", ".") + '[config."api.default"]\nword = "use stead why"\n'
+    )
+    (fleet.directory / "default.toml").write_text('word = ""\n')
+    (fleet.directory / "plan.sh").write_text(SHELL_PLAN)
+    (step,) = (item for item in fleet.query("apply")["steps"] if item["act"] == "configure")
+    assert step["changes"][0]["after"] == "use stead why"
+    (listing, *_) = fleet.directory.glob(".stead/**/pkgs/shop/api/*/*/listing")
+    assert "plan.sh" in listing.read_text()
+    assert ".key" not in listing.read_text()
+
+    shutil.rmtree(fleet.directory / ".stead")
+    fleet.run("down", "--yes")
+    assert not fleet.list_processes()

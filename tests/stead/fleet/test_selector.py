@@ -5,6 +5,7 @@ import shlex
 import pytest
 
 from stead.cli.fleet_commands import CommandLine
+from stead.cli.fleet_commands import is_local_command
 from stead.fleet.selector import Selector, repeat_in_hints
 from steadlib.cli.console import hint_rewriters, say, show_json, show_lines
 from tests.support.errors import raises_error
@@ -18,6 +19,7 @@ def _work_outside_a_project(tmp_path, monkeypatch):
     monkeypatch.chdir(tmp_path)
     for stream in ("messages", "data"):  # `repeat_in_hints` replaces them.
         monkeypatch.setattr(hint_rewriters, stream, str)
+    monkeypatch.setattr(hint_rewriters, "is_local", is_local_command)
 
 
 @pytest.mark.parametrize(
@@ -61,6 +63,8 @@ def test_every_suggested_command_gets_the_selector_once(hint, expected):
         "instead of this",
         "stead plan init",
         "stead sup install",
+        "stead svc exec api sh",
+        "on that host: stead ring join",
         "stead --env production status",
     ],
 )

@@ -51,7 +51,7 @@ class Build(Struct, frozen=True, kw_only=True, omit_defaults=True):
     sources: str  # The hash of the sources.
     release: str
     keys: tuple[str, ...]  # The names of the keys that have signed it and its dependencies.
-    plan_hash: str = ""  # For a plan that ships with Stead, the hash of its files at that time.
+    local_hash: str = ""  # The hash of the inputs that may differ between clones of one commit.
 
 
 class Declaration(Struct, frozen=True, kw_only=True, omit_defaults=True):

@@ -32,14 +32,14 @@ def git(directory, *arguments):
     assert result.ok, result
 
 
-def read(directory, plan=".", target=TARGET):
+def read(directory, plan=".", target=TARGET, origin="shop"):
     document = {
         "fleet": {"name": "shop"},
         "hosts": {"localhost": ["web"]},
         "service": {"api": {"plan": plan, "roles": ["web"]}},
     }
     fleet = parse_fleet_file(document, str(directory / "fleet.toml"))
-    return read_sources(fleet.plans["api"], target, fleet.list_own_paths())
+    return read_sources(fleet.plans["api"], origin, target, fleet.list_own_paths())
 
 
 def write(path, text):
@@ -101,22 +101,56 @@ def test_the_architecture_and_passed_variables_count_but_a_proxy_does_not(clone,
     assert read(clone).key != before
 
 
+def test_the_origin_counts(clone):
+    assert read(clone, origin="other").key != read(clone).key
+
+
+@pytest.mark.parametrize("name", ["config/app.log", "default.toml"])
+def test_a_packaged_file_counts_even_if_it_is_ignored_or_resembles_a_fleet_file(clone, name):
+    before = read(clone).key
+    write(clone / name, "[hosts]\n")
+    assert read(clone).key != before
+
+
+def test_the_passed_variables_of_a_shell_plan_count(clone, monkeypatch):
+    write(clone / "shell/plan.sh", "pkg_name=api\n")
+    write(clone / "shell/build.toml", 'pass_env = ["EDITION"]\n')
+    before = read(clone, "./shell").key
+    monkeypatch.setenv("EDITION", "second")
+    assert read(clone, "./shell").key != before
+
+
+def test_an_ignored_file_in_a_copied_directory_changes_only_the_local_hash(clone):
+    steps = '[steps]\ninstall = \'cp -r "$plan_dir/app" "$prefix"\'\n'
+    write(clone / "plan.toml", FILES["plan.toml"] + steps)
+    write(clone / "app/main.py", "")
+    clean = read(clone)
+    write(clone / "app/node_modules/left.log", "")
+    assert not read(clone).local_hash
+    write(clone / "app/bundle.log", "first")
+    first = read(clone)
+    write(clone / "app/bundle.log", "second")
+    assert clean.key == first.key == read(clone).key
+    assert len({clean.local_hash, first.local_hash, read(clone).local_hash}) == 3
+
+
 def test_pinning_a_download_is_no_edit_during_a_build(clone):
     before = read(clone)
     write(clone / "plan.toml", FILES["plan.toml"] + "# Pinned.\n")
     (clone / "hooks/init").unlink()
-    assert before.list_edits(read(clone)) == ["hooks/init"]
+    assert before.list_edits(read(clone), with_pins=False) == ["hooks/init"]
+    assert before.list_edits(read(clone)) == ["hooks/init", "plan.toml"]
 
 
 def test_another_version_of_a_shipped_plan_keeps_its_release(clone, tmp_path):
     newer = shutil.copytree(clone / "hooks", tmp_path / "newer")
     write(newer / "run", "")
     old, new = (
-        read_sources(PlanSource("redis", directory, is_shipped=True), TARGET, [])
+        read_sources(PlanSource("redis", directory, is_shipped=True), "shop", TARGET, [])
         for directory in (clone / "hooks", newer)
     )
     assert old.key == new.key
-    assert old.plan_hash != new.plan_hash
+    assert old.local_hash != new.local_hash
 
 
 @pytest.mark.parametrize("plan", ["./missing", "./empty"])
