@@ -29,7 +29,20 @@ def split_target(target: str) -> tuple[str, int]:
 
 
 def render_bind_address(bind: str) -> tuple[str, str]:
-    """Return templates for a server's address and port. A local one may listen only on loopback."""
-    ip = f"bind.{bind}.first.sys.ip"
+    """Return templates for a server's address and port.
+
+    In a group with a leader, only that member accepts writes, so it is the server.
+    """
+    leader, first = (_render_member_address(f"bind.{bind}.{key}") for key in ("leader", "first"))
+    host, port = (
+        f"{{{{#if bind.{bind}.leader}}}}{of_leader}{{{{else}}}}{of_first}{{{{/if}}}}"
+        for of_leader, of_first in zip(leader, first, strict=True)
+    )
+    return host, port
+
+
+def _render_member_address(member: str) -> tuple[str, str]:
+    """Return templates for a member's address and port. A local one may listen only on loopback."""
+    ip = f"{member}.sys.ip"
     host = f"{{{{#if (eq {ip} sys.ip)}}}}127.0.0.1{{{{else}}}}{{{{sh {ip}}}}}{{{{/if}}}}"
-    return host, f"{{{{sh bind.{bind}.first.cfg.port}}}}"
+    return host, f"{{{{sh {member}.cfg.port}}}}"

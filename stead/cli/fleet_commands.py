@@ -103,9 +103,11 @@ def find_scope(
 
 
 def is_local_command(words: str) -> bool:
-    """Return whether the words start with a command that only ever acts on this machine."""
+    """Return whether the words start with no command, or one that acts only on this machine."""
     line = CommandLine.parse(words.split())
-    if not line.path or line.path.startswith("aws ") or VERBS[line.path].get("scope"):
+    if not line.path:
+        return True
+    if line.path.startswith("aws ") or VERBS[line.path].get("scope"):
         return False
     return not (needs_depot(line.path, {"--running"}) or line.has_own_selector)
 

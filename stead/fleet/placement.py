@@ -198,14 +198,6 @@ def plan_hosts(
             yield from plan_roles(subject, before.roles, after.roles)
 
 
-def advise_on_former_hosts(new: Declaration, state: RingState) -> Iterator[str]:
-    """Say how the lost hosts that have left the file can also leave the ring."""
-    for member_id in new.former_hosts:
-        host = state.members.get(member_id)
-        if host is not None and not host.is_reachable and not host.claimed_roles:
-            yield f"{host.name} is not in the file; if it is lost: stead ring depart {member_id}"
-
-
 def plan_roles(subject: str, before: Collection[str], after: Collection[str]) -> Iterator[Step]:
     if changes := tuple(diff_fields({"roles": sorted(before)}, {"roles": sorted(after)})):
         is_removal = not set(before).issubset(after)

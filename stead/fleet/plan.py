@@ -104,7 +104,6 @@ def build_plan(inputs: PlanInputs) -> FleetPlan:
         notes=[
             *secrets.notes,
             *electors.notes,
-            *placement.advise_on_former_hosts(new, state),
             *unchecked,
             *groups.notes,
             *map(_warn_about_replacement, replaced_services),

@@ -57,6 +57,13 @@ def test_variables_override_the_setup_but_not_a_bound_connection() -> None:
     assert export(cfg, postgresql=AbsentBind())["HOST"] == "db"
 
 
+@pytest.mark.parametrize(("has_leader", "expected"), [(True, "10.0.0.2"), (False, "10.0.0.1")])
+def test_a_connection_goes_to_the_leader_if_the_group_has_one(has_leader, expected) -> None:
+    first, leader = ({"sys": {"ip": f"10.0.0.{n}"}, "cfg": {"port": 5432}} for n in (1, 2))
+    bind = {"first": first, "leader": leader if has_leader else None}
+    assert export({}, postgresql=bind)["HOST"] == expected
+
+
 def test_process_has_its_own_connections() -> None:
     cfg = {"redis": {"password": "generated", "literal_password": ""}}
     assert export(cfg, "worker")["HOST"] == "redis://:@127.0.0.1:port/1"

@@ -54,7 +54,7 @@ pkg_svc_user=root
 pkg_svc_group=root
 pkg_svc_run="sleep 100000"
 do_build() { :; }
-do_install() { find "$SRC_PATH" > "$pkg_prefix/listing"; }
+do_install() { find "$SRC_PATH" -printf '%f ' > "$pkg_prefix/listing"; }
 """
 
 

@@ -4,8 +4,7 @@ import shlex
 
 import pytest
 
-from stead.cli.fleet_commands import CommandLine
-from stead.cli.fleet_commands import is_local_command
+from stead.cli.fleet_commands import CommandLine, is_local_command
 from stead.fleet.selector import Selector, repeat_in_hints
 from steadlib.cli.console import hint_rewriters, say, show_json, show_lines
 from tests.support.errors import raises_error
@@ -64,6 +63,7 @@ def test_every_suggested_command_gets_the_selector_once(hint, expected):
         "stead plan init",
         "stead sup install",
         "stead svc exec api sh",
+        "is used by stead depot (507)",
         "on that host: stead ring join",
         "stead --env production status",
     ],

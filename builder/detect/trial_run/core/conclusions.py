@@ -361,7 +361,7 @@ def diagnose_refused_connection(lines: Sequence[str]) -> TrialResult:
     server = next((server for server in servers if server != UNKNOWN_SERVER), UNKNOWN_SERVER)
     bind = next((name for name, service in BACKING_SERVICES.items() if service.title == server), "")
     advice = (
-        "use stead svc load --with-needs to also load that service"
+        "bind that service in fleet.toml, or load both with stead svc load --with-needs"
         if bind
         else "load that service, and set its address in default.toml"
     )

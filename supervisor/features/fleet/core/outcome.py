@@ -81,7 +81,12 @@ def list_findings(declaration: Declaration, hosts: Sequence[FleetHost]) -> list[
 
 def _examine_host(declaration: Declaration, host: FleetHost) -> Iterator[Finding]:
     is_needed = bool(host.roles or (host.services and host.is_reachable))
-    if not host.is_reachable:
+    if not (host.is_reachable or is_needed) and host.member_id in declaration.former_hosts:
+        text = (
+            f"unreachable, and not in the file; if it is lost: stead ring depart {host.member_id}"
+        )
+        yield Finding(Kind.NOTICE, text, host.name)
+    elif not host.is_reachable:
         hint = "start the host, which then converges by itself, or remove it from the file"
         yield Finding(
             Kind.UNREACHABLE if is_needed else Kind.NOTICE, "unreachable", host.name, hint
