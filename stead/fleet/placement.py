@@ -183,7 +183,9 @@ def plan_hosts(
     for key in sorted({*old.hosts, *new.hosts}):
         before, after, subject = old.hosts.get(key), new.hosts.get(key), f"host {key}"
         if after is None:
-            yield Step("remove", subject, "is not in the file; its data is kept", is_removal=True)
+            yield Step(
+                "remove", subject, "is not in the file; this step keeps its data", is_removal=True
+            )
             continue
         identity = f"member {after.member_id}" if after.member_id else "not in the ring yet"
         if before is None or (after.member_id and not before.member_id):

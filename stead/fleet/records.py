@@ -18,6 +18,7 @@ from msgspec import Struct
 from hart.ident import Ident
 from hart.keys.format import parse_key
 from supervisor.features.fleet.core.declaration import Build, Declaration
+from supervisor.features.fleet.core.state import FleetRevision
 
 # These limits keep the records below a quarter of the declaration's size limit.
 EARLIER_PER_PACKAGE_MAX: Final = 20
@@ -54,6 +55,13 @@ def read_records(declaration: Declaration, file_keys: Iterable[str]) -> Records:
     trusted = {*keys, *map(get_key_name, file_keys)}
     builds = tuple(build for build in declaration.builds if trusted.issuperset(build.keys))
     return Records(builds=builds, keys=keys)
+
+
+def list_failed_releases(history: Sequence[FleetRevision]) -> set[str]:
+    """Return the releases that only failed revisions have had."""
+    tried = {release for item in history for release in item.releases.values()}
+    good = (item for item in history if not item.has_failed)
+    return tried - {release for item in good for release in item.releases.values()}
 
 
 def update_records(

@@ -14,7 +14,6 @@ from tests.support.tutorials import (
     FLEET_TUTORIAL,
     OWN_HOSTS_TUTORIAL,
     find_missing_lines,
-    parse_shell_blocks,
     run_shell_script,
     run_tutorial,
 )
@@ -32,13 +31,23 @@ def test_output_comparison_reports_missing_lines() -> None:
 
 
 @pytest.mark.slow
-def test_readme_tour_works_without_pauses_between_commands(tmp_path: Path) -> None:
-    """Commands must tolerate servers that are still starting. Only the depot's port is changed."""
-    (tour,) = (
-        body
-        for body, _ in parse_shell_blocks((PROJECT / "README.md").read_text())
-        if "stead plan init" in body
-    )
+def test_a_tour_of_all_components_works_without_pauses_between_commands(tmp_path: Path) -> None:
+    """Commands must tolerate servers that are still starting."""
+    tour = """
+export STEAD_ROOT="$HOME/stead-root" STEAD_ORIGIN=me
+stead origin key generate me
+stead plan init hello && stead plan check hello && stead pkg build hello
+stead depot serve > depot.log 2>&1 &
+export STEAD_TOKEN=$(stead depot token create --account me --scope admin)
+stead origin create me
+stead pkg upload results/me-hello-*.hart --channel stable
+stead sup run --own-user > supervisor.log 2>&1 &
+stead sup status --wait 60
+stead svc load me/hello --wait 60
+stead svc status
+stead svc logs hello
+stead sup term && kill %1
+"""
     with socket.socket() as probe:
         probe.bind(("127.0.0.1", 0))
         port = probe.getsockname()[1]

@@ -6,6 +6,7 @@ import re
 from collections.abc import Iterator
 
 import stead
+from stead.cli.fleet_commands import EVERYDAY_COMMANDS, is_local_command
 
 
 def find_commands(text: str) -> Iterator[str]:
@@ -49,11 +50,14 @@ def assert_commands_exist(text: str) -> None:
                 "--help",
             ), f"stead {command}"
             continue
-        known_options = {
-            option
-            for parameter in stead.load(verb).params
-            for option in (*parameter.opts, *parameter.secondary_opts)
-        } | {"--help"}
+        # Beside a fleet file, an everyday command stands for another one.
+        verbs = [verb, EVERYDAY_COMMANDS.get(verb, verb).partition(" --")[0]]
         used_options = {word.split("=")[0] for word in words if re.match(r"--?[a-z]", word)}
         if verb not in ("pkg exec", "svc exec", "run"):
-            assert used_options <= known_options, f"stead {command}"
+            assert any(used_options <= list_options(name) for name in verbs), f"stead {command}"
+
+
+def list_options(verb: str) -> set[str]:
+    parameters = stead.load(verb).params
+    options = {option for item in parameters for option in (*item.opts, *item.secondary_opts)}
+    return options | ({"--help"} if is_local_command(verb) else {"--help", "--env"})

@@ -10,7 +10,7 @@ from stead.fleet.apply import ApplyOptions, apply_fleet
 from stead.fleet.destination import Destination, choose_destination, read_fleet
 from stead.fleet.fleet_file import FleetFile
 from stead.fleet.packages.releases import Promotion
-from stead.fleet.records import read_records
+from stead.fleet.records import list_failed_releases, read_records
 from stead.fleet.selector import Selector
 from steadlib.cli.invocation import get_remote_host
 from steadlib.errors import UsageError
@@ -47,8 +47,9 @@ def promote(fleet: FleetFile, options: ApplyOptions, source: Selector) -> int:
         raise UsageError(f"--from {source}", cause, next="name one, such as --from staging")
     with Connections(other) as connections:
         connections.choose_contact(other.ssh_hosts)
-        declaration = connections.open_member(connections.contact).send(GetFleet()).declaration
-        records = read_records(declaration, fleet.origin_keys)
-        promotion = Promotion(other.name, records, SshHosts(connections))
+        state = connections.open_member(connections.contact).send(GetFleet())
+        records = read_records(state.declaration, fleet.origin_keys)
+        failed = list_failed_releases(state.history)
+        promotion = Promotion(other.name, records, SshHosts(connections), failed)
         builds = replace(options.builds, promotion=promotion)
         return apply_anywhere(fleet, replace(options, builds=builds))

@@ -17,6 +17,7 @@ from collections.abc import Sequence
 from contextlib import suppress
 from functools import cached_property, partial
 from pathlib import Path
+from tempfile import TemporaryDirectory
 from typing import Final
 
 from depot.client.api import Depot
@@ -28,6 +29,7 @@ from stead.fleet.packages import own_depot
 from stead.fleet.packages.site import Archives
 from stead.hosts.agent.lock import take_lock
 from stead.hosts.ring import START_TIMEOUT_S
+from stead.hosts.transfer import download
 from steadlib import about
 from steadlib.cli.console import say
 from steadlib.errors import ServiceError, UnavailableError, UsageError
@@ -236,8 +238,11 @@ class LocalDepot:
         asyncio.run(own_depot.add_keys(Depot(self.url, token=self.token), keys))
 
     def store(self, archives: Archives, keys: Sequence[str], channel: str = "") -> None:
-        paths = [Path(artifact.path) for artifact in archives.artifacts]
-        asyncio.run(own_depot.publish(Depot(self.url, token=self.token), paths, keys, channel))
+        with TemporaryDirectory(dir=self._machine.directory) as directory:
+            paths = [Path(artifact.path) for artifact in archives.artifacts]
+            if archives.agent.is_remote:  # Another environment has built them.
+                paths = [download(archives.agent, str(path), Path(directory)) for path in paths]
+            asyncio.run(own_depot.publish(Depot(self.url, token=self.token), paths, keys, channel))
 
     def delete(self, releases: Sequence[str]) -> None:
         asyncio.run(own_depot.delete(Depot(self.url, token=self.token), releases))

@@ -13,7 +13,7 @@ A dry run uploads and builds nothing, and gives an unbuilt plan a placeholder as
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Collection, Iterator, Mapping, Sequence
 from pathlib import Path
 from typing import TYPE_CHECKING, NamedTuple
 
@@ -45,6 +45,7 @@ class Promotion(NamedTuple):
     name: str
     records: Records
     hosts: HostAccess
+    failed_releases: Collection[str]
 
 
 class BuildOptions(Struct, frozen=True, kw_only=True):
@@ -265,6 +266,12 @@ class ReleaseFinder:
                 f"the sources of {name}",
                 f"have no release in {promotion.name}",
                 next=f"check out the commit that {promotion.name} runs, or omit --from",
+            )
+        if build.release in promotion.failed_releases:
+            raise ConflictError(
+                f"release {build.release}",
+                f"belongs to a change that has failed in {promotion.name}",
+                next=f"correct it or retry it in {promotion.name} first, or omit --from",
             )
         self._keys = {**promotion.records.keys, **self._keys}
         if not self._list_missing([build.release]):

@@ -34,7 +34,8 @@ def relay_requests(
     fleet: FleetFile, path: str, arguments: Sequence[str], host: str, *, is_per_host: bool
 ) -> Iterator[list[str]]:
     """Relay supervisor requests over SSH, and yield the options to put before the command."""
-    needs_host = is_per_host and not host
+    names_member = path == "ring depart" and bool(arguments) and not arguments[0].startswith("-")
+    needs_host = is_per_host and not (host or names_member)
     if needs_host and path not in ANY_HOST_COMMANDS | ALL_HOSTS_COMMANDS:
         raise UsageError(
             f"stead {path}",

@@ -141,7 +141,7 @@ def test_three_empty_hosts_serve_three_tiers_and_survive_changes_of_hosts(lab, a
         output = command.communicate()[0]
     assert command.returncode == 0, output
     bob.run("fleet", "status", "--check")
-    bob.run("--on", first, "ring", "depart", "web3")
+    bob.run("ring", "depart", "web3")
     follow(bob, DOWN)
     for host in (*roles, staging):
         assert lab.run(host, "test -e /hab").returncode == 1

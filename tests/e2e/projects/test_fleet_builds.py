@@ -99,6 +99,7 @@ def test_staging_never_touches_production_until_it_is_promoted(lab, ann):
     for hint in hints:
         assert "--env staging" in hint
         ann.run(*shlex.split(hint)[1:], code=None)
+    ann.run("apply", "--from", "staging", code=Exit.CONFLICT)
     assert read_process(lab, production) == process
 
     ann.git("revert", "--no-edit", "HEAD")
@@ -106,6 +107,14 @@ def test_staging_never_touches_production_until_it_is_promoted(lab, ann):
     assert "build" not in list_actions(ann, "--from", "staging")
     ann.run("apply", "--from", "staging")
     assert read_release(lab, production) == read_release(lab, staging)
+
+    ann.commit("fleet.toml", new="[environments.local.hosts]\nlocalhost = []\n")
+    try:
+        ann.run("apply", "--env", "local", "--from", "staging")
+        (revision,) = ann.json("releases", "--env", "local")
+    finally:
+        ann.run("down", "--env", "local", "--purge", "--yes")
+    assert revision["releases"]["web"] == read_release(lab, staging)
 
 
 def test_a_locked_fleet_builds_only_for_its_operators(lab, ann, tmp_path):
