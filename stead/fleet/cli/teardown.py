@@ -16,7 +16,7 @@ from stead.fleet.apply import ApplyOptions
 from stead.fleet.cli.applying import apply_anywhere
 from stead.fleet.cli.routing import fetch_fleet_state
 from stead.fleet.cli.services import require_login
-from stead.fleet.commits import find_clone
+from stead.fleet.commits import find_clone, hash_text
 from stead.fleet.destination import Destination, select_fleet
 from stead.fleet.fleet_file import FleetFile, parse_fleet_file
 from stead.fleet.packages.releases import BuildOptions
@@ -29,6 +29,7 @@ from stead.hosts.login import Login
 from stead.hosts.options import yes_option
 from steadlib.cli import declare
 from steadlib.cli.console import say, show_outcome, warn
+from steadlib.cli.live_line import show_still_running
 from steadlib.cli.options import json_option
 from steadlib.errors import NotFoundError, SteadError, UsageError, joined
 from steadlib.files import read_text, write_atomic
@@ -77,9 +78,10 @@ def stop_local_fleet(fleet: FleetFile, *, purge: bool, yes: bool) -> list[str]:
     deletion = [f"delete {machine.directory} with all data"] if purge else []
     confirm_plan(["stop all services of the fleet on this machine", *deletion], yes=yes)
     machine.create_directory()
-    machine.stop()
-    if purge:
-        machine.delete()
+    with show_still_running("the teardown"):
+        machine.stop()
+        if purge:
+            machine.delete()
     return list(fleet.hosts)
 
 
@@ -151,7 +153,7 @@ def remove_host(
         member_ids = identify_members(connections, entries, state)
         plan = [f"remove {entry} from the fleet {fleet.name} and from {file}" for entry in entries]
         confirm_plan([*plan, *teardown.describe(surveys, purge=purge)], yes=yes)
-        apply_without_hosts(fleet, state, yes=yes)
+        apply_without_hosts(fleet, text, state, yes=yes)
         path = present.path.resolve()
         write_atomic(path, text.encode(), mode=path.stat().st_mode & 0o777)
         teardown.stop_hosts(connections, list(surveys), purge=purge)
@@ -195,11 +197,12 @@ def identify_members(
     return sorted(member_ids & {host.member_id for host in state.hosts})
 
 
-def apply_without_hosts(fleet: FleetFile, state: FleetState, *, yes: bool) -> None:
-    """Apply the file with the running releases, whatever the working tree's sources are."""
+def apply_without_hosts(fleet: FleetFile, text: str, state: FleetState, *, yes: bool) -> None:
+    """Apply the edited text with the running releases, whatever the working tree's sources are."""
     clone = find_clone(str(fleet.path))
     if clone is not None:  # The file is saved only once the hosts have left.
-        clone = replace(clone, checkout=replace(clone.checkout, dirty=True))
+        checkout = replace(clone.checkout, dirty=True, file_hash=hash_text(text))
+        clone = replace(clone, checkout=checkout)
     options = ApplyOptions(
         root=None,
         dry_run=False,

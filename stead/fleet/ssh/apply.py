@@ -5,6 +5,7 @@ from __future__ import annotations
 from stead.fleet import placement
 from stead.fleet.apply import ApplyOptions, apply_to_ring, plan_new_ring, show_plan_without_ring
 from stead.fleet.checks import check_references
+from stead.fleet.commits import plan_undo
 from stead.fleet.fleet_file import DEPOT_ROLE, FleetFile
 from stead.fleet.packages.site import Site
 from stead.fleet.placement import HostSetup
@@ -83,11 +84,15 @@ def set_up_hosts(setup: Setup, options: ApplyOptions) -> list[Step]:
         if members := setup.list_members():
             setup.choose_contact(members, skips_old=True)  # The setup would upgrade them.
         return steps
+    undo_steps = []
+    if steps and state is not None and options.clone is not None and not options.may_undo:
+        # An outdated clone must not give the ring key to a host that has been retired since.
+        undo_steps = plan_undo(options.clone.find_missing_revision(state.fleet.history))
     if steps and not options.as_json:
         say(f"setting up the hosts of the fleet {fleet.name}")
-        show_steps(steps)
+        show_steps([*undo_steps, *steps])
     if not options.yes:
-        confirm(steps, can_prompt=options.can_prompt)
+        confirm([*undo_steps, *steps], can_prompt=options.can_prompt)
     setup.run()
     return steps
 

@@ -110,7 +110,14 @@ class Connections(ExitStack):
     def open_member(self, entry: str) -> HostConnection:
         """Return a host's agent, after checking that its supervisor is in the fleet's ring."""
         host = self.open_agent(entry)
-        if not host.member_id and host.refresh_ring_status().ring != self.fleet.name:
+        if host.member_id:
+            return host
+        try:
+            ring = host.refresh_ring_status().ring
+        except UnavailableError as error:
+            error.next = "to start the host's supervisor: stead apply fleet.toml"
+            raise
+        if ring != self.fleet.name:
             host.member_id = ""
             raise ConflictError(
                 entry, f"is not in the ring {self.fleet.name}", next=f"correct {self.fleet.source}"

@@ -10,6 +10,7 @@ from stead.fleet.ssh.connections import Connections
 from stead.fleet.ssh.operations import PurgeHost, StopHost
 from stead.fleet.ssh.rules import HostSurvey
 from stead.hosts.host import map_concurrently
+from steadlib.cli.live_line import show_still_running
 from steadlib.errors import ConflictError, ErrorCode, SteadError, StorageError
 from steadlib.listing import summarize_names
 
@@ -84,4 +85,5 @@ def stop_hosts(connections: Connections, entries: Sequence[str], *, purge: bool)
             host.ssh.run(DELETE_BUILDS_SCRIPT, as_root=False)
             host.say("deleted Stead and all data")
 
-    connections.try_each(stop, entries)
+    with show_still_running("the teardown"):
+        connections.try_each(stop, entries)

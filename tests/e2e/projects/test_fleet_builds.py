@@ -27,6 +27,11 @@ def list_actions(laptop, *options):
     return {step["act"] for step in plan["steps"]}
 
 
+def follow_hint(laptop, output):
+    (hint,) = re.findall(r"next: .*?\bstead ([^,;\n]+)", output)
+    laptop.run(*shlex.split(hint))
+
+
 def test_the_commit_determines_the_release_and_the_depot_needs_no_attention(lab, ann):
     first, second, third, fourth = lab.boot(4)
     create_repository(ann, first, second)
@@ -53,7 +58,7 @@ def test_the_commit_determines_the_release_and_the_depot_needs_no_attention(lab,
     assert len(bob.json("releases")) == 3
     bob.run("rollback", "--yes")
     assert read_release(lab, second) == newer
-    bob.run("status", code=Exit.PROBLEM_FOUND)
+    assert "restart" in list_actions(bob)
     bob.run("apply", "--yes")
     bob.run("status")
     assert bob.run("run", "web", "--", "id", "-un").stdout.split() == ["webber"]
@@ -69,9 +74,10 @@ def test_the_commit_determines_the_release_and_the_depot_needs_no_attention(lab,
     assert read_release(lab, third) == read_release(lab, fourth) == release
     assert read_process(lab, second) == process
 
-    bob.commit("fleet.toml", format_hosts(fourth), "")
-    bob.run("apply", "--yes")
+    carol = bob.clone("carol").enter_lab_network()
     bob.run("host", "remove", fourth, "--purge", "--yes")
+    carol.run("apply", code=Exit.CONFLICT)  # Her file still lists that host.
+    assert lab.run(fourth, "test -e /hab").returncode == 1
     assert bob.run("down", "--purge", code=None).returncode
     assert read_process(lab, second) == process
     bob.run("down", "--purge", "--yes")
@@ -90,15 +96,12 @@ def test_staging_never_touches_production_until_it_is_promoted(lab, ann):
     process = read_process(lab, production)
 
     ann.commit("web/src/word", "first", "second")
-    ann.run("apply", "--env", "staging")
+    follow_hint(ann, ann.stead("status", "--env", "staging", code=Exit.NOT_FOUND))
+    ann.run("down", "--env", "staging", "--yes")
+    follow_hint(ann, ann.stead("status", "--env", "staging", code=Exit.UNAVAILABLE))
+    ann.run("status", "--env", "staging")
     ann.commit("web/plan.toml", "exec sleep 9999", "exit 1")
-    output = ann.stead("apply", "--env", "staging", code=Exit.SERVICE_FAILED)
-    output += ann.stead("status", "--env", "staging", code=None)
-    hints = re.findall(r"next: .*?\b(stead [^,;\n]+)", output)
-    assert hints
-    for hint in hints:
-        assert "--env staging" in hint
-        ann.run(*shlex.split(hint)[1:], code=None)
+    ann.run("apply", "--env", "staging", code=Exit.SERVICE_FAILED)
     ann.run("apply", "--from", "staging", code=Exit.CONFLICT)
     assert read_process(lab, production) == process
 
