@@ -19,7 +19,7 @@ from stead.hosts.operations import Forward, Lock
 from stead.hosts.signing import sign_forwarded
 from stead.hosts.ssh import Ssh, is_interactive
 from steadlib.cli.console import say, warn
-from steadlib.errors import ConflictError, FormatError, NotFoundError, SteadError
+from steadlib.errors import ConflictError, FormatError, NotFoundError, SteadError, UnavailableError
 from steadlib.listing import summarize_names
 from steadlib.messages import to_plain
 from steadlib.wire import decode_map
