@@ -115,9 +115,12 @@ def logs(
 @declare.command("fleet run", "Run a command in a service's environment", forwards_arguments=True)
 @host_option
 @selector_option
+@click.option("--plain", is_flag=True, help="Use only the package's variables, not its run hook's.")
 @click.argument("service")
 @click.argument("command", nargs=-1, required=True)
-def run(service: str, command: tuple[str, ...], host: str | None, selector: str) -> int:
+def run(
+    service: str, command: tuple[str, ...], host: str | None, selector: str, *, plain: bool
+) -> int:
     """Run COMMAND on one host with the user, directory, variables and secrets of SERVICE.
 
     The exit code is that of COMMAND. Options for `stead` must come before SERVICE. Beside
@@ -130,7 +133,7 @@ def run(service: str, command: tuple[str, ...], host: str | None, selector: str)
     if command[0].partition("=")[0] in ("--env", "-e", "--host"):
         # The command would otherwise run in production, although the user has named staging.
         raise UsageError(command[0], "must come before SERVICE", next="move the option")
-    arguments = ["svc", "exec", service, *command]
+    arguments = ["svc", "exec", *(["--plain"] if plain else []), service, *command]
     if require_login(fleet, f"on a host, run stead svc exec {service}") is Destination.THIS_MACHINE:
         use_local_supervisor(fleet)
         return run_nested(arguments)

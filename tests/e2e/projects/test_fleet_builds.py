@@ -61,7 +61,7 @@ def test_the_commit_determines_the_release_and_the_depot_needs_no_attention(lab,
     assert "restart" in list_actions(bob)
     bob.run("apply", "--yes")
     bob.run("status")
-    assert bob.run("run", "web", "--", "id", "-un").stdout.split() == ["webber"]
+    assert bob.run("run", "--plain", "web", "--", "id", "-un").stdout.split() == ["webber"]
 
     # The depot's host is lost, and the only other copy of the release is on the second host.
     assert lab.run(first, "pgrep -f 'depot serve'").returncode == 0
