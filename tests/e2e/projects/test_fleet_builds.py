@@ -82,10 +82,8 @@ def test_the_commit_determines_the_release_and_the_depot_needs_no_attention(lab,
     assert read_process(lab, second) == process
     bob.run("down", "--purge", "--yes")
     for host in (second, third, fourth):
-        assert (
-            lab.run(host, "ls -d /hab /usr/local/bin/stead; pgrep -f '[s]tead|[s]leep 9999'").stdout
-            == ""
-        )
+        assert lab.run(host, "ls -d /hab /usr/local/bin/stead /var/lib/stead*").stdout == ""
+        assert lab.run(host, "pgrep -af '[s]tead|[s]leep 9999'").stdout == ""
 
 
 def test_staging_never_touches_production_until_it_is_promoted(lab, ann):
