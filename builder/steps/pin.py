@@ -34,7 +34,7 @@ from builder.plan.plan_toml import read_plan
 from builder.plan.runtime_series import RUNTIME_PACKAGES
 from builder.runtimes.included.provide import choose_conda_versions
 from builder.source.hashes import add_missing_hashes
-from builder.source.lock_files import maven
+from builder.source.lock_files import maven, python
 from builder.source.scheme import FetchContext
 from builder.source.tool import extract_error, run_tool
 from hart.ident import Ident
@@ -183,7 +183,7 @@ def needs_locking(file: Path) -> bool:
             )
         except PlanError:
             return True
-    if not file.is_file():
+    if not file.is_file() or python.describe_outdated(file):
         return True
     return file.suffix == ".txt" and "--hash" not in read_text(file, limit=LOCK_FILE_MAX)
 

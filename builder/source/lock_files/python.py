@@ -32,6 +32,12 @@ from builder.source.lock_files import build_tools, interpreter
 from builder.source.lock_files.interpreter import Interpreter
 from builder.source.lock_files.locked import LockFetch
 from builder.source.lock_files.python_formats import pipenv, poetry, pylock, requirements, uv
+from builder.source.lock_files.python_formats.manifests import (
+    LOCK_NAME,
+    MANIFESTS,
+    find_unmet_requirements,
+    read_manifests,
+)
 from builder.source.lock_files.python_formats.package import (
     LockedPackage,
     PackageSelector,
@@ -48,12 +54,12 @@ from steadlib.errors import NotFoundError, PlanError, TrustError, UnavailableErr
 from steadlib.files import make_dirs, read_text, translate_os_errors
 from steadlib.limits import LOCK_FILE_MAX
 from steadlib.linux.program import run_program
+from steadlib.listing import summarize_names
 
 TOML_READERS: Final = {"uv": uv.read, "pylock": pylock.read}
 POETRY_LOCK: Final = "poetry.lock"
 QUIET_OPTIONS: Final = ["--no-input", "--progress-bar", "off", "--disable-pip-version-check"]
 PIP_OPTIONS: Final = ["--no-deps", "--require-hashes", *QUIET_OPTIONS]
-MANIFESTS: Final = ("pyproject.toml", "requirements.txt")
 NO_WHEEL: Final = re.compile(r"No matching distribution found for ([A-Za-z0-9._-]+)")
 # pip writes the `#!/bin/sh` form if the interpreter's path is long or contains spaces.
 PYTHON_SHEBANG: Final = re.compile(rb"#!.*python.*|#!/bin/sh\n.{3}exec' .*python.*\n' .{3}")
@@ -85,6 +91,10 @@ def inputs(file: Path, context: FetchContext) -> list[bytes]:
     """
     load = make_loader(file)
     texts = [load(file.name)]
+    if reason := describe_outdated(file):
+        raise PlanError(
+            f"lock file {file.name}", f"is out of date: {reason}", next=context.pin_command
+        )
     if file.suffix == ".txt":
         # Without a selector, environment markers are ignored. Only the included files matter here.
         parsed = requirements.read(file.name, load, None)
@@ -107,15 +117,23 @@ def inputs(file: Path, context: FetchContext) -> list[bytes]:
     return key_parts
 
 
+def describe_outdated(file: Path) -> str:
+    """Return why a pylock.toml no longer matches its manifest, or "" for any other file."""
+    unmet = find_unmet_requirements(make_loader(file)) if file.name == LOCK_NAME else {}
+    return "; ".join(f"{name} requires {summarize_names(lines)}" for name, lines in unmet.items())
+
+
 def pin(file: Path, context: FetchContext) -> Path:
     """Lock the dependencies of a requirements file or a pyproject.toml.
 
     Write pylock.toml next to the file and return its path. uv locks for all platforms, whereas pip
     locks only for the current one.
     """
-    lock_file = file.parent / "pylock.toml"
-    if not file.is_file():  # The lock file that the plan names has not been created yet.
-        manifests = (file.parent / name for name in MANIFESTS)
+    lock_file = file.parent / LOCK_NAME
+    if file == lock_file or not file.is_file():  # The plan's lock file is outdated or missing.
+        manifests = (
+            file.parent / name for name in (*read_manifests(make_loader(file)), *MANIFESTS)
+        )
         file = next((path for path in manifests if path.is_file()), file)
     if not file.is_file():
         raise NotFoundError(

@@ -123,6 +123,7 @@ def test_three_empty_hosts_serve_three_tiers_and_survive_changes_of_hosts(lab, a
 
     lost_address = lab.address(third)
     lab.power_off(third)
+    until("the ring misses the host", lambda: bob.run("status", code=None).returncode, within_s=120)
     assert "web3" in bob.stead("apply", "fleet.toml", code=Exit.UNAVAILABLE)
     roles[replacement] = roles.pop(third)
     list_hosts(bob, roles)

@@ -3,14 +3,18 @@
 from __future__ import annotations
 
 import tomllib
+from contextlib import nullcontext
 from textwrap import dedent
 from typing import Any
 
 import pytest
 from msgspec.structs import replace
 
+from builder.source.lock_files import python
 from builder.source.lock_files.python_formats import poetry, pylock, requirements, uv
 from builder.source.lock_files.python_formats.package import LockedPackage, PackageSelector
+from builder.source.scheme import FetchContext
+from builder.steps.pin import needs_locking
 from steadlib.errors import PlanError
 
 LINUX = {
@@ -356,3 +360,31 @@ def test_requirements_are_read_as_pip_does() -> None:
     ):
         with pytest.raises(PlanError, match=message):
             requirements.read("a", lambda _, text=text: text, make_selector())  # type: ignore[misc]
+
+
+@pytest.mark.parametrize(
+    ("files", "is_outdated"),
+    [
+        ({}, False),
+        ({"requirements.txt": "Requests[socks]>=2  # HTTP\r\n./vendor\n"}, False),
+        ({"requirements.txt": "requests\npywin32; os_name == 'nt'\n"}, False),
+        ({"requirements.txt": "requests==2.31.0\n"}, True),
+        ({"requirements.txt": "-r base.txt\n", "base.txt": "six\n"}, True),
+        ({"pyproject.toml": 'project.dependencies = ["six"]'}, True),
+        ({"pyproject.toml": "tool.ruff = {}", "requirements.txt": "six"}, True),
+        (
+            {"pyproject.toml": 'project.dependencies = ["requests"]', "requirements.txt": "six"},
+            False,
+        ),
+    ],
+)
+def test_a_pylock_that_matches_no_manifest_is_refused_and_locked_again(
+    tmp_path, files, is_outdated
+):
+    lock = tmp_path / "pylock.toml"
+    lock.write_text('[[packages]]\nname = "requests"\nversion = "2.28.1"\n')
+    for name, text in files.items():
+        (tmp_path / name).write_text(text)
+    assert needs_locking(lock) is is_outdated
+    with pytest.raises(PlanError) if is_outdated else nullcontext():
+        python.inputs(lock, FetchContext(plan_dir=tmp_path, cache=tmp_path, environ={}))
