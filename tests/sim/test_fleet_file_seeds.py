@@ -61,7 +61,7 @@ def test_a_change_survives_a_fault() -> None:
 
 
 @pytest.mark.long
-@pytest.mark.parametrize("seed", [29, 50, 51, 61, 76, 116, 128, 225])
+@pytest.mark.parametrize("seed", [29, 50, 51, 61, 76, 116, 128, 148, 225, 258])
 def test_a_history_that_has_once_failed_breaks_no_rule(seed) -> None:
     assert describe_failure(seed, has_faults=True) == ""
 

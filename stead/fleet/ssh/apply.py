@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+from collections.abc import Iterable
+
 from stead.fleet import placement
 from stead.fleet.apply import ApplyOptions, apply_to_ring, plan_new_ring, show_plan_without_ring
 from stead.fleet.checks import check_references
@@ -22,14 +24,24 @@ from supervisor.features.fleet.core.validation import validate
 
 
 class SshRing(Ring):
-    """A ring whose members in `setup` are reached on their own control sockets."""
+    """A ring whose SSH hosts are reached on their own control sockets."""
 
-    def __init__(self, setup: HostSetup) -> None:
+    def __init__(self, setup: HostSetup, connections: Connections) -> None:
         super().__init__(None)
-        self._member_ids = set(setup.member_ids.values())
+        self._member_ids, self._connections = set(setup.member_ids.values()), connections
+
+    def fetch_state(self, aws_roles: Iterable[str] = ()) -> RingState:
+        state, connections = super().fetch_state(aws_roles), self._connections
+        # A host that is leaving the file may be the only one that can pass on a secret.
+        for key, host in state.fleet.declaration.hosts.items():
+            is_leaving = key not in connections.fleet.hosts
+            if "@" in key and is_leaving and host.member_id not in self._member_ids:
+                connections.add_former_hosts([key])
+                connections.former_members[host.member_id] = key
+        return state
 
     def has_socket_of(self, member_id: str) -> bool:
-        return member_id in self._member_ids
+        return member_id in self._member_ids or member_id in self._connections.former_members
 
 
 def apply_over_ssh(fleet: FleetFile, options: ApplyOptions) -> int:
@@ -64,7 +76,7 @@ def apply_over_ssh(fleet: FleetFile, options: ApplyOptions) -> int:
             own_depot=SshDepot(connections, setup.depot_host, setup.depot) if setup.depot else None,
             hosts=SshHosts(connections),
         )
-        return apply_to_ring(SshRing(result), fleet, options, result, site)
+        return apply_to_ring(SshRing(result, connections), fleet, options, result, site)
 
 
 def set_up_hosts(setup: Setup, options: ApplyOptions) -> list[Step]:

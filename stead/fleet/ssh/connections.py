@@ -53,6 +53,7 @@ class Connections(ExitStack):
         self._locks = {entry: threading.RLock() for entry in self.logins}
         self._prompt_lock = threading.Lock()
         self.former_logins: dict[str, Login] = {}  # The hosts that are no longer in the file.
+        self.former_members: dict[str, str] = {}  # The entries of some of them, by member ID.
         self.add_former_hosts(former_entries)
         self.callback(map_concurrently, self._sessions.values(), Ssh.close)
         self.callback(map_concurrently, self._agents.values(), HostConnection.close)
@@ -156,6 +157,8 @@ class Connections(ExitStack):
             agent = self._agents.get(entry)
             if target and target in (entry, login.label, agent and agent.member_id):
                 return entry
+        if target in self.former_members:
+            return self.former_members[target]
         if not self.contact:
             self.choose_contact(self.usable or self.logins)
         if target in ("", self.fleet.source):

@@ -87,7 +87,10 @@ class StepRollouts:
     async def _choose_release(self, spec: ServiceSpec | None, good: Ident | None) -> Ident | None:
         """Return the step's release. Raise NotFoundError if the depot does not have it yet."""
         host, step = self._host, self._step
-        if step.release is None or spec is None:
+        wanted = step.release
+        if spec is not None and wanted is None and step.is_addition and good is not None:
+            wanted = str(spec.ident)  # The members must not keep the release of a concurrent apply.
+        if wanted is None or spec is None:
             if step.is_addition:
                 return None  # Each host takes the newest release.
             active = host.rollouts.get_active_target(self._group)
@@ -97,7 +100,7 @@ class StepRollouts:
             if is_foreign and step.base_release is not None:
                 release = Ident.parse_full(step.base_release)  # A concurrent apply has lost.
             return release if spec is None or (release and release.satisfies(spec.ident)) else None
-        ident = Ident.parse(step.release)
+        ident = Ident.parse(wanted)
         if not ident.is_full:
             newest = await host.depots.fetch_latest(spec.url, ident, channel=spec.channel)
         elif step.is_addition or host.installed_packages.find(ident) is not None:

@@ -118,6 +118,21 @@ def test_staging_never_touches_production_until_it_is_promoted(lab, ann):
     assert revision["releases"]["web"] == read_release(lab, staging)
 
 
+def test_a_host_that_leaves_the_file_passes_its_secret_to_its_replacement(lab, ann):
+    old, new = lab.boot(2)
+    create_repository(ann, old)
+    ann.commit("fleet.toml", "[hosts]\n", f'[hosts]\n"{new}" = []\n')
+    secret = '[secret.color]\nkeys = ["web.default:color"]\ngenerate = true\n'
+    ann.commit("fleet.toml", 'color = "red"\n', secret)
+    ann.run("apply")
+    read_hook = "cat /hab/svc/web/hooks/run"
+    hook = lab.run(old, read_hook).stdout
+    assert "echo" in hook
+    ann.commit("fleet.toml", f'"{new}" = []\n', format_hosts(new))
+    ann.run("host", "remove", old, "--purge", "--yes")
+    assert lab.run(new, read_hook).stdout == hook
+
+
 def test_a_locked_fleet_builds_only_for_its_operators(lab, ann, tmp_path):
     (host,) = lab.boot(1)
     create_repository(ann, host)
