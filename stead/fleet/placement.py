@@ -209,7 +209,7 @@ def plan_roles(subject: str, before: Collection[str], after: Collection[str]) ->
 def find_last_authors(state: RingState) -> dict[str, str]:
     """Return who has last changed each service in the file."""
     history = sorted(state.fleet.history, key=lambda entry: entry.revision)
-    return {name: entry.by for entry in history for name in entry.services}
+    return {name: entry.author for entry in history for name in entry.services}
 
 
 def plan_services(new: Declaration, state: RingState) -> Iterator[Step]:

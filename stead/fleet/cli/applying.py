@@ -13,7 +13,7 @@ from stead.fleet.packages.releases import Promotion
 from stead.fleet.records import list_failed_releases, read_records
 from stead.fleet.selector import Selector
 from steadlib.cli.invocation import get_remote_host
-from steadlib.errors import UsageError
+from steadlib.errors import SteadError, UsageError
 from supervisor.features.fleet.messages import GetFleet
 
 
@@ -46,8 +46,12 @@ def promote(fleet: FleetFile, options: ApplyOptions, source: Selector) -> int:
         cause = "is not another fleet with hosts that are listed as USER@HOST"
         raise UsageError(f"--from {source}", cause, next="name one, such as --from staging")
     with Connections(other) as connections:
-        connections.choose_contact(other.ssh_hosts)
-        state = connections.open_member(connections.contact).send(GetFleet())
+        try:
+            connections.choose_contact(other.ssh_hosts)
+            state = connections.open_member(connections.contact).send(GetFleet())
+        except SteadError as error:  # Its advice is for the other environment, not for this one.
+            error.next = source.rewrite_hints(error.next)
+            raise
         records = read_records(state.declaration, fleet.origin_keys)
         failed = list_failed_releases(state.history)
         promotion = Promotion(other.name, records, SshHosts(connections), failed)

@@ -114,7 +114,8 @@ class ReleaseFinder:
         recorded = {name: self._find_recorded(name) for name in sorted(fleet.plans)}
         running = dict(self._list_running_releases())
         candidates = [build.release for build in recorded.values() if build is not None]
-        self._missing = self._list_missing([*candidates, *running.values()])
+        previous = self._state.fleet.declaration.list_built_releases()
+        self._missing = self._list_missing([*candidates, *running.values(), *previous.values()])
         # A rebuild comes first, so that other services with the same plan get its result.
         names = sorted(recorded, key=lambda name: name not in options.rebuilt)
         builds = {name: self._provide(name, recorded[name]) for name in names}
@@ -123,6 +124,10 @@ class ReleaseFinder:
             if release in self._missing and not self._restore(name, release, channel):
                 advice = f"stead pkg upload FILE --channel {channel}"
                 self._drift.append(f"{name}: the depot lacks {release}; next: {advice}")
+        for name, release in previous.items():
+            # A new host starts with the running release, and a failed change returns to it.
+            if release in self._missing and name in fleet.plans:
+                self._restore(name, release)
         current = [build for _, build in sorted(builds.items()) if build is not None]
         return Releases(
             idents={

@@ -28,14 +28,7 @@ def build_history_row(revision: FleetRevision, *, as_json: bool) -> dict[str, ob
         return {**row, "commit": None, "dirty": False, "deployer": None}
     if as_json:
         return {**row, "commit": checkout.commit, "dirty": checkout.dirty, "deployer": checkout.by}
-    return {**row, "commit": str(checkout), "by": name_author(revision)}
-
-
-def name_author(revision: FleetRevision) -> str:
-    """Return who applied a revision. Over SSH, the host itself only knows that it was root."""
-    if revision.by == "root" and revision.checkout is not None:
-        return revision.checkout.by
-    return revision.by
+    return {**row, "commit": str(checkout), "by": revision.author}
 
 
 def require_history(history: Sequence[FleetRevision]) -> None:
@@ -94,7 +87,7 @@ def status(root: str | None, *, check: bool, history: bool, as_json: bool) -> in
         latest = max(reply.history, key=lambda row: row.revision)
         source = f", from commit {latest.checkout}" if latest.checkout else ""
         applied_at = clock.format_timestamp(latest.at)
-        say(f"revision {latest.revision} by {name_author(latest)} at {applied_at}{source}")
+        say(f"revision {latest.revision} by {latest.author} at {applied_at}{source}")
         rows = [
             {**to_plain(row), "release": ", ".join(row.releases), "drift": "; ".join(row.drift)}
             for row in reply.groups

@@ -97,6 +97,8 @@ def test_staging_never_touches_production_until_it_is_promoted(lab, ann):
     follow_hint(ann, ann.stead("status", "--env", "staging", code=Exit.NOT_FOUND))
     ann.run("down", "--env", "staging", "--yes")
     follow_hint(ann, ann.stead("status", "--env", "staging", code=Exit.UNAVAILABLE))
+    ann.run("down", "--env", "staging", "--yes")
+    follow_hint(ann, ann.stead("apply", "--from", "staging", code=Exit.UNAVAILABLE))
     ann.run("status", "--env", "staging")
     ann.commit("web/plan.toml", "exec sleep 9999", "exit 1")
     ann.run("apply", "--env", "staging", code=Exit.SERVICE_FAILED)

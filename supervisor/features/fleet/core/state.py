@@ -77,6 +77,11 @@ class FleetRevision(Struct, kw_only=True):
     releases: dict[str, str] = {}  # The release of each service that has a plan.
     has_failed: bool = False
 
+    @property
+    def author(self) -> str:
+        """Who applied the revision. Over SSH, the host itself only knows that it was root."""
+        return self.checkout.by if self.by == "root" and self.checkout is not None else self.by
+
 
 class GroupStatus(Struct, kw_only=True):
     """A declared service group, with its numbers of hosts."""
