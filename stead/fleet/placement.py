@@ -184,7 +184,7 @@ def plan_hosts(
         before, after, subject = old.hosts.get(key), new.hosts.get(key), f"host {key}"
         if after is None:
             yield Step(
-                "remove", subject, "is not in the file; this step keeps its data", is_removal=True
+                "remove", subject, "is not in the file; this step deletes no data", is_removal=True
             )
             continue
         identity = f"member {after.member_id}" if after.member_id else "not in the ring yet"

@@ -18,7 +18,8 @@ from msgspec import Struct
 from hart.ident import Ident
 from hart.keys.format import parse_key
 from supervisor.features.fleet.core.declaration import Build, Declaration
-from supervisor.features.fleet.core.state import FleetRevision
+from supervisor.features.fleet.core.state import GroupStatus
+from supervisor.features.fleet.messages import FleetState
 
 # These limits keep the records below a quarter of the declaration's size limit.
 EARLIER_PER_PACKAGE_MAX: Final = 20
@@ -57,11 +58,15 @@ def read_records(declaration: Declaration, file_keys: Iterable[str]) -> Records:
     return Records(builds=builds, keys=keys)
 
 
-def list_failed_releases(history: Sequence[FleetRevision]) -> set[str]:
-    """Return the releases that only failed revisions have had."""
-    tried = {release for item in history for release in item.releases.values()}
-    good = (item for item in history if not item.has_failed)
-    return tried - {release for item in good for release in item.releases.values()}
+def list_accepted_releases(state: FleetState, groups: Iterable[GroupStatus]) -> set[str]:
+    """Return the built releases that a fleet runs now, without drift or an unfinished change."""
+    unsettled = {row.group for row in groups if not row.matches}
+    unsettled.update(*(change.groups for change in state.open_changes))
+    declared, doubtful = state.declaration.list_built_releases(), set()
+    for name, release in declared.items():
+        if str(state.declaration.services[name].parse().service_group) in unsettled:
+            doubtful.add(release)
+    return set(declared.values()) - doubtful
 
 
 def update_records(

@@ -10,11 +10,11 @@ from stead.fleet.apply import ApplyOptions, apply_fleet
 from stead.fleet.destination import Destination, choose_destination, read_fleet
 from stead.fleet.fleet_file import FleetFile
 from stead.fleet.packages.releases import Promotion
-from stead.fleet.records import list_failed_releases, read_records
+from stead.fleet.records import list_accepted_releases, read_records
 from stead.fleet.selector import Selector
 from steadlib.cli.invocation import get_remote_host
 from steadlib.errors import SteadError, UsageError
-from supervisor.features.fleet.messages import GetFleet
+from supervisor.features.fleet.messages import GetFleet, GetFleetStatus
 
 
 def apply_anywhere(fleet: FleetFile, options: ApplyOptions) -> int:
@@ -48,12 +48,13 @@ def promote(fleet: FleetFile, options: ApplyOptions, source: Selector) -> int:
     with Connections(other) as connections:
         try:
             connections.choose_contact(other.ssh_hosts)
-            state = connections.open_member(connections.contact).send(GetFleet())
+            contact = connections.open_member(connections.contact)
+            state, status = contact.send(GetFleet()), contact.send(GetFleetStatus())
         except SteadError as error:  # Its advice is for the other environment, not for this one.
             error.next = source.rewrite_hints(error.next)
             raise
         records = read_records(state.declaration, fleet.origin_keys)
-        failed = list_failed_releases(state.history)
-        promotion = Promotion(other.name, records, SshHosts(connections), failed)
+        accepted = list_accepted_releases(state, status.groups)
+        promotion = Promotion(other.name, records, SshHosts(connections), accepted)
         builds = replace(options.builds, promotion=promotion)
         return apply_anywhere(fleet, replace(options, builds=builds))

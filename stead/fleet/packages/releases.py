@@ -45,7 +45,7 @@ class Promotion(NamedTuple):
     name: str
     records: Records
     hosts: HostAccess
-    failed_releases: Collection[str]
+    accepted_releases: Collection[str]
 
 
 class BuildOptions(Struct, frozen=True, kw_only=True):
@@ -272,11 +272,11 @@ class ReleaseFinder:
                 f"have no release in {promotion.name}",
                 next=f"check out the commit that {promotion.name} runs, or omit --from",
             )
-        if build.release in promotion.failed_releases:
+        if build.release not in promotion.accepted_releases:
             raise ConflictError(
                 f"release {build.release}",
-                f"belongs to a change that has failed in {promotion.name}",
-                next=f"correct it or retry it in {promotion.name} first, or omit --from",
+                f"is not what {promotion.name} runs, or its change there is unfinished or unhealthy",
+                next=f"apply this commit to {promotion.name} successfully first, or omit --from",
             )
         self._keys = {**promotion.records.keys, **self._keys}
         if not self._list_missing([build.release]):

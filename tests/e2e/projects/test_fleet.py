@@ -32,7 +32,7 @@ CHANNEL_GUIDE = (PROJECT / "docs/guides/fleet-channels.md").read_text()
 BUILD, START, CI = (commands for commands, _ in parse_shell_blocks(CHANNEL_GUIDE))
 _, _, BACKUP_TABLES, RESTORE_LINE = re.findall(r"```toml\n(.*?)```", TEXT, re.DOTALL)
 PSQL = (
-    "cd /; runuser -u postgres -- stead pkg exec acme/postgresql "
+    "cd /; runuser -u postgres -- stead pkg exec ORIGIN/postgresql "
     "psql -h /hab/svc/postgresql/data/pgdata -U postgres shop -Atc"
 )
 
@@ -62,8 +62,12 @@ def list_hosts(laptop, roles):
     laptop.commit("fleet.toml", old, f"[hosts]\n{lines}")
 
 
-def assert_has_first_order(laptop, host):
-    assert laptop.lab.run(host, f"{PSQL} 'SELECT number FROM orders'").stdout.split() == ["1"]
+def run_sql(lab, host, statement, origin="acme"):
+    return lab.run(host, f"{PSQL.replace('ORIGIN', origin)} '{statement}'").stdout.split()
+
+
+def assert_has_first_order(laptop, host, origin="acme"):
+    assert run_sql(laptop.lab, host, "SELECT number FROM orders", origin) == ["1"]
     follow(laptop, ORDER, laptop.lab.address(host))
 
 
@@ -128,7 +132,7 @@ def test_three_empty_hosts_serve_three_tiers_and_survive_changes_of_hosts(lab, a
     roles[replacement] = roles.pop(third)
     list_hosts(bob, roles)
     bob.run("apply", "fleet.toml", "--yes")
-    assert_has_first_order(bob, replacement)
+    assert_has_first_order(bob, replacement, origin="shop")
     bob.env["PYTHONPATH"] = str(PROJECT)
     for line in ("apply fleet.toml --dry-run", "svc logs api", "pkg search api"):
         bob.run(*line.split(), program=[sys.executable, "-m", "tests.support.macos"])
@@ -172,7 +176,7 @@ def test_ci_releases_and_a_backup_restores_the_fleet_on_new_hosts(lab, ann, tmp_
     ann.env |= {"STEAD_SECRET_BACKUP_PASSWORD": "first", "STEAD_SECRET_BACKUP_S3_KEY": "second"}
     *preparation, job = BACKUP.splitlines()
     follow(ann, "\n".join(preparation))
-    is_follower = lab.run(first, f"{PSQL} 'SELECT pg_is_in_recovery()'").stdout.strip() == "t"
+    is_follower = run_sql(lab, first, "SELECT pg_is_in_recovery()") == ["t"]
     follow(ann, job, second if is_follower else first)
 
     lab.power_off()
