@@ -100,9 +100,7 @@ def test_staging_never_touches_production_until_it_is_promoted(lab, ann):
     ann.run("down", "--env", "staging", "--yes")
     follow_hint(ann, ann.stead("apply", "--from", "staging", code=Exit.UNAVAILABLE))
     ann.run("status", "--env", "staging")
-    ann.run(
-        "--env", "staging", "rollout", "freeze", "web.default", "--why", "to keep a change open"
-    )
+    ann.run("--env", "staging", "rollout", "freeze", "web.default")
     ann.commit("web/plan.toml", "exec sleep 9999", "exit 1")
     ann.run("apply", "--env", "staging", "--wait", "0")
     ann.run("apply", "--from", "staging", code=Exit.CONFLICT)
