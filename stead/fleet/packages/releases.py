@@ -275,7 +275,7 @@ class ReleaseFinder:
         if build.release not in promotion.accepted_releases:
             raise ConflictError(
                 f"release {build.release}",
-                f"is not what {promotion.name} runs, or its change there is unfinished or unhealthy",
+                f"is not running in good health in {promotion.name}, or is still rolling out",
                 next=f"apply this commit to {promotion.name} successfully first, or omit --from",
             )
         self._keys = {**promotion.records.keys, **self._keys}
