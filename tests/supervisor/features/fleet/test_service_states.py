@@ -53,10 +53,18 @@ def test_every_state_that_has_not_converged_is_explained():
 def test_no_action_is_taken_without_its_conditions(
     observations_by_state, action, required, forbidden
 ):
-    states = [state for state, rule in RULES.items() if rule.action is action]
+    states = {state for state, rule in RULES.items() if rule.action is action} - {State.STRAY}
     for seen in (seen for state in states for seen in observations_by_state[state]):
         assert all(getattr(seen, name) for name in required), seen
         assert not any(getattr(seen, name) for name in forbidden), seen
+
+
+def test_an_assigned_service_is_unloaded_only_to_leave_a_stray_group(observations_by_state):
+    assert RULES[State.STRAY].action is Action.UNLOAD
+    for seen in observations_by_state[State.STRAY]:
+        required = ("is_assigned", "is_loaded", "was_managed", "is_untouched", "is_stray")
+        assert all(getattr(seen, name) for name in required), seen
+        assert not seen.is_unloading, seen
 
 
 @pytest.mark.parametrize(
