@@ -14,7 +14,7 @@ from stead.cli.fleet_commands import (
 from stead.cli.project_commands import parse_project_command
 from stead.environments import DEFAULT_SUPERVISOR_DIR, ENVIRONMENT_VARIABLE
 from stead.fleet.selector import Selector, has_project, repeat_in_hints
-from steadlib.cli.console import hint_rewriters, warn
+from steadlib.cli.console import warn
 from steadlib.errors import SteadError, UsageError
 
 Runner = Callable[[list[str]], int]
@@ -25,7 +25,6 @@ def run_for_fleet(args: list[str], run_here: Runner, run_without_fleet: Runner) 
     line = CommandLine.parse(args)
     if not line.path:
         return run_without_fleet(line.to_args())
-    hint_rewriters.is_local = is_local_command
     plain_line, option = line.split_selector()
     selector = Selector.parse(option or os.environ.get(ENVIRONMENT_VARIABLE, ""))
     has_file = selector.names_file or Path(selector.file).is_file()

@@ -87,6 +87,7 @@ def flush_output() -> int:
 def run(args: list[str]) -> int:
     """Parse and run one command line, and return its exit code."""
     hint_rewriters.messages = hint_rewriters.data = str
+    hint_rewriters.is_local = is_local_hint
     args = move_host_to_front(args)
     if may_select_fleet(args):
         # Import lazily, because commands in other directories do not need these modules.
@@ -94,6 +95,12 @@ def run(args: list[str]) -> int:
 
         return run_for_fleet(args, run_here, run_without_fleet)
     return run_without_fleet(args)
+
+
+def is_local_hint(words: str) -> bool:
+    from stead.cli.fleet_commands import is_local_command  # Most commands rewrite no hints.
+
+    return is_local_command(words)
 
 
 def may_select_fleet(args: list[str]) -> bool:
