@@ -67,7 +67,7 @@ def test_a_history_that_has_once_failed_breaks_no_rule(seed) -> None:
 
 
 @pytest.mark.long
-@pytest.mark.parametrize("seed", [2, 3, 6, 63, 73, 80])
+@pytest.mark.parametrize("seed", [2, 3, 6, 63, 73, 80, 88])
 def test_a_series_of_files_equals_its_last_good_one(seed) -> None:
     assert describe_failure(seed, has_faults=False) == ""
 
