@@ -49,7 +49,10 @@ from supervisor.model.spec.update_policy import POLICY_KEYS
 
 DEPOT_ROLE: Final = "depot"
 TABLES: Final = ("fleet", "hosts", "role", "service", "config", "keep", "secret")
-FLEET_KEYS: Final = ("name", "origin", "depot", "builder", "origin_keys", "users", "alerts")
+FLEET_KEYS: Final = (
+    *("name", "origin", "depot", "builder", "origin_keys", "users", "alerts"),
+    *("isolate", "private-network"),
+)
 PLACEMENT_KEYS: Final = ("plan", "roles", "electors")  # These keys are not in a spec.
 LOCAL_HOST: Final = "localhost"
 LOCAL_STATE_DIR: Final = ".stead"
@@ -97,6 +100,8 @@ class FleetFile(Struct, frozen=True, kw_only=True):
     depot_url: str
     origin_keys: tuple[str, ...]  # The texts of the keys.
     users: tuple[str, ...]
+    isolate: bool | None = None  # protection.py has the defaults of these two.
+    private_network: bool | None = None
     hosts: dict[str, tuple[str, ...]]  # The roles of each host.
     roles: dict[str, dict[str, object]]  # The [role] tables.
     aws_roles: dict[str, AwsRole]
@@ -227,6 +232,8 @@ def parse_fleet_file(
             for entry in settings.texts("origin_keys", ())
         ),
         users=read_names(settings, "users"),
+        isolate=settings.flag("isolate", default=None),
+        private_network=settings.flag("private-network", default=None),
         hosts=hosts,
         roles=roles,
         aws_roles=parse_aws_roles(top, settings.text("name", "")),

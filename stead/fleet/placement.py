@@ -11,6 +11,7 @@ from hart.keys.format import parse_key
 from stead.fleet.alerts import find_withdrawn_webhook
 from stead.fleet.configuration import build_scopes
 from stead.fleet.fleet_file import DEPOT_ROLE, FleetFile
+from stead.fleet.protection import choose_protection
 from stead.fleet.records import NO_RECORDS, Records
 from stead.fleet.ring import RingState
 from stead.fleet.steps import Step
@@ -96,6 +97,7 @@ def build_declaration(
         deployers={name: key.owner for name, key in records.keys.items()},
         builds=records.builds,
         users=fleet.users,
+        protection=choose_protection(fleet, state),
         config_scopes=build_scopes(fleet, state),
         secret_names={str(key): name for name, item in fleet.secrets.items() for key in item.keys},
         reader_roles=fleet.reader_roles,
@@ -143,6 +145,8 @@ def plan_settings(old: Declaration, new: Declaration) -> Iterator[Step]:
             "depot": declaration.depot_url or None,
             "origin_keys": [f"{key.key} {key.fingerprint}" for key in keys] or None,
             "users": list(declaration.users) or None,
+            "isolate": declaration.protection.isolate or None,
+            "private-network": declaration.protection.private_network or None,
         }
 
     if changes := tuple(diff_fields(list_settings(old), list_settings(new))):

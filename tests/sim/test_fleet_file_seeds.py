@@ -29,7 +29,7 @@ PLANTED_BUGS = {
 OMITTED_KEYS = {
     "run_once",  # A file cannot set it.
     # These need a real kernel, or a package with files or further processes.
-    *("isolate", "publish", "aws_role", "config_from", "instances", "run_on"),
+    *("isolate", "private-network", "publish", "aws_role", "config_from", "instances", "run_on"),
     # These need a real endpoint, or have their own simulations.
     *("load_balancers", "alarms", "error_counter"),
     # The command resolves these before it plans, so no supervisor sees them.

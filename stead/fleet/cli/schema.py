@@ -77,6 +77,8 @@ def build_environment_tables() -> dict[str, Schema]:
         "origin_keys": describe(TEXTS, "The public keys that the hosts trust, or their paths"),
         "users": describe(TEXTS, "Further system users that the hosts create"),
         "alerts": describe(flag, "Whether the hosts send incidents to a webhook"),
+        "isolate": describe(flag, "Whether services get their own users and closed ports"),
+        "private-network": describe(flag, "Whether WireGuard encrypts the traffic between hosts"),
     }
     aws = {
         **dict.fromkeys(("account", "iam_role", "instance_type"), text),

@@ -54,6 +54,14 @@ class Build(Struct, frozen=True, kw_only=True, omit_defaults=True):
     local_hash: str = ""  # The hash of the inputs that may differ between clones of one commit.
 
 
+class Protection(Struct, frozen=True, kw_only=True, omit_defaults=True):
+    """How a fleet is protected from its network."""
+
+    is_default: bool = False  # Whether the fleet is isolated unless its file says otherwise.
+    isolate: bool = False  # Whether services are isolated by default, and the depot is closed.
+    private_network: bool = False  # Whether traffic between hosts must take the tunnel.
+
+
 class Declaration(Struct, frozen=True, kw_only=True, omit_defaults=True):
     """The part of a fleet file that has no other document in the ring."""
 
@@ -67,6 +75,7 @@ class Declaration(Struct, frozen=True, kw_only=True, omit_defaults=True):
     deployers: dict[str, str] = {}  # The owner of each trusted key that the file lacks, by name.
     builds: tuple[Build, ...] = ()  # The releases that run come first, then the last earlier ones.
     users: tuple[str, ...] = ()
+    protection: Protection = Protection()
     config_scopes: dict[str, ConfigScope] = {}  # For each group that the file configures.
     # The version that has the file's settings, and its hash, by group. The publisher sets them.
     config_versions: dict[str, int] = {}
