@@ -1,8 +1,9 @@
 """Record in the declaration that a fleet file has stopped declaring its alerts.
 
-The file owns only a webhook that it has declared. The record is that webhook's stamp, so a webhook
-that an operator stores later is left alone. Later revisions repeat the record, so that the hosts or
-a repeated command can still delete the webhook.
+Alerts go to a webhook, whose URL is a secret in the ring. The file owns only a webhook that it has
+declared. The record is that secret's *stamp*, the time at which it was set, so a webhook that an
+operator stores later is left alone. Later revisions repeat the record, so that the hosts or a
+repeated command can still delete the webhook.
 """
 
 from __future__ import annotations

@@ -3,7 +3,8 @@
 - A file outside Git, or on standard input, has no commit and is not checked.
 - A clone is compared with the newest revision that has a commit, so a revision without one does not
   switch the check off.
-- Projects and fleets share the rules for an outdated clone, which stead/clones.py states.
+- A clone is *outdated* if applying its file would undo that revision, usually because it lacks the
+  commit. Projects have the same rules, whose details are in stead/clones.py.
 - A clone is also current if its branch has had the very text that the revision applied, at the time
   of the revision's commit or later. After a squash or a rebase, pulling would never fetch the
   recorded commit. The text says nothing about the sources of plans, so this holds only if no

@@ -1,4 +1,12 @@
-"""Read the selected fleet, and decide how a command reaches its hosts."""
+"""Read the selected fleet, and decide how a command reaches its hosts.
+
+- If the file lists hosts as USER@HOST, the command uses SSH.
+- If its only host is `localhost`, the command runs the fleet on this machine. The exception is a
+  production fleet without plans, if a supervisor is installed here or a variable names one.
+- Otherwise the hosts are members of an existing ring, and the command asks one supervisor.
+
+A *selector* is the value of `--env`, which names a fleet file, an environment or both.
+"""
 
 from __future__ import annotations
 

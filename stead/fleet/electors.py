@@ -8,8 +8,11 @@ supervisor/features/fleet/electors.py).
   ring. If no such host is listed, they are an odd number of the instances of those AWS roles.
 - If the electors cannot be chosen yet, a note says why, and the earlier choice stays declared.
 - `electors = []` declares none, which leaves the electorate as it is.
-- A step records the version of the electorate that it overwrites. A manual change after that
-  version holds until the file is applied again.
+- The declaration records the version of the electorate that it overwrites. A manual change after
+  that version holds until the file is applied again.
+
+A *step* is one line of the plan that the user confirms. An *instance* is an EC2 instance that has
+proved its role with the role's shared key.
 """
 
 from __future__ import annotations

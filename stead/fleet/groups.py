@@ -1,8 +1,15 @@
 """Plan what happens to each group of a fleet file: its release, its configuration and its spec.
 
-A host of the ring has compared each group with the file, and has chosen its release (see
-verdicts.py). The rules in supervisor/features/fleet/core/selection.py then say which groups change.
-All steps of one group take effect together, in one rollout.
+A host of the ring has compared each group with the file and has chosen its release, which is the
+group's *verdict*. Each group then gets a *treatment*: it changes, is kept as it is, continues an
+earlier change, or is held because it was rolled back.
+
+- A *step* is one line of the plan. All steps of one group take effect together, in one rollout.
+- A *change* is the set of rollouts for one apply. An *open* one is unfinished or has failed. The
+  new change *takes it over* if the file edits one of its groups, on a retry, or if it has expired.
+- A group's *standing* says whether it matches the ring's declaration, is changing to it, was rolled
+  back from it (UNDONE), or has drifted. A *finding* describes one such difference.
+- A group's *scope* is the set of configuration keys that the file owns.
 """
 
 from __future__ import annotations

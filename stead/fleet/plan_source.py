@@ -1,4 +1,7 @@
-"""The `plan` of a service: a directory beside the fleet file, or a plan that ships with Stead."""
+"""The `plan` of a service: a directory beside the fleet file, or a plan that ships with Stead.
+
+A value with a slash, or `.` or `..`, is a path. Any other value names a shipped plan.
+"""
 
 from __future__ import annotations
 

@@ -1,4 +1,9 @@
-"""Send requests to a fleet's ring, and read the state with which a fleet file is compared."""
+"""Send requests to a fleet's ring, and read the state with which a fleet file is compared.
+
+The state has the published declaration with the hosts' reports (`fleet`), and the responding host's
+description of the groups and their secrets (`facts`). A *role key* is a key pair that all AWS
+instances of one role share. It can be a reader of secrets, and has an ID like a member.
+"""
 
 from __future__ import annotations
 

@@ -1,4 +1,8 @@
-"""The steps of a fleet's plan, and how they are shown and confirmed."""
+"""The steps of a fleet's plan, and how they are shown and confirmed.
+
+A *step* here is one line of what `stead apply` is about to do. Without a terminal, a step that
+removes something or grants access needs `--yes`.
+"""
 
 from __future__ import annotations
 

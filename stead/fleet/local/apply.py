@@ -1,4 +1,8 @@
-"""Apply a fleet file on this machine: start its supervisor and its depot, and then apply it."""
+"""Apply a fleet file on this machine: start its supervisor and its depot, and then apply it.
+
+The fleet's only host is `localhost`. A depot that the file names is used only if some service has
+no plan. A dry run starts nothing, and plans for an empty ring if no supervisor is running.
+"""
 
 from __future__ import annotations
 

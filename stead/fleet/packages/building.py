@@ -1,4 +1,8 @@
-"""Prepare the build of one service's plan, with the builder that projects use."""
+"""Prepare the build of one service's plan, with the builder that projects use.
+
+The *site* has the fleet's build machines and its depot. The builder works through an *agent*, a
+process on this machine or on one that is reached over SSH.
+"""
 
 from __future__ import annotations
 

@@ -1,4 +1,8 @@
-"""Fill the depot that Stead runs for a fleet. This code runs on the depot's own machine."""
+"""Fill the depot that Stead runs for a fleet. This code runs on the depot's own machine.
+
+Stead runs a depot unless the fleet file names an external one. Its tokens are created from the
+depot's data directory, so the user needs no account.
+"""
 
 from __future__ import annotations
 

@@ -1,4 +1,9 @@
-"""The machines that build a fleet's packages, store them in a depot, and hold copies of them."""
+"""The machines that build a fleet's packages, store them in a depot, and hold copies of them.
+
+Together, they are the fleet's *site*. A build runs on the file's `builder`, or else on this machine
+if it can build for the target, or else on one of the fleet's SSH hosts. Hosts keep the archives
+that they have installed, from which a depot that has lost a release is filled again.
+"""
 
 from __future__ import annotations
 

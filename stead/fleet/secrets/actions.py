@@ -1,6 +1,11 @@
-"""The typed steps of a plan for secrets. Each has the `step` that the operator is shown.
+"""The typed actions of a plan for secrets. Each has the `step`, its line in the shown plan.
 
-Readers and other hosts are given by their IDs.
+- A secret has one value, which is stored under one or more *keys* of the groups' configurations.
+- Readers and other hosts are given by their IDs. Only a present reader can add another.
+- AWS instances are not listed in the file. They get access through a *role key*, which all
+  instances of a role share, or through *reader rules*, which admit an IAM role.
+- A *follow-up* runs right after the declaration is published, and a *removal* once the hosts have
+  converged.
 """
 
 from __future__ import annotations

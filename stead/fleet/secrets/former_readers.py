@@ -1,5 +1,10 @@
 """Plan the removal of the listed and former hosts that have lost a group's roles.
 
+A *former* host is one that an earlier file has listed. Such a reader, or a listed one without the
+roles, is removed once it has unloaded the service. It stays if no other reader is reachable, or if
+it has written the *reader rules* that admit the group's AWS instances. A listed host also stays if
+it runs the service by hand, or is unreachable and may still run it.
+
 The hosts remove such readers by themselves where they can, by the same rules as this module
 (supervisor/features/fleet/secrets/rules.py). The command finishes whatever is left after its wait.
 """

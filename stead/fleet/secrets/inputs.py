@@ -3,6 +3,10 @@
 A *reader* is a host, or the key of an AWS role, for which a secret is encrypted. A group's readers
 are those of the roles in its [secret] tables, or else those of its service's roles. A role that a
 host only claims gives it no access. Readers are identified by their IDs.
+
+A host *claims* a role with `--role` or an EC2 tag, which nothing verifies. An AWS instance instead
+proves its role with the *role key* that the role's instances share, or is admitted by *reader
+rules*, which name its IAM role.
 """
 
 from __future__ import annotations

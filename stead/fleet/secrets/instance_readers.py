@@ -3,6 +3,10 @@
 An instance admits itself, either with its role's key or through a reader rule. The command only
 removes the instances and keys whose role has lost a group, and lets removed instances admit
 themselves again when their role regains it. Readers that an operator has added are left alone.
+
+A *role key* is a key pair that all instances of one role share. A *reader rule* admits the
+instances that prove a certain IAM role. In a locked ring, the readers of a group's *permit secret*
+may run the group, which is how unlisted instances get their permits.
 """
 
 from __future__ import annotations

@@ -1,11 +1,15 @@
 """Plan the readers that a group's stored secrets lack.
 
-- Every secret of a declared group is read by the listed hosts and the keys of the group's roles.
-  That includes certificates, and secrets that were stored by hand. The exception is a certificate
-  that an operator has restricted to particular hosts.
+- Every secret of a declared group is read by the listed hosts of the group's roles, and by their
+  *role keys*, each of which the AWS instances of one role share. That includes certificates, and
+  secrets that were stored by hand. The exception is a certificate that an operator has restricted
+  to particular hosts.
 - Only a present reader can add another. Unless the ring is locked, the command needs that reader's
   control socket, because a token alone must not be able to obtain a value.
 - If no reader is reachable, a key of the file cannot be applied. Any other secret is only drift.
+
+Elsewhere, a *key* is the configuration key under which a secret is stored. An *excluded* reader is
+recorded as removed, and an *obstacle* is a reason why the file cannot be applied.
 """
 
 from __future__ import annotations

@@ -10,6 +10,9 @@ The published revision is the only write that takes effect, so the actions run i
 4. Once the hosts have converged, access is removed. Hosts do that by themselves where they can.
 
 Each action follows from the ring's state, so a repeated command resumes an interrupted one.
+
+A *consent* lets a present reader add certain hosts, which a declaration alone cannot, because any
+token may publish one. A *key* is a configuration key under which a secret is stored.
 """
 
 from __future__ import annotations

@@ -1,9 +1,13 @@
 """Plan the reader rules that give a role's secrets and permits to its verified AWS identity.
 
 Only a reader can pass a secret on, so each group needs a first one, its *keeper*. That is a listed
-host of the role, or else the host to which the operator applies the file. No claim affects the
-choice. In an unlocked ring, the rules cover only the secrets that their author reads, so the keeper
-also writes the rules. Hosts with role keys need neither rules nor a keeper.
+host of the role, or else the host to which the operator applies the file. A role that a host only
+claims with `--role` does not affect the choice. In an unlocked ring, the rules cover only the
+secrets that their author reads, so the keeper also writes the rules. Instances that share a *role
+key*, a key pair that reads their role's secrets, need neither rules nor a keeper.
+
+In a locked ring, the readers of a group's *permit secret* may run the group, so the same rules also
+give the instances their permits.
 
 The file deletes only rules that it has written. A service whose secrets it omits keeps its rules.
 """

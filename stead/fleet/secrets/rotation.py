@@ -6,6 +6,10 @@
 - A server that accepts a second value under `second_KEY` gets the new value there first. Its
   clients follow, and the server's `KEY` changes last. All other keys change together.
 - The value is stored without a fallback, because a rollback would restore only one of the keys.
+
+A secret's *keys* are the configuration keys that share its value, and a *stage* is a set of keys
+that change together. A value's *stamp* is the time at which it was set. Keys that were stored
+together have the same stamp, so the command can compare them without reading a value.
 """
 
 from __future__ import annotations

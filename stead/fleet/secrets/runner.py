@@ -1,4 +1,16 @@
-"""Send the requests that carry out a plan for secrets. plan.py explains their order."""
+"""Send the requests that carry out a plan for secrets.
+
+1. Before the declaration is published, the runner obtains the new values, and stores those that
+   nothing uses yet. It leaves a *consent*, the permission to add certain hosts, with present
+   readers.
+2. After the publication, it waits until those hosts are readers, stores the values that take effect
+   at once, and gives AWS roles their access.
+3. It rotates secrets, in *stages* of configuration keys that change together.
+4. Once the hosts have converged, it removes the readers that have lost their roles.
+
+A value's *stamp* is the time at which it was set. An *excluded* reader is recorded as removed, and
+the remaining readers then encrypt the secrets again without it.
+"""
 
 from __future__ import annotations
 

@@ -9,6 +9,9 @@
 - A value that is in use is replaced only if it is lost, and that needs confirmation.
 - A stored value that nothing has ever used is left over from an interrupted command. It is
   replaced if the secret's keys would otherwise differ.
+
+A secret's *keys* are the configuration keys, in any groups, that share its value. A value's *stamp*
+is the time at which it was set. A copy keeps it, so equal stamps mean equal values.
 """
 
 from __future__ import annotations

@@ -1,4 +1,10 @@
-"""Apply a fleet file that lists SSH hosts: set them up, and then apply it to their ring."""
+"""Apply a fleet file that lists SSH hosts: set them up, and then apply it to their ring.
+
+The setup installs or upgrades Stead, joins the hosts into one ring, and starts the depot. It is
+skipped if the fleet is *settled*, which means that the ring shows that no host needs any of it. The
+*contact* is the host that receives the requests for the whole ring. A host on which the setup fails
+is left out, and the file is applied to the others.
+"""
 
 from __future__ import annotations
 

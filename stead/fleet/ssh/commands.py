@@ -1,4 +1,10 @@
-"""Connect a command to the SSH hosts of the selected fleet, or to the depot on one of them."""
+"""Connect a command to the SSH hosts of the selected fleet, or to the depot on one of them.
+
+- `--on HOST` chooses the host that receives the command's requests.
+- Otherwise, a command about the ring goes to the *contact*, the first host that responds. The hosts
+  of a service that the command names are tried first.
+- A command about a single host needs `--on`, unless it is in one of the two sets below.
+"""
 
 from __future__ import annotations
 
@@ -26,6 +32,7 @@ from supervisor.features.fleet.messages import GetFleet
 ANY_HOST_COMMANDS: Final = frozenset(
     {"export", "metrics", "ring members", "ring records", "ring status", "svc logs", "why"}
 )
+# Without `--on`, these commands run on every host.
 ALL_HOSTS_COMMANDS: Final = frozenset({"doctor", "sup status", "svc status"})
 
 
@@ -90,6 +97,7 @@ def open_depot_tunnel(fleet: FleetFile) -> Iterator[DefaultDepot | None]:
 
 
 def find_shared_depot_host(connections: Connections) -> str:
+    """Return the host that Stead has chosen for the depot, or "" if it is not in the file."""
     connections.choose_contact(connections.logins)
     entry = connections.open_member(connections.contact).send(GetFleet()).declaration.depot_host
     return entry if entry in connections.logins else ""

@@ -1,4 +1,9 @@
-"""Send supervisor requests to a fleet's hosts over SSH, which needs no operator token."""
+"""Send supervisor requests to a fleet's hosts over SSH, which needs no operator token.
+
+An *agent*, which the command starts as root on each host, forwards the requests to the host's
+control socket. The *contact* is the host that receives those for the whole ring. A *former* host
+has left the file, but may still be needed, for example to pass on a secret.
+"""
 
 from __future__ import annotations
 

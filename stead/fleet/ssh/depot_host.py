@@ -1,4 +1,8 @@
-"""Choose the SSH host on which Stead runs a fleet's depot."""
+"""Choose the SSH host on which Stead runs a fleet's depot.
+
+The file chooses with the role `depot`, or names an external depot. Otherwise Stead chooses, and the
+declaration records that as `depot_host`. The *usable* hosts are those that may get the depot.
+"""
 
 from __future__ import annotations
 
@@ -11,6 +15,7 @@ from supervisor.features.fleet.messages import FleetState
 
 def find_declared_depot_host(declaration: Declaration) -> str:
     """Return the host on which Stead runs the declared depot, or "" if it runs none."""
+    # A fleet file cannot name a CA, so only a depot that Stead runs has a `depot_authority`.
     with_role = (key for key, host in declaration.hosts.items() if DEPOT_ROLE in host.roles)
     return declaration.depot_host or (next(with_role, "") if declaration.depot_authority else "")
 
@@ -38,7 +43,8 @@ def choose_depot_host(
     if not (fleet.plans or declaration.depot_host or (is_new and needs_packages)):
         return ""
     previous = find_declared_depot_host(declaration)
-    # An unreachable depot may hold channels, which the hosts' copies cannot replace.
+    # A new depot is filled from the archives that hosts have installed, which restores releases but
+    # not channels. A service without a plan may follow one, so then the depot's host is awaited.
     may_move = fleet.plans.keys() == fleet.services.keys()
     if previous in usable or (previous in fleet.ssh_hosts and not may_move):
         return previous

@@ -1,4 +1,9 @@
-"""The agent operations for fleets, which depot_agent.py and host_agent.py implement."""
+"""The operations that a fleet's commands request from the agent that they start on an SSH host.
+
+depot_agent.py implements those that start and fill the depot that Stead runs for the fleet.
+host_agent.py implements StopHost, which keeps all data, and PurgeHost, which deletes Stead and its
+data and returns the paths that remain.
+"""
 
 from typing import Final
 

@@ -1,4 +1,9 @@
-"""Move packages between a fleet's SSH hosts, its builder and the depot that Stead runs for it."""
+"""Move packages between a fleet's SSH hosts, its builder and the depot that Stead runs for it.
+
+A host is named by its *entry* in [hosts], and is reached through the *agent* that the command
+starts on it. The hosts' copies fill a depot that has lost a release, so a host that has just left
+the file is searched too, after all others.
+"""
 
 from __future__ import annotations
 

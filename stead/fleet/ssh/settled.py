@@ -1,9 +1,17 @@
-"""Recognize a fleet whose hosts need no setup, without logging in to all of them.
+"""Recognize a *settled* fleet, whose hosts need no setup, without logging in to all of them.
 
-The ring knows which of its members are alive, and which build of Stead each one runs. If every
-listed host is such a member, runs the same build as the first host, and that host and the depot
-need nothing, then the setup would change nothing. An ordinary apply therefore costs the same for
-three hosts and for three hundred. Any doubt leads to the full setup, which reports the problem.
+The setup installs or upgrades Stead, joins the hosts into one ring, and starts the depot. Only the
+*contact*, the file's first SSH host, and the depot's host are *surveyed*, or inspected over SSH.
+The fleet is settled if all of this holds:
+
+- The declaration *pins* every SSH host to a member ID. That member is reachable, runs the same
+  build of Stead as the contact, and has followed no later revision than the contact has.
+- The surveyed hosts need no setup.
+- If Stead runs the depot, it stays on its host, runs that build, has a fresh certificate and
+  responds. The file adds no origin key, which the depot would need.
+
+An ordinary apply therefore costs the same for three hosts and for three hundred. Any doubt leads to
+the full setup, which reports the problem.
 """
 
 from __future__ import annotations

@@ -1,4 +1,9 @@
-"""Stop a fleet's SSH hosts, or remove Stead and all data from them."""
+"""Stop a fleet's SSH hosts, or remove Stead and all data from them.
+
+A *survey* inspects each host first, and stops the command if a host belongs to another ring or also
+runs a project. To *purge* a host is to delete Stead and its data instead of only stopping it. A
+host is named by its *entry* in [hosts].
+"""
 
 from __future__ import annotations
 

@@ -9,6 +9,9 @@ with the same ID. A host that cannot make a move publishes the *obstacle* as a f
 
 A step begins only once all members of its group follow the revision. They then trust its keys, and
 none of them runs a version of Stead that would switch to only a part of the step.
+
+A *mark* in the group's rollout document records the step's state, and the revision that its writer
+followed. A *retired* host is one that the file has removed, and that claims no role.
 """
 
 from __future__ import annotations

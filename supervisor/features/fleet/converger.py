@@ -1,9 +1,18 @@
 """Follow the fleet's declaration on this host, and report the result to the ring.
 
-The converger sets the host up, and then gives each of its services one step of the state table in
-core/service_states.py. It repeats this when the declaration, a rollout or a spec changes, and polls
-while a service is pending. If the declaration is unreadable, or older than one that this host has
-followed, it changes nothing and reports the problem.
+The converger gives the host its origin keys, users and depot. It then lets a driver act once for
+each service, which loads, adopts, watches or unloads it. It repeats this *step* when the
+declaration, a rollout or a spec changes, and polls while a service is pending.
+
+- The host runs the services of the roles that the file gives it, and of those that it *claims* with
+  `--role` or an EC2 tag.
+- A *change* is the set of rollouts for one edit of the file. It *retains* the removed services
+  until all of them have succeeded.
+- The host's *memory* on disk has the *ancestry* of the last revision that it has followed: the IDs
+  of that revision and of those that it builds on. If the declaration is one of the older ones, or
+  is unreadable, the converger changes nothing and reports the problem.
+- A *rejection* is a host's report that a new spec has failed. Only a declaration that Stead 0.4.0
+  has written, in format 1, has them.
 """
 
 from __future__ import annotations
@@ -86,6 +95,7 @@ class Converger(HostPart):
             return True
 
     def _is_awaiting_step(self, group: ServiceGroup) -> bool:
+        """Return whether a rollout is about to decide how a group's first member starts."""
         try:
             return is_awaiting_step(FleetView(self._host, read_document(self._host.records)), group)
         except InputError:

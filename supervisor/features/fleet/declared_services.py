@@ -9,6 +9,10 @@ hand keeps its own spec, and follows only the group's release and configuration.
 - A service whose `group` has changed is moved by a rollout of its new group.
 - A host that is losing a service keeps it as it is, because it gets none of the group's new
   secrets. If the change fails, the host follows the group's rollouts again.
+
+A *change* applies one edit of the file, with a *step*, a rollout, for each affected group. A *mark*
+in the group's rollout document records the step's state. The change *retains* a service on the
+hosts that lose it until all steps have succeeded.
 """
 
 from __future__ import annotations

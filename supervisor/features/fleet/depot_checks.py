@@ -1,4 +1,8 @@
-"""Find the releases that a fleet's depot lacks. A new host could not install them."""
+"""Find the releases that a fleet's depot lacks. A new host could not install them.
+
+`stead apply` asks for them so that it can upload them again. The fleet's status shows each one as a
+*finding*, a difference from the declaration, and also reports a depot of Stead's that is down.
+"""
 
 from __future__ import annotations
 
@@ -58,7 +62,9 @@ async def list_findings(view: FleetView) -> list[Finding]:
             missing = await list_missing(depots, list(dict.fromkeys(releases.values())))
     except (SteadError, OSError) as error:
         is_lost = isinstance(error, UnavailableError | TimeoutError)
-        if is_lost and declaration.depot_authority:  # Only a depot that Stead runs is in the fleet.
+        # A fleet file cannot name a CA, so only the depot that Stead runs has one in the
+        # declaration. Another apply can repair that depot, but no external one.
+        if is_lost and declaration.depot_authority:
             return [Finding(Kind.NOTICE, f"does not respond; {APPLY_AGAIN}", "the depot")]
         return []
     return [

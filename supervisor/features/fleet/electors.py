@@ -146,7 +146,7 @@ def read_electorate(host: Host, group: ServiceGroup, declared: DeclaredElectors)
     document = read_current(host.records, documents.electorate_key(group))
     if electorate is None or document is None:
         return ElectorateState(departing=departing)
-    # A lineage lists only the writes that operators have requested.
+    # A document's lineage lists the earlier writes that it builds on, but only those of operators.
     lineage = document.inherited_lineage
     leader = host.leases.leader(group)
     return ElectorateState(

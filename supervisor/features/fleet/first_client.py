@@ -1,7 +1,12 @@
-"""Complete a request to publish that comes from the command line of Stead 0.4.0.
+"""Complete a request to publish a fleet file that comes from the command line of Stead 0.4.0.
 
 That client stores each group's configuration itself, and its declaration names the versions. It
-chooses no releases, and knows neither scopes nor declared electors.
+chooses no releases, and knows neither declared electors nor *scopes*, which say which configuration
+keys the file owns. The host therefore chooses the releases, and takes the rest from the previous
+declaration.
+
+The client cannot sign a *step*, the rollout with which the hosts apply an edit to one group. A
+locked ring therefore refuses its request if a group needs one.
 """
 
 from __future__ import annotations

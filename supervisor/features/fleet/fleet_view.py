@@ -11,6 +11,9 @@ The view only gathers what the ring has stored, and caches it, so create one for
 - A group's *good* state is the result of its last rollout, or the base of an open one.
 - A group's *standing* says whether it matches the declaration, is changing to it, was rolled back
   from it (UNDONE), or has drifted.
+
+A service is *assigned* to the hosts that have one of its roles. If it moves to other hosts or to
+another group, its members are *leaving* or *arriving*.
 """
 
 from __future__ import annotations

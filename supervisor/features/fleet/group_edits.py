@@ -3,6 +3,9 @@
 `stead apply` plans with this comparison, and the host that publishes the file repeats it. A group
 is *edited* if the file differs from the ring's declaration, and *differs* if the file differs from
 what the group runs. The two disagree after a change by hand or a rollback.
+
+A group's *scope* is the set of configuration keys that the file owns. Its *standing* says whether
+it matches the declaration, is changing to it, was rolled back from it, or has drifted.
 """
 
 from __future__ import annotations

@@ -10,6 +10,10 @@ The spec of a state is the first of these that exists:
 2. The spec that the version includes or names.
 3. The group's *base spec*, which it had before its first version with a spec.
 4. The spec in the declaration.
+
+A *mark* in a group's rollout document names the last revision of the fleet that has acted on the
+group. A removed service is *retained*, with its spec, until the rollouts of its edit have
+succeeded.
 """
 
 from __future__ import annotations

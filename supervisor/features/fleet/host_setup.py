@@ -3,8 +3,9 @@
 Origin keys verify the signatures of packages, and the depot serves the packages.
 
 - Only a host with a role, which assigns it services, gets them.
-- A key that the file has removed stops being trusted once its change has succeeded, because a group
-  that returns to its old release may need it. Keys that the file never declared are left alone.
+- A key that the file has removed is *retained* until all rollouts of that edit have succeeded,
+  because a group that returns to its old release may need it. Keys that the file never declared are
+  left alone.
 - The host also creates the user and the group of each package that it is about to run.
 - Users are never removed, because they own data.
 """

@@ -1,4 +1,8 @@
-"""Install and validate the package of a declared service that this host has yet to load."""
+"""Install and validate the package of a declared service that this host has yet to load.
+
+The work runs in the background, so that a slow or missing package delays no other service. Until it
+succeeds, its *obstacle* is the status that the host reports for the service.
+"""
 
 from __future__ import annotations
 

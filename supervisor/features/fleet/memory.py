@@ -1,4 +1,9 @@
-"""Store which services a host manages for the declaration."""
+"""Store on disk what a host remembers about the fleet's declaration.
+
+This *memory* has the last revision that the host has followed, and the services that it *manages*:
+those that it has loaded for the declaration, or has adopted because their specs matched. The host
+unloads only managed services, so a damaged file can safely count as empty.
+"""
 
 from __future__ import annotations
 

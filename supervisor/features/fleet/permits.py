@@ -1,11 +1,15 @@
-"""Give the hosts that a signed declaration pins the permits for their services.
+"""Sign, record and collect the permits and approvals that a fleet needs in a locked ring.
 
 In a locked ring, a host may run a group only with a *permit*, which an operator has signed. An
 *intent* states what a signature allows, and an *approval* is a signed intent.
 
-The permits travel in the document, so a host that is off collects them later. They are also
-recorded in each group's table, from which later operator lists carry them. The operator also signs
-each step of a change in advance, so that the hosts of its group can carry it out on their own.
+- Only a *pinned* host, whose member ID the declaration lists with its roles, gets permits here. A
+  role that a host *claims* with `--role` gives none, because any host can claim any role.
+- The permits travel in the fleet's document, so a host that is off collects them later.
+- They are also recorded in the group's *permit table*, a ring document that lists the permitted
+  hosts. Each new list of operators takes its permits from there, so they outlast their signer.
+- The operator signs each *step*, the rollout that applies an edit to one group, in advance. The
+  group's hosts can then carry it out on their own, or return to its *base*, the earlier state.
 """
 
 from __future__ import annotations
@@ -107,7 +111,9 @@ def approve_step(
 ) -> Approval:
     """Sign in advance the rollouts with which a group's hosts carry out a step, or undo it.
 
-    The approval has its own range of revisions, above those of the `earlier` steps.
+    Each write of the group's rollout document has a revision number, and an approval covers one
+    range of a million of them. This one's range lies above the document's revision and the ranges
+    of the `earlier` steps, so that its writes supersede theirs.
     """
     group = ServiceGroup.parse(step.group)
     key = document.key_of(group)
@@ -141,6 +147,7 @@ def is_approval_usable(host: Host, step: GroupStep) -> bool:
         return True
     if step.approval is None or not host.ring.lock.trust.is_approved(step.approval):
         return False
+    # Once the document has reached the approval's range, another signed write has overtaken it.
     record = host.records.get(step.approval.intent.key)
     return record is None or record.version.major < step.approval.intent.revision
 

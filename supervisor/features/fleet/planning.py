@@ -1,6 +1,8 @@
 """Describe the ring's hosts, groups and secrets, with which `stead apply` compares a file.
 
-This module only reads, for the command's plan. planning_messages.py explains the reply's fields.
+This module only reads, for the command's plan. The "facts" in its reply are plain descriptions, and
+not the ring's records of that name. A group's *standing* says whether it matches the declaration,
+is changing to it, was rolled back from it (UNDONE), or has drifted.
 
 A *role key* is a key pair that all AWS instances of one role share, so that a new instance can read
 the role's secrets. A member *proves* that it has one by signing with it.

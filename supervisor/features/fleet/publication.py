@@ -9,6 +9,10 @@ that no version includes, because a group keeps them until its step has succeede
 
 - The *base spec*, which the group had before a fleet file first changed it.
 - The former spec of a service that *moves* into another group.
+
+A step's *base* is the state to which its group returns if the change fails. A group's *good* state
+is the result of its last finished rollout, and its *scope* is the set of configuration keys that
+the file owns.
 """
 
 from __future__ import annotations

@@ -1,11 +1,17 @@
-"""Handle the requests that publish a fleet file.
+"""Handle the requests that publish a fleet file as the next revision of the ring's declaration.
 
-A request has a size limit, so the client first sends the groups' configurations on their own. This
-host holds them in memory, and the request to publish names them by their hashes.
+A request has a size limit, so the client first *stages* the groups' configurations. This host holds
+them in memory, and the request to publish names them by their hashes.
 
-- A file that the ring already has publishes nothing, whichever revision the client has seen.
-- Otherwise the request is refused if the fleet, or a group that it changes, has changed since the
-  client made its plan.
+- A file that the ring already has publishes nothing, whichever revision the client has seen. The
+  exceptions are a locked ring that needs other permits, and a ring that has lost a later revision.
+- A changed file is refused if the fleet, or a group that it changes, has changed since the client
+  made its plan.
+- A dry run only checks the declaration and its size.
+- A request without `groups` comes from Stead 0.4.0, and this host completes it.
+
+The revision has a *step*, a rollout, for each group that changes, which the group's hosts carry
+out. They leave a *mark* with the revision's number in the group's rollout document.
 """
 
 from __future__ import annotations

@@ -4,6 +4,11 @@ Each step observes the service, looks its action up in the state table, and carr
 host's memory records the services that it *manages*, which it has loaded or adopted. A new service
 starts in its group's *good* state, the release and configuration of the last successful rollout.
 Later changes reach it through rollouts, which this driver only watches.
+
+A service is *assigned* if the host has one of its roles. The memory names a revision that has
+assigned it, and only a revision with that one in its *ancestry*, the revisions that it builds on,
+can unload it. A group *awaits a step* while the rollout that decides its first state has yet to
+begin.
 """
 
 from __future__ import annotations

@@ -5,7 +5,9 @@
 - A rollout *pins* a service to a version of its group's configuration, which includes a spec.
 - A group's *good* state is the release and the version with which a new member starts.
 - A *step* is the rollout with which an edit of the fleet file reaches a group. It is *due* once the
-  groups that must change first have done so.
+  groups that must change first have done so. A *mark* in the group's rollout document shows that a
+  step has begun there.
+- A removed service is *retained* until all steps of its edit have succeeded.
 """
 
 from __future__ import annotations

@@ -10,6 +10,10 @@ release is the one that it runs, or would return to if its open rollout failed.
   state then becomes the desired one at once, in a rollout that is already finished.
 - A return is a forward rollout to the step's base. If the old release no longer starts, that
   rollout is rolled back like any other, so the group keeps serving with the new one.
+
+A member takes a *turn* to restart. An *addition* is a step that starts a group which did not run. A
+step is *ahead* if an unfinished earlier edit had already taken the group from its base. Version 0
+means no configuration, or, for a service that is changing its `group`, its state in the former one.
 """
 
 from __future__ import annotations

@@ -1,4 +1,8 @@
-"""Validate `stead sup run --role` and `--role-key`."""
+"""Validate `stead sup run --role` and `--role-key`.
+
+`--role` claims a role of the fleet for this host. `--role-key` is the URL of a key pair that all
+instances of a role share, with which a new one reads the role's secrets from the ring snapshot.
+"""
 
 import re
 from collections.abc import Mapping

@@ -1,4 +1,9 @@
-"""Report the declared services that this host cannot load. No other check knows of them."""
+"""Report the declared services that this host cannot load, as symptoms that open incidents.
+
+No other check knows of a service that is not loaded. One counts if its installation has failed or
+is blocked, or if the host cannot follow the declaration at all. The converger, which loads the
+services of this host's roles, has both in its report.
+"""
 
 from __future__ import annotations
 

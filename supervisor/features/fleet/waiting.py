@@ -1,7 +1,10 @@
 """Wait until the fleet matches a revision, or until it is clear that it will not.
 
-The wait only observes. drift.py lists what is missing, and core/outcome.py judges the list. The
-hosts carry out the change, and undo it, whether or not anybody waits.
+The wait only observes. The hosts carry out the change, and undo it, whether or not anybody waits.
+
+Each remaining difference is a *finding*. The kind of the most important one, and how long that kind
+has lasted, decide whether the wait goes on. The wait also ends if another revision replaces this
+one. Findings that only inform are printed as warnings at the end.
 """
 
 from __future__ import annotations

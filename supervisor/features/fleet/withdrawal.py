@@ -1,4 +1,11 @@
-"""Keep a removed instance running until its clients, which restart in turns, have left it."""
+"""Keep a removed instance running until its clients, which restart in turns, have left it.
+
+The *clients* are the members of the groups that bind the service.
+
+- If the service is moving to other hosts, the instance is *withdrawn* from its clients' binds, and
+  waits for those that restart. A leader is not withdrawn.
+- If no other host is to run it, the instance waits for the clients that are still declared.
+"""
 
 from __future__ import annotations
 

@@ -12,6 +12,10 @@ state in the group's rollout document, so a change needs no controller.
 - An addition, which starts a group that did not run, is made even if the change fails. It never
   returns.
 - Whatever the edit removes is retained until all steps are done.
+
+A group's *base* is the release and configuration that it had before the edit, and its *good* state
+is the result of its last finished rollout. A *move* is what the group's hosts must do next for a
+step. `is_move` is unrelated: it marks a service whose `group` the file has changed.
 """
 
 from __future__ import annotations

@@ -10,6 +10,8 @@ failed one whose groups it edits.
 - A removal belongs to the new change, and waits for its success. If a group of an earlier,
   unfinished change may still bind the removed service, the removal waits for that change too.
 - The earlier changes that the new one does not take over continue as they are.
+
+A *stage* is a set of steps that run together, after all earlier stages.
 """
 
 from __future__ import annotations

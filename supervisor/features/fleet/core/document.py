@@ -1,8 +1,16 @@
 """The ring document that holds a fleet's declaration, its changes, its history and its permits.
 
 Writing a revision of this document is the only write of `stead apply` that takes effect. Everything
-else follows from it on the hosts. Format 1 had no changes (see first_format.py), and older
-versions of Stead refuse format 2.
+else follows from it on the hosts.
+
+- A *change* applies one edit of the file, with a *step*, a rollout, for each affected group. It
+  *retains* the removed services until its steps have succeeded.
+- Concurrent revisions can have the same number, so each also has an ID. Its *ancestry* lists the
+  IDs of the revisions that it builds on, from which a host can tell what its author knew.
+- A service *moves* if the file changes its `group`.
+
+Format 1, which Stead 0.4.0 writes, has no changes and is converted when it is read. Older versions
+of Stead refuse format 2.
 """
 
 from __future__ import annotations
@@ -36,7 +44,8 @@ from supervisor.ring.lock.core.proofs import Approval
 
 T = TypeVar("T")
 FORMAT: Final = 2
-# The rest of the record is for the lineage, and for the proof that a conflict record includes.
+# The rest of the record is for its lineage, the list of the operators' writes that it builds on,
+# and for the proof that a conflict record includes.
 BODY_MAX: Final = RING_CONFIG_MAX - 6 * KIB
 UNPACKED_MAX: Final = MIB
 HISTORY_KEPT: Final = 20

@@ -4,7 +4,8 @@ In that format, each host changed its own spec. A host on which a new spec faile
 *rejection*, and all hosts returned to the change's *fallback*. The document stays in format 1 until
 the file changes, so that hosts with 0.4.0 keep following it.
 
-Format 1 does not say whether a group had a `[config]` table, or only secrets.
+A group's *scope* is the set of configuration keys that the file owns. Format 1 leaves it unknown,
+because it does not say whether a group had a `[config]` table, or only secrets.
 """
 
 from __future__ import annotations

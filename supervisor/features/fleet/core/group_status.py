@@ -1,4 +1,9 @@
-"""Compare each declared service group with the members that run it."""
+"""Compare each declared service group with the members that run it.
+
+The result is the group's row in `stead fleet status`. A *finding* is one difference between the
+fleet and its declaration, and the row shows the group's findings as *drift*. A host counts as
+*declared* if the file gives it one of the service's roles, or if it claims one itself.
+"""
 
 from __future__ import annotations
 

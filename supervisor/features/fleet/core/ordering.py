@@ -1,10 +1,12 @@
-"""Arrange the groups of a change in stages.
+"""Arrange the groups that one edit of the fleet file affects in stages.
+
+The groups of a *stage* change together, once all stages with a lower number are done.
 
 - New groups come first and start together, unless they bind a group that is being updated.
 - Any other group comes after the groups that it binds, also through groups that do not change.
 - If every update returns a group to an earlier state, the edit is a revert. The updates then go in
-  the reverse order, so that the fleet passes only through combinations that it has run before.
-  That is impossible if a new group stands between two of them.
+  the reverse order, so that the fleet passes only through combinations that it has run before. That
+  is impossible if a new group stands between two of them.
 - Groups that stop come last.
 """
 

@@ -26,16 +26,16 @@ PATIENCE_S: Final = 20.0
 class Kind(IntEnum):
     """A reason why a fleet has not converged. The first kind decides the outcome."""
 
-    UNDOING = auto()
+    UNDOING = auto()  # A group is being rolled back, or is about to be.
     FAILED = auto()
-    BLOCKED = auto()
+    BLOCKED = auto()  # The hosts retry or wait, but probably need an operator.
     PENDING = auto()
     UNREACHABLE = auto()
-    TOO_OLD = auto()
-    MANUAL = auto()
-    QUEUED = auto()  # A step waits for an earlier one, which has its own finding.
+    TOO_OLD = auto()  # A host's version of Stead cannot follow the declaration.
+    MANUAL = auto()  # An operator has changed something by hand.
+    QUEUED = auto()  # A group waits for its hosts, or for another group to change first.
     UNDONE = auto()  # This decides the exit code, but only after the wait for everything else.
-    NOTICE = auto()
+    NOTICE = auto()  # This only informs, and does not keep the command from succeeding.
 
 
 # The state of the change before and after PATIENCE_S.

@@ -5,6 +5,10 @@
   changes the desired state.
 - A host unloads a service only for a descendant of a revision that assigned it. An absent, older or
   concurrent declaration therefore unloads nothing.
+
+A service is *assigned* to a host that has one of its roles. The host *adopts* a service that was
+loaded by hand with the expected spec. A revision's *ancestry* has its own ID and those of the
+revisions that it builds on, newest first, and makes it their *descendant*.
 """
 
 from __future__ import annotations
@@ -53,7 +57,7 @@ class Memory(Struct, frozen=True, kw_only=True, omit_defaults=True):
     retired_hosts: tuple[bytes, ...] = ()  # The lost members that have left the file.
     services: dict[str, Managed] = {}
     done_changes: tuple[str, ...] = ()  # The IDs of the latest changes that it has seen succeed.
-    rejections: dict[str, str] = {}  # See first_format.py.
+    rejections: dict[str, str] = {}  # Why Stead 0.4.0 has undone a spec, by the ID of its change.
 
     def is_ahead_of(self, content: Content) -> bool:
         return content.id in self.ancestry[1:]
@@ -61,6 +65,7 @@ class Memory(Struct, frozen=True, kw_only=True, omit_defaults=True):
 
 def may_unload(managed: Managed, content: Content) -> bool:
     """Return whether the author of a revision without the service knew that it ran here."""
+    # A declaration without any service is probably a mistake, and unloads nothing.
     return bool(content.declaration.services) and managed.assigned_in in content.ancestry
 
 

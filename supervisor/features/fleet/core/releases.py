@@ -40,7 +40,7 @@ class GroupState(Struct, frozen=True, kw_only=True):
 def find_reverted_release(wanted: GroupState, history: Sequence[GroupState]) -> Ident | None:
     """Return the release that the group left together with the wanted settings, if it did.
 
-    `history` has the group's good states, oldest first, and ends with the current one. If the
+    `history` has the states that have worked, oldest first, and ends with the current one. If the
     release has changed again since then, it came from the channel, and is not reverted.
     """
     for index in reversed(range(len(history) - 1)):

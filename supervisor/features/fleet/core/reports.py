@@ -1,7 +1,13 @@
 """The facts in which each host reports how it follows the fleet's declaration.
 
-A report names the revision that the host follows, and the status of each of its services. A second
-fact says why the host cannot start a step of a change.
+- A host's *report* names the revision that it follows, and the status of each of its services.
+- Its *obstacles* say why it cannot begin, finish or undo a *step*, the rollout with which an edit
+  of the file reaches one group. Each of these actions is a *move*.
+- Its *rejections* say why a new spec has failed on it. Only a document in format 1, which Stead
+  0.4.0 writes, has them.
+
+A host's roles are those that the declaration *pins* to its member ID, and those that it *claims* in
+its report, from `--role` or an EC2 tag.
 """
 
 from __future__ import annotations

@@ -8,6 +8,10 @@
   unfinished change if one of its groups has drifted since its step.
 - The groups of a failed change are otherwise held: they keep their old state until the operator
   retries. So is a group that an operator has rolled back.
+
+A *change* applies one edit of the file, with a *step*, a rollout, for each affected group. A
+group's *standing* says whether it matches the ring's declaration, is changing to it, was rolled
+back from it (UNDONE), or has drifted.
 """
 
 from __future__ import annotations

@@ -4,6 +4,10 @@ A host only loads, adopts and unloads the services of the fleet's declaration. O
 service, the rollouts of the service's group change its release, configuration and spec.
 
 `classify` derives the state from an observation, so a restart of the supervisor loses nothing.
+
+A *change* is the set of rollouts for one edit of the file. It *retains* a removed service until all
+of them have succeeded. A revision is *lost* if a concurrent one has won, or if the ring was
+restored to an earlier one.
 """
 
 from __future__ import annotations

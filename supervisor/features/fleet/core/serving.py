@@ -2,7 +2,8 @@
 
 A host reports a service as converged once it has started. That counts only while the service
 serves, has its group's version of the configuration, and is not waiting to restart. A service that
-a host should no longer run counts only while an unfinished change retains it.
+a host should no longer run counts only while it is *retained*, which means that the rollouts of the
+edit that removes it have yet to succeed.
 """
 
 from __future__ import annotations

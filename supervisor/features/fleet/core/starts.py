@@ -2,6 +2,9 @@
 
 The start has succeeded once no host is still starting, and at least one has a working service. A
 host that fails while others serve does not fail the change, because the fault may be its own.
+
+The start is failing if a host has failed and none works. A *blocked* host, which keeps retrying
+something that probably needs an operator, does not count as still starting.
 """
 
 from __future__ import annotations

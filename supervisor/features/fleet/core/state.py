@@ -46,7 +46,7 @@ class FleetHost(Struct, kw_only=True):
     is_supported: bool  # Whether its version of Stead can follow the declaration.
     is_current: bool = True  # Whether it follows the current revision.
     problem: str = ""  # Why it cannot follow the declaration at all.
-    roles: list[str] = []  # Its pinned and claimed roles.
+    roles: list[str] = []  # The roles that the file gives it, and those that it claims.
     claimed_roles: list[str] = []  # The roles from its own options or its EC2 tag.
     revision: int = 0  # The newest revision that it has seen.
     services: dict[str, FleetService] = {}

@@ -1,4 +1,7 @@
-"""Build the statuses that hosts report. All of a host's statuses share one fact of limited size."""
+"""Build the statuses with which a host reports how each service compares with the declaration.
+
+All of a host's statuses share one fact of limited size, so their texts are truncated.
+"""
 
 from __future__ import annotations
 
@@ -31,6 +34,7 @@ def build_blocked(reason: str, next_step: str) -> FleetService:
 
 
 def describe_error(error: SteadError) -> FleetService:
+    # A missing package may still be uploaded, so it blocks the service instead of failing it.
     is_missing = isinstance(error, NotFoundError)
     if classify_error(error) is Recovery.PERMANENT and not is_missing:
         return build_status(Convergence.FAILED, str(error), error.next)

@@ -1,6 +1,9 @@
 """Add the readers to which an operator has consented, once the declaration gives them a role.
 
-See consents.py for why a declaration is not enough.
+Any token can publish a declaration, so that alone must not make a host a reader. `stead apply` also
+leaves a *consent* on the disk of a present reader, which then encrypts the secrets for the hosts
+that both name. The consent covers only what existed when it was given: the values with its
+*stamps*, the times at which they were set, and the rows in the group's table of removed readers.
 """
 
 from __future__ import annotations

@@ -32,7 +32,7 @@ CONSENTS_MAX: Final = 4 * SERVICES_MAX  # Each command leaves one consent for ea
 class Consent(Struct, frozen=True, kw_only=True):
     group: str
     public_keys: tuple[bytes, ...]  # The hosts that may become readers.
-    stamps: dict[str, float]  # The stamp of each value that they may read, by key.
+    stamps: dict[str, float]  # The time at which each value that they may read was set, by key.
     removals: tuple[bytes, ...]  # The rows of the removed readers that may be undone.
     needs_lock: bool
     given_at: float

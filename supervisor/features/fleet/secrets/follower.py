@@ -1,7 +1,12 @@
 """Make the readers of secrets follow the roles in the fleet's declaration.
 
 The hosts do this themselves, so it also happens if `stead apply` is interrupted or does not wait.
-additions.py and removals.py have the two halves.
+
+- A host is added if the declaration gives it the role, and this host has a *consent* for it: a
+  permission that `stead apply` has left on this host's disk, and that expires after an hour.
+- A listed or formerly listed host without the role is removed once it has unloaded the service, and
+  no rollout of the edit can still be rolled back.
+- The webhook for alerts is deleted if the file no longer declares it.
 """
 
 from __future__ import annotations

@@ -1,4 +1,9 @@
-"""The requests with which `stead apply` stores a fleet file's secrets and changes their readers."""
+"""The requests with which `stead apply` stores a fleet file's secrets and changes their readers.
+
+A secret is stored under one or more *keys* of the groups' configurations. An *excluded* reader is
+recorded as removed, and gets no new value. Any token can publish a declaration, so a new reader
+also needs the operator's *consent*, which a present reader keeps.
+"""
 
 from supervisor.base.control.messages import Duration, GroupRequest, OperatorRole, Request
 from supervisor.model.messages.config import StoreSecret

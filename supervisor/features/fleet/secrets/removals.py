@@ -1,7 +1,12 @@
 """Remove the readers that have lost their roles, and a webhook that the file no longer declares.
 
-rules.py decides who is removed. This host only records a removal in the group's table of removed
-readers. The remaining readers then encrypt each secret again (see api/conflicts/settler.py).
+A *leaving* reader is a host that the file lists, or once listed, and that has none of the group's
+roles. Its removal is *due* once it has unloaded the service (rules.py has the exceptions). This
+host only records the removal in the group's table of removed readers. The remaining readers then
+encrypt each secret again (see api/conflicts/settler.py).
+
+The webhook is deleted only if its *stamp*, the time at which it was set, is the one that the
+declaration has withdrawn. A webhook that an operator has stored since then stays.
 
 Hosts remove nothing while a change may still be rolled back. They also leave two cases to
 `stead apply`: a locked ring, where a removal needs an operator's signature, and a group with an AWS

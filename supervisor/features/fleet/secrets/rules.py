@@ -41,7 +41,10 @@ class GroupReaders(Struct, frozen=True, kw_only=True):
 
 
 def list_hosts_with_roles(declaration: Declaration, roles: Collection[str]) -> frozenset[str]:
-    """Return the listed hosts that have any of the roles. A claimed role does not count."""
+    """Return the listed hosts that have any of the roles.
+
+    A role that a host claims with `--role` does not count, because any host can claim any role.
+    """
     return frozenset(
         host.member_id
         for host in declaration.hosts.values()
