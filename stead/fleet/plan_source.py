@@ -15,6 +15,9 @@ from steadlib.errors import FormatError
 from steadlib.spelling import did_you_mean
 
 SHIPPED_DIR: Final = Path(__file__).parent / "plans"
+# These plans repackage the build machine's distribution, so the builder fills in their version and
+# checksums, as it does for a project.
+INCLUDED_PLANS: Final = ("mariadb",)
 
 
 class PlanSource(Struct, frozen=True):
@@ -23,6 +26,10 @@ class PlanSource(Struct, frozen=True):
     text: str
     directory: Path
     is_shipped: bool = False
+
+    @property
+    def is_included(self) -> bool:
+        return self.is_shipped and self.text in INCLUDED_PLANS
 
 
 def list_shipped_plans() -> list[str]:

@@ -127,11 +127,21 @@ class Builder:
         say(f"building on {self.agent.label}")
         with self._share_sources():
             release = self.build_package(".", anew=force)
+        self._finish_build(release)
+        return release
+
+    def build_included_plan(self, name: str, *, force: bool = False) -> str:
+        """Build an included plan in the version that the builder finds, and return its release."""
+        say(f"building on {self.agent.label}")
+        release = self.build_package(name, anew=force)
+        self._finish_build(release)
+        return release
+
+    def _finish_build(self, release: str) -> None:
         self.agent.call(TidyBuilds(home=self._build_dir, ident=release))
         if self._source.glibc_by_host:
             artifacts = self.agent.call(ListArtifacts(ident=release, folder=self.artifacts_dir))
             check_glibc(artifacts, self._source.glibc_by_host, self._source.glibc_advice)
-        return release
 
     @cached_property
     def _local_image(self) -> LocalImage | None:

@@ -8,6 +8,7 @@ import os
 import shutil
 from dataclasses import replace
 from functools import partial
+from itertools import count
 
 import pytest
 
@@ -273,6 +274,75 @@ def test_server_accepts_the_declared_login_and_reports_its_use(tmp_path, monkeyp
             if version == 2:
                 until("the server has a password", partial(can_write, login, password))
                 assert usage.read_usage(GetDatabaseUsage("", kind)).has_data
+
+
+CLIENTS = {
+    "postgresql": "PGPASSWORD=secret psql -XAtw -h127.0.0.1 -U{user} -d{database} -c '{sql}'",
+    "mariadb": "MYSQL_PWD=secret mariadb --no-defaults -h127.0.0.1 -P$PGPORT -u{user} {database} "
+    "-e '{sql}'",
+}
+
+
+@pytest.mark.parametrize("kind", CLIENTS)
+def test_an_account_with_a_database_is_its_only_user(tmp_path, monkeypatch, kind):
+    workshop = Workshop(tmp_path)
+    root = workshop.root
+    monkeypatch.setattr(databases, "ROOT", root)
+    monkeypatch.setattr(databases, "can_switch_user", lambda: False)
+    package = install_archives(build_server(kind, "debian"), root, workshop.keys)
+    runner = create_runner(root, kind, package)
+    versions = count(1)
+
+    def can_run(user, database, sql="SELECT 1"):
+        command = CLIENTS[kind].format(user=user, database=database, sql=sql)
+        return runner.try_run("sh", "-c", command).ok
+
+    def apply(accounts, **tables):
+        """Apply the accounts, and wait for a login that the server's script creates last."""
+        version = next(versions)
+        accounts = {**accounts, f"z{version}": {"database": f"z{version}"}}
+        logins = {name: {**keys, "password": "secret"} for name, keys in accounts.items()}
+        host.apply(f"{kind}.default", version, dumps({"accounts": logins, **tables}))
+        until("the accounts exist", partial(can_run, f"z{version}", f"z{version}"), interval_s=0.5)
+
+    with run_supervisor(root, "--http-disable", within=get_unprivileged_prefix()) as host:
+        run_svc(root, "load", str(package.ident), "--wait=120")
+        pid = host.service_status(kind)["pid"]
+        apply({"old": {}, "plain": {}})
+        assert can_run("old", "old", "CREATE TABLE kept (id INT)")
+        accounts = {
+            "old": {"database": "old"},
+            "plain": {},
+            "1-My.shop": {"database": "Shop_1.a-b"},
+            "second": {"role": "1-My.shop"},
+            "similar": {"database": "Shopx1.a-b"},
+        }
+        apply(accounts)
+        assert can_run("old", "old", "SELECT * FROM kept")
+        assert can_run("1-My.shop", "Shop_1.a-b", "CREATE TABLE orders (id INT)")
+        assert not can_run("1-My.shop", "1-My.shop")
+        users = {"old": {"old"}, "Shop_1.a-b": {"1-My.shop", "second"}, "Shopx1.a-b": {"similar"}}
+        for database, expected in users.items():
+            assert {user for user in accounts if can_run(user, database)} == expected
+        assert can_run("second", "Shop_1.a-b", "SELECT * FROM orders")
+        assert "did not get" not in str(host.service_status(kind))
+
+        # No kind of login takes over a database, and a login loses that of its former role.
+        accounts |= {"second": {"role": "old"}, "late": {"database": "plain"}}
+        accounts |= {"app": {}, "Shop_1.a-b": {}, "third": {"role": "Shop_1.a-b"}}
+        apply(accounts, application={"user": "project", "database": "Shop_1.a-b"})
+        until("the role has changed", partial(can_run, "second", "old"), interval_s=0.5)
+        assert [user for user in (*accounts, "project") if can_run(user, "Shop_1.a-b")] == [
+            "1-My.shop"
+        ]
+        assert not can_run("late", "plain", "CREATE TABLE taken (id INT)")
+        assert can_run("plain", "plain", "CREATE TABLE mine (id INT)")
+        until(
+            "the health check reports the conflict",
+            lambda: "late did not get the database plain" in str(host.service_status(kind)),
+            interval_s=0.5,
+        )
+        assert host.service_status(kind)["pid"] == pid
 
 
 def read_data(root, name):

@@ -82,3 +82,19 @@ def test_invalid_ssh_key_is_rejected(entry: str) -> None:
         and "per entry" in problem
         for problem in problems
     )
+
+
+@pytest.mark.parametrize(
+    ("name", "account", "is_valid"),
+    [
+        ("1-My.shop", {"database": "Shop_1.a-b"}, True),
+        ("shop", {"database": "a'b"}, False),
+        ("shop", {"database": "postgres"}, False),
+        ("postgres", {"database": "shop"}, False),
+        ("shop_b", {"database": "shop", "role": "shop"}, False),
+    ],
+)
+def test_postgresql_account_may_name_its_database(
+    name: str, account: dict[str, str], is_valid: bool
+) -> None:
+    assert (validate("postgresql", {"accounts": {name: account}}) == []) == is_valid

@@ -27,7 +27,7 @@ ALTER ROLE "{{@key}}" {{#if (lookup this "disabled")}}NOLOGIN{{else}}LOGIN{{/if}
 {{else}}
 ALTER ROLE "{{@key}}" NOLOGIN PASSWORD NULL;
 {{/if}}
-{{#unless (lookup this "role")}}
+{{#unless (or (lookup this "role") (lookup this "database"))}}
 SELECT 'CREATE DATABASE "{{@key}}" OWNER "{{@key}}"' WHERE NOT EXISTS (SELECT FROM pg_database WHERE datname = '{{@key}}') \gexec
 {{/unless}}
 {{/each}}
@@ -35,8 +35,26 @@ SELECT 'CREATE DATABASE "{{@key}}" OWNER "{{@key}}"' WHERE NOT EXISTS (SELECT FR
 SELECT 'CREATE ROLE "{{cfg.application.user}}"' WHERE NOT EXISTS (SELECT FROM pg_roles WHERE rolname = '{{cfg.application.user}}') \gexec
 ALTER ROLE "{{cfg.application.user}}" LOGIN CREATEDB PASSWORD '{{#if (eq cfg.application.login "literal")}}{{strReplace cfg.application.literal "'" "''"}}{{else}}{{strReplace cfg.accounts.app.password "'" "''"}}{{/if}}';
 SELECT 'CREATE DATABASE "{{cfg.application.database}}"' WHERE NOT EXISTS (SELECT FROM pg_database WHERE datname = '{{cfg.application.database}}') \gexec
-ALTER DATABASE "{{cfg.application.database}}" OWNER TO "{{cfg.application.user}}";
+{{#each cfg.accounts}}
+{{#if (eq (lookup this "database") @root.cfg.application.database)}}
+SELECT pg_get_userbyid(datdba) <> '{{@key}}' AS is_available FROM pg_database WHERE datname = '{{database}}' \gset
+\if :is_available
 {{/if}}
+{{/each}}
+ALTER DATABASE "{{cfg.application.database}}" OWNER TO "{{cfg.application.user}}";
+{{#each cfg.accounts}}
+{{#if (eq (lookup this "database") @root.cfg.application.database)}}
+\endif
+{{/if}}
+{{/each}}
+{{/if}}
+{{#each cfg.accounts}}
+{{#if (lookup this "database")}}
+-- The database of another owner stays as it is, and the health check reports it.
+SELECT 'CREATE DATABASE "{{database}}" OWNER "{{@key}}"' WHERE NOT EXISTS (SELECT FROM pg_database WHERE datname = '{{database}}') \gexec
+SELECT 'REVOKE ALL ON DATABASE "{{database}}" FROM PUBLIC' FROM pg_database WHERE datname = '{{database}}' AND pg_get_userbyid(datdba) = '{{@key}}' \gexec
+{{/if}}
+{{/each}}
 -- stead.role records the membership that this file has granted, so that it revokes no other one.
 BEGIN;
 {{#each cfg.accounts}}
@@ -50,3 +68,10 @@ ALTER ROLE "{{@key}}" SET stead.role = '{{role}}';
 {{/if}}
 {{/each}}
 COMMIT;
+{{#each cfg.accounts}}
+{{#if (lookup this "database")}}
+-- PostgreSQL checks the privilege only when a client connects.
+SELECT pg_terminate_backend(pid) FROM pg_stat_activity
+  WHERE datname = '{{database}}' AND backend_type = 'client backend' AND NOT has_database_privilege(usesysid, datid, 'CONNECT');
+{{/if}}
+{{/each}}

@@ -26,6 +26,13 @@ elif [ "$role" = follower ]; then
   fi
 fi
 
+{{#each cfg.accounts}}
+{{#if (lookup this "database")}}
+owner=$(sql -c "SELECT pg_get_userbyid(datdba) FROM pg_database WHERE datname = '"{{sh database}}"'")
+[ -z "$owner" ] || [ "$owner" = {{sh @key}} ] ||
+  echo "STEAD_WARNING=the account "{{sh @key}}" did not get the database "{{sh database}}", which belongs to $owner; choose another name, or change its owner"
+{{/if}}
+{{/each}}
 {{#if cfg.backup.repository}}
 [ -e {{sh pkg.svc_path}}/hooks/process-backup ] || echo "STEAD_WARNING=backup.repository is set, but this package has no backup job; use plans/postgresql"
 {{/if}}

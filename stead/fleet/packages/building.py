@@ -62,6 +62,13 @@ class BuildJob(Struct, frozen=True):
         )
         return Builder(self.site.open_builder(self.target, list(self.hosts)), source)
 
+    def build(self, builder: Builder, *, force: bool) -> str:
+        """Build the service's plan, and return the release."""
+        plan = self.fleet.plans[self.service]
+        if plan.is_included:
+            return builder.build_included_plan(plan.text, force=force)
+        return builder.build_application(force=force)
+
     def _provide_directory(self) -> Path:
         """Return the plan's directory. A shipped plan is copied, because a build may edit it."""
         plan = self.fleet.plans[self.service]

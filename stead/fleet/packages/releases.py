@@ -302,7 +302,7 @@ class ReleaseFinder:
         fleet, target, before = self._fleet, self._choose_target(name), self._sources[name]
         job = building.BuildJob(fleet, self._site, name, target, self._systems[name])
         builder = job.open_builder(self._options.accepted)
-        release = builder.build_application(force=name in self._options.rebuilt)
+        release = job.build(builder, force=name in self._options.rebuilt)
         after = self._hash_sources(name)
         refuse_edits(name, before.list_edits(after, with_pins=False))
         is_pinned = False

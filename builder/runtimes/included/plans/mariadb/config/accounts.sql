@@ -6,16 +6,37 @@ GRANT ALL PRIVILEGES ON *.* TO '{{pkg.svc_user}}'@'localhost' WITH GRANT OPTION;
 {{#each cfg.accounts}}
 CREATE USER IF NOT EXISTS '{{@key}}'@'%' IDENTIFIED BY '{{strReplace password "'" "''"}}';
 ALTER USER '{{@key}}'@'%' IDENTIFIED BY '{{strReplace password "'" "''"}}';
+{{!-- A grant becomes a comment if an account's `database` key reserves the same database. --}}
 {{#if (lookup this "role")}}
-GRANT ALL PRIVILEGES ON `{{strReplace role "_" "\\_"}}`.* TO '{{@key}}'@'%';
-{{else}}
+{{#unless (lookup (lookup @root.cfg.accounts role) "database")}}
+{{#each @root.cfg.accounts}}{{#if (eq (lookup this "database") ../role)}}-- {{/if}}{{/each}}GRANT ALL PRIVILEGES ON `{{strReplace role "_" "\\_"}}`.* TO '{{@key}}'@'%';
+{{/unless}}
+{{else if (not (lookup this "database"))}}
 CREATE DATABASE IF NOT EXISTS `{{@key}}`;
-GRANT ALL PRIVILEGES ON `{{strReplace @key "_" "\\_"}}`.* TO '{{@key}}'@'%';
+{{#each @root.cfg.accounts}}{{#if (eq (lookup this "database") @../key)}}-- {{/if}}{{/each}}GRANT ALL PRIVILEGES ON `{{strReplace @key "_" "\\_"}}`.* TO '{{@key}}'@'%';
 {{/if}}
 {{/each}}
 {{#if (and cfg.application.user (lookup (lookup cfg.accounts "app") "password"))}}
 CREATE USER IF NOT EXISTS '{{cfg.application.user}}'@'%' IDENTIFIED BY '{{#if (eq cfg.application.login "generated")}}{{strReplace cfg.accounts.app.password "'" "''"}}{{else}}{{strReplace cfg.application.literal "'" "''"}}{{/if}}';
 ALTER USER '{{cfg.application.user}}'@'%' IDENTIFIED BY '{{#if (eq cfg.application.login "generated")}}{{strReplace cfg.accounts.app.password "'" "''"}}{{else}}{{strReplace cfg.application.literal "'" "''"}}{{/if}}';
 CREATE DATABASE IF NOT EXISTS `{{cfg.application.database}}`;
-GRANT ALL PRIVILEGES ON {{#if (eq cfg.application.user "root")}}*{{else}}`{{strReplace cfg.application.database "_" "\\_"}}`{{/if}}.* TO '{{cfg.application.user}}'@'%';
+{{#each cfg.accounts}}{{#if (and (eq (lookup this "database") @root.cfg.application.database) (ne @root.cfg.application.user "root"))}}-- {{/if}}{{/each}}GRANT ALL PRIVILEGES ON {{#if (eq cfg.application.user "root")}}*{{else}}`{{strReplace cfg.application.database "_" "\\_"}}`{{/if}}.* TO '{{cfg.application.user}}'@'%';
 {{/if}}
+{{#each cfg.accounts}}
+{{#if (lookup this "database")}}
+-- A database belongs to the accounts that have privileges on it. The database of another account
+-- stays as it is, and the health check reports it.
+SET @pattern = '{{strReplace database "_" "\\_"}}';
+SET @is_owner = (SELECT COUNT(*) = 0 OR SUM(User = '{{@key}}') > 0 FROM mysql.db WHERE Db IN (@pattern, '{{database}}'));
+CREATE DATABASE IF NOT EXISTS `{{database}}`;
+EXECUTE IMMEDIATE IF(@is_owner, CONCAT('GRANT ALL PRIVILEGES ON `', @pattern, '`.* TO `{{@key}}`@`%`'), 'DO 0');
+{{#each @root.cfg.accounts}}
+{{#if (eq (lookup this "role") @../key)}}
+EXECUTE IMMEDIATE IF(@is_owner, CONCAT('GRANT ALL PRIVILEGES ON `', @pattern, '`.* TO `{{@key}}`@`%`'), 'DO 0');
+{{else if (lookup this "role")}}
+SET @had_role = (SELECT COUNT(*) > 0 FROM mysql.db WHERE Db = @pattern AND User = '{{@key}}' AND Host = '%');
+EXECUTE IMMEDIATE IF(@is_owner AND @had_role, CONCAT('REVOKE ALL PRIVILEGES ON `', @pattern, '`.* FROM `{{@key}}`@`%`'), 'DO 0');
+{{/if}}
+{{/each}}
+{{/if}}
+{{/each}}
