@@ -29,6 +29,10 @@ class RingState(Struct, frozen=True):
     facts: RingFacts
     members: dict[str, FleetHost]  # By member ID.
 
+    @classmethod
+    def build(cls, facts: RingFacts, fleet: FleetState) -> RingState:
+        return cls(fleet, facts, {host.member_id: host for host in fleet.hosts if host.member_id})
+
     def get_group(self, group: object) -> GroupFacts:
         return self.facts.groups.get(str(group), GroupFacts())
 
@@ -120,6 +124,4 @@ class Ring:
                 raise
             raise build_too_old_error() from None
         self.member_id = facts.member_id
-        fleet = self.send(GetFleet())
-        members = {host.member_id: host for host in fleet.hosts if host.member_id}
-        return RingState(fleet, facts, members)
+        return RingState.build(facts, self.send(GetFleet()))

@@ -9,6 +9,7 @@ from typing import Any, TypeVar
 from stead.hosts.connection import Agent
 from stead.hosts.operations import Forward
 from stead.hosts.preflight import PROGRAM
+from stead.hosts.program_services import Change
 from stead.hosts.protocol import PROJECTS_DIR
 from stead.hosts.ssh import Ssh
 from steadlib.errors import SteadError
@@ -79,6 +80,12 @@ class HostConnection(Agent):
         `told` receives progress messages.
         """
         return request.read_reply(self.call(wrap_request(request, starts_s), told=told))
+
+    def apply(self, changes: Iterable[Change]) -> None:
+        for request, message in changes:
+            if message:
+                self.say(message)
+            self.send(request)
 
     def refresh_services(self) -> None:
         self.services = {row.service: row for row in self.send(GetStatus())}

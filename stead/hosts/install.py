@@ -2,14 +2,14 @@
 
 from __future__ import annotations
 
-from collections.abc import Collection, Mapping
+from collections.abc import Mapping
 from contextlib import ExitStack, closing
-from typing import Protocol
 
 from hart.installed.c_library import parse_version
 from stead.bundle.parts import BASE
 from stead.hosts import preflight
 from stead.hosts.bundles import upload
+from stead.hosts.bundles.programs import Programs
 from stead.hosts.bundles.sources import UPGRADE_ERRORS, Sources
 from stead.hosts.confirmation import confirm_plan
 from stead.hosts.host import map_concurrently
@@ -30,18 +30,10 @@ def survey_hosts(connections: list[Ssh]) -> dict[Ssh, Survey]:
     return dict(zip(connections, surveys, strict=True))
 
 
-class OptionalPrograms(Protocol):
-    """The programs besides Stead that the hosts need, such as the reverse proxy."""
-
-    lacks_needed_program: bool
-
-    def start(self, upgrades: Mapping[Ssh, str], with_programs: Collection[Ssh]) -> None: ...
-
-
 def plan_installs(
     surveys: Mapping[Ssh, Survey],
     sources: Sources,
-    programs: OptionalPrograms | None = None,
+    programs: Programs | None = None,
     *,
     yes: bool,
 ) -> dict[Ssh, Archive]:
@@ -81,7 +73,7 @@ def choose_release(
 
 
 def choose_archives(
-    surveys: Mapping[Ssh, Survey], sources: Sources, programs: OptionalPrograms | None, *, yes: bool
+    surveys: Mapping[Ssh, Survey], sources: Sources, programs: Programs | None, *, yes: bool
 ) -> dict[Ssh, Archive]:
     """Do the work of `plan_installs`."""
     archives: dict[Ssh, Archive] = {}

@@ -65,6 +65,7 @@ class Survey(Struct, frozen=True, kw_only=True):
     stead_release: str = ""
     stead_version: str = ""
     program_releases: Mapping[str, str] = {}  # The newest reverse proxy and tunnel, by name.
+    program_idents: tuple[str, ...] = ()  # All their installed releases.
     program: str = ""
     root: str = ""
     has_habitat: bool = False
@@ -80,10 +81,12 @@ class Survey(Struct, frozen=True, kw_only=True):
             block_count, block_size = facts["free"].split()
             free_bytes = int(block_count) * int(block_size)
         releases: dict[str, str] = {}
+        idents = []
         for path in facts.get("packages", "").split():  # A path is NAME/VERSION/RELEASE.
             name, release = path.partition("/")[0], path.rpartition("/")[2]
             if release.isdecimal():
                 releases[name] = max(release, releases.get(name, ""))
+                idents.append(f"stead/{path}")
         return cls(
             system=facts.get("system", ""),
             cpu_architecture=facts.get("machine", ""),
@@ -92,6 +95,7 @@ class Survey(Struct, frozen=True, kw_only=True):
             stead_release=facts.get("release", ""),
             stead_version=facts.get("version", ""),
             program_releases=releases,
+            program_idents=tuple(idents),
             program=facts.get("program", ""),
             root=facts.get("root", ""),
             has_habitat=bool(facts.get("habitat")),

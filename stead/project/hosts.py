@@ -26,7 +26,6 @@ from stead.hosts.ssh import Ssh, is_interactive
 from stead.project.agent_protocol.operations import ReadRecord, SaveRecord
 from stead.project.configuration.project_file import Project
 from stead.project.desired_state import choose_isolation
-from stead.project.differences import Change
 from stead.project.history import is_fork
 from stead.project.signing import sign_for_agent
 from stead.project.snapshot import Snapshots
@@ -86,12 +85,6 @@ class Host(HostConnection):
         if missing := [item for item in wanted if not self.snapshots.find(self.id, item, now_s)]:
             replies = self.call(ReadSnapshot([query.to_call() for query in missing]))
             self.snapshots.store(self.id, zip(missing, replies, strict=True), time.monotonic())
-
-    def apply(self, changes: Iterable[Change]) -> None:
-        for request, message in changes:
-            if message:
-                self.say(message)
-            self.send(request)
 
     def list_secrets(self, group: str) -> dict[str, StoredSecret]:
         request = ChangeSecretReaders(group=group, with_restricted=True)

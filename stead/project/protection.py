@@ -1,8 +1,7 @@
 """Give the hosts of an isolated project a firewall, and refuse unenforceable access restrictions.
 
 The reverse proxy checks `password` and `allow-from`, so they protect a site only if visitors cannot
-connect to the application's own port. `nft` comes from the host's distribution, which matches it to
-its kernel and its SELinux policy, and supplies its security updates.
+connect to the application's own port.
 """
 
 from __future__ import annotations
@@ -10,39 +9,17 @@ from __future__ import annotations
 from collections.abc import Mapping, Sequence
 from typing import Final
 
+from stead.hosts import nftables
 from stead.hosts.host import map_concurrently
 from stead.project.agent_protocol.operations import GetInventory
 from stead.project.configuration.project_file import Project
 from stead.project.hosts import Host, Hosts
 from stead.project_location import PROJECT_FILE
 from steadlib.cli.console import say, warn
-from steadlib.errors import ConflictError, SteadError
+from steadlib.errors import ConflictError
 from steadlib.http.loopback import is_loopback
 from supervisor.features.projects.services import PUBLIC_SOURCES
 
-FIND_SCRIPT: Final = 'PATH="$PATH:/usr/sbin:/sbin"; command -v nft'
-# This fails if the kernel lacks nftables, or if root may not use it, as in some containers.
-TEST_SCRIPT: Final = 'PATH="$PATH:/usr/sbin:/sbin"; nft list tables'
-# Installing the package neither enables nor starts nftables.service, which would flush all rules.
-# A new host may have no package lists, and cloud-init may hold their lock, which APT cannot await.
-INSTALL_SCRIPT: Final = r"""
-export PATH="$PATH:/usr/sbin:/sbin" DEBIAN_FRONTEND=noninteractive NEEDRESTART_SUSPEND=1
-if command -v apt-get; then
-  apt="apt-get -qqy -o DPkg::Lock::Timeout=120 -o Acquire::http::Timeout=15 -o Acquire::Retries=0"
-  add() { $apt install --reinstall --no-install-recommends --no-remove nftables; }
-  add 2>/dev/null && exit
-  for attempt in $(seq 24); do
-    errors=$(LC_ALL=C $apt update 2>&1)
-    case $errors in *lists/lock*) sleep 5 ;; *) break ;; esac
-  done
-  add || { echo "$errors" | head -n 1 >&2; exit 1; }
-elif command -v dnf; then
-  dnf -qy --setopt=install_weak_deps=False --setopt=timeout=15 --setopt=retries=2 install nftables
-else
-  echo "the host has neither apt-get nor dnf" >&2
-  exit 1
-fi
-"""
 ISOLATE_ADVICE: Final = f"set isolate = true in {PROJECT_FILE}, and run the command again"
 
 
@@ -50,27 +27,16 @@ class UnenforceableError(ConflictError):
     """The refusal of an access restriction that visitors could bypass."""
 
 
-def _try_script(host: Host, script: str) -> str:
-    """Run a script, and return why it has failed, or "". Raise the errors of the connection."""
-    try:
-        host.ssh.run(f'({script}) || {{ echo "exit code $?" >&2; exit 1; }}')
-    except SteadError as error:
-        if "exit_code" not in error.data:
-            raise
-        return error.cause
-    return ""
-
-
 def find_unprepared_hosts(hosts: Hosts) -> list[Host]:
     """Return the hosts that need `nft` but do not have it."""
     isolated = hosts.configured if hosts.is_isolated else []
     candidates = [host for host in isolated if not host.call(GetInventory()).has_nft]
-    errors = map_concurrently(candidates, lambda host: _try_script(host, FIND_SCRIPT))
-    return [host for host, error in zip(candidates, errors, strict=True) if error]
+    results = map_concurrently(candidates, lambda host: nftables.is_installed(host.ssh))
+    return [host for host, has_nft in zip(candidates, results, strict=True) if not has_nft]
 
 
 def plan_installs(unprepared: Sequence[Host]) -> list[str]:
-    return [f"{host.label}: install the package nftables, to close ports" for host in unprepared]
+    return [f"{host.label}: {nftables.INSTALL_STEP}" for host in unprepared]
 
 
 def prepare_hosts(hosts: Hosts, unprepared: Sequence[Host]) -> None:
@@ -85,12 +51,11 @@ def prepare_hosts(hosts: Hosts, unprepared: Sequence[Host]) -> None:
         return
 
     def prepare(host: Host) -> None:
-        if host in unprepared and (error := _try_script(host, INSTALL_SCRIPT)):
-            cause = f"nftables cannot be installed on {host.label} ({error})"
-            advice = "install the package nftables on that host"
+        if host in unprepared and (cause := nftables.install(host.ssh)):
+            advice = nftables.INSTALL_ADVICE
             _reject_restriction(project, cause, f"{advice}, and run the command again")
             warn(f"{cause}, so its ports stay open; next: {advice}")
-        elif list_restrictions(project) and (error := _try_script(host, TEST_SCRIPT)):
+        elif list_restrictions(project) and (error := nftables.find_fault(host.ssh)):
             cause = f"nftables does not work on {host.label} ({error})"
             _reject_restriction(project, cause, "use a host whose kernel provides nf_tables")
 
@@ -101,7 +66,7 @@ def prepare_hosts(hosts: Hosts, unprepared: Sequence[Host]) -> None:
 
 def require_firewall(hosts: Hosts, subject: str) -> None:
     """Refuse a setting unless each host can keep other programs away from the servers' ports."""
-    errors = map_concurrently(hosts.configured, lambda host: _try_script(host, TEST_SCRIPT))
+    errors = map_concurrently(hosts.configured, lambda host: nftables.find_fault(host.ssh))
     for host, error in zip(hosts.configured, errors, strict=True):
         if error:
             raise UnenforceableError(

@@ -18,6 +18,7 @@ from msgspec.structs import replace
 
 from stead.clones import get_deployer_name
 from stead.fleet.fleet_file import FleetFile
+from stead.fleet.ring import RingState
 from stead.hosts.host import HostConnection, is_set_up, map_concurrently
 from stead.hosts.login import Login
 from stead.hosts.operations import Forward, Lock
@@ -31,6 +32,7 @@ from steadlib.wire import decode_map
 from supervisor.base.control.client import PartCallback, ProgressCallback, ignore
 from supervisor.features.fleet.core.validation import MEMBER_ID
 from supervisor.features.fleet.messages import GetFleet
+from supervisor.features.fleet.planning_messages import InspectRing
 from supervisor.model.messages.ring import ListMembers
 
 
@@ -129,6 +131,11 @@ class Connections(ExitStack):
                 entry, f"is not in the ring {self.fleet.name}", next=f"correct {self.fleet.source}"
             )
         return host
+
+    def read_state(self, entry: str) -> RingState:
+        """Return the state of the ring, as one host sees it."""
+        host = self.open_member(entry)
+        return RingState.build(host.send(InspectRing()), host.send(GetFleet()))
 
     def lock(self, entries: Iterable[str], command: str) -> None:
         """Lock the hosts until the command exits, in the order that all commands use."""

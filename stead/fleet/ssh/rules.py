@@ -7,7 +7,7 @@ from typing import Final
 
 from msgspec import Struct
 
-from stead.hosts import preflight
+from stead.hosts import nftables, preflight
 from steadlib.errors import ConflictError, UnavailableError
 
 DEPOT_PORT: Final = 9636
@@ -23,6 +23,7 @@ tell supervisor "$(systemctl is-active stead 2>/dev/null)"
 tell depot "$(systemctl is-active {DEPOT_UNIT} 2>/dev/null)"
 tell depot_unit "$(systemctl cat {DEPOT_UNIT} 2>/dev/null | sed -n 2p | sed 's/^$/-/')"
 tell depot_build "$(head -n 1 {DEPOT_SETTINGS_DIR}/started 2>/dev/null)"
+tell nft "$({nftables.FIND_SCRIPT})"
 tell certificate "$(find {DEPOT_SETTINGS_DIR}/tls.pem -mtime -{RENEWAL_DAYS} 2>/dev/null)"
 """
 
@@ -38,6 +39,7 @@ class HostSurvey(Struct, frozen=True, kw_only=True):
     has_own_depot: bool = False
     depot_build: str = ""  # The build of Stead with which that depot was last started.
     has_fresh_certificate: bool = False
+    has_nft: bool = False
 
     @classmethod
     def parse(cls, output: str) -> HostSurvey:
@@ -51,6 +53,7 @@ class HostSurvey(Struct, frozen=True, kw_only=True):
             has_own_depot=facts.get("depot_unit") == UNIT_MARK,
             depot_build=facts.get("depot_build", ""),
             has_fresh_certificate=bool(facts.get("certificate")),
+            has_nft=bool(facts.get("nft")),
         )
 
 

@@ -7,6 +7,7 @@ The fleet is settled if all of this holds:
 - The declaration *pins* every SSH host to a member ID. That member is reachable, runs the same
   build of Stead as the contact, and has followed no later revision than the contact has.
 - The surveyed hosts need no setup.
+- The ring shows that every host has the reverse proxy, the tunnel and `nft`, if it needs them.
 - If Stead runs the depot, it stays on its host, runs that build, has a fresh certificate and
   responds. The file adds no origin key, which the depot would need.
 
@@ -17,14 +18,16 @@ the full setup, which reports the problem.
 from __future__ import annotations
 
 from stead.fleet.fleet_file import FleetFile
+from stead.fleet.ring import RingState
 from stead.fleet.ssh import rules
 from stead.fleet.ssh.depot_host import choose_depot_host, find_declared_depot_host
 from stead.fleet.ssh.operations import DepotAddress
+from stead.fleet.ssh.program_rules import are_needs_met
 from stead.fleet.ssh.setup import Setup
 from stead.hosts.host import map_concurrently
 from stead.hosts.operations import GetBuild
 from steadlib.errors import SteadError
-from supervisor.features.fleet.messages import FleetState, GetFleet
+from supervisor.features.fleet.messages import FleetState
 from supervisor.features.fleet.planning_messages import CheckDepot
 
 
@@ -37,10 +40,16 @@ def find_settled_members(setup: Setup) -> dict[str, str] | None:
     try:
         state = _read_state(setup, contact)
         members = _identify_members(
-            setup.fleet, state, connections.open_agent(contact).call(GetBuild())
+            setup.fleet, state.fleet, connections.open_agent(contact).call(GetBuild())
         )
-        is_known = members and members[contact] == connections.open_member(contact).member_id
-        if is_known and _is_depot_settled(setup, state, contact) and not setup.describe():
+        setup.programs.choose(state)
+        if (
+            members
+            and members[contact] == connections.open_member(contact).member_id
+            and are_needs_met(setup.programs.needs, state, members)
+            and _is_depot_settled(setup, state.fleet, contact)
+            and not setup.describe()
+        ):
             connections.contact = contact
             return members
     except SteadError:
@@ -49,11 +58,11 @@ def find_settled_members(setup: Setup) -> dict[str, str] | None:
     return None
 
 
-def _read_state(setup: Setup, contact: str) -> FleetState:
+def _read_state(setup: Setup, contact: str) -> RingState:
     """Survey a host and start its agent at the same time, and ask it for the fleet."""
     tasks = (setup.survey_host, setup.connections.open_member)
     map_concurrently(tasks, lambda task: task(contact))
-    return setup.connections.open_member(contact).send(GetFleet())
+    return setup.connections.read_state(contact)
 
 
 def _identify_members(fleet: FleetFile, state: FleetState, build: str) -> dict[str, str] | None:

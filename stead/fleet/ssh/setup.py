@@ -1,4 +1,4 @@
-"""Install Stead on a fleet's hosts, join them into one ring, and start the depot.
+"""Install Stead and its programs on a fleet's hosts, join them into one ring, and start the depot.
 
 Every step can be repeated, and nothing is stored on the operator's machine. A host on which a step
 fails is left out of the later steps.
@@ -14,6 +14,7 @@ from stead.fleet.ssh import rules
 from stead.fleet.ssh.connections import Connections
 from stead.fleet.ssh.depot_host import choose_depot_host, find_declared_depot_host, is_depot_alive
 from stead.fleet.ssh.operations import DepotAddress, StartDepot
+from stead.fleet.ssh.programs import HostPrograms
 from stead.fleet.ssh.rules import HostSurvey
 from stead.hosts import install, operations, ring
 from stead.hosts.bundles import upload
@@ -40,6 +41,7 @@ class Setup:
         self.surveys: dict[str, HostSurvey] = {}
         self._assume_yes = assume_yes
         self._sources = Sources(connections)
+        self.programs = HostPrograms(connections, self.surveys, self._sources)
 
     @property
     def is_new_ring(self) -> bool:
@@ -90,6 +92,7 @@ class Setup:
             steps[entry] = rules.describe_setup(
                 self.fleet.name, survey, release, is_depot=entry == self.depot_host
             )
+            steps[entry] += self.programs.describe(entry, release)
         return {entry: lines for entry, lines in steps.items() if lines}
 
     def list_members(self) -> list[str]:
@@ -103,6 +106,7 @@ class Setup:
     def run(self) -> None:
         connections = self.connections
         self._install()
+        self.programs.install()  # Waiting for the compiler must not hold the locks.
         connections.lock(connections.usable, "apply")
         self.survey()  # Another operator may have created the ring meanwhile.
         self._share_ring_key()
@@ -114,6 +118,11 @@ class Setup:
             connections.try_each(lambda entry: self._join(entry, members))
         if self.depot_host in connections.usable:
             connections.try_each(self._start_depot, [self.depot_host])
+        # A fleet that was stopped reveals its defaults only now.
+        self.programs.choose(connections.read_state(connections.contact))
+        if self.programs.install():
+            connections.try_each(self.survey_host)
+        self.programs.upgrade_services()
 
     def choose_contact(self, entries: list[str], *, skips_old: bool = False) -> None:
         """Choose the member with the newest declaration, or else the one with the most peers."""
@@ -150,7 +159,8 @@ class Setup:
     def _install(self) -> None:
         log_in = self.connections.log_in
         surveys = {log_in(entry): self.surveys[entry].system for entry in self.connections.usable}
-        archives = install.plan_installs(surveys, self._sources, yes=self._assume_yes)
+        programs = self.programs.prepare()
+        archives = install.plan_installs(surveys, self._sources, programs, yes=self._assume_yes)
         for archive in set(archives.values()):
             archive.verify()
 

@@ -1,142 +1,17 @@
-"""Install the reverse proxy and the tunnel on the hosts that need them.
-
-The surveys list the installed programs, so a host that is up to date is not contacted. Each program
-is upgraded independently of Stead, so the next command completes an interrupted upgrade.
-"""
+"""Plan the installation of Stead, the reverse proxy and the tunnel on a project's hosts."""
 
 from __future__ import annotations
 
-from collections.abc import Callable, Collection, Iterator, Mapping
-from contextlib import contextmanager
+from collections.abc import Collection, Mapping
 
-from stead.bundle.parts import PROXY, TITLES, TUNNEL
 from stead.hosts import install
-from stead.hosts.bundles import upload
-from stead.hosts.bundles.sources import UPGRADE_ERRORS, Sources
-from stead.hosts.host import map_concurrently
+from stead.hosts.bundles.programs import Programs
+from stead.hosts.bundles.sources import Sources
 from stead.hosts.local_state import Archive
 from stead.hosts.preflight import Survey
 from stead.hosts.ssh import Ssh
 from stead.project.bundles import rules
 from stead.project.hosts import Hosts
-from steadlib.cli.console import warn
-from steadlib.errors import NotFoundError
-
-
-class Programs:
-    """The optional programs of the hosts in stead.toml, during one command."""
-
-    def __init__(self, hosts: Hosts, surveys: Mapping[Ssh, Survey], sources: Sources) -> None:
-        self._hosts = hosts
-        self._surveys = surveys
-        self._sources = sources
-        self._upgrades: Mapping[Ssh, str] = {}
-        self._installed = {ssh: dict(survey.program_releases) for ssh, survey in surveys.items()}
-        self._skipped: set[str] = set()  # The programs whose upgrade has failed.
-        self.lacks_needed_program = False  # Whether a host needs one that cannot be built.
-
-    def start(self, upgrades: Mapping[Ssh, str], with_programs: Collection[Ssh]) -> None:
-        """Begin to compile the programs that the hosts will probably need.
-
-        `upgrades` has the release of Stead that each host is about to get. The hosts in
-        `with_programs` get it from a release, which includes the programs.
-        """
-        self._upgrades = upgrades
-        for ssh, survey in self._surveys.items():
-            self._installed[ssh] = dict(survey.program_releases)
-            if ssh in with_programs:
-                self._installed[ssh] = dict.fromkeys((PROXY, TUNNEL), upgrades[ssh])
-        project = self._hosts.project
-        is_private = rules.expects_private_network(project, self._surveys.values())
-        needed = rules.list_needed_programs(
-            project, self._surveys.values(), uses_private_network=is_private
-        )
-        for name in (PROXY, TUNNEL) if self._sources.buildable_release else ():
-            for ssh in self._list_outdated(name, needed):
-                release, archive = self._choose_source(ssh, name)
-                if release and archive is None:
-                    builds = self._sources.open_builds(self._surveys[ssh].cpu_architecture)
-                    if name not in self._installed[ssh]:  # A failed upgrade is tolerated later.
-                        self._require_buildable(name, builds.check)
-                    builds.start(name)
-
-    def install(self, also_needed: Collection[str]) -> None:
-        """Wait for the project's programs and install them."""
-        hosts = self._hosts
-        needed = rules.list_needed_programs(
-            hosts.project, self._surveys.values(), uses_private_network=hosts.uses_private_network
-        )
-        for name in (PROXY, TUNNEL):
-            if outdated := self._list_outdated(name, [*needed, *also_needed]):
-                with self._tolerate_failed_upgrade(name, outdated):
-                    self._install_program(name, outdated)
-
-    def _require_buildable(self, name: str, check: Callable[[str], None]) -> None:
-        try:
-            check(name)
-        except UPGRADE_ERRORS:
-            self.lacks_needed_program = True
-            raise
-
-    def _get_stead_release(self, ssh: Ssh) -> str:
-        return self._upgrades.get(ssh) or self._surveys[ssh].stead_release
-
-    def _list_outdated(self, name: str, needed: Collection[str]) -> list[Ssh]:
-        """Return the hosts that need a program, and have none or one that is older than Stead."""
-        outdated = []
-        for ssh, survey in self._surveys.items():
-            installed = self._installed[ssh].get(name, "")
-            if installed >= self._get_stead_release(ssh) or (installed and name in self._skipped):
-                continue
-            # An upgrade of Stead includes the programs that a host runs for other projects.
-            is_upgraded = ssh in self._upgrades and name in rules.list_running_programs(survey)
-            if name in needed or is_upgraded:
-                outdated.append(ssh)
-        return outdated
-
-    def _choose_source(self, ssh: Ssh, name: str) -> tuple[str, Archive | None]:
-        """Return the release to install, if any, and its archive, unless it must be built."""
-        installed = self._installed[ssh].get(name, "")
-        available: dict[str, Archive | None] = {self._sources.buildable_release: None}
-        if archive := self._sources.find_archive(self._surveys[ssh].cpu_architecture, installed):
-            available[archive.release] = archive
-        release = rules.choose_program_release(installed, self._get_stead_release(ssh), available)
-        return release, available.get(release)
-
-    def _install_program(self, name: str, outdated: list[Ssh]) -> None:
-        archives: dict[Ssh, Archive] = {}
-        for ssh in outdated:
-            release, archive = self._choose_source(ssh, name)
-            if archive is not None:
-                archives[ssh] = archive
-            elif release:
-                builds = self._sources.open_builds(self._surveys[ssh].cpu_architecture)
-                builds.start(name)
-                archives[ssh] = builds.provide(name)
-            elif name not in self._installed[ssh]:
-                raise NotFoundError(
-                    ssh.login.label,
-                    f"lacks {TITLES[name]}, and this machine has none that suits the host's Stead "
-                    f"(release {self._get_stead_release(ssh)})",
-                    next="fix any warning above; or upgrade your Stead; or unset STEAD_RELEASE",
-                )
-        for archive in set(archives.values()):
-            archive.fetch()
-            archive.verify()
-        map_concurrently(archives, lambda ssh: upload.send(ssh, archives[ssh], name))
-        for ssh, archive in archives.items():
-            self._installed[ssh][name] = archive.release
-            self._hosts.snapshots.clear()
-
-    @contextmanager
-    def _tolerate_failed_upgrade(self, name: str, outdated: list[Ssh]) -> Iterator[None]:
-        try:
-            yield
-        except UPGRADE_ERRORS as error:
-            if not all(name in self._installed[ssh] for ssh in outdated):
-                raise
-            self._skipped.add(name)
-            warn(f"{TITLES[name]} is not upgraded: {error}")
 
 
 def plan_installs(
@@ -148,7 +23,21 @@ def plan_installs(
     `hosts.install_programs` installs them.
     """
     sources = Sources(hosts)
-    programs = Programs(hosts, {ssh: surveys[ssh] for ssh in configured}, sources)
-    if configured:
-        hosts.install_programs = programs.install
+    if not configured:
+        return install.plan_installs(surveys, sources, yes=hosts.assume_yes)
+    own_surveys = {ssh: surveys[ssh] for ssh in configured}
+
+    def list_needed(*, is_private: bool) -> list[str]:
+        return rules.list_needed_programs(
+            hosts.project, own_surveys.values(), uses_private_network=is_private
+        )
+
+    def install_programs(also_needed: Collection[str]) -> None:
+        needed = list_needed(is_private=hosts.uses_private_network)
+        if programs.install([*needed, *also_needed]):
+            hosts.snapshots.clear()
+
+    expects_tunnel = rules.expects_private_network(hosts.project, own_surveys.values())
+    programs = Programs(own_surveys, sources, list_needed(is_private=expects_tunnel))
+    hosts.install_programs = install_programs
     return install.plan_installs(surveys, sources, programs, yes=hosts.assume_yes)

@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Collection
 
 from stead.bundle.parts import PROXY, TUNNEL
+from stead.hosts.bundles.programs import list_running_programs
 from stead.hosts.preflight import Survey
 from stead.project.configuration.project_file import Project
 
@@ -28,17 +29,3 @@ def expects_private_network(project: Project, surveys: Collection[Survey]) -> bo
     # Without a setting, only a project that already runs on several hosts without it opts out.
     running = [survey for survey in surveys if project.service in survey.services]
     return len(running) < 2 or any(TUNNEL in survey.services for survey in running)
-
-
-def list_running_programs(survey: Survey) -> list[str]:
-    return [name for name in survey.program_releases if name in survey.services]
-
-
-def choose_program_release(installed: str, stead_release: str, available: Collection[str]) -> str:
-    """Return the release of a program to install on a host, or "" to install none.
-
-    A program may be older than the host's Stead, as it is during every upgrade, but never newer.
-    """
-    return max(
-        (release for release in available if installed < release <= stead_release), default=""
-    )

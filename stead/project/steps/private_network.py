@@ -19,10 +19,10 @@ from stead.hosts import running_jobs
 from stead.hosts.confirmation import confirm_plan
 from stead.hosts.host import map_concurrently
 from stead.hosts.operations import ReadFile
+from stead.hosts.program_services import TUNNEL_PACKAGE, find_newest, plan_tunnel
 from stead.hosts.ring import wait_for_replication
 from stead.project import job_scopes, network_rules
 from stead.project.agent_protocol.operations import GetInventory
-from stead.project.differences import TUNNEL_PACKAGE, find_newest, plan_tunnel
 from stead.project.hosts import Host, Hosts
 from stead.project.steps import application, backing_services, settings
 from stead.project_location import PROJECT_FILE

@@ -17,6 +17,8 @@ declaration, a rollout or a spec changes, and polls while a service is pending.
 
 from __future__ import annotations
 
+import os
+import shutil
 from collections.abc import Mapping, Sequence
 from math import inf
 from typing import Final
@@ -58,6 +60,7 @@ POLL_S: Final = 0.5  # The interval between steps while a service is converging.
 WATCHED_KEYS: Final = ("/change", "/config", REJECTIONS_FACT, REJECTIONS_KEY)
 REWORD_S: Final = 5.0  # The minimum interval between reports that differ only in their reasons.
 REWORD_PER_HOST_S: Final = 0.1  # This limits a large ring to ten such reports per second.
+NFT_PATH: Final = f"{os.environ.get('PATH', os.defpath)}:/usr/sbin:/sbin"
 
 
 class Converger(HostPart):
@@ -205,6 +208,7 @@ class Converger(HostPart):
         return Report(
             format=FORMAT,
             system=self._system,
+            has_nft=shutil.which("nft", path=NFT_PATH) is not None,
             revision=document.revision,
             revision_id=content.id,
             claimed_roles=claimed_roles,

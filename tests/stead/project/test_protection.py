@@ -9,6 +9,7 @@ from types import SimpleNamespace
 
 import pytest
 
+from stead.hosts import nftables
 from stead.hosts.login import Login
 from stead.project import protection
 from stead.project.configuration.project_file import Project
@@ -34,10 +35,10 @@ def test_only_an_unenforceable_restriction_is_refused(
     restriction, failing_script, is_isolated, published, is_enforced
 ):
     def run(script):
-        if failing_script and getattr(protection, failing_script) in script:
+        if failing_script and getattr(nftables, failing_script) in script:
             raise SteadError("web1", "failed", exit_code=1)
 
-    host = SimpleNamespace(label="web1", ssh=SimpleNamespace(run=run))
+    host = SimpleNamespace(label="web1", ssh=SimpleNamespace(run=run, login=Login.parse("web1")))
     logins = (Login.parse("web1"), Login.parse("web2"))
     project = Project(name="shop", hosts=logins, published_networks=published, **restriction)
     hosts = SimpleNamespace(project=project, configured=[host], is_isolated=is_isolated)
@@ -56,7 +57,7 @@ def test_without_isolation_only_loopback_is_accepted():
 def test_a_host_without_apt_uses_dnf_and_reports_its_failure(tmp_path):
     (tmp_path / "dnf").write_text('#!/bin/sh\necho "$@"; exit 3\n')
     (tmp_path / "dnf").chmod(0o755)
-    script = protection.INSTALL_SCRIPT.replace("$PATH:/usr/sbin:/sbin", str(tmp_path))
+    script = nftables.INSTALL_SCRIPT.replace("$PATH:/usr/sbin:/sbin", str(tmp_path))
     assert str(tmp_path) in script, "the script must not find this machine's package manager"
     result = subprocess.run(["sh", "-c", script], capture_output=True, text=True, check=False)
     assert (result.returncode, result.stdout.split()[-2:]) == (3, ["install", "nftables"])

@@ -14,10 +14,10 @@ from msgspec.structs import replace
 from stead.hosts import protocol
 from stead.hosts.login import Login
 from stead.hosts.operations import Forward, InstallFiles, ReadSnapshot
+from stead.hosts.program_services import PROXY_PACKAGE, TUNNEL_PACKAGE
 from stead.hosts.protocol import Call, Hello, Operation, Response
 from stead.project.agent_protocol import operations
 from stead.project.agent_protocol.replies import BackupStatus, Inventory, Package, SiteResponse
-from stead.project.differences import PROXY_PACKAGE, TUNNEL_PACKAGE
 from steadlib.messages import from_plain, to_plain
 from supervisor.base.control.messages import Request
 from supervisor.features.certificates import messages

@@ -14,11 +14,11 @@ from msgspec.structs import replace
 from stead.hosts.login import Login
 from stead.hosts.operations import ListVersions, ReadFile
 from stead.hosts.plan_files import flatten
+from stead.hosts.program_services import TUNNEL_PACKAGE
 from stead.project.agent_protocol import operations
 from stead.project.agent_protocol.replies import Inventory
 from stead.project.configuration import variables
 from stead.project.configuration.project_file import Project
-from stead.project.differences import TUNNEL_PACKAGE
 from stead.project.hosts import Host, Hosts
 from stead.project.snapshot import Snapshots
 from steadlib.errors import ServiceError

@@ -53,6 +53,7 @@ class Report(Struct, frozen=True, kw_only=True, omit_defaults=True):
     services: dict[str, FleetService] = {}
     problem: str = ""  # Why the host cannot follow the declaration at all.
     system: HostSystem = HostSystem()
+    has_nft: bool = False
 
 
 def read_report(records: Records, member: MemberId) -> Report | None:
@@ -158,4 +159,5 @@ def iter_hosts(
             services=services,
             problem=report.problem,
             system=report.system,
+            has_nft=report.has_nft,
         )

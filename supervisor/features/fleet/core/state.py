@@ -51,6 +51,7 @@ class FleetHost(Struct, kw_only=True):
     revision: int = 0  # The newest revision that it has seen.
     services: dict[str, FleetService] = {}
     system: HostSystem = HostSystem()
+    has_nft: bool = False  # Whether it had `nft` when it last followed the declaration.
 
 
 class Checkout(Struct, frozen=True, kw_only=True):

@@ -1,0 +1,79 @@
+"""Decide which programs a fleet's SSH hosts need besides Stead. This module performs no I/O.
+
+- Every host gets the reverse proxy if any host runs it, because any host may validate its settings.
+- Every host gets the tunnel if the private network is on.
+- A host gets `nft` if the fleet or one of the host's services is isolated.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+
+from msgspec import Struct
+
+from stead.bundle.parts import PROXY, TUNNEL
+from stead.fleet.fleet_file import FleetFile
+from stead.fleet.protection import choose_protection
+from stead.fleet.ring import RingState
+from stead.hosts.program_services import PROXY_PACKAGE
+from supervisor.features.fleet.core.declaration import Protection
+from supervisor.model.private_network import NETWORK_GROUP
+
+
+class ProgramGroup(Struct, frozen=True):
+    """A service group that runs one of the host bundle's programs on these hosts of the file."""
+
+    program: str
+    name: str
+    hosts: tuple[str, ...]
+
+
+class Needs(Struct, frozen=True, kw_only=True):
+    groups: tuple[ProgramGroup, ...] = ()
+    firewall_hosts: frozenset[str] = frozenset()
+
+    @property
+    def programs(self) -> list[str]:
+        return list(dict.fromkeys(group.program for group in self.groups))
+
+
+def choose_needs(fleet: FleetFile, state: RingState | None, *, is_new_ring: bool) -> Needs:
+    """Return what a file needs. `state` is None if no supervisor can be asked yet."""
+    if state is None and not is_new_ring:  # Only the ring knows the defaults of a stopped fleet.
+        protection = Protection(
+            isolate=bool(fleet.isolate), private_network=bool(fleet.private_network)
+        )
+    else:
+        protection = choose_protection(fleet, state)
+    groups = []
+    firewall_hosts = set(fleet.ssh_hosts if protection.isolate else ())
+    for service in fleet.services.values():
+        hosts = tuple(host for host in fleet.list_hosts(service.roles) if host in fleet.ssh_hosts)
+        if str(service.spec.ident) == PROXY_PACKAGE:
+            groups.append(ProgramGroup(PROXY, str(service.spec.service_group), hosts))
+        if service.spec.isolate:
+            firewall_hosts.update(hosts)
+    if protection.private_network:
+        groups.append(ProgramGroup(TUNNEL, NETWORK_GROUP, tuple(fleet.ssh_hosts)))
+    return Needs(groups=tuple(groups), firewall_hosts=frozenset(firewall_hosts))
+
+
+def are_needs_met(needs: Needs, state: RingState, member_ids: Mapping[str, str]) -> bool:
+    """Return whether the ring proves that every host has its programs."""
+    has_firewalls = all(state.members[member_ids[host]].has_nft for host in needs.firewall_hosts)
+    return has_firewalls and all(
+        member_ids[host] in state.get_group(group.name).members
+        for group in needs.groups
+        for host in group.hosts
+    )
+
+
+def list_outdated_hosts(group: ProgramGroup, state: RingState, release: str) -> list[str]:
+    """Return the hosts that run a program, unless all of them have at least this release."""
+    facts, declared = state.get_group(group.name), state.fleet.declaration.hosts
+    if facts.release is not None and facts.release.rpartition("/")[2] >= release:
+        return []
+    reachable = set(filter(state.is_reachable, facts.members))
+    return [
+        host for host in group.hosts if host in declared and declared[host].member_id in reachable
+    ]

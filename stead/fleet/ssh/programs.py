@@ -1,0 +1,135 @@
+"""Give a fleet's SSH hosts the reverse proxy, the tunnel and `nft`, and upgrade the first two."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterable, Mapping
+from typing import Final
+
+from stead.bundle.parts import PROXY, TITLES
+from stead.fleet.ring import RingState
+from stead.fleet.ssh.connections import Connections
+from stead.fleet.ssh.program_rules import Needs, ProgramGroup, choose_needs, list_outdated_hosts
+from stead.fleet.ssh.rules import HostSurvey
+from stead.hosts import nftables
+from stead.hosts.bundles.programs import Programs, choose_source
+from stead.hosts.bundles.sources import Sources
+from stead.hosts.program_services import TUNNEL_PACKAGE, build_load, find_newest
+from stead.hosts.ssh import Ssh
+from steadlib.cli.console import say, warn
+from steadlib.errors import SteadError, with_next
+from supervisor.model.messages.deploy import StartRollout
+from supervisor.model.messages.service import LoadOptions
+from supervisor.model.private_network import NETWORK_SERVICE
+
+UPGRADE_TIMEOUT_S: Final = 600.0
+
+
+class HostPrograms:
+    """The programs of the SSH hosts during one `stead apply`. The setup keeps `surveys` current."""
+
+    def __init__(
+        self, connections: Connections, surveys: Mapping[str, HostSurvey], sources: Sources
+    ) -> None:
+        self.needs = Needs()
+        self._connections, self._surveys, self._sources = connections, surveys, sources
+        self._state: RingState | None = None
+        self._programs = Programs({}, sources, ())
+        self._firewall_attempts: set[str] = set()
+
+    def choose(self, state: RingState | None, *, is_new_ring: bool = False) -> None:
+        self._state = state
+        self.needs = choose_needs(self._connections.fleet, state, is_new_ring=is_new_ring)
+
+    def describe(self, entry: str, stead_release: str) -> list[str]:
+        """Return the steps of a host that is going to have this release of Stead."""
+        survey, steps = self._surveys[entry], []
+        for name in self.needs.programs:
+            installed, newer = survey.system.program_releases.get(name, ""), ""
+            if not installed:
+                steps.append(f"install {TITLES[name]}")
+                continue
+            if installed < stead_release:
+                architecture = survey.system.cpu_architecture
+                newer, _ = choose_source(self._sources, architecture, installed, stead_release)
+            groups = [group for group in self.needs.groups if group.program == name]
+            if newer or any(entry in self._list_outdated(group, installed) for group in groups):
+                steps.append(f"upgrade {TITLES[name]} to release {newer or installed}")
+        if entry in self.needs.firewall_hosts and not survey.has_nft:
+            steps.append(nftables.INSTALL_STEP)
+        return steps
+
+    def prepare(self) -> Programs:
+        """Return the programs to compile while Stead is being installed."""
+        connections = self._connections
+        surveys = {
+            connections.log_in(entry): self._surveys[entry].system for entry in connections.usable
+        }
+        self._programs = Programs(surveys, self._sources, self.needs.programs)
+        return self._programs
+
+    def install(self) -> bool:
+        """Install what the hosts lack, and return whether their surveys are now outdated."""
+        connections = self._connections
+        entries = {connections.log_in(entry): entry for entry in connections.usable}
+
+        def run_each(sessions: Iterable[Ssh], work: Callable[[Ssh], None]) -> None:
+            usable = [entries[ssh] for ssh in sessions if ssh in entries]
+            connections.try_each(lambda entry: work(connections.log_in(entry)), usable)
+
+        connections.try_each(self._install_firewall)
+        return self._programs.install(self.needs.programs, run_each)
+
+    def upgrade_services(self) -> None:
+        """Switch to the newest installed releases. A failure does not stop the command."""
+        for group in self.needs.groups:
+            try:
+                if group.program == PROXY:
+                    self._upgrade_proxy(group)
+                else:
+                    self._upgrade_tunnels(group)
+            except SteadError as error:
+                warn(f"{TITLES[group.program]} is not upgraded: {with_next(error)}")
+
+    def _install_firewall(self, entry: str) -> None:
+        is_missing = entry in self.needs.firewall_hosts and not self._surveys[entry].has_nft
+        if not is_missing or entry in self._firewall_attempts:
+            return
+        self._firewall_attempts.add(entry)
+        ssh = self._connections.log_in(entry)
+        say(f"{ssh.login.label}: installing nftables")
+        if cause := nftables.install(ssh):
+            warn(f"{cause}, so its ports stay open; next: {nftables.INSTALL_ADVICE}")
+
+    def _list_outdated(self, group: ProgramGroup, release: str) -> list[str]:
+        return list_outdated_hosts(group, self._state, release) if self._state else []
+
+    def _find_newest(self, program: str, entry: str) -> str | None:
+        return find_newest(f"stead/{program}", self._surveys[entry].system.program_idents)
+
+    def _upgrade_proxy(self, group: ProgramGroup) -> None:
+        """Start a rollout, because it also decides the release with which new hosts start."""
+        connections, state = self._connections, self._state
+        if state is None or not set(group.hosts).issubset(connections.usable):
+            return  # The rollout would wait for a host that lacks the release.
+        idents = {self._find_newest(PROXY, entry) for entry in group.hosts}
+        if len(idents) != 1 or (ident := idents.pop()) is None:
+            return
+        if outdated := self._list_outdated(group, ident.rpartition("/")[2]):
+            say(f"upgrading {TITLES[PROXY]}")
+            # A lost host delays the rollout until the revision that removes it is published.
+            can_finish = all(map(state.is_reachable, state.get_group(group.name).members))
+            wait_s = UPGRADE_TIMEOUT_S if can_finish else 0
+            request = StartRollout(group=group.name, release=ident, wait_s=wait_s)
+            connections.open_member(outdated[0]).send(request)
+
+    def _upgrade_tunnels(self, group: ProgramGroup) -> None:
+        for entry in filter(self._connections.usable.__contains__, group.hosts):
+            host = self._connections.open_member(entry)
+            row, newest = (
+                host.services.get(NETWORK_SERVICE),
+                self._find_newest(group.program, entry),
+            )
+            is_own = row is not None and f"{row.ident}/".startswith(f"{TUNNEL_PACKAGE}/")
+            if row is not None and is_own and newest not in (None, row.release):
+                host.say(f"upgrading {TITLES[group.program]}")
+                host.send(build_load(TUNNEL_PACKAGE, LoadOptions()))
