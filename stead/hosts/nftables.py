@@ -8,10 +8,10 @@ from __future__ import annotations
 
 from typing import Final
 
+from stead.hosts.preflight import FIND_NFT_SCRIPT
 from stead.hosts.ssh import Ssh
 from steadlib.errors import SteadError
 
-FIND_SCRIPT: Final = 'PATH="$PATH:/usr/sbin:/sbin"; command -v nft'
 # This fails if the kernel lacks nftables, or if root may not use it, as in some containers.
 TEST_SCRIPT: Final = 'PATH="$PATH:/usr/sbin:/sbin"; nft list tables'
 # Installing the package neither enables nor starts nftables.service, which would flush all rules.
@@ -56,7 +56,7 @@ def install(ssh: Ssh) -> str:
 
 
 def is_installed(ssh: Ssh) -> bool:
-    return not _try_script(ssh, FIND_SCRIPT)
+    return not _try_script(ssh, FIND_NFT_SCRIPT)
 
 
 def find_fault(ssh: Ssh) -> str:

@@ -35,6 +35,7 @@ tell services "$(cd /hab/sup/default/specs 2>/dev/null && ls | sed -n 's/\.spec$
 tell ports "$(cat /proc/net/tcp /proc/net/tcp6 2>/dev/null | sed -n 's/^ *[0-9]*: [0-9A-F]*:\([0-9A-F]*\) [0-9A-F:]* 0A .*/\1/p' | xargs)"
 tell free "$({ stat -f -c '%a %S' /hab || stat -f -c '%a %S' /; } 2>/dev/null)"
 """  # noqa: E501
+FIND_NFT_SCRIPT: Final = 'PATH="$PATH:/usr/sbin:/sbin"; command -v nft'
 PROGRAM: Final = "/hab/bin/stead"
 ARCHITECTURES: Final = ("x86_64", "aarch64")
 # The free space, in bytes, needed for the archive, its unpacked files and a first application.
@@ -72,6 +73,10 @@ class Survey(Struct, frozen=True, kw_only=True):
     services: tuple[str, ...] = ()
     listening_ports: frozenset[int] = frozenset()
     free_disk_bytes: int = REQUIRED_FREE_BYTES
+
+    @property
+    def running_programs(self) -> list[str]:
+        return [name for name in self.program_releases if name in self.services]
 
     @classmethod
     def parse(cls, output: str) -> Survey:

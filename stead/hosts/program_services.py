@@ -1,6 +1,6 @@
 """Plan the requests that run the newest installed reverse proxy or tunnel on a host.
 
-A service's `row` is None if it is not loaded. This module performs no I/O.
+A service's `row` is None if it is not loaded.
 """
 
 from __future__ import annotations

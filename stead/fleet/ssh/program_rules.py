@@ -1,4 +1,4 @@
-"""Decide which programs a fleet's SSH hosts need besides Stead. This module performs no I/O.
+"""Decide which programs a fleet's SSH hosts need besides Stead.
 
 - Every host gets the reverse proxy if any host runs it, because any host may validate its settings.
 - Every host gets the tunnel if the private network is on.

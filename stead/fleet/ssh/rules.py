@@ -7,7 +7,7 @@ from typing import Final
 
 from msgspec import Struct
 
-from stead.hosts import nftables, preflight
+from stead.hosts import preflight
 from steadlib.errors import ConflictError, UnavailableError
 
 DEPOT_PORT: Final = 9636
@@ -23,7 +23,7 @@ tell supervisor "$(systemctl is-active stead 2>/dev/null)"
 tell depot "$(systemctl is-active {DEPOT_UNIT} 2>/dev/null)"
 tell depot_unit "$(systemctl cat {DEPOT_UNIT} 2>/dev/null | sed -n 2p | sed 's/^$/-/')"
 tell depot_build "$(head -n 1 {DEPOT_SETTINGS_DIR}/started 2>/dev/null)"
-tell nft "$({nftables.FIND_SCRIPT})"
+tell nft "$({preflight.FIND_NFT_SCRIPT})"
 tell certificate "$(find {DEPOT_SETTINGS_DIR}/tls.pem -mtime -{RENEWAL_DAYS} 2>/dev/null)"
 """
 

@@ -22,10 +22,6 @@ from steadlib.errors import NotFoundError
 RunEach = Callable[[Iterable[Ssh], Callable[[Ssh], None]], object]
 
 
-def list_running_programs(survey: Survey) -> list[str]:
-    return [name for name in survey.program_releases if name in survey.services]
-
-
 def choose_program_release(installed: str, stead_release: str, available: Collection[str]) -> str:
     """Return the release of a program to install on a host, or "" to install none.
 
@@ -114,7 +110,7 @@ class Programs:
             if installed >= self._get_stead_release(ssh) or (installed and name in self._skipped):
                 continue
             # An upgrade of Stead includes the programs that a host runs for other projects.
-            is_upgraded = ssh in self._upgrades and name in list_running_programs(survey)
+            is_upgraded = ssh in self._upgrades and name in survey.running_programs
             if name in needed or is_upgraded:
                 outdated.append(ssh)
         return outdated

@@ -5,7 +5,6 @@ from __future__ import annotations
 from collections.abc import Collection
 
 from stead.bundle.parts import PROXY, TUNNEL
-from stead.hosts.bundles.programs import list_running_programs
 from stead.hosts.preflight import Survey
 from stead.project.configuration.project_file import Project
 
@@ -15,7 +14,7 @@ def list_needed_programs(
 ) -> list[str]:
     names = [PROXY] if project.domains else []
     # A project that has shrunk to one host can still run the tunnel.
-    runs_tunnel = any(TUNNEL in list_running_programs(survey) for survey in surveys)
+    runs_tunnel = any(TUNNEL in survey.running_programs for survey in surveys)
     if uses_private_network and (len(project.hosts) > 1 or runs_tunnel):
         names.append(TUNNEL)
     return names

@@ -18,7 +18,7 @@ WEB, DB = MEMBER_IDS
 def parse(service=None, **settings):
     table = {
         "fleet": {"name": "shop", **settings},
-        "hosts": {WEB: ["web"], DB: ["db"]},
+        "hosts": {WEB: ["web"], DB: []},
         "service": {"api": {"ident": "acme/api", "roles": ["web"], **(service or {})}},
     }
     return parse_fleet_file(table, "fleet.toml")
