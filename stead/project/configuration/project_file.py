@@ -24,6 +24,7 @@ from hart.runtime.resource_limits import normalize_amount, parse_amount
 from hart.toml import loads
 from stead.environments import PRODUCTION, find_overrides
 from stead.hosts.login import Login
+from stead.hosts.site_settings import TRUSTED_PROXIES_KEY, parse_networks, parse_trusted_proxies
 from stead.project.backups.backup_location import BackupPlace
 from stead.project_location import PROJECT_FILE
 from steadlib.errors import FormatError
@@ -62,6 +63,7 @@ ENVIRONMENT_KEYS: Final = (
     "jobs",
     "allow-from",
     "password",
+    TRUSTED_PROXIES_KEY,
     "database",
     "postgresql-version",
     "postgresql-extensions",
@@ -112,6 +114,7 @@ class Project(Struct, frozen=True, kw_only=True):
     canonical_domain: str = ""
     allowed_networks: tuple[str, ...] = ()
     requires_password: bool = False
+    trusted_proxies: tuple[str, ...] | None = None  # None keeps the shared proxy's value.
     database: str = ""
     postgresql: Variant = field(default_factory=Variant)
     allows_separate_data: bool = False  # Whether each host may keep its own, different files.
@@ -166,6 +169,8 @@ class Project(Struct, frozen=True, kw_only=True):
             "publish": sorted(self.published_networks),
             "addresses": self.addresses,
         }
+        if self.trusted_proxies is not None:
+            values[TRUSTED_PROXIES_KEY] = sorted(self.trusted_proxies)
         for name, setting in SERVICE_SETTINGS.items():
             value = self.service_settings.get(name, setting.default)
             values[setting.dashed_key] = None if value is None else setting.type.write(value)
@@ -274,6 +279,7 @@ def build_project(fields: Fields, environment: str) -> Project:
         canonical_domain=parse_canonical_domain(fields),
         allowed_networks=parse_networks(fields, "allow-from"),
         requires_password=fields.flag("password", False),
+        trusted_proxies=parse_trusted_proxies(fields),
         database=fields.text("database", ""),
         postgresql=require_supported(read_variant(fields, "postgresql-"), PROJECT_FILE),
         allows_separate_data=fields.flag("separate-data", False),
@@ -334,21 +340,6 @@ def parse_canonical_domain(fields: Fields) -> str:
     if domain not in domains or "*" in domain or ":" in domain:
         raise fields.build_type_error("canonical-domain", "one of the domains, without a wildcard")
     return domain
-
-
-def parse_networks(fields: Fields, key: str) -> tuple[str, ...]:
-    return tuple(parse_network(text, key) for text in fields.texts(key, []))
-
-
-def parse_network(text: str, key: str) -> str:
-    try:
-        return str(ipaddress.ip_network(text, strict=False))
-    except ValueError:
-        raise FormatError(
-            f"{PROJECT_FILE}: {key} {text[:80]!r}",
-            "is not an IP address or network",
-            next='use a value such as "192.0.2.7" or "10.0.0.0/8"',
-        ) from None
 
 
 def parse_hosts_at_once(fields: Fields) -> int | None:

@@ -11,6 +11,7 @@ from msgspec import UNSET
 
 from stead.hosts.confirmation import confirm_plan
 from stead.hosts.host import map_concurrently
+from stead.hosts.site_settings import TRUSTED_PROXIES_KEY
 from stead.project import site_rules
 from stead.project.agent_protocol.operations import (
     DescribePackage,
@@ -62,11 +63,21 @@ def set_up_proxy(hosts: Hosts) -> None:
     if hosts.project.domains:
         tls_keys.apply_restrictions(hosts)
         authority.apply_setting(hosts)
+        apply_trusted_proxies(hosts)
         changes = site_rules.build_rule_changes(hosts.project, read_rules(hosts))
         confirm_plan(site_rules.describe_lost_protection(changes), yes=hosts.assume_yes)
         change_rules(hosts, changes)
         if read_rules(hosts).get(site_rules.PASSWORD_KEY) == site_rules.NO_PASSWORD_YET:
             warn(f"the site has no password yet; next: {hosts.project.format_command('password')}")
+
+
+def apply_trusted_proxies(hosts: Hosts) -> None:
+    """Set the proxies in front, for all projects on these hosts, if the project file names them."""
+    if hosts.project.trusted_proxies is None:
+        return
+    host, networks = hosts.configured[0], list(hosts.project.trusted_proxies)
+    if settings.read_applied_config(host, PROXY_GROUP).get(TRUSTED_PROXIES_KEY, []) != networks:
+        settings.apply_config(hosts, host, PROXY_GROUP, {TRUSTED_PROXIES_KEY: networks})
 
 
 def read_rules(hosts: Hosts) -> dict[str, object]:
