@@ -43,6 +43,9 @@ class BaseFirewall(HostPart):
     def hide_gateway(self, get_address: Callable[[], tuple[str, int]]) -> None:
         """Keep isolated services away from an HTTP gateway that needs no authentication."""
 
+    def reserve_for_members(self, list_ports: Callable[[], tuple[int, ...] | None]) -> None:
+        """Close TCP ports to all hosts outside the ring. None keeps the previous ports closed."""
+
     async def prepare_start(self) -> None:
         """Put the rules in place for a service whose release has just been prepared."""
 

@@ -20,12 +20,12 @@ from stead.fleet.fleet_file import (
 )
 from stead.fleet.ssh.connections import Connections
 from stead.fleet.ssh.operations import GrantDepotAccess
-from stead.fleet.ssh.rules import DEPOT_PORT
 from stead.hosts.dashboard_tunnel import serve
 from steadlib.cli.console import say
 from steadlib.cli.invocation import use_relay
 from steadlib.errors import UsageError
 from steadlib.http.connection import LOOPBACK
+from supervisor.features.fleet.core.depot_access import DEPOT_PORT
 from supervisor.features.fleet.messages import GetFleet
 
 # These commands concern one host but change nothing, so Stead may choose the host.

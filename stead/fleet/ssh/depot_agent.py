@@ -26,7 +26,6 @@ from stead.fleet.ssh.operations import (
 )
 from stead.fleet.ssh.rules import (
     DEPOT_DATA_DIR,
-    DEPOT_PORT,
     DEPOT_SETTINGS_DIR,
     DEPOT_UNIT,
     UNIT_MARK,
@@ -41,6 +40,7 @@ from steadlib.polling import poll_until
 from supervisor.base import clock
 from supervisor.cli.systemd.host_setup import SYSTEM, add_user, run_system_command, write_if_changed
 from supervisor.cli.systemd.systemd_unit import adapt_to_selinux, render_unit
+from supervisor.features.fleet.core.depot_access import DEPOT_PORT
 from supervisor.features.pipeline.release_reporter import read_report_token, write_report_token
 
 ROOT: Final = Root(DEFAULT_ROOT)

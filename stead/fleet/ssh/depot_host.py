@@ -9,15 +9,13 @@ from __future__ import annotations
 from collections.abc import Sequence
 
 from stead.fleet.fleet_file import DEPOT_ROLE, FleetFile, find_depot_host
+from supervisor.features.fleet.core import depot_access
 from supervisor.features.fleet.core.declaration import Declaration
 from supervisor.features.fleet.messages import FleetState
 
 
 def find_declared_depot_host(declaration: Declaration) -> str:
-    """Return the host on which Stead runs the declared depot, or "" if it runs none."""
-    # A fleet file cannot name a CA, so only a depot that Stead runs has a `depot_authority`.
-    with_role = (key for key, host in declaration.hosts.items() if DEPOT_ROLE in host.roles)
-    return declaration.depot_host or (next(with_role, "") if declaration.depot_authority else "")
+    return depot_access.find_depot_host(declaration)
 
 
 def is_depot_alive(state: FleetState | None) -> bool:

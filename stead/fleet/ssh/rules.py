@@ -9,8 +9,8 @@ from msgspec import Struct
 
 from stead.hosts import preflight
 from steadlib.errors import ConflictError, UnavailableError
+from supervisor.features.fleet.core.depot_access import DEPOT_PORT
 
-DEPOT_PORT: Final = 9636
 DEPOT_UNIT: Final = "stead-depot"
 DEPOT_DATA_DIR: Final = "/var/lib/stead-depot"
 DEPOT_SETTINGS_DIR: Final = "/etc/stead-depot"

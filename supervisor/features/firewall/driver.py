@@ -37,6 +37,7 @@ from supervisor.features.firewall.core.ports import assign_ports
 from supervisor.features.firewall.core.rejections import list_sets, parse_key
 from supervisor.features.firewall.core.ruleset import (
     Inputs,
+    MemberPorts,
     Ruleset,
     build_exposure,
     build_ruleset,
@@ -46,9 +47,11 @@ from supervisor.features.firewall.observation import (
     SocketScanner,
     describe_services,
     is_behind_nat,
+    list_member_addresses,
     read_ephemeral_ports,
 )
 from supervisor.features.firewall.table import Table, report_open_ports
+from supervisor.gossip.messages import MemberHealth
 from supervisor.holder import sock_diag
 from supervisor.model.groups.census import REACHABLE
 from supervisor.model.groups.exposure import FACT_ENTRIES_MAX, TCP, UDP, Exposure, Port, Rejection
@@ -65,7 +68,10 @@ UPDATE_PAUSE_S: Final = 0.1  # Changes in the census within this time share one 
 RETRY_S: Final = 10.0  # The time after which rules that `nft` has refused are tried again.
 # How long a new supervisor keeps the stored peers on hosts that it has not heard from.
 STORED_PEERS_S: Final = 600.0
+# How long it admits the stored members, which contact it within seconds if they are alive.
+STORED_MEMBERS_S: Final = 30.0
 STALE_RULES: Final = "the firewall rules are missing or out of date"
+NOT_ROOT: Final = report_open_ports("the supervisor cannot change users", "run it as root")
 NO_OWN_USER: Final = IsolationNotice(
     "it has no user of its own",
     "the ports that it opens itself are not closed",
@@ -112,8 +118,10 @@ class Firewall(BaseFirewall):
         self._inputs, self._last_owners = stored.inputs, dict(stored.last_owners)
         self._ruleset = build_ruleset(self._inputs)
         self._stored_peers = stored.inputs.peers
+        self._stored_members = set(stored.inputs.member_ports.addresses)
         self._started_at = clock.now()
         self._get_gateway_address: Callable[[], tuple[str, int]] | None = None
+        self._list_member_ports: Callable[[], tuple[int, ...] | None] = tuple
         self._check_at = 0.0
         self._service_changes = ChangeWatch(host.changed)
         self._refused: tuple[Ruleset | None, float] | None = None  # With the time of the retry.
@@ -130,7 +138,12 @@ class Firewall(BaseFirewall):
 
     @property
     def problem(self) -> IsolationNotice | None:
+        if not self._host.can_switch_user and self._list_member_ports():
+            return NOT_ROOT
         return self._problem
+
+    def reserve_for_members(self, list_ports: Callable[[], tuple[int, ...] | None]) -> None:
+        self._list_member_ports = list_ports
 
     def hide_gateway(self, get_address: Callable[[], tuple[str, int]]) -> None:
         self._get_gateway_address = get_address
@@ -167,7 +180,7 @@ class Firewall(BaseFirewall):
                 return [IsolationNotice(self._problem.problem, UNFILTERED_USERS, self._problem.fix)]
             return []
         if not self._host.can_switch_user:
-            return [report_open_ports("the supervisor cannot change users", "run it as root")]
+            return [NOT_ROOT]
         if problem := self._table.find_obstacle() or self._problem:
             return [problem]
         service = next((item for item in self._inputs.services if item.name == spec.name), None)
@@ -212,7 +225,7 @@ class Firewall(BaseFirewall):
     def _is_current(self) -> bool:
         """Return whether the kernel still has the rules, and their inputs are unchanged."""
         services, described = self._host.services, self._inputs.services
-        if self._problem or self._ruleset is None:
+        if self._problem or self._ruleset is None or self._has_expired_members():
             return False
         try:
             if (
@@ -235,7 +248,9 @@ class Firewall(BaseFirewall):
             if all(service.is_down for service in self._host.services.values()):
                 self._clients = []
                 self._sync.publish()
-                await self._apply(None)
+                # The program behind a reserved port, such as the depot, outlives the supervisor.
+                self._inputs = Inputs(ports={}, member_ports=self._inputs.member_ports)
+                await self._apply(build_ruleset(self._inputs))
 
     async def _update(self, *, is_starting: bool) -> None:
         host = self._host
@@ -272,7 +287,7 @@ class Firewall(BaseFirewall):
         peers = self._list_peers(needs_clients=has_isolated)
         if not has_isolated and not peers:
             self._last_owners = {}
-            return Inputs(ports={})
+            return Inputs(ports={}, member_ports=self._read_member_ports())
         services = describe_services(host.services, self._inputs.services)
         ports = self._inputs.ports if has_isolated else {}
         has_nat = has_isolated and self._inputs.is_behind_nat
@@ -291,7 +306,27 @@ class Firewall(BaseFirewall):
             is_behind_nat=has_nat,
             trusted_uids=(0, os.geteuid()),
             supervisor_ports=self._list_supervisor_ports(),
+            member_ports=self._read_member_ports(),
         )
+
+    def _read_member_ports(self) -> MemberPorts:
+        numbers = self._list_member_ports()
+        if numbers is None:
+            numbers = self._inputs.member_ports.numbers
+        if self._has_expired_members():
+            self._stored_members.clear()
+        if not numbers:
+            return MemberPorts()
+        addresses: set[str] = set()
+        for member in self._host.ring.members:
+            own = list_member_addresses(member, self._sync.census.network)
+            self._stored_members.difference_update(own)
+            if member.health is not MemberHealth.DEPARTED:
+                addresses.update(own)
+        return MemberPorts(numbers, tuple(sorted(addresses | self._stored_members)))
+
+    def _has_expired_members(self) -> bool:
+        return bool(self._stored_members) and clock.now() > self._started_at + STORED_MEMBERS_S
 
     def _list_peers(self, *, needs_clients: bool) -> tuple[Peer, ...]:
         host, ring, census = self._host, self._host.ring, self._sync.census

@@ -21,11 +21,13 @@ from steadlib.limits import HOLDER_SERVICES_MAX
 from steadlib.linux.service_user import NOBODY
 from supervisor.features.firewall.core.peers import list_addresses, normalize_address
 from supervisor.features.firewall.core.ports import OTHER_PROGRAM, Listener, LocalService
+from supervisor.gossip.membership.members import RingMember
 from supervisor.holder import sock_diag
 from supervisor.holder.client.holder_sockets import fetch_sockets
 from supervisor.model.groups.census import Sys
 from supervisor.model.groups.exposure import TCP, UDP, Port
 from supervisor.model.lifecycle.events import ServiceState
+from supervisor.model.private_network import PrivateNetwork
 from supervisor.model.template_rendering.core.context import collect_exports
 from supervisor.model.template_rendering.disclosure import is_port, parse_port
 from supervisor.model.template_rendering.release import build_web_table, choose_account
@@ -158,6 +160,14 @@ def is_behind_nat(sys: Sys) -> bool:
     """Return whether the host advertises an address that none of its interfaces has."""
     assigned = list_addresses(*(address.host for address in read_network().assigned))
     return not set(list_addresses(sys.ip, sys.gossip_ip)) <= set(assigned)
+
+
+def list_member_addresses(member: RingMember, network: PrivateNetwork) -> tuple[str, ...]:
+    """Return a member's ring address and its tunnel address."""
+    try:
+        return list_addresses(member.announcement.host, network.addresses.get(member.id.hex(), ""))
+    except ValueError:  # One member's invalid address must not block all updates.
+        return ()
 
 
 def _list_sockets() -> list[tuple[Port, sock_diag.SocketInfo]]:

@@ -1,12 +1,16 @@
 """Start the component that follows the fleet's declaration."""
 
 from collections.abc import Iterator
+from functools import partial
 
+from steadlib.errors import InputError
 from supervisor.api.feature_hooks import FeatureHooks
 from supervisor.api.host import Host
 from supervisor.base.part import HostPart
 from supervisor.features.fleet.change_driver import ChangeDriver
 from supervisor.features.fleet.converger import Converger
+from supervisor.features.fleet.core.depot_access import list_member_ports
+from supervisor.features.fleet.core.document import read_document
 from supervisor.features.fleet.electors import FleetElectors
 from supervisor.features.fleet.publisher import Publisher
 from supervisor.features.fleet.secrets.follower import ReaderFollower
@@ -18,9 +22,21 @@ class Hooks(FeatureHooks):
         converger = Converger(host)
         host.lifecycle.use_roles(converger)
         host.rollouts.use_declared(converger.declared)
+        host.firewall.reserve_for_members(partial(read_member_ports, host))
         yield converger
         yield FleetElectors(host)
         yield ChangeDriver(host, converger.memory)
         yield Publisher()
         yield FleetSymptoms(host, converger)
         yield ReaderFollower(host)
+
+
+def read_member_ports(host: Host) -> tuple[int, ...] | None:
+    """Return the ports that only members may use, or None if the declaration is not known."""
+    try:
+        content = read_document(host.records).content
+    except InputError:
+        return None
+    if not content.id:
+        return None
+    return list_member_ports(content.declaration, host.sys.member_id)

@@ -7,8 +7,10 @@
   closed port, whether that port is on this host or on a peer.
 - The `output` chain also applies the rules of `input` to a service's SYN-ACKs. This closes an
   undeclared TCP port to other hosts before the supervisor has noticed it.
+- The `input` chain drops every packet to a port that is reserved for the ring's members, unless it
+  comes from one. A host that leaves the ring thus loses its open connections too.
 
-Of a TCP connection, only the handshake is examined, so established connections survive any change.
+Of any other TCP connection, only the handshake is examined, so that it survives any change.
 The rules use no connection tracking, because that would be turned on for all of the host's traffic.
 """
 
@@ -43,6 +45,13 @@ UserGrants = dict[int, set[int]]
 NetworkGrants = dict[int, set[str]]
 
 
+class MemberPorts(Struct, frozen=True):
+    """The TCP ports that only the ring's members may use, and the addresses of those members."""
+
+    numbers: tuple[int, ...] = ()
+    addresses: tuple[str, ...] = ()
+
+
 class Inputs(Struct, frozen=True, kw_only=True):
     """Everything from which the rules are derived.
 
@@ -58,6 +67,7 @@ class Inputs(Struct, frozen=True, kw_only=True):
     is_behind_nat: bool = False
     trusted_uids: tuple[int, ...] = (0,)
     supervisor_ports: tuple[Port, ...] = ()
+    member_ports: MemberPorts = MemberPorts()
 
 
 class Ruleset(NamedTuple):
@@ -98,7 +108,8 @@ def build_ruleset(inputs: Inputs) -> Ruleset | None:
             for destination in match_networks("daddr", addresses)
             for match in match_ports(exposure.ports)
         ]
-    if not chains["outbound"]:
+    reserved = inputs.member_ports
+    if not chains["outbound"] and not reserved.numbers:
         return None
     chains["refuse"] = ["meta l4proto tcp reject with tcp reset", "reject"]
     chains["input"] = [
@@ -107,6 +118,10 @@ def build_ruleset(inputs: Inputs) -> Ruleset | None:
         f"{SYN} jump inbound",
         "meta l4proto udp jump inbound",
     ]
+    if reserved.numbers:
+        members = match_networks("saddr", reserved.addresses)
+        chains["members"] = [*(f"{match} return" for match in members), "drop"]
+        chains["input"].append(f"tcp dport {format_set(reserved.numbers)} jump members")
     chains["output"] = [
         "type filter hook output priority 0; policy accept;",
         f"{SYN} jump outbound",

@@ -10,6 +10,7 @@ import json
 import os
 import signal
 import socket
+import ssl
 import subprocess
 from collections.abc import Iterator
 from contextlib import ExitStack, contextmanager
@@ -20,8 +21,11 @@ import pytest
 from hart.keys.cache import KeyCache, generate_ring_key
 from hart.root import Root
 from steadlib.linux.service_user import list_service_users
+from steadlib.messages import to_plain
 from supervisor.features.firewall.core.rejections import ENTRIES_MAX, list_sets, parse_key
 from supervisor.features.firewall.table import Table, find_nft
+from supervisor.features.fleet.core.declaration import Declaration, DeclaredHost, Protection
+from supervisor.features.fleet.core.depot_access import DEPOT_PORT
 from supervisor.model.groups.exposure import Rejection
 from tests.support.fleet.namespaces import Network, find_namespace_obstacle, ip, network
 from tests.support.network_isolation import CLONE_NEWNET, LIBC
@@ -516,3 +520,61 @@ def test_rejected_clients_are_recorded_unless_they_are_public(machines: list[Mac
     assert len(server.list_rejections()) == ENTRIES_MAX + 1
     server.load(DB, 7000, force=True, publish=[neighbor.address])
     until("the record is cleared", lambda: not server.list_rejections())
+
+
+def declare_depot(host: RealSupervisor, *, isolate: bool) -> None:
+    authority = ssl.create_default_context().get_ca_certs(binary_form=True)[0]
+    member_id = host.send_command("sup status")["member_id"]
+    declaration = Declaration(
+        hosts={"root@depot": DeclaredHost(("depot",), member_id)},
+        depot_url=f"https://depot:{DEPOT_PORT}",
+        depot_authority=ssl.DER_cert_to_PEM_cert(authority),
+        protection=Protection(isolate=isolate),
+    )
+    revision = host.send_command("fleet state")["revision"]
+    host.send_command(
+        "fleet publish", declaration=to_plain(declaration), expected_revision=revision, groups={}
+    )
+
+
+@pytest.mark.parametrize("removal", ["ring depart", "ring expel"])
+def test_only_members_reach_the_depot_of_an_isolated_fleet(
+    machines: list[Machine], removal: str
+) -> None:
+    depot, member, outsider = machines
+    target = (ROOT, depot.address, DEPOT_PORT)
+    with depot.listen("0.0.0.0", DEPOT_PORT):
+        declare_depot(depot.start(), isolate=True)
+        until("the port is closed", lambda: not outsider.reaches(*target))
+        with outsider.open_socket(ROOT) as sock:
+            sock.settimeout(0.5)
+            with pytest.raises(TimeoutError):
+                sock.connect((depot.address, DEPOT_PORT))
+        for address in ("127.0.0.1", depot.address):  # An SSH tunnel arrives at the first one.
+            assert depot.reaches(UNRELATED_UID, address, DEPOT_PORT)
+        member.start()
+        until("the new member is admitted", lambda: member.reaches(*target), within_s=10)
+
+        tables = depot.list_tables()
+        depot.host.kill_supervisor()
+        assert depot.list_tables() == tables
+        depot.host.stop()
+        assert not outsider.reaches(*target)
+        depot.nft("flush", "ruleset")  # A reboot loses the table.
+        depot.start()
+        until("the port is closed again", lambda: not outsider.reaches(*target))
+        until("the member is admitted again", lambda: member.reaches(*target))
+
+        member_id = member.host.send_command("sup status")["member_id"]
+        depot.host.send_command(removal, member=member_id)
+        until("the former member is refused", lambda: not member.reaches(*target))
+        declare_depot(depot.host, isolate=False)
+        until("the port is open", lambda: outsider.reaches(*target))
+        assert not depot.list_tables()
+
+
+def test_a_depot_that_cannot_be_closed_is_a_problem(machines: list[Machine]) -> None:
+    depot = machines[0]
+    host = depot.start("setpriv", "--bounding-set=-net_admin", "--inh-caps=-net_admin")
+    declare_depot(host, isolate=True)
+    until("the supervisor reports the problem", lambda: "CAP_NET_ADMIN" in host.log())
