@@ -17,6 +17,10 @@ EVERYDAY_COMMANDS: Final = {
     "status": "fleet status --check",
     "host remove": "fleet remove-host",
     **{name: f"fleet {name}" for name in ("logs", "run", "releases", "rollback", "open", "down")},
+    **{
+        f"database {name}": f"fleet database {name}"
+        for name in ("shell", "dump", "import", "tunnel")
+    },
 }
 # The output of these commands is data, in which nothing may be rewritten as a hint.
 RAW_OUTPUT_COMMANDS: Final = (
@@ -79,8 +83,8 @@ class CommandLine(NamedTuple):
 
     def to_fleet_command(self) -> "CommandLine":
         """Return the fleet's counterpart of an everyday command."""
-        group, name, *options = EVERYDAY_COMMANDS[self.path].split()
-        return CommandLine(self.host, f"{group} {name}", [*options, *self.arguments])
+        line = CommandLine.parse(EVERYDAY_COMMANDS[self.path].split())
+        return CommandLine(self.host, line.path, [*line.arguments, *self.arguments])
 
 
 def find_scope(

@@ -25,7 +25,9 @@ GROUPS: Final = {
         "from plans, serve them from a depot, and run them under supervisors."
     ),
     "host": Group("Manage the hosts of this project", Section.DEPLOY),
-    "database": Group("Access the databases of this project", Section.DEPLOY, synonyms="db pg"),
+    "database": Group(
+        "Access the databases of this project or fleet", Section.DEPLOY, synonyms="db pg"
+    ),
     "deployer": Group("Manage the users and CI jobs that can deploy this project", Section.DEPLOY),
     "pkg": Group(
         "Build, publish, install and inspect packages",
@@ -67,6 +69,7 @@ GROUPS: Final = {
         synonyms="gossip cluster",
     ),
     "fleet": Group("Inspect the fleet that a fleet file declares", Section.FLEET),
+    "fleet database": Group("Access the databases of a fleet's services"),
     "incident": Group("Manage incidents and their notifications across all hosts", Section.FLEET),
     "lease": Group(
         "Manage lease-based leader election in service groups",

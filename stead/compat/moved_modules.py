@@ -24,6 +24,8 @@ stead.project.agent.backup_and_restore.log_archive ->
 stead.project.agent.workers -> stead.hosts.agent.workers: build plan process transfer
 stead.project.agent_protocol -> stead.hosts: protocol
 stead.project.bundles -> stead.hosts.bundles: build_host=builds builds sources upload
+stead.project.database -> stead.hosts: pause
+stead.project.database -> stead.hosts.database: importing relay sql_script tunnel
 stead.project.ssh_transport -> stead.hosts: connection old_agent ssh ssh_arguments
 stead.project.steps -> stead.hosts: install local_image reboot ring_addresses
 stead.project.steps -> stead.project.health: health=inside

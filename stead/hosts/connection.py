@@ -21,6 +21,7 @@ from stead.hosts.preflight import PROGRAM
 from stead.hosts.protocol import (
     ADDRESSES,
     ARCHIVER,
+    BOUND_DATABASES,
     CHUNK_SIZE,
     DATABASE_ACCESS,
     GREETING,
@@ -107,6 +108,7 @@ class Agent:
         self.supports_archiver = ARCHIVER in hello.abilities
         self.supports_addresses = ADDRESSES in hello.abilities
         self.supports_database_access = DATABASE_ACCESS in hello.abilities
+        self.supports_bound_databases = BOUND_DATABASES in hello.abilities
         self._accepts_signing = SIGNING in hello.abilities
         self._sign: SignForAgent = lambda *_: b""
 

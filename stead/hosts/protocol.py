@@ -37,13 +37,14 @@ SIGNING: Final = "signing"  # An agent with this capability knows the operation 
 ISOLATION: Final = "isolation"  # A host with this capability can isolate services.
 ADDRESSES: Final = "addresses"  # A host with this capability can be given its ring address.
 DATABASE_ACCESS: Final = "database-access"  # The agent supports `stead database`.
+BOUND_DATABASES: Final = "bound-databases"  # The agent also supports it for a fleet.
 PATCHES: Final = "patches"  # An agent with this capability sends and receives archives as patches.
 ARCHIVER: Final = "archiver"  # A host with this capability can run a project's archiver.
 SNAPSHOTS: Final = "snapshots"  # An agent with this capability knows the operation ReadSnapshot.
 IMAGES: Final = "images"  # The agent receives images, and knows the operation CopyFile.
 ABILITIES: Final = (
     *(TYPED_COMMANDS, PROJECT_HEALTH, SIGNING, ISOLATION, ADDRESSES),
-    *(DATABASE_ACCESS, ARCHIVER, PATCHES, SNAPSHOTS, IMAGES),
+    *(DATABASE_ACCESS, BOUND_DATABASES, ARCHIVER, PATCHES, SNAPSHOTS, IMAGES),
 )
 HEARTBEAT_INTERVAL_S: Final = 3.0
 IDLE_TIMEOUT_S: Final = 30.0

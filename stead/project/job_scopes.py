@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Collection
 
 from stead.hosts.host import HostConnection
+from stead.hosts.pause import Application, Instance
 from stead.hosts.running_jobs import (
     Scope,
 )
@@ -16,6 +17,14 @@ def select_project(hosts: Hosts, members: Collection[Host] | None = None) -> Sco
     """Return the project's services on the given hosts, or on all of them."""
     services = list_possible_services(hosts.project.service)
     return dict.fromkeys(hosts.connected if members is None else members, services)
+
+
+def select_application(hosts: Hosts) -> Application:
+    """Return the application's instances, which stop while its database is replaced."""
+    project = hosts.project
+    instances = [Instance(host, project.service) for host in hosts.running]
+    resume_command = project.format_command("up")
+    return Application(project.service, instances, select_project(hosts), resume_command)
 
 
 def select_host(service: str, members: Collection[HostConnection], host: HostConnection) -> Scope:

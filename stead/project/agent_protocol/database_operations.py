@@ -34,13 +34,6 @@ class CheckDumpable(Operation[None], tag="check_dumpable"):
     service: str
 
 
-class DatabaseLogin(Struct, frozen=True):
-    port: int
-    password: str
-    user: str = ""  # Older hosts omit the user and the database.
-    database: str = ""
-
-
 class DatabaseUsage(Struct, frozen=True):
     has_data: bool
     has_clients: bool
@@ -55,34 +48,3 @@ class FindSqliteFile(Operation[str], tag="find_sqlite_file"):
     """Return the path of a SQLite database that the application has written, or ""."""
 
     service: str
-
-
-class GetDatabaseLogin(Operation[DatabaseLogin], tag="database_login"):
-    service: str
-    kind: str
-
-
-class DumpDatabase(Operation[None], tag="dump_database"):
-    service: str
-    kind: str
-    is_plain: bool
-
-
-class LoadDump(Operation[list[str]], tag="load_dump"):
-    """Load the dump that follows into a new database, and describe what was omitted."""
-
-    service: str
-
-
-class HoldBackups(Operation[None], tag="hold_backups"):
-    """Wait for a running backup, and delay further ones until this command exits."""
-
-    service: str
-
-
-class SwapDatabase(Operation[None], tag="swap_database"):
-    """Rename the application's database to `former`, and put the loaded one in its place."""
-
-    service: str
-    former: str
-    is_revert: bool = False

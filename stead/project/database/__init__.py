@@ -1,1 +1,1 @@
-"""Upgrades of a project's PostgreSQL, and access to its databases."""
+"""Upgrades of a project's PostgreSQL."""

@@ -21,7 +21,6 @@ from stead.project.agent_protocol.database_operations import (
     PostgresqlRelease,
 )
 from stead.project.agent_protocol.operations import ListBackups
-from stead.project.database import pause
 from stead.project.hosts import Host, Hosts
 from stead.project.recovery import restore_project
 from stead.project.restoring.restore import RestoreOptions
@@ -140,11 +139,12 @@ def close_to_writes(hosts: Hosts) -> Iterator[None]:
     """
     host, name = hosts.data_host, f"{hosts.project.service}-{POSTGRESQL}"
     group, wait_s = f"{name}.default", backing_services.READY_TIMEOUT_S
-    active = pause.list_active_hosts(hosts)
+    paused = job_scopes.select_application(hosts)
+    active = paused.list_active()
     clients = settings.read_applied_config(host, group).get("clients", ["all"])
     generation = hosts.project_record.generation
     try:
-        pause.stop_application(hosts, active)
+        paused.stop(active)
         host.send(StartService(name=name, wait_s=wait_s))
         settings.apply_config(hosts, host, group, {"clients": []})
         host.send(RestartService(name=name, wait_s=wait_s))  # This ends the open sessions.
@@ -158,7 +158,7 @@ def close_to_writes(hosts: Hosts) -> Iterator[None]:
         with suppress(SteadError):
             host.send(StartService(name=name, wait_s=wait_s))
             settings.apply_config(hosts, host, group, {"clients": clients})
-            pause.start_application(hosts, active)
+            paused.start(active)
             outcome = "is running again" if active else outcome
         error.cause += f"\n{hosts.project.service} {outcome}"
         if isinstance(error, ServiceError):  # A restore's advice would discard later writes.

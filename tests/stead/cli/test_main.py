@@ -51,6 +51,8 @@ def test_every_command_that_prints_data_accepts_json_option() -> None:
         "database host-relay",
         "database host-shell",
         "database shell",
+        "fleet database dump",
+        "fleet database shell",
         "fleet run",
         "fleet schema",  # It always prints JSON.
         "run",

@@ -9,8 +9,8 @@ import threading
 
 import click
 
+from stead.hosts.database.relay import copy_from_socket, copy_to_socket
 from stead.hosts.protocol import GREETING
-from stead.project.database.relay import copy_from_socket, copy_to_socket
 from steadlib.cli import declare
 from steadlib.errors import UnavailableError
 
@@ -22,16 +22,25 @@ from steadlib.errors import UnavailableError
     forwards_arguments=True,
 )
 @click.option("--admin", is_flag=True, help="Connect as the superuser.")
+@click.option("--bound", nargs=3, metavar="GROUP USER DATABASE", help="Use a fleet's database.")
 @click.argument("service")
 @click.argument("kind")
 @click.argument("arguments", nargs=-1)
-def host_shell(service: str, kind: str, arguments: tuple[str, ...], *, admin: bool) -> int:
+def host_shell(
+    service: str,
+    kind: str,
+    arguments: tuple[str, ...],
+    bound: tuple[str, str, str] | None,
+    *,
+    admin: bool,
+) -> int:
     """Run the client for `stead database shell`, which starts this over SSH."""
-    from stead.project.agent.database_access import servers  # The relay must start quickly.
+    # The relay must start quickly.
+    from stead.hosts.database.operations import BoundDatabase
+    from stead.project.agent.database_access import servers
 
-    runner, command = servers.prepare_shell(
-        servers.create_runner(service, kind), kind, is_admin=admin
-    )
+    database = BoundDatabase(group=bound[0], user=bound[1], database=bound[2]) if bound else None
+    runner, command = servers.prepare_shell(service, kind, database, is_admin=admin)
     # The server's user may have no home directory, and a history can contain passwords.
     env = dict.fromkeys(("PSQL_HISTORY", "MYSQL_HISTFILE", "REDISCLI_HISTFILE"), os.devnull)
     env |= {"TERM": os.environ.get("TERM", "dumb"), "LC_CTYPE": "C.UTF-8"}

@@ -8,27 +8,34 @@ import secrets
 import tempfile
 import zlib
 from collections.abc import Iterable, Iterator, Mapping
-from contextlib import ExitStack, contextmanager, suppress
+from contextlib import ExitStack, contextmanager, nullcontext, suppress
 from dataclasses import replace
 from functools import partial
 from pathlib import Path
-from typing import Final
+from typing import Final, NamedTuple
 
 from hart.runtime.database_data import read_extensions
 from hart.runtime.postgresql_variant import POSTGRESQL
 from stead.hosts.agent.channel import Channel
+from stead.hosts.database import sql_script
+from stead.hosts.database.operations import (
+    DatabaseLogin,
+    GetDatabaseLogin,
+    HoldBackups,
+    LoadDump,
+    SwapDatabase,
+)
 from stead.project.agent.backup_and_restore.backups import lock_backups
 from stead.project.agent.database_access.servers import (
     create_runner,
+    get_login,
     log_in_as_application,
-    read_login,
+    read_database_name,
 )
 from stead.project.agent.database_backups import postgresql
 from stead.project.agent.programs import DiskGuard, ProgramRunner
 from stead.project.agent.projects import ensure_project_dir
-from stead.project.agent_protocol.database_operations import HoldBackups, LoadDump, SwapDatabase
-from stead.project.database import sql_script
-from steadlib.errors import FormatError, ServiceError, SteadError
+from steadlib.errors import ConflictError, FormatError, ServiceError, SteadError
 from steadlib.limits import MIB
 
 LOADED: Final = "stead_import"
@@ -46,18 +53,56 @@ FIND_HEROKU_SCHEMA: Final = "SELECT to_regnamespace('heroku_ext')"
 FINISH: Final = "VACUUM (ANALYZE)"
 
 
+class Access(NamedTuple):
+    """The owner of a database, and whether the server's other accounts are locked out."""
+
+    owner: str
+    is_private: bool
+
+
 def load_dump(request: LoadDump, channel: Channel) -> list[str]:
     chunks = channel.receive_chunks()
     try:
-        server = postgresql.connect(create_runner(request.service, POSTGRESQL))
-        scratch = ensure_project_dir(request.service)
+        service, bound = request.service, request.bound
+        server = postgresql.connect(create_runner(service, POSTGRESQL, bound))
+        login = get_login(GetDatabaseLogin(service, POSTGRESQL, bound))
+        access = read_access(server, login) if bound else Access(login.user, is_private=False)
+        scratch = server.directory.parent if bound else ensure_project_dir(service)
         server = replace(server, guard=DiskGuard(scratch, server.directory))
-        with spool(chunks, scratch, server.guard) as dump, lock_backups(request.service):
+        backup_lock = nullcontext() if bound else lock_backups(service)
+        with spool(chunks, scratch, server.guard) as dump, backup_lock:
             channel.say("loading the dump into a new database")
-            return load(server, dump, scratch)
+            return load(server, login, access, dump, scratch)
     finally:
         for _ in chunks:  # The client reads the reply only after it has sent everything.
             pass
+
+
+def read_access(server: ProgramRunner, login: DatabaseLogin) -> Access:
+    """Describe a database on a shared server, or raise an error unless the login owns it."""
+    row = execute(
+        server,
+        "SELECT pg_get_userbyid(datdba), has_database_privilege('public', oid, 'CONNECT') "  # noqa: S608
+        f"FROM pg_database WHERE datname = '{login.database}' "
+        f"AND pg_has_role('{login.user}', datdba, 'MEMBER')",
+    )
+    if not row:
+        raise ConflictError(
+            f"the database {login.database}",
+            f"does not exist, or does not belong to {login.user}",
+            next="stead status",
+        )
+    owner, _, is_public = row.rpartition("|")
+    return Access(owner, is_private=is_public != "t")
+
+
+def create_empty_database(server: ProgramRunner, access: Access) -> None:
+    """Create the database for the dump. It opens only once it has its privileges."""
+    options = f'OWNER "{access.owner}" TEMPLATE template0 ALLOW_CONNECTIONS false'
+    execute(server, DROP_LOADED, f"CREATE DATABASE {LOADED} {options}")
+    if access.is_private:
+        execute(server, f"REVOKE ALL ON DATABASE {LOADED} FROM PUBLIC")
+    execute(server, f"ALTER DATABASE {LOADED} ALLOW_CONNECTIONS true")
 
 
 @contextmanager
@@ -74,19 +119,20 @@ def spool(chunks: Iterable[bytes], directory: Path, guard: DiskGuard) -> Iterato
         yield Path(f"/proc/self/fd/{file.fileno()}")
 
 
-def load(server: ProgramRunner, dump: Path, scratch: Path) -> list[str]:
+def load(
+    server: ProgramRunner, login: DatabaseLogin, access: Access, dump: Path, scratch: Path
+) -> list[str]:
     """Load a dump completely or not at all, and return the kinds of omitted statements."""
     omitted: set[str] = set()
     extensions = dict.fromkeys(sorted(read_extensions(server.directory)), "public")
     statements = sql_script.adapt(read_sql(server, dump, scratch), extensions, omitted)
-    owner = read_login(server).user
-    client = log_in_as_application(server, LOADED)
+    client = log_in_as_application(server, login, LOADED)
     options = "-c statement_timeout=0 -c client_min_messages=error"
     client = client.with_directory(client.directory, PGOPTIONS=options)
     with spool(statements, scratch, server.guard) as script:
-        execute(server, DROP_LOADED, f'CREATE DATABASE {LOADED} OWNER "{owner}" TEMPLATE template0')
+        create_empty_database(server, access)
         try:
-            create_extensions(server, extensions, owner)
+            create_extensions(server, extensions, access.owner)
             arguments = ["--output=/dev/null", "--file=-", f"--command={FINISH}"]
             # This disables psql's own commands, except in old minor versions, which lack it.
             restrict = f"--command=\\restrict {secrets.token_hex()}"
@@ -100,8 +146,8 @@ def load(server: ProgramRunner, dump: Path, scratch: Path) -> list[str]:
             with suppress(SteadError):  # The first guard may have found the disk full.
                 execute(replace(server, guard=DiskGuard()), DROP_LOADED)
             error.next = error.next or (
-                "correct the dump; if it needs vector, postgis or a newer server, set "
-                "postgresql-extensions or postgresql-version in stead.toml and deploy first"
+                "correct the dump; if it needs vector, postgis or a newer server, deploy that "
+                "first, in a project with postgresql-extensions or postgresql-version in stead.toml"
             )
             raise
     return sorted(omitted)
@@ -159,20 +205,20 @@ def hold_backups(request: HoldBackups) -> None:
 
 
 def swap_database(request: SwapDatabase) -> None:
-    server = postgresql.connect(create_runner(request.service, POSTGRESQL))
+    server = postgresql.connect(create_runner(request.service, POSTGRESQL, request.bound))
+    database = read_database_name(request.service, POSTGRESQL, request.bound)
     if request.is_revert:  # The application may have written to the imported data.
-        swap(server, incoming=request.former, outgoing=f"{request.former}_failed")
+        swap(server, database, incoming=request.former, outgoing=f"{request.former}_failed")
         return
     try:
-        swap(server, incoming=LOADED, outgoing=request.former)
+        swap(server, database, incoming=LOADED, outgoing=request.former)
     except ServiceError:
         execute(server, DROP_LOADED)
         raise
 
 
-def swap(server: ProgramRunner, *, incoming: str, outgoing: str) -> None:
+def swap(server: ProgramRunner, database: str, *, incoming: str, outgoing: str) -> None:
     """Rename both databases in one transaction."""
-    database = read_login(server).database
     if database == "postgres":  # A session cannot rename its own database.
         server = server.with_directory(server.directory, PGDATABASE="template1")
     execute(

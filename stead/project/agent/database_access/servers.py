@@ -1,29 +1,36 @@
-"""Describe a project's database servers, and run their client programs."""
+"""Describe the database servers of a project or a fleet, and run their client programs."""
 
 from __future__ import annotations
 
+from collections.abc import Mapping
+from typing import Any
+
+from hart.config.secret_reference import reference_in
 from hart.ident import Ident
 from hart.installed.tree import InstalledTree
 from hart.runtime.backing_services import BACKING_SERVICES
 from hart.runtime.database_data import opens_data, read_collation, read_release_variant
 from hart.runtime.server_login import read_server_login
 from stead.hosts.agent.channel import Channel
+from stead.hosts.database.operations import (
+    BoundDatabase,
+    DatabaseLogin,
+    DumpDatabase,
+    GetDatabaseLogin,
+)
 from stead.hosts.protocol import CHUNK_SIZE
 from stead.project.agent import databases, group_state
-from stead.project.agent.data_directory import DataDirectory
 from stead.project.agent.database_backups import mariadb, postgresql, redis
 from stead.project.agent.programs import DiskGuard, ProgramRunner
 from stead.project.agent.projects import ROOT
 from stead.project.agent_protocol.database_operations import (
     CheckDumpable,
-    DatabaseLogin,
     DescribePostgresql,
-    DumpDatabase,
     FindReleaseForData,
-    GetDatabaseLogin,
     PostgresqlRelease,
 )
-from steadlib.errors import ConflictError
+from stead.project.agent_protocol.replies import GroupSettings
+from steadlib.errors import ConflictError, NotFoundError
 from supervisor.service.data.database_releases import find_release_for_data
 
 
@@ -56,32 +63,60 @@ def check_dumpable(request: CheckDumpable) -> None:
 
 
 def get_login(request: GetDatabaseLogin) -> DatabaseLogin:
-    server = BACKING_SERVICES[request.kind]
-    group = group_state.export_group(f"{request.service}-{request.kind}.default")
+    server, bound = BACKING_SERVICES[request.kind], request.bound
+    name = bound.group if bound else f"{request.service}-{request.kind}.default"
+    group = group_state.export_group(name)
+    port = group.config.get("port", server.port)
+    if bound:
+        password = find_bound_password(request.kind, bound, group)
+        return DatabaseLogin(port, password, bound.user, bound.database)
     login = read_server_login(request.kind, group.config)
     generated = group.secrets.get(server.password_key, "")
     password = generated if login.literal is None else login.literal
-    return DatabaseLogin(
-        group.config.get("port", server.port), password, login.user, login.database
-    )
+    return DatabaseLogin(port, password, login.user, login.database)
 
 
-def read_login(server: ProgramRunner) -> DatabaseLogin:
-    service, _, kind = server.service.rpartition("-")
-    return get_login(GetDatabaseLogin(service, kind))
+def find_bound_password(kind: str, bound: BoundDatabase, group: GroupSettings) -> str:
+    """Return the password that a server's configuration gives to a fleet's service."""
+    login = read_server_login(kind, group.config)
+    is_application = login.user == bound.user
+    if is_application and login.literal is not None:
+        return login.literal
+    table: Mapping[str, Any] = group.config
+    if default_account := BACKING_SERVICES[kind].account:
+        account = default_account if is_application else bound.user
+        table = group.config.get("accounts", {}).get(account, {})
+    value = table.get("password", "")
+    if reference := reference_in(value):
+        owner, _, key = reference.name.partition("/")
+        value = (
+            group.secrets.get(key) if (reference.source, owner) == ("ring", bound.group) else None
+        )
+    if value is None or (bound.user and not value):
+        raise NotFoundError(
+            f"the password of {bound.user or 'the server'}",
+            f"is not stored in the configuration or the secrets of {bound.group}",
+            next="stead apply fleet.toml; or connect with stead database shell --admin",
+        )
+    return str(value)
 
 
-def create_runner(service: str, kind: str) -> ProgramRunner:
-    name = f"{service}-{kind}"
-    data_dir = DataDirectory.locate(service, name).path
+def read_database_name(service: str, kind: str, bound: BoundDatabase | None) -> str:
+    return bound.database if bound else get_login(GetDatabaseLogin(service, kind)).database
+
+
+def create_runner(service: str, kind: str, bound: BoundDatabase | None = None) -> ProgramRunner:
+    name = bound.server if bound else f"{service}-{kind}"
+    data_dir = (ROOT.service(name) / "data").resolve()
     return databases.create_program_runner(
         name, databases.find_package(name), data_dir, DiskGuard(data_dir)
     )
 
 
-def log_in_as_application(server: ProgramRunner, database: str) -> ProgramRunner:
+def log_in_as_application(
+    server: ProgramRunner, login: DatabaseLogin, database: str
+) -> ProgramRunner:
     """Return a runner for PostgreSQL sessions that have only the application's privileges."""
-    login = read_login(server)
     return server.with_directory(
         server.directory,
         PGHOST="127.0.0.1",
@@ -93,10 +128,11 @@ def log_in_as_application(server: ProgramRunner, database: str) -> ProgramRunner
 
 
 def prepare_shell(
-    runner: ProgramRunner, kind: str, *, is_admin: bool
+    service: str, kind: str, bound: BoundDatabase | None, *, is_admin: bool
 ) -> tuple[ProgramRunner, list[str]]:
     """Return the runner and the command of a server's interactive client."""
-    database = read_login(runner).database
+    runner = create_runner(service, kind, bound)
+    database = read_database_name(service, kind, bound)
     if kind == "redis":
         client, address = redis.connect(runner)
         return client, ["redis-cli", *address]
@@ -105,14 +141,15 @@ def prepare_shell(
         return client, [*mariadb.build_client_command(client, "mariadb"), f"--database={database}"]
     server = postgresql.connect(runner)
     if not is_admin:
-        server = log_in_as_application(server, database)
+        login = get_login(GetDatabaseLogin(service, kind, bound))
+        server = log_in_as_application(server, login, database)
     env = {"PGDATABASE": database, "PGOPTIONS": "", "PGCLIENTENCODING": "UTF8"}
     return server.with_directory(server.directory, **env), ["psql", "--set=ON_ERROR_STOP=1"]
 
 
 def dump_database(request: DumpDatabase, channel: Channel) -> None:
-    runner = create_runner(request.service, request.kind)
-    database = read_login(runner).database
+    runner = create_runner(request.service, request.kind, request.bound)
+    database = read_database_name(request.service, request.kind, request.bound)
     if request.kind == "redis":
         client, address = redis.connect(runner)
         command = ["redis-cli", *address, "--rdb", "-"]

@@ -8,7 +8,7 @@ import itertools
 
 import pytest
 
-from stead.project.database.sql_script import adapt
+from stead.hosts.database.sql_script import adapt
 from steadlib.errors import FormatError
 
 TABLE = "CREATE TABLE t (a text);\n"

@@ -14,10 +14,10 @@ from contextlib import AbstractContextManager, suppress
 from socketserver import BaseRequestHandler
 
 from stead.hosts.dashboard_tunnel import serve
+from stead.hosts.database.relay import copy_from_socket, copy_to_socket
 from stead.hosts.preflight import PROGRAM
 from stead.hosts.protocol import GREETING
 from stead.hosts.ssh import Ssh
-from stead.project.database.relay import copy_from_socket, copy_to_socket
 from steadlib.cli.console import warn
 
 

@@ -1,0 +1,1 @@
+"""The `stead database` commands, as far as projects and fleets share them."""
