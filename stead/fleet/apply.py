@@ -15,10 +15,14 @@ from msgspec import Struct
 from msgspec.structs import replace
 
 from stead.fleet import placement
+from stead.fleet.certificates import fetch_certificates, run_certificate_steps
 from stead.fleet.checks import build_removed_drafts, check_references
 from stead.fleet.commits import Clone, plan_undo
 from stead.fleet.configuration import build_drafts
+from stead.fleet.confirmation import confirm_fleet, show_addresses
 from stead.fleet.fleet_file import FleetFile
+from stead.fleet.implied.complete import complete_file
+from stead.fleet.implied.needs import fetch_needs
 from stead.fleet.packages.releases import BuildOptions, ReleaseFinder, Releases
 from stead.fleet.packages.site import Site
 from stead.fleet.placement import HostSetup
@@ -100,6 +104,9 @@ def apply_to_ring(
         if setup.failures:
             raise joined(setup.failures)
         delete_old_builds(plan, site)
+        if options.wait_s and plan.state.fleet.format >= FORMAT:
+            confirm_fleet(ring, fleet, revision, options.wait_s)
+            show_addresses(fleet)
     return show_result(plan, setup, revision, options)
 
 
@@ -166,13 +173,16 @@ def read_plan(
     releases: Releases,
 ) -> FleetPlan:
     """Validate the file and compare it with the ring, without changing anything."""
+    written = placement.build_declaration(fleet, state, setup, releases.records)
+    needs = fetch_needs(ring, fleet, written, state)
+    fleet, implied_notes = complete_file(fleet, written, state, needs)
     declaration = placement.build_declaration(fleet, state, setup, releases.records)
     revision = state.fleet.revision
     try:
         ring.send(PublishFleet(declaration=declaration, expected_revision=revision, dry_run=True))
     except InputError as error:
         raise type(error)(fleet.source, str(error), next=error.next) from None
-    notes = list(releases.notes)
+    notes = [*releases.notes, *implied_notes]
     drafts = build_drafts(fleet, state, notes)
     verdicts = fetch_verdicts(
         ring,
@@ -182,13 +192,15 @@ def read_plan(
         origin_keys=declaration.origin_keys,
     )
     require_valid(fleet, drafts, verdicts)
+    secrets = read_inputs(ring, fleet, declaration, state, setup, options.rotated_secrets)
     inputs = PlanInputs(
         fleet=fleet,
         state=state,
         setup=setup,
         declaration=declaration,
         verdicts=verdicts,
-        secrets=read_inputs(ring, fleet, declaration, state, setup, options.rotated_secrets),
+        secrets=secrets,
+        certificates=fetch_certificates(ring, secrets),
         retry=options.retry,
     )
     plan = build_plan(inputs)
@@ -204,8 +216,10 @@ def run_plan(ring: Ring, plan: FleetPlan, options: ApplyOptions) -> int:
         raise build_too_old_error()
     if not options.yes:
         confirm(plan.steps, can_prompt=options.can_prompt)
-    secrets = SecretRunner(ring, plan.secrets, StepLog())
+    log = StepLog()
+    secrets = SecretRunner(ring, plan.secrets, log)
     secrets.prepare(can_prompt=options.can_prompt)
+    run_certificate_steps(ring, plan.certificates, log)
     revision = publish(ring, plan, options) if can_publish else plan.state.fleet.revision
     secrets.grant_access()
     wait = AwaitFleet(revision=revision, wait_s=options.wait_s, known_drift=plan.drift)

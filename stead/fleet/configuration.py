@@ -3,9 +3,12 @@
 - A `[config]` table is the group's complete configuration, except for the keys in `[keep]`.
 - A group without a table keeps its configuration, except for the keys that an earlier file has set.
 - Each key of a `[secret]` table becomes a reference to the stored value.
+- The values that the file implies (see implied/) are added in either case.
 """
 
 from __future__ import annotations
+
+from collections.abc import Sequence
 
 from hart.config.layers import dotted, merge
 from hart.config.secret_reference import KEY, RING, SecretReference, references
@@ -37,12 +40,14 @@ def list_secret_keys(fleet: FleetFile, group: str) -> list[SecretKey]:
 def build_scopes(fleet: FleetFile, state: RingState) -> dict[str, ConfigScope]:
     """Return which keys the file owns, for each group that it configures."""
     tables = {str(group): group for group in fleet.desired.config}
-    groups = {*tables, *(key.group for key in fleet.secret_keys)} - {SECRETS_GROUP}
+    groups = {*tables, *fleet.implied_values, *(key.group for key in fleet.secret_keys)}
+    groups.discard(SECRETS_GROUP)
     scopes = {
         name: ConfigScope(
             has_table=name in tables,
             kept=tuple(map(tuple, fleet.desired.kept_key_paths.get(ServiceGroup.parse(name), ()))),
             secret_keys=tuple(sorted(key.key for key in list_secret_keys(fleet, name))),
+            implied_keys=tuple(sorted(fleet.implied_values.get(name, ()))),
         )
         for name in groups
     }
@@ -70,6 +75,8 @@ def build_drafts(fleet: FleetFile, state: RingState, notes: list[str]) -> dict[s
             notes += _warn_about_unknown_keys(name, state, table)
         keys = list_secret_keys(fleet, name)
         table = merge(table, *(nest_value(key.key, build_reference(key)) for key in keys))
+        for path, value in fleet.implied_values.get(name, {}).items():
+            table = merge(table, _nest(path, value))
         config, stored = dumps(table), facts.config or ""
         drafts[name] = GroupDraft(
             spec=specs[name].render() if name in specs else "",
@@ -77,6 +84,11 @@ def build_drafts(fleet: FleetFile, state: RingState, notes: list[str]) -> dict[s
             scope=scope,
         )
     return drafts
+
+
+def _nest(path: Sequence[str], value: object) -> dict[str, object]:
+    name, *rest = path
+    return {name: _nest(rest, value) if rest else value}
 
 
 def _build_tables(

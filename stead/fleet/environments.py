@@ -1,7 +1,7 @@
 """Apply an environment's tables to the top level of a fleet file.
 
 - Tables are merged key by key, and any other value is replaced.
-- An environment inherits nothing that names production's hosts or AWS resources.
+- An environment inherits nothing that names production's hosts, domains or AWS resources.
 - Its ring is named after the fleet and the environment, so its hosts cannot be production's.
 - Its packages keep the fleet's origin, so both can run the identical release.
 - It need not have a host for every role. The services of the other roles do not run.
@@ -16,7 +16,10 @@ from stead.environments import find_overrides
 from steadlib.errors import FormatError
 from steadlib.fields import Fields
 
-UNINHERITED_SERVICE_KEYS: Final = ("aws_role", "load_balancers", "run_on")
+UNINHERITED_SERVICE_KEYS: Final = (
+    *("aws_role", "load_balancers", "run_on"),
+    *("domains", "canonical-domain"),
+)
 
 
 def select_environment(top: Fields, environment: str) -> dict[str, Any]:

@@ -24,13 +24,22 @@ from steadlib.cli.console import warn
 from steadlib.errors import ConflictError
 from steadlib.fields import Fields
 from supervisor.cli.host.host_plan import get_non_default_fields, get_path, strip_secrets
-from supervisor.features.fleet.core.declaration import Declaration, DeclaredHost, DeclaredService
+from supervisor.features.fleet.core.comparison import without_keys
+from supervisor.features.fleet.core.declaration import (
+    ConfigScope,
+    Declaration,
+    DeclaredHost,
+    DeclaredService,
+    DeclaredSite,
+    Protection,
+)
 from supervisor.features.fleet.planning_messages import (
     GroupDraft,
     GroupVerdict,
 )
 from supervisor.features.notifications.message import SECRETS_GROUP, URL_SECRET_NAME
 from supervisor.model.messages.host_file import GetHostState
+from supervisor.model.reverse_proxy import PROXY_GROUP
 from supervisor.model.spec.spec import ServiceSpec, Topology
 
 
@@ -152,8 +161,35 @@ def export_settings(declaration: Declaration, state: RingState) -> dict[str, obj
         "origin_keys": list(declaration.origin_keys),
         "users": list(declaration.users),
         "alerts": WEBHOOK_KEY in declaration.secret_names or (has_alerts and bool(senders)),
+        "certificates": declaration.certificates,
     }
-    return {key: value for key, value in settings.items() if value}
+    exported: dict[str, object] = {key: value for key, value in settings.items() if value}
+    protection = declaration.protection
+    if protection != Protection():
+        exported |= {"isolate": protection.isolate, "private-network": protection.private_network}
+    for group in declaration.config_scopes:
+        if (proxies := read_implied(declaration, state, group, "trusted-proxies")) is not None:
+            exported["trusted-proxies"] = proxies
+    return exported
+
+
+def read_implied(declaration: Declaration, state: RingState, group: str, *path: str) -> object:
+    """Return the value of a key that the file has implied, or None."""
+    if path not in declaration.config_scopes.get(group, ConfigScope()).implied_keys:
+        return None
+    return get_path(read_config(state.get_group(group)), path)
+
+
+def export_site(spec: ServiceSpec, declaration: Declaration, state: RingState) -> dict[str, object]:
+    site, group = declaration.sites.get(spec.name, DeclaredSite()), str(spec.service_group)
+    keys = {
+        "domains": list(site.domains) or None,
+        "paths": read_implied(declaration, state, group, "web", "paths"),
+        "check-home-page": None if site.checks_home_page else False,
+    }
+    for rule in ("canonical-domain", "allow-from"):
+        keys[rule] = read_implied(declaration, state, PROXY_GROUP, "sites", spec.name, rule)
+    return {key: value for key, value in keys.items() if value is not None}
 
 
 def export_service(
@@ -161,6 +197,9 @@ def export_service(
 ) -> dict[str, object]:
     roles = list(declaration.services[spec.name].roles)
     table = {**get_non_default_fields(spec), "roles": roles}
+    table |= export_site(spec, declaration, state)
+    if declaration.protection.isolate:
+        table["isolate"] = spec.isolate
     voters = set(state.get_group(spec.service_group).electors)
     aws_roles = [
         role
@@ -219,6 +258,17 @@ def export_key(
     return False
 
 
+def list_implied_keys(declaration: Declaration, group: str) -> list[Sequence[str]]:
+    """Return the paths of the keys that the exported file will imply again."""
+    scope = declaration.config_scopes.get(group, ConfigScope())
+    secret_paths = [
+        key.split(".")
+        for key in scope.secret_keys
+        if declaration.secret_names.get(f"{group}:{key}") in declaration.implied_secrets
+    ]
+    return [*scope.implied_keys, *secret_paths]
+
+
 def export_group(
     document: dict[str, Any],
     group: str,
@@ -228,7 +278,7 @@ def export_group(
 ) -> None:
     """Add a group's [secret], [config] and [keep] entries to the document."""
     facts = state.get_group(group)
-    config = read_config(facts)
+    config = without_keys(read_config(facts), list_implied_keys(declaration, group))
     secrets = {
         path: key
         for path, reference in references(config).items()

@@ -19,11 +19,13 @@ from stead.environments import PRODUCTION
 from stead.fleet.aws_roles import AWS_KEYS, AwsRole, parse_aws_role
 from stead.fleet.environments import select_environment
 from stead.fleet.plan_source import PlanSource, parse_plan
+from stead.fleet.sites import SITE_KEYS, SiteEntry, add_proxy, check_claims, parse_site
 from stead.hosts.login import Login
+from stead.hosts.site_settings import parse_authority, parse_trusted_proxies
 from steadlib.cli.file_arguments import read_argument_text
 from steadlib.errors import FormatError, SteadError
 from steadlib.fields import Fields
-from steadlib.limits import HOST_FILE_MAX, KEY_TEXT_MAX
+from steadlib.limits import HOST_FILE_MAX, KEY_TEXT_MAX, TOML_MAX
 from steadlib.spelling import did_you_mean, find_nearest
 from supervisor.cli.host.host_file import read_host_file
 from supervisor.cli.host.host_plan import (
@@ -33,6 +35,7 @@ from supervisor.cli.host.host_plan import (
     parse_group,
     parse_tables,
 )
+from supervisor.features.fleet.core.needs import PackageNeeds
 from supervisor.features.notifications.message import (
     SECRETS_GROUP,
     SIGNING_SECRET_NAME,
@@ -51,9 +54,9 @@ DEPOT_ROLE: Final = "depot"
 TABLES: Final = ("fleet", "hosts", "role", "service", "config", "keep", "secret")
 FLEET_KEYS: Final = (
     *("name", "origin", "depot", "builder", "origin_keys", "users", "alerts"),
-    *("isolate", "private-network"),
+    *("isolate", "private-network", "certificates", "certificates-trust", "trusted-proxies"),
 )
-PLACEMENT_KEYS: Final = ("plan", "roles", "electors")  # These keys are not in a spec.
+PLACEMENT_KEYS: Final = ("plan", "roles", "electors", *SITE_KEYS)  # These keys are not in a spec.
 LOCAL_HOST: Final = "localhost"
 LOCAL_STATE_DIR: Final = ".stead"
 UNBUILT_VERSION: Final = "unbuilt"
@@ -69,6 +72,8 @@ class ServiceEntry(Struct, frozen=True, kw_only=True):
     spec: ServiceSpec
     roles: tuple[str, ...]
     electors: tuple[str, ...] = ()  # The roles whose hosts vote. Empty leaves the electorate alone.
+    site: SiteEntry = SiteEntry()
+    states_isolation: bool = False  # Whether it has its own `isolate`, instead of the fleet's.
 
 
 class SecretKey(Struct, frozen=True):
@@ -102,12 +107,19 @@ class FleetFile(Struct, frozen=True, kw_only=True):
     users: tuple[str, ...]
     isolate: bool | None = None  # protection.py has the defaults of these two.
     private_network: bool | None = None
+    certificates: str = ""  # The certificate authority (CA), if the file names one.
+    trusted_cas: str = ""  # The certificates that verify the server of that CA.
+    trusted_proxies: tuple[str, ...] | None = None
     hosts: dict[str, tuple[str, ...]]  # The roles of each host.
     roles: dict[str, dict[str, object]]  # The [role] tables.
     aws_roles: dict[str, AwsRole]
     services: dict[str, ServiceEntry]
     secrets: dict[str, SecretEntry]  # These include the webhook for alerts.
     desired: DesiredHost  # The specs, [config] and [keep], as a host file would have them.
+    # implied/complete.py fills these in. The values are by group and key path.
+    implied_values: dict[str, dict[tuple[str, ...], object]] = {}
+    implied_secrets: tuple[str, ...] = ()
+    needs: dict[str, PackageNeeds] = {}
 
     @property
     def directory(self) -> Path:
@@ -116,6 +128,11 @@ class FleetFile(Struct, frozen=True, kw_only=True):
     @property
     def ssh_hosts(self) -> list[str]:
         return [host for host in self.hosts if "@" in host]
+
+    @property
+    def domains(self) -> list[str]:
+        sites = (service.site for service in self.services.values())
+        return list(dict.fromkeys(domain for site in sites for domain in site.domains))
 
     @property
     def secret_keys(self) -> list[SecretKey]:
@@ -135,13 +152,19 @@ class FleetFile(Struct, frozen=True, kw_only=True):
 
     def with_releases(self, idents: Mapping[str, Ident]) -> FleetFile:
         """Return the file with the releases that the plans of these services have become."""
-        services = dict(self.services)
+        specs = {}
         for name, ident in idents.items():
-            instance = name if name != ident.name else None
-            spec = dataclasses.replace(services[name].spec, ident=ident, instance=instance)
-            services[name] = replace(services[name], spec=spec)
-        specs = {name: service.spec for name, service in services.items()}
-        return replace(self, services=services, desired=replace(self.desired, services=specs))
+            spec, instance = self.services[name].spec, name if name != ident.name else None
+            specs[name] = dataclasses.replace(spec, ident=ident, instance=instance)
+        return self.with_specs(specs)
+
+    def with_specs(self, specs: Mapping[str, ServiceSpec]) -> FleetFile:
+        services = {
+            name: replace(service, spec=specs.get(name, service.spec))
+            for name, service in self.services.items()
+        }
+        desired = replace(self.desired, services={**self.desired.services, **specs})
+        return replace(self, services=services, desired=desired)
 
     def list_hosts(self, roles: Collection[str]) -> list[str]:
         """Return the listed hosts that have any of the roles."""
@@ -205,6 +228,7 @@ def parse_fleet_file(
     require_known_keys(top, TABLES)
     settings = top.subtable("fleet")
     require_known_keys(settings, FLEET_KEYS)
+    document["service"] = add_proxy(get_subtables(document, "service", source), source)
     plans = parse_plans(document, source, path.parent)
     origin = parse_origin(settings) if plans else ""
     desired, services = parse_services(document, source, origin)
@@ -234,6 +258,9 @@ def parse_fleet_file(
         users=read_names(settings, "users"),
         isolate=settings.flag("isolate", default=None),
         private_network=settings.flag("private-network", default=None),
+        certificates=parse_authority(settings, ""),
+        trusted_cas=read_trusted_cas(settings, path.parent),
+        trusted_proxies=parse_trusted_proxies(settings),
         hosts=hosts,
         roles=roles,
         aws_roles=parse_aws_roles(top, settings.text("name", "")),
@@ -248,6 +275,7 @@ def parse_fleet_file(
     if fleet.builder:
         Login.parse(fleet.builder)
     check_roles(fleet)
+    check_sites(fleet)
     check_secret_keys(fleet)
     return fleet
 
@@ -367,7 +395,13 @@ def parse_services(
             raise FormatError(
                 table.subject, "has electors but no leader", next='add topology = "leader"'
             )
-        services[name] = ServiceEntry(spec=spec, roles=roles, electors=electors)
+        services[name] = ServiceEntry(
+            spec=spec,
+            roles=roles,
+            electors=electors,
+            site=parse_site(table),
+            states_isolation="isolate" in table,
+        )
     return desired, services
 
 
@@ -419,6 +453,25 @@ def read_origin_key(entry: str, directory: Path, subject: str) -> str:
             next="use the output of stead origin key export ORIGIN",
         )
     return key.text()
+
+
+def read_trusted_cas(settings: Fields, directory: Path) -> str:
+    if not (name := settings.text("certificates-trust", "")):
+        return ""
+    try:
+        return read_argument_text(directory / name, limit=TOML_MAX)
+    except SteadError as error:
+        raise FormatError(settings.subject, f"certificates-trust: {error}") from None
+
+
+def check_sites(fleet: FleetFile) -> None:
+    check_claims({name: service.site for name, service in fleet.services.items()}, fleet.source)
+    if fleet.domains and list(fleet.hosts) == [LOCAL_HOST]:
+        raise FormatError(
+            fleet.source,
+            f"has domains, but {LOCAL_HOST} has no reverse proxy",
+            next="remove them from this environment, and connect to the services' own ports",
+        )
 
 
 def check_roles(fleet: FleetFile) -> None:

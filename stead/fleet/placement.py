@@ -18,7 +18,12 @@ from stead.fleet.steps import Step
 from steadlib.errors import ConflictError, SteadError
 from steadlib.listing import summarize_names
 from supervisor.cli.host.host_plan import diff_fields
-from supervisor.features.fleet.core.declaration import Declaration, DeclaredHost, DeclaredService
+from supervisor.features.fleet.core.declaration import (
+    Declaration,
+    DeclaredHost,
+    DeclaredService,
+    DeclaredSite,
+)
 from supervisor.features.fleet.core.outcome import Finding, list_findings
 from supervisor.model.spec.spec import ServiceSpec
 
@@ -98,12 +103,24 @@ def build_declaration(
         builds=records.builds,
         users=fleet.users,
         protection=choose_protection(fleet, state),
+        sites=build_sites(fleet),
+        certificates=fleet.certificates,
+        needs={name: needs.without_literals() for name, needs in fleet.needs.items()},
+        implied_secrets=fleet.implied_secrets,
         config_scopes=build_scopes(fleet, state),
         secret_names={str(key): name for name, item in fleet.secrets.items() for key in item.keys},
         reader_roles=fleet.reader_roles,
         withdrawn_webhook_stamp=find_withdrawn_webhook(fleet, state),
         former_hosts=former_hosts,
     )
+
+
+def build_sites(fleet: FleetFile) -> dict[str, DeclaredSite]:
+    sites = {
+        name: DeclaredSite(domains=item.site.domains, checks_home_page=item.site.checks_home_page)
+        for name, item in sorted(fleet.services.items())
+    }
+    return {name: site for name, site in sites.items() if site != DeclaredSite()}
 
 
 def list_pinned(declaration: Declaration, roles: Collection[str] | None = None) -> set[str]:
@@ -147,6 +164,7 @@ def plan_settings(old: Declaration, new: Declaration) -> Iterator[Step]:
             "users": list(declaration.users) or None,
             "isolate": declaration.protection.isolate or None,
             "private-network": declaration.protection.private_network or None,
+            "certificates": declaration.certificates or None,
         }
 
     if changes := tuple(diff_fields(list_settings(old), list_settings(new))):
@@ -248,8 +266,18 @@ def plan_services(new: Declaration, state: RingState) -> Iterator[Step]:
             yield Step(action, name, str(spec.ident), name_hosts(starting, new, state))
         if name in old.services:
             yield from plan_roles(name, old.services[name].roles, new.services[name].roles)
+            yield from plan_checks(name, old, new)
         elif not after:
             yield Step("add", name, "no host has one of its roles yet")
+
+
+def plan_checks(name: str, old: Declaration, new: Declaration) -> Iterator[Step]:
+    before, after = (
+        {"check-home-page": item.sites.get(name, DeclaredSite()).checks_home_page}
+        for item in (old, new)
+    )
+    if changes := tuple(diff_fields(before, after)):
+        yield Step("change", name, "its checks differ", changes=changes)
 
 
 def find_successor(name: str, old: Declaration, new: Declaration) -> str:

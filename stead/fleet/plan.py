@@ -9,10 +9,11 @@ from __future__ import annotations
 from collections.abc import Mapping
 from typing import Any
 
-from msgspec import Struct
+from msgspec import Struct, field
 from msgspec.structs import replace
 
 from stead.fleet import placement
+from stead.fleet.certificates import CertificatePlan, plan_certificates
 from stead.fleet.checks import check_hosts, list_replaced_services, warn_about_loopback_binds
 from stead.fleet.electors import plan_electors
 from stead.fleet.fleet_file import UNBUILT_VERSION, FleetFile
@@ -23,8 +24,10 @@ from stead.fleet.secrets.inputs import Inputs
 from stead.fleet.secrets.plan import SecretPlan, plan_secrets
 from stead.fleet.secrets.rotation import warn_about_outages
 from stead.fleet.steps import Step
+from supervisor.features.certificates.messages import CertificateList
 from supervisor.features.fleet.core.declaration import Declaration
 from supervisor.features.fleet.core.outcome import describe
+from supervisor.features.fleet.core.releases import is_bundled
 from supervisor.features.fleet.planning_messages import GroupVerdict
 
 
@@ -43,6 +46,7 @@ class PlanInputs(Struct, frozen=True, kw_only=True):
     declaration: Declaration
     verdicts: Mapping[str, GroupVerdict]
     secrets: Inputs
+    certificates: CertificateList = field(default_factory=lambda: CertificateList(rows=[]))
     retry: bool = False
 
 
@@ -59,6 +63,7 @@ class FleetPlan(Struct, frozen=True, kw_only=True):
     declaration: Declaration
     groups: GroupPlan
     secrets: SecretPlan
+    certificates: CertificatePlan
     replaced_services: tuple[str, ...]
     has_unchecked_groups: bool
     steps: list[Step]
@@ -71,6 +76,7 @@ def build_plan(inputs: PlanInputs) -> FleetPlan:
     fleet, state, new, verdicts = inputs.fleet, inputs.state, inputs.declaration, inputs.verdicts
     old = state.fleet.declaration
     secrets = plan_secrets(inputs.secrets)
+    certificates = plan_certificates(inputs.secrets, inputs.certificates)
     groups = plan_groups(fleet, new, state, verdicts, retry=inputs.retry)
     electors = plan_electors(fleet, new, state)
     check_hosts(fleet, new, state, verdicts)
@@ -78,6 +84,7 @@ def build_plan(inputs: PlanInputs) -> FleetPlan:
         *placement.plan_settings(old, new),
         *placement.plan_hosts(fleet, new, state, inputs.setup),
         *secrets.first_steps,
+        *certificates.steps,
         *groups.steps,
         *electors.steps,
         *placement.plan_services(new, state),
@@ -86,9 +93,9 @@ def build_plan(inputs: PlanInputs) -> FleetPlan:
     if steps:
         new = replace(new, electors=electors.electors)
     else:
-        # Version 0.4.0 declared no electors or readers. That alone is no reason for a revision.
+        # Version 0.4.0 declared no electors, readers or needs. That is no reason for a revision.
         reader_roles = new.reader_roles if old.reader_roles else {}
-        new = replace(new, electors=old.electors, reader_roles=reader_roles)
+        new = replace(new, electors=old.electors, reader_roles=reader_roles, needs=old.needs)
     replaced_services = list_replaced_services(new, state, verdicts)
     unchecked = _warn_about_unchecked_groups(inputs)
     findings = sorted([*placement.list_host_findings(new, state), *groups.findings])
@@ -97,6 +104,7 @@ def build_plan(inputs: PlanInputs) -> FleetPlan:
         declaration=new,
         groups=groups,
         secrets=secrets,
+        certificates=certificates,
         replaced_services=replaced_services,
         has_unchecked_groups=bool(unchecked),
         steps=list(map(hide_placeholders, steps)),
@@ -128,7 +136,10 @@ def _warn_about_unchecked_groups(inputs: PlanInputs) -> list[str]:
     notes = []
     for group in inputs.declaration.list_groups():
         service = inputs.declaration.find_service(group)
-        if service is not None and service.parse().ident.version == UNBUILT_VERSION:
+        ident = service.parse().ident if service is not None else None
+        if ident is not None and is_bundled(ident):
+            continue  # The responding host has this package only if it runs it.
+        if ident is not None and ident.version == UNBUILT_VERSION:
             notes.append(f"{group} is validated only after its build")
         elif reason := inputs.verdicts[group].unchecked_reason:
             notes.append(f"{group} is not validated yet: {reason}")

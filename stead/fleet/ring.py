@@ -14,6 +14,7 @@ from contextlib import contextmanager
 import click
 from msgspec import Struct
 
+from stead.hosts.operations import ChooseAuthority
 from steadlib.cli.invocation import get_remote_host
 from steadlib.compat import legacy_text
 from steadlib.errors import ConflictError, ErrorCode, SteadError
@@ -110,6 +111,14 @@ class Ring:
             return self.send(request)
         with addressing(member_id):
             return options.send(self.root, request)
+
+    def choose_authority(self, member_id: str, choice: ChooseAuthority) -> None:
+        """Create the account of a certificate authority, and have a particular host store it."""
+        from stead.hosts.certificates import build_authority_request  # This import is slow.
+
+        with addressing(self.remote_host):
+            request = build_authority_request(self.root, choice)
+        self.send_to(member_id, request)
 
     def has_socket_of(self, member_id: str) -> bool:
         """Return whether `send_to` uses that host's control socket instead of a token."""

@@ -12,7 +12,7 @@ from stead.hosts.login import Login
 from stead.hosts.replies import Artifact
 from steadlib.errors import ConflictError, StorageError, UsageError
 from steadlib.limits import GIB, MIB
-from supervisor.features.projects.services import WEB_SERVER
+from supervisor.model.reverse_proxy import WEB_SERVER
 
 # This prefix distinguishes the survey's output from that of login scripts.
 OUTPUT_PREFIX: Final = "stead-survey "

@@ -9,12 +9,10 @@ from collections.abc import Iterable, Iterator
 from typing import Any, Final, NamedTuple
 
 from supervisor.base.control.messages import Request
-from supervisor.features.projects.services import WEB_SERVER
 from supervisor.model.messages.service import LoadOptions, LoadService, StartService
 from supervisor.model.messages.service_status import ServiceRow
 from supervisor.model.private_network import NETWORK_SERVICE
 
-PROXY_PACKAGE: Final = f"stead/{WEB_SERVER}"
 TUNNEL_PACKAGE: Final = f"stead/{NETWORK_SERVICE}"
 START_TIMEOUT_S: Final = 120
 

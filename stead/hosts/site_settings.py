@@ -1,4 +1,4 @@
-"""Parse the settings of the reverse proxy that stead.toml and a fleet file share."""
+"""The keys that describe a site. They mean the same in stead.toml and in a fleet file."""
 
 from __future__ import annotations
 
@@ -7,8 +7,37 @@ from typing import Final
 
 from steadlib.errors import FormatError
 from steadlib.fields import Fields
+from supervisor.model.groups.web_table import parse_domain
 
 TRUSTED_PROXIES_KEY: Final = "trusted-proxies"  # The proxy's configuration has the same key.
+DEFAULT_AUTHORITY: Final = "letsencrypt"
+NO_AUTHORITY: Final = "none"
+AUTHORITIES: Final = (DEFAULT_AUTHORITY, "letsencrypt-staging", "internal", NO_AUTHORITY)
+
+
+def parse_domains(fields: Fields) -> tuple[str, ...]:
+    domains = (parse_domain(text, fields.subject) for text in fields.texts("domains", []))
+    return tuple(dict.fromkeys(domains))
+
+
+def parse_canonical_domain(fields: Fields) -> str:
+    if not (text := fields.text("canonical-domain", "")):
+        return ""
+    domain = parse_domain(text, fields.subject)
+    if domain not in parse_domains(fields) or "*" in domain or ":" in domain:
+        raise fields.build_type_error("canonical-domain", "one of the domains, without a wildcard")
+    return domain
+
+
+def parse_authority(fields: Fields, default: str) -> str:
+    """Parse `certificates`, which is one of AUTHORITIES or the URL of an ACME directory."""
+    authority = fields.text("certificates", default)
+    is_known = authority in AUTHORITIES or authority.startswith("https://")
+    if "certificates" in fields and not is_known:
+        raise fields.build_type_error(
+            "certificates", f"one of {', '.join(AUTHORITIES)}, or an ACME directory URL"
+        )
+    return authority
 
 
 def parse_trusted_proxies(table: Fields) -> tuple[str, ...] | None:

@@ -16,6 +16,7 @@ from typing import Any, Final
 from msgspec import structs
 
 from hart.ident import Ident
+from hart.runtime.allowed_hosts import ALLOWED_HOSTS_VARIABLES, format_allowed_hosts
 from hart.runtime.backing_services import BACKING_SERVICES
 from hart.runtime.resource_limits import parse_limits
 from hart.version import ident_key
@@ -35,8 +36,6 @@ from supervisor.model.spec.publication import Publication
 from supervisor.model.spec.spec import SETTINGS, JobMode, ServiceSpec, Strategy
 from supervisor.model.spec.update_policy import DEFAULT_POLICY, Amount, Policy, TrafficCheck
 
-# Django responds with 400 for any domain that these variables do not list.
-ALLOWED_HOSTS_VARIABLES: Final = ("ALLOWED_HOSTS", "DJANGO_ALLOWED_HOSTS")
 # The fraction of the health-check period spent warming up. A failure during the warm-up affects no
 # requests.
 WARM_UP_FRACTION: Final = 0.7
@@ -351,9 +350,3 @@ def _choose_new_listen_address(
         return ""
     # Only switch between these two addresses. Any other address was chosen by the user.
     return address if {current_address, address} == {ALL_INTERFACES, LOOPBACK} else ""
-
-
-def format_allowed_hosts(domains: Sequence[str]) -> str:
-    """Format domains for Django's ALLOWED_HOSTS, where `*.example.org` is `.example.org`."""
-    patterns = [domain.removeprefix("*") or "*" for domain in domains]
-    return ",".join([*patterns, "localhost", LOOPBACK])

@@ -15,11 +15,11 @@ from typing import Any, Final
 import msgspec
 from msgspec.structs import replace
 
+from hart.runtime.allowed_hosts import ALLOWED_HOSTS_VARIABLES
 from hart.runtime.backing_services import BACKING_SERVICES
 from stead.hosts.login import Login
 from stead.project.configuration import variables
 from stead.project.configuration.project_file import Project
-from stead.project.desired_state import ALLOWED_HOSTS_VARIABLES
 from stead.project_location import PROJECT_FILE
 from steadlib.errors import ConflictError, NotFoundError
 from supervisor.features.projects.record import State

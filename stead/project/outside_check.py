@@ -20,7 +20,7 @@ from stead.project.visitor import Visit
 from steadlib.errors import SteadError
 from supervisor.features.doctor.capabilities.messages import GetCapabilities
 from supervisor.features.projects.checks import Check, CheckKind, build_closed_port_check
-from supervisor.features.projects.services import PUBLIC_SOURCES
+from supervisor.model.spec.publication import PUBLIC_SOURCES
 from supervisor.model.verdict import Level
 
 # RFC 2606 reserves these names, so public DNS does not lead to anyone's site.

@@ -18,7 +18,7 @@ from stead.project_location import PROJECT_FILE
 from steadlib.cli.console import say, warn
 from steadlib.errors import ConflictError
 from steadlib.http.loopback import is_loopback
-from supervisor.features.projects.services import PUBLIC_SOURCES
+from supervisor.model.spec.publication import PUBLIC_SOURCES
 
 ISOLATE_ADVICE: Final = f"set isolate = true in {PROJECT_FILE}, and run the command again"
 

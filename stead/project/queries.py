@@ -19,7 +19,6 @@ from supervisor.features.doctor.capabilities.messages import GetCapabilities
 from supervisor.features.notifications.message import SECRETS_GROUP
 from supervisor.features.private_network.rules import STATUS_FILE
 from supervisor.features.projects.messages import CheckProject
-from supervisor.features.projects.services import WEB_SERVER
 from supervisor.model.messages.config import ChangeSecretReaders
 from supervisor.model.messages.deploy import GetRollout
 from supervisor.model.messages.host_file import GetHostState
@@ -28,6 +27,7 @@ from supervisor.model.messages.ring import GetRingStatus, ListMembers
 from supervisor.model.messages.service_status import GetStatus
 from supervisor.model.messages.supervisor import GetSupervisorStatus
 from supervisor.model.private_network import NETWORK_GROUP, NETWORK_SERVICE
+from supervisor.model.reverse_proxy import WEB_SERVER
 from supervisor.model.verdict import is_serving
 
 PROXY_GROUP = f"{WEB_SERVER}.default"

@@ -13,9 +13,10 @@ from stead.hosts.protocol import Operation, SignatureRequest
 from stead.hosts.signing import is_sent_request
 from stead.project.agent_protocol import operations
 from supervisor.base.control.signed import NO_KEY, Fields
-from supervisor.features.projects.services import OUTCOMES_GROUP, WEB_SERVER, list_possible_services
+from supervisor.features.projects.services import OUTCOMES_GROUP, list_possible_services
 from supervisor.model.lock import scopes
 from supervisor.model.lock.grants import LOCAL_TARGET
+from supervisor.model.reverse_proxy import WEB_SERVER
 from supervisor.ring.lock.client import sign_request
 
 GROUP_OPERATIONS: Final = (

@@ -8,17 +8,16 @@ from __future__ import annotations
 from collections.abc import Mapping
 from typing import Final
 
-from stead.project.agent_protocol.replies import SiteResponse
 from stead.project.configuration.project_file import Project
 from stead.project.visitor import Visit
 from supervisor.features.projects.checks import Check, CheckKind
+from supervisor.model import reverse_proxy
+from supervisor.model.reverse_proxy import SiteResponse, is_page_error
 from supervisor.model.verdict import Level
 
 PASSWORD_KEY: Final = "password-sha256"  # noqa: S105  This is the name of a key.
-MAINTENANCE_KEY: Final = "maintenance"
 # No password has this hash. It keeps a site closed until the user has generated a password.
 NO_PASSWORD_YET: Final = "0" * 64
-GATEWAY_ERRORS: Final = (502, 503, 504)
 
 
 def build_rule_changes(project: Project, current: Mapping[str, object]) -> dict[str, object]:
@@ -46,14 +45,8 @@ def describe_lost_protection(changes: Mapping[str, object]) -> list[str]:
 
 def describe_routing_error(project: Project, response: SiteResponse) -> str:
     """Describe why the project's application did not get the request, or return "" if it did."""
-    if response.error:
-        return f"is not responding: {response.error}"
-    if response.group == "none":
-        return "is not routed to any service"
-    if response.group not in ("", project.group):
-        return f"is routed to {response.group.removesuffix('.default')}"
-    if response.status in GATEWAY_ERRORS:
-        return f"is not responding: HTTP {response.status}"
+    if error := reverse_proxy.describe_routing_error(project.group, response):
+        return error
     if not response.group and (project.requires_password or project.allowed_networks):
         return "is open to everyone, because the reverse proxy is too old for the access rules"
     return ""
@@ -61,18 +54,7 @@ def describe_routing_error(project: Project, response: SiteResponse) -> str:
 
 def describe_page_error(project: Project, response: SiteResponse) -> str:
     """Describe the application's response if it is a failure, or else return ""."""
-    if not project.checks_home_page or not is_page_error(response.status):
-        return ""
-    hint = ", so the application may not accept this domain" if response.status == 400 else ""
-    return f"returns HTTP {response.status} for its home page{hint}"
-
-
-def is_page_error(status: int) -> bool:
-    """Return whether a status code is a failure of a home page.
-
-    401, 403 and 404 are normal. Frameworks such as Django return 400 for an unknown domain.
-    """
-    return status == 400 or status >= 500
+    return reverse_proxy.describe_page_error(response) if project.checks_home_page else ""
 
 
 def judge_visit(project: Project, visit: Visit, place: str, *, judges_page: bool) -> Check:

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import http.client
 import socket
-import ssl
 import string
 from collections.abc import Mapping
 from contextlib import closing
@@ -15,6 +14,8 @@ from urllib.parse import quote, urldefrag, urljoin, urlsplit
 from urllib.request import Request
 
 from msgspec import Struct
+
+from supervisor.service.site_probe import start_tls
 
 PORTS: Final = {"http": 80, "https": 443}
 REDIRECT_CODES: Final = (301, 302, 303, 307, 308)
@@ -30,14 +31,6 @@ class Visit(Struct, frozen=True, kw_only=True):
     status: int = 0
     error: str = ""
     closed_port: int = 0  # The port, if it did not accept the connection.
-
-
-def start_tls(connection: socket.socket, domain: str) -> ssl.SSLSocket:
-    """Start TLS without verification, because this machine may not trust the project's CA."""
-    context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
-    context.check_hostname = False
-    context.verify_mode = ssl.CERT_NONE
-    return context.wrap_socket(connection, server_hostname=domain)
 
 
 def accepts_connections(address: str, port: int) -> bool:

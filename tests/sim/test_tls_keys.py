@@ -17,7 +17,6 @@ from stead.project.configuration.project_file import Project
 from stead.project.hosts import Host, Hosts
 from stead.project.snapshot import Snapshots
 from stead.project.steps import authority, operators, removal, settings, tls_keys
-from stead.project.steps.authority import PROXY_GROUP
 from steadlib.errors import ConflictError, DeniedError
 from supervisor.features.certificates import replacement
 from supervisor.features.certificates.certificate_watch import check_certificates
@@ -26,6 +25,7 @@ from supervisor.features.certificates.pem import new_key
 from supervisor.features.projects.record import Member, Record
 from supervisor.model.groups import facts
 from supervisor.model.messages.host_file import GetGroupVersions
+from supervisor.model.reverse_proxy import PROXY_GROUP
 from tests.support.certificates.self_signed import certificate_for
 from tests.support.ring.operator_keys import OperatorAccounts
 from tests.support.sim.fleet.aws import SECRET_RULES

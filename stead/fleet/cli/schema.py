@@ -7,6 +7,7 @@ from typing import Any, Final
 
 from stead.fleet.aws_roles import NUMBER_LIMITS
 from stead.fleet.plan_source import list_shipped_plans
+from stead.hosts.site_settings import AUTHORITIES
 from steadlib.cli import declare
 from steadlib.cli.console import show_json
 from supervisor.model.spec.setting import Setting
@@ -60,6 +61,13 @@ def build_service_schema() -> Schema:
             "ident": describe(text, "A package in the depot, instead of a plan"),
             "roles": describe(TEXTS, "The service runs on every host with one of these roles"),
             "electors": describe(TEXTS, "The roles whose hosts elect the leader"),
+            "domains": describe(TEXTS, "The domains at which the reverse proxy serves the service"),
+            "paths": describe(TEXTS, "The path prefixes of those domains that the service gets"),
+            "canonical-domain": describe(text, "The domain to which the others redirect"),
+            "allow-from": describe(TEXTS, "The only addresses and networks that may visit"),
+            "check-home-page": describe(
+                VALUE_TYPES["boolean"], "Whether status 400 or 500 for / is a failure"
+            ),
             **describe_settings((*SETTINGS.values(), *SCHEDULE_SETTINGS.values())),
             **{key: policy[key] for key in TOP_LEVEL_POLICY_KEYS},
             "update": describe(build_table(policy), "The options of rollouts"),
@@ -79,6 +87,11 @@ def build_environment_tables() -> dict[str, Schema]:
         "alerts": describe(flag, "Whether the hosts send incidents to a webhook"),
         "isolate": describe(flag, "Whether services get their own users and closed ports"),
         "private-network": describe(flag, "Whether WireGuard encrypts the traffic between hosts"),
+        "certificates": describe(
+            {**text, "examples": list(AUTHORITIES)}, "The certificate authority, or its ACME URL"
+        ),
+        "certificates-trust": describe(text, "A certificate file that verifies a private CA"),
+        "trusted-proxies": describe(TEXTS, "The networks of the load balancers or CDN in front"),
     }
     aws = {
         **dict.fromkeys(("account", "iam_role", "instance_type"), text),

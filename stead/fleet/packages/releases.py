@@ -32,6 +32,7 @@ from steadlib.errors import ConflictError, NotFoundError, SteadError, UsageError
 from steadlib.listing import summarize_names
 from steadlib.spelling import did_you_mean
 from supervisor.features.fleet.core.declaration import Build
+from supervisor.features.fleet.core.releases import is_bundled
 from supervisor.features.fleet.core.state import HostSystem
 from supervisor.features.fleet.planning_messages import CheckDepot
 
@@ -189,6 +190,7 @@ class ReleaseFinder:
             spec = service.spec
             release = self._state.get_group(spec.service_group).release
             is_from_depot = name not in self._fleet.plans and spec.url is None
+            is_from_depot = is_from_depot and not is_bundled(spec.ident)
             if release and is_from_depot and Ident.parse(release).satisfies(spec.ident):
                 yield name, release
 

@@ -23,6 +23,7 @@ from stead.fleet.ssh.packages import SshDepot, SshHosts
 from stead.fleet.ssh.settled import find_settled_members
 from stead.fleet.ssh.setup import Setup
 from stead.fleet.steps import Step, confirm, show_steps
+from stead.hosts.operations import ChooseAuthority
 from steadlib.cli.console import say
 from steadlib.cli.invocation import use_relay
 from steadlib.errors import SteadError
@@ -45,6 +46,11 @@ class SshRing(Ring):
                 connections.add_former_hosts([key])
                 connections.former_members[host.member_id] = key
         return state
+
+    def choose_authority(self, member_id: str, choice: ChooseAuthority) -> None:
+        """Have the host create the account, so that its key never reaches this machine."""
+        connections = self._connections
+        connections.open_member(connections.find_entry(member_id)).call(choice)
 
     def has_socket_of(self, member_id: str) -> bool:
         return member_id in self._member_ids or member_id in self._connections.former_members

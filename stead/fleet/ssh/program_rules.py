@@ -15,9 +15,9 @@ from stead.bundle.parts import PROXY, TUNNEL
 from stead.fleet.fleet_file import FleetFile
 from stead.fleet.protection import choose_protection
 from stead.fleet.ring import RingState
-from stead.hosts.program_services import PROXY_PACKAGE
 from supervisor.features.fleet.core.declaration import Protection
 from supervisor.model.private_network import NETWORK_GROUP
+from supervisor.model.reverse_proxy import PROXY_PACKAGE
 
 
 class ProgramGroup(Struct, frozen=True):

@@ -18,12 +18,9 @@ from stead.project.agent_protocol.operations import DeleteSecrets, PurgeProject,
 from steadlib.errors import ConflictError
 from supervisor.cli.systemd.host_setup import SYSTEM
 from supervisor.features.private_network.rules import STATUS_FILE
-from supervisor.features.projects.services import (
-    WEB_SERVER,
-    get_archiver_name,
-    list_possible_services,
-)
+from supervisor.features.projects.services import get_archiver_name, list_possible_services
 from supervisor.model.private_network import NETWORK_SERVICE
+from supervisor.model.reverse_proxy import WEB_SERVER
 
 # Everything else in a service's directory can contain its secrets.
 KEPT_DIRECTORIES: Final = ("data", "logs")

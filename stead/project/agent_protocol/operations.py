@@ -33,7 +33,6 @@ from stead.project.agent_protocol.replies import (
     CopySurvey,
     Inventory,
     Package,
-    SiteResponse,
     SourceContents,
     StagedBackup,
 )
@@ -42,6 +41,7 @@ from stead.project.backups.cutover_rules import Outcome
 from stead.project.backups.lineage import Lineage
 from stead.project.backups.log_catalog import Recovery
 from supervisor.features.projects.record import Restore
+from supervisor.model.reverse_proxy import SiteResponse
 
 # --- Hosts and their supervisors
 

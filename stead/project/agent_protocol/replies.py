@@ -53,18 +53,6 @@ class Claim(Struct, kw_only=True):
     has_only_paths: bool = False  # Whether the group shares its domains, serving paths like /api.
 
 
-class SiteResponse(Struct, kw_only=True):
-    """The reverse proxy's response to a request for a domain's home page.
-
-    `status` is 0 if there was no response, in which case `error` says why. `group` is the service
-    group to which the proxy routed the request, or "none". Older proxies leave it empty.
-    """
-
-    status: int = 0
-    group: str = ""
-    error: str = ""
-
-
 class CopySurvey(Struct, kw_only=True):
     needed_bytes: int  # The space that a copy of this host's data needs.
     available_bytes: int  # The space that this host has for a copy.

@@ -38,8 +38,9 @@ from steadlib.cli.options import json_option
 from steadlib.errors import NotFoundError, UsageError
 from steadlib.spelling import did_you_mean
 from supervisor.cli.options import seconds_option
-from supervisor.features.projects.services import WEB_SERVER, select_project_services
+from supervisor.features.projects.services import select_project_services
 from supervisor.model.messages.service import StopService
+from supervisor.model.reverse_proxy import WEB_SERVER
 
 host_option = click.option("--host", metavar="HOST", help="Use only this host of the project.")
 

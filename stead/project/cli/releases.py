@@ -7,6 +7,7 @@ from typing import Any
 import click
 from msgspec import Struct
 
+from stead.hosts.certificates import list_certificates
 from stead.hosts.host import map_concurrently
 from stead.hosts.options import show_equivalent_command
 from stead.project import history
@@ -16,7 +17,7 @@ from stead.project.cli.options import env_option
 from stead.project.configuration import variables
 from stead.project.health.examination import check_database_url, check_site, list_endpoints
 from stead.project.hosts import Host, Hosts
-from stead.project.steps import application, claims, settings, states, web
+from stead.project.steps import application, claims, settings, states
 from stead.project.steps.rollout_progress import follow_rollout
 from steadlib.cli import declare
 from steadlib.cli.console import show_outcome, show_rows, warn
@@ -264,7 +265,7 @@ def show_rollback_result(
     if reverted_keys:
         text += f"; reverted: {', '.join(reverted_keys)}"
     show_outcome({"release": release, "changed": reverted_keys}, text, as_json=as_json)
-    certificates = web.list_certificates(host) if hosts.project.domains else {}
+    certificates = list_certificates(host) if hosts.project.domains else {}
     endpoints = list_endpoints(hosts, certificates)
     for check in (*check_database_url(hosts, host), *check_site(hosts, endpoints)):
         if check.result is Level.FAILED:

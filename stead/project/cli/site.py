@@ -19,6 +19,7 @@ from steadlib.cli import declare
 from steadlib.cli.console import say, show_json, show_lines, show_outcome
 from steadlib.cli.options import json_option
 from steadlib.errors import ConflictError
+from supervisor.model.reverse_proxy import MAINTENANCE_KEY
 
 DEFAULT_MESSAGE: Final = "This site will be back shortly."
 PASSWORD_BYTES: Final = 15  # A password of this length cannot be guessed, even from its hash.
@@ -45,7 +46,7 @@ def maintenance(state: str, message: str | None, environment: str, *, as_json: b
     is_on = state == "on"
     with connect_hosts(environment) as hosts:
         text = (message or DEFAULT_MESSAGE) if is_on else ""
-        lock_and_change_rule(hosts, "maintenance", site_rules.MAINTENANCE_KEY, text)
+        lock_and_change_rule(hosts, "maintenance", MAINTENANCE_KEY, text)
         outcome = f"the maintenance page of {hosts.project.service} is {state}"
         show_outcome({"maintenance": is_on}, outcome, as_json=as_json)
 

@@ -7,7 +7,6 @@ from collections.abc import Sequence
 from msgspec import Struct
 
 from stead.hosts.options import show_equivalent_command
-from stead.project import site_rules
 from stead.project.cli.operate import connect_hosts, no_service_argument
 from stead.project.cli.options import env_option
 from stead.project.health.examination import (
@@ -34,6 +33,7 @@ from supervisor.features.projects.checks import (
 )
 from supervisor.features.projects.services import is_service_healthy
 from supervisor.model.messages.deploy import GetRollout, RolloutState
+from supervisor.model.reverse_proxy import MAINTENANCE_KEY
 from supervisor.model.verdict import Level
 
 SYMPTOMS_SHOWN = 3
@@ -150,7 +150,7 @@ def build_overview(hosts: Hosts, host: Host, examination: Examination) -> dict[s
         overview["restore"] = restore_summary
     if rollout_summary := describe_incomplete_rollout(hosts, host):
         overview["rollout"] = rollout_summary
-    if project.domains and web.read_rules(hosts).get(site_rules.MAINTENANCE_KEY):
+    if project.domains and web.read_rules(hosts).get(MAINTENANCE_KEY):
         overview["maintenance"] = f"on; to end it: {project.format_command('maintenance off')}"
     overview["addresses"] = [
         f"{endpoint}, certificate expires {examination.certificates[endpoint.name].expires}"

@@ -24,14 +24,21 @@ from hart.runtime.resource_limits import normalize_amount, parse_amount
 from hart.toml import loads
 from stead.environments import PRODUCTION, find_overrides
 from stead.hosts.login import Login
-from stead.hosts.site_settings import TRUSTED_PROXIES_KEY, parse_networks, parse_trusted_proxies
+from stead.hosts.site_settings import (
+    DEFAULT_AUTHORITY,
+    TRUSTED_PROXIES_KEY,
+    parse_authority,
+    parse_canonical_domain,
+    parse_domains,
+    parse_networks,
+    parse_trusted_proxies,
+)
 from stead.project.backups.backup_location import BackupPlace
 from stead.project_location import PROJECT_FILE
 from steadlib.errors import FormatError
 from steadlib.fields import Fields
 from steadlib.schedules import schedule
 from steadlib.spelling import did_you_mean
-from supervisor.model.groups.web_table import parse_domain
 from supervisor.model.lock.operator_list import NEVER_LOCKED, OperatorList
 from supervisor.model.lock.operators_file import parse_operators
 from supervisor.model.private_network import NETWORK_SERVICE
@@ -86,7 +93,6 @@ RESERVED_NAMES: Final = ("stead", "included", "web-server")
 RESERVED_SUFFIXES: Final = tuple(f"-{kind}" for kind in ("backup", *BACKING_SERVICES))
 # For example, `3:30` or `03:30:00`.
 TIME_OF_DAY: Final = re.compile(r"(?P<hour>[01]?\d|2[0-3]):(?P<minute>[0-5]\d)(?::00)?")
-AUTHORITIES: Final = ("letsencrypt", "letsencrypt-staging", "internal", "none")
 BACKUPS_DISABLED: Final = "never"  # The value of `backup-at` that disables backups.
 # Hosts are limited because a single client connects and uploads every package to each of them.
 HOSTS_MAX: Final = 32
@@ -119,7 +125,7 @@ class Project(Struct, frozen=True, kw_only=True):
     postgresql: Variant = field(default_factory=Variant)
     allows_separate_data: bool = False  # Whether each host may keep its own, different files.
     private_network: bool | None = None  # None uses WireGuard if the project is isolated.
-    certificate_authority: str = "letsencrypt"  # One of AUTHORITIES, or an ACME directory URL.
+    certificate_authority: str = DEFAULT_AUTHORITY  # A name, or an ACME directory URL.
     trusted_ca_file: str = ""  # A file with CAs to trust when connecting to that URL.
     backup_location: str = ""  # The value of `backup-to`, or empty for the default location.
     backup_schedule: str = ""  # A cron expression, or "never".
@@ -258,11 +264,7 @@ def build_project(fields: Fields, environment: str) -> Project:
         name=validate_name(fields.text("name"), f"{PROJECT_FILE}: name"),
         environment=environment,
         hosts=hosts,
-        domains=tuple(
-            dict.fromkeys(
-                parse_domain(entry, PROJECT_FILE) for entry in fields.texts("domains", [])
-            )
-        ),
+        domains=parse_domains(fields),
         limits={name: normalize_amount(name, str(value)) for name, value in limits.items()},
         service_settings={
             name: setting.type.read(fields, setting.dashed_key)
@@ -284,7 +286,7 @@ def build_project(fields: Fields, environment: str) -> Project:
         postgresql=require_supported(read_variant(fields, "postgresql-"), PROJECT_FILE),
         allows_separate_data=fields.flag("separate-data", False),
         private_network=fields.flag("private-network", None),
-        certificate_authority=fields.text("certificates", "letsencrypt"),
+        certificate_authority=parse_authority(fields, DEFAULT_AUTHORITY),
         trusted_ca_file=fields.text("certificates-trust", ""),
         backup_location=fields.text("backup-to", ""),
         backup_schedule=fields.text("backup-at", ""),
@@ -332,16 +334,6 @@ def parse_placement(table: Fields, hosts: Sequence[Login]) -> dict[str, tuple[Lo
     return placement
 
 
-def parse_canonical_domain(fields: Fields) -> str:
-    if not (text := fields.text("canonical-domain", "")):
-        return ""
-    domain = parse_domain(text, PROJECT_FILE)
-    domains = [parse_domain(entry, PROJECT_FILE) for entry in fields.texts("domains", [])]
-    if domain not in domains or "*" in domain or ":" in domain:
-        raise fields.build_type_error("canonical-domain", "one of the domains, without a wildcard")
-    return domain
-
-
 def parse_hosts_at_once(fields: Fields) -> int | None:
     if "hosts-at-once" not in fields:
         return None
@@ -355,11 +347,6 @@ def validate_values(fields: Fields) -> None:
             PROJECT_FILE,
             "the only supported database is PostgreSQL",
             next='set database = "postgresql"',
-        )
-    authority = fields.text("certificates", "none")
-    if authority not in AUTHORITIES and not authority.startswith("https://"):
-        raise fields.build_type_error(
-            "certificates", f"one of {', '.join(AUTHORITIES)}, or an ACME directory URL"
         )
     BackupPlace.parse(fields.text("backup-to", ""))
     if not isinstance(fields.table.get("healthy-for", ""), str):

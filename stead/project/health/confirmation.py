@@ -7,6 +7,7 @@ from collections.abc import Sequence
 from functools import partial
 from typing import Final
 
+from stead.hosts.certificates import list_certificates
 from stead.hosts.host import map_concurrently
 from stead.project import queries
 from stead.project.health import database_usage
@@ -17,7 +18,7 @@ from steadlib.cli.console import warn
 from steadlib.errors import ServiceError
 from steadlib.polling import poll_until
 from supervisor.features.projects.checks import Check, CheckKind
-from supervisor.features.projects.services import WEB_SERVER
+from supervisor.model.reverse_proxy import WEB_SERVER
 from supervisor.model.spec.spec import Bind
 from supervisor.model.verdict import Level
 
@@ -38,7 +39,7 @@ def confirm_deployment(hosts: Hosts, release: str) -> list[str]:
     outages = find_outages(hosts)
     if project.domains and project.certificate_authority == "none":
         # A domain may have an uploaded certificate.
-        endpoints = list_endpoints(hosts, web.list_certificates(hosts.choose_running_host()))
+        endpoints = list_endpoints(hosts, list_certificates(hosts.choose_running_host()))
     else:
         endpoints = web.list_endpoints(hosts, project.domains)
     visits = [] if outages else web.visit_site(hosts, endpoints, web.PROBE_TIMEOUT_S)

@@ -6,8 +6,8 @@ from collections.abc import Iterator, Mapping, Sequence
 
 from msgspec import Struct
 
+from stead.hosts.certificates import list_certificates
 from stead.hosts.login import Login
-from stead.project import site_rules
 from stead.project.configuration.project_file import BACKUPS_DISABLED
 from stead.project.endpoints import Endpoint
 from stead.project.health import database_usage, inside
@@ -25,9 +25,9 @@ from stead.project.steps import (
 )
 from stead.project_location import PROJECT_FILE
 from supervisor.base import clock
-from supervisor.base.domain_names import can_be_certified
 from supervisor.features.certificates.core.documents import covers
 from supervisor.features.certificates.messages import CertificateRow
+from supervisor.features.certificates.validity import describe_certificate_problem, find_certificate
 from supervisor.features.projects.backup_state import BackupState
 from supervisor.features.projects.checks import (
     Check,
@@ -38,12 +38,9 @@ from supervisor.features.projects.checks import (
     group_by_cause,
 )
 from supervisor.features.projects.copies import DataLoss
-from supervisor.features.projects.services import (
-    WEB_SERVER,
-    is_service_healthy,
-    select_project_services,
-)
+from supervisor.features.projects.services import is_service_healthy, select_project_services
 from supervisor.model.private_network import NETWORK_SERVICE
+from supervisor.model.reverse_proxy import MAINTENANCE_KEY, WEB_SERVER
 from supervisor.model.verdict import Level, is_serving, judge_main_process, label_state
 
 # This machine examines these itself, because it knows stead.toml and older hosts report nothing.
@@ -84,7 +81,7 @@ def examine(hosts: Hosts, host: Host, visits: Sequence[Check] | None = None) -> 
     checks += list(check_services(hosts, checks))
     if visits is None:
         checks += check_former_hosts(hosts)
-    certificates = web.list_certificates(host) if project.domains else {}
+    certificates = list_certificates(host) if project.domains else {}
     checks += check_certificates(hosts, certificates)
     endpoints = list_endpoints(hosts, certificates)
     checks += check_site(hosts, endpoints) if visits is None else visits
@@ -152,8 +149,7 @@ def check_services(hosts: Hosts, reported: Sequence[Check]) -> Iterator[Check]:
 
 
 def list_endpoints(hosts: Hosts, certificates: Mapping[str, CertificateRow]) -> list[Endpoint]:
-    stored = [name for name, row in certificates.items() if row.expires and not row.missing]
-    secured = [domain for domain in hosts.project.domains if covers(stored, domain)]
+    secured = [name for name in hosts.project.domains if find_certificate(certificates, name)]
     return web.list_endpoints(hosts, secured)
 
 
@@ -163,7 +159,7 @@ def check_site(hosts: Hosts, endpoints: Sequence[Endpoint]) -> list[Check]:
         return []  # The requests would only wait, and the cause is reported already.
     domains = {endpoint.name: endpoint.has_tls for endpoint in endpoints if not endpoint.port}
     failures = []
-    if web.serves_home_page(hosts) and not web.read_rules(hosts).get(site_rules.MAINTENANCE_KEY):
+    if web.serves_home_page(hosts) and not web.read_rules(hosts).get(MAINTENANCE_KEY):
         failures = inside.check_proxies(hosts, domains)
     return failures or web.visit_site(hosts, endpoints, inside.PROBE_TIMEOUT_S)
 
@@ -177,8 +173,7 @@ def check_certificates(hosts: Hosts, certificates: Mapping[str, CertificateRow])
     ]
     for domain in project.domains if project.certificate_authority != "none" else lost:
         row = certificates.get(domain)
-        if (row.warning or not row.expires) if row else can_be_certified(domain):
-            reason = (row and (row.warning or row.state)) or "not issued"
+        if reason := describe_certificate_problem(domain, row):
             advice = (row and row.next_step) or ""
             yield Check(
                 kind=CheckKind.CERTIFICATE,

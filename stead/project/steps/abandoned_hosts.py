@@ -23,10 +23,11 @@ from stead.project.steps import removal, ring
 from steadlib.cli.console import say
 from steadlib.errors import NotFoundError, SteadError, UnavailableError
 from supervisor.features.projects.record import Record
-from supervisor.features.projects.services import WEB_SERVER, select_project_services
+from supervisor.features.projects.services import select_project_services
 from supervisor.model.messages.ring import DepartRing
 from supervisor.model.messages.service import UnloadService
 from supervisor.model.private_network import NETWORK_SERVICE
+from supervisor.model.reverse_proxy import WEB_SERVER
 
 
 def list_after_restore(hosts: Hosts) -> tuple[str, ...]:

@@ -8,18 +8,24 @@ certificates of isolated projects are not shared (see tls_keys.py).
 from __future__ import annotations
 
 from collections.abc import Mapping, Sequence
-from typing import Final, assert_never
+from typing import assert_never
 
-from stead.hosts.confirmation import confirm_plan
-from stead.hosts.operations import ChooseAuthority
-from stead.hosts.ring import wait_for_replication
-from stead.project.authority_change import (
+from stead.hosts.authority_change import (
     UNTRUSTED_AUTHORITIES,
     AffectedNames,
     AuthorityAction,
     choose_action,
     find_affected_names,
 )
+from stead.hosts.certificates import (
+    describe_authority,
+    discard_secrets,
+    get_directory,
+    uses_authority,
+)
+from stead.hosts.confirmation import confirm_plan
+from stead.hosts.operations import ChooseAuthority
+from stead.hosts.ring import wait_for_replication
 from stead.project.hosts import Hosts
 from stead.project.steps import settings
 from stead.project_location import PROJECT_FILE
@@ -27,26 +33,19 @@ from steadlib.cli.console import say, warn
 from steadlib.errors import ConflictError, UnavailableError
 from steadlib.files import read_text
 from steadlib.limits import TOML_MAX
-from supervisor.features.certificates.cli.authority import AUTHORITIES
 from supervisor.features.certificates.core.documents import (
     ACCOUNT_SECRET,
-    DNS_SECRET,
-    INTERNAL_CA,
     iter_certificate_names,
 )
 from supervisor.features.certificates.messages import (
     AuthorityRow,
     CertificateRow,
     ListCertificates,
-    RemoveAuthority,
     RenewCertificates,
 )
-from supervisor.features.projects.services import WEB_SERVER
 from supervisor.model.messages.config import StoredSecret
 from supervisor.model.messages.ring import ListMembers
-
-PROXY_GROUP: Final = f"{WEB_SERVER}.default"
-TERMS_URL: Final = "https://letsencrypt.org/repository/"
+from supervisor.model.reverse_proxy import PROXY_GROUP
 
 
 def share_certificates(hosts: Hosts) -> None:
@@ -87,12 +86,7 @@ def discard_unreadable(
         f"no remaining host can read {', '.join(unreadable)}; these secrets are discarded, and new "
         "certificates will be issued"
     )
-    keys = set(unreadable)
-    if keys & {ACCOUNT_SECRET, DNS_SECRET}:
-        # The CA cannot be used without its account key and DNS credentials, so set it up afresh.
-        host.send(RemoveAuthority(group=PROXY_GROUP))
-        keys |= {ACCOUNT_SECRET} & host.list_secrets(PROXY_GROUP).keys()
-    settings.delete_secrets(host, PROXY_GROUP, sorted(keys))
+    discard_secrets(host, unreadable, host.list_secrets(PROXY_GROUP))
     wait_for_replication(host, hosts.connected)
 
 
@@ -150,23 +144,18 @@ def configure(hosts: Hosts, trusted_cas: str) -> None:
     listing = host.send(ListCertificates(group=PROXY_GROUP))
     secrets = host.list_secrets(PROXY_GROUP)
     current_authority = listing.authority or AuthorityRow(directory="", trust_anchor="")
-    # The CA's ACME directory URL, or INTERNAL_CA.
-    directory_url = AUTHORITIES.get(project.certificate_authority, project.certificate_authority)
+    directory_url = get_directory(project.certificate_authority)
     stored_names = set(iter_certificate_names(secrets))
     rows = [row for row in listing.rows if row.name in stored_names]
     config = settings.read_applied_config(host, project.group)
     former_domains = config.get("web", {}).get("domains", ())
     affected = find_affected_names(rows, project.domains, former_domains)
-    has_same_trust = directory_url == INTERNAL_CA or trusted_cas in (
-        "",
-        current_authority.trust_anchor,
-    )
     action = choose_action(
         affected,
         desired_setting=project.certificate_authority + trusted_cas,
         recorded=hosts.project_record.certificates,
         has_account=ACCOUNT_SECRET in secrets,
-        is_configured=current_authority.directory == directory_url and has_same_trust,
+        is_configured=uses_authority(listing, project.certificate_authority, trusted_cas),
     )
     match action:
         case AuthorityAction.KEEP:
@@ -237,17 +226,7 @@ def set_authority(
         )
         raise
     wait_for_replication(host, hosts.connected)
-    source = (
-        "an internal CA, which browsers do not trust"
-        if project.certificate_authority == INTERNAL_CA
-        else project.certificate_authority
-    )
-    terms = (
-        f"; by using this CA you accept its terms of service: {TERMS_URL}"
-        if project.certificate_authority.startswith("letsencrypt")
-        else ""
-    )
-    say(f"certificates are issued by {source}{terms}")
+    say(describe_authority(project.certificate_authority))
 
 
 def renew_outdated_certificates(

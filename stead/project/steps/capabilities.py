@@ -13,8 +13,9 @@ from supervisor.base.finding import FindingLevel, HostFinding
 from supervisor.features.doctor.capabilities.messages import GetCapabilities, HostCapabilities
 from supervisor.features.doctor.capabilities.rules import Requirements, compare
 from supervisor.features.projects.checks import Check, CheckKind
-from supervisor.features.projects.services import WEB_SERVER, select_project_services
+from supervisor.features.projects.services import select_project_services
 from supervisor.model.messages.service_status import ServiceRow
+from supervisor.model.reverse_proxy import WEB_SERVER
 from supervisor.model.verdict import Level
 
 

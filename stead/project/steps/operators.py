@@ -11,7 +11,6 @@ from stead import clones
 from stead.hosts.confirmation import confirm_plan
 from stead.project.hosts import Host, Hosts
 from stead.project.steps import private_network, tls_keys
-from stead.project.steps.authority import PROXY_GROUP
 from stead.project_location import PROJECT_FILE
 from steadlib.cli.console import say, warn
 from steadlib.errors import ConflictError, DeniedError, NotFoundError, SteadError, UnavailableError
@@ -22,6 +21,7 @@ from supervisor.model.lock.operators_file import resolve_open_groups
 from supervisor.model.lock.ssh_keys import compute_fingerprint
 from supervisor.model.messages.lock import GetLock, LockStatus, PinOperators
 from supervisor.model.private_network import NETWORK_GROUP
+from supervisor.model.reverse_proxy import PROXY_GROUP
 from supervisor.ring.lock.client import KEY_VARIABLE, has_key
 from supervisor.ring.lock.replacement import replace_operators
 

@@ -34,7 +34,6 @@ from stead.project.backups import lineage
 from stead.project.backups.backup_location import DEFAULT_LOCATION
 from stead.project.hosts import Host, Hosts
 from stead.project.steps import data, packages, private_network, settings, tls_keys
-from stead.project.steps.web import PROXY_GROUP
 from stead.project_location import PROJECT_FILE
 from steadlib.cli.console import warn
 from steadlib.errors import (
@@ -50,15 +49,12 @@ from steadlib.polling import poll_until
 from supervisor.features.expulsion.messages import ExpelMember
 from supervisor.features.notifications import message
 from supervisor.features.projects.record import Member, Record
-from supervisor.features.projects.services import (
-    WEB_SERVER,
-    list_project_groups,
-    select_project_services,
-)
+from supervisor.features.projects.services import list_project_groups, select_project_services
 from supervisor.model.messages.config import ChangeSecretReaders
 from supervisor.model.messages.ring import DepartRing, ListMembers
 from supervisor.model.messages.service import UnloadService
 from supervisor.model.private_network import NETWORK_SERVICE
+from supervisor.model.reverse_proxy import PROXY_GROUP, WEB_SERVER
 
 # The ring needs a few seconds to notice that a host is lost.
 FAILURE_DETECTION_TIMEOUT_S: Final = 30.0

@@ -13,6 +13,7 @@ from typing import Any
 
 from msgspec import UNSET
 
+from hart.runtime.allowed_hosts import ALLOWED_HOSTS_VARIABLES, format_allowed_hosts
 from hart.runtime.backing_services import BACKING_SERVICES
 from stead.hosts.plan_files import flatten
 from stead.hosts.ring import wait_for_replication
@@ -139,10 +140,10 @@ def rewrite_url_copies(backup_settings: GroupSettings, old_url: str, url: str) -
 
 def is_derived_from_domains(key: str, value: object, config: Mapping[str, Any]) -> bool:
     """Return whether `stead up` derived a value from the domains in `config`."""
-    if key.removeprefix("env.") not in desired_state.ALLOWED_HOSTS_VARIABLES:
+    if key.removeprefix("env.") not in ALLOWED_HOSTS_VARIABLES:
         return False
     domains = config.get("web", {}).get("domains", [])
-    return value == desired_state.format_allowed_hosts(domains)
+    return value == format_allowed_hosts(domains)
 
 
 def extract_plain_settings(config: Mapping[str, object]) -> GroupSettings:

@@ -9,7 +9,6 @@ from stead.hosts.ring import wait_for_replication
 from stead.project import tls_key_rules
 from stead.project.hosts import Host, Hosts
 from stead.project.steps import authority, settings
-from stead.project.steps.authority import PROXY_GROUP
 from steadlib.cli.console import warn
 from steadlib.errors import ConflictError
 from supervisor.features.certificates.core.documents import (
@@ -25,6 +24,7 @@ from supervisor.features.certificates.messages import (
 )
 from supervisor.model.messages.config import StoredSecret
 from supervisor.model.messages.ring import ListMembers
+from supervisor.model.reverse_proxy import PROXY_GROUP
 
 
 def apply_restrictions(hosts: Hosts) -> None:

@@ -7,8 +7,7 @@ from collections.abc import Collection, Mapping, Sequence
 from contextlib import suppress
 from typing import Final
 
-from msgspec import UNSET
-
+from stead.hosts.certificates import await_certificate, list_certificates
 from stead.hosts.confirmation import confirm_plan
 from stead.hosts.host import map_concurrently
 from stead.hosts.site_settings import TRUSTED_PROXIES_KEY
@@ -20,28 +19,19 @@ from stead.project.agent_protocol.operations import (
     ProbeDomain,
     ProbeSite,
 )
-from stead.project.agent_protocol.replies import SiteResponse
 from stead.project.differences import plan_proxy
 from stead.project.endpoints import Endpoint, list_port_endpoints
 from stead.project.hosts import Host, Hosts
 from stead.project.outside_check import OutsideCheck
 from stead.project.steps import authority, settings, tls_keys
 from stead.project_location import PROJECT_FILE
-from steadlib.cli.console import say, warn
-from steadlib.compat import legacy_text
-from steadlib.errors import ConflictError, NotFoundError, ServiceError, UnavailableError
+from steadlib.cli.console import warn
+from steadlib.errors import NotFoundError, ServiceError
 from steadlib.polling import poll_until
-from supervisor.features.certificates.messages import (
-    CertificateRow,
-    ListCertificates,
-    RenewCertificates,
-)
 from supervisor.features.projects.checks import Check
-from supervisor.features.projects.services import WEB_SERVER
 from supervisor.model.groups.web_table import read_string_list
+from supervisor.model.reverse_proxy import MAINTENANCE_KEY, PROXY_GROUP, WEB_SERVER, SiteResponse
 
-PROXY_GROUP: Final = authority.PROXY_GROUP
-CERTIFICATE_TIMEOUT_S: Final = 120.0
 # How long to wait for a new certificate to reach the reverse proxy on every host.
 PROPAGATION_TIMEOUT_S: Final = 30.0
 # How long to wait for each reverse proxy to pick up the domain and its certificate.
@@ -98,7 +88,13 @@ def await_domains(hosts: Hosts) -> None:
     for domain in (name for name in project.domains if "*" not in name):
         uses_tls = project.certificate_authority != "none"
         if uses_tls:
-            await_certificate(hosts, domain)
+            await_certificate(
+                hosts.configured[0],
+                domain,
+                project.certificate_authority,
+                retry_step=f"run {project.format_command('up')}",
+                refresh=hosts.snapshots.clear,
+            )
             await_served_certificate(hosts, domain)
         # The lambda is called within this iteration, so it can refer to the loop variables.
         map_concurrently(
@@ -125,54 +121,9 @@ def visit_site(hosts: Hosts, endpoints: Sequence[Endpoint], timeout_s: float) ->
     judges_page = (
         hosts.project.checks_home_page
         and serves_home_page(hosts)
-        and not read_rules(hosts).get(site_rules.MAINTENANCE_KEY)
+        and not read_rules(hosts).get(MAINTENANCE_KEY)
     )
     return OutsideCheck(hosts, endpoints, judges_page=judges_page, timeout_s=timeout_s).run()
-
-
-def list_certificates(host: Host) -> dict[str, CertificateRow]:
-    """Return the reverse proxy's certificates by name."""
-    rows = host.send(ListCertificates()).rows
-    return {row.name: row for row in rows if row.group == PROXY_GROUP}
-
-
-def has_failed_order(row: CertificateRow) -> bool:
-    """Return whether the last attempt to obtain a certificate has failed."""
-    if row.stage is UNSET:  # Older hosts report the stage only as text.
-        return legacy_text.has_failed_certificate_order(row.state)
-    return row.stage == "failed"
-
-
-def await_certificate(hosts: Hosts, domain: str) -> None:
-    """Wait until a certificate is issued for a domain, or raise UnavailableError."""
-    host = hosts.configured[0]
-    deadline = time.monotonic() + CERTIFICATE_TIMEOUT_S
-    has_polled = False
-    while True:
-        certificate = list_certificates(host).get(domain)
-        # A certificate has an expiry date once it has been issued.
-        if certificate is not None and certificate.expires and not certificate.missing:
-            return
-        if not has_polled:
-            say(f"waiting for the certificate for {domain}")
-        has_failed = certificate is not None and has_failed_order(certificate)
-        # On the first poll only, request the certificate again if its order has failed or it is
-        # missing, because the user may have fixed DNS since the last attempt.
-        if (has_failed or (certificate and certificate.missing)) and not has_polled:
-            # The certificate list reports the reason for a failure.
-            with suppress(UnavailableError, ConflictError):
-                host.send(RenewCertificates(group=PROXY_GROUP, names=[domain]))
-        elif has_failed or time.monotonic() > deadline:
-            reason = certificate.state if certificate else "no host has requested a certificate"
-            cause = f"has no certificate and is served over HTTP only: {reason}"
-            next_step = f"point the DNS records for {domain} to the hosts and open ports 80 and 443"
-            if hosts.project.certificate_authority.startswith("https://"):
-                next_step += ", or set certificates-trust if they do not trust the CA's server"
-            next_step += f"; then run {hosts.project.format_command('up')}"
-            raise UnavailableError(domain, cause, next=next_step)
-        has_polled = True
-        time.sleep(0.3)
-        hosts.snapshots.clear()
 
 
 def await_served_certificate(hosts: Hosts, domain: str) -> None:

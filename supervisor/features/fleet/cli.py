@@ -9,12 +9,18 @@ import click
 from steadlib.cli import declare
 from steadlib.cli.console import say, show_json, show_rows
 from steadlib.cli.options import json_option, root_option
-from steadlib.errors import EXIT_DIFFERS, NotFoundError
+from steadlib.errors import EXIT_DIFFERS, ErrorCode, NotFoundError, SteadError
 from steadlib.listing import summarize_names
 from steadlib.messages import to_plain
 from supervisor.base import clock
 from supervisor.cli.options import send
-from supervisor.features.fleet.messages import FleetRevision, GetFleet, GetFleetStatus
+from supervisor.features.fleet.messages import (
+    CheckFleetStatus,
+    FleetRevision,
+    FleetStatus,
+    GetFleet,
+    GetFleetStatus,
+)
 
 COLUMNS = ("group", "declared", "running", "healthy", "release", "leader", "drift")
 HISTORY_COLUMNS = ("revision", "at", "by", "commit", "summary")
@@ -29,6 +35,16 @@ def build_history_row(revision: FleetRevision, *, as_json: bool) -> dict[str, ob
     if as_json:
         return {**row, "commit": checkout.commit, "dirty": checkout.dirty, "deployer": checkout.by}
     return {**row, "commit": str(checkout), "by": revision.author}
+
+
+def fetch_status(root: str | None, *, runs_checks: bool) -> FleetStatus:
+    if runs_checks:
+        try:
+            return send(root, CheckFleetStatus())
+        except SteadError as error:
+            if error.error_code != ErrorCode.UNKNOWN_COMMAND:  # Version 0.4.0 has no checks.
+                raise
+    return send(root, GetFleetStatus())
 
 
 def require_history(history: Sequence[FleetRevision]) -> None:
@@ -63,7 +79,7 @@ def releases(root: str | None, *, as_json: bool) -> None:
 @click.option(
     "--check",
     is_flag=True,
-    help="Exit with 12 if there is drift or a declared host is not healthy.",
+    help="Also test the sites, and exit with 12 if anything differs from the file or fails.",
 )
 @click.option("--history", is_flag=True, help="List the latest revisions of the file instead.")
 @root_option
@@ -76,7 +92,7 @@ def status(root: str | None, *, check: bool, history: bool, as_json: bool) -> in
 
     Example:  stead fleet status --check
     """
-    reply = send(root, GetFleetStatus())
+    reply = fetch_status(root, runs_checks=check and not history)
     require_history(reply.history)
     if history:
         rows = [build_history_row(revision, as_json=as_json) for revision in reply.history]

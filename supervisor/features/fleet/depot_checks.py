@@ -16,6 +16,7 @@ from supervisor.api.commands.handlers import handler
 from supervisor.api.host import Host
 from supervisor.base.control.client import ProgressCallback
 from supervisor.features.fleet.core.outcome import Finding, Kind
+from supervisor.features.fleet.core.releases import is_bundled
 from supervisor.features.fleet.fleet_view import FleetView
 from supervisor.features.fleet.planning_messages import CheckDepot
 from supervisor.service.depot.depot_access import Depots
@@ -52,7 +53,8 @@ async def list_findings(view: FleetView) -> list[Finding]:
     for service in declaration.services.values():
         spec = service.parse()
         release = view.states.find_good_release(spec.service_group)
-        if declaration.depot_url and spec.url is None and release is not None:
+        is_from_depot = spec.url is None and not is_bundled(spec.ident)
+        if declaration.depot_url and is_from_depot and release is not None:
             releases[str(spec.service_group)] = release
     if not releases:
         return []

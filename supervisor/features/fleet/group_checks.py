@@ -25,10 +25,17 @@ from supervisor.api.commands.services import admission
 from supervisor.api.host import Host
 from supervisor.base.control.client import ProgressCallback, ignore
 from supervisor.features.fleet.core.comparison import Standing, is_same_spec, read_table
-from supervisor.features.fleet.core.releases import GroupState, follows_channel, list_candidates
+from supervisor.features.fleet.core.needs import PackageNeeds
+from supervisor.features.fleet.core.releases import (
+    GroupState,
+    follows_channel,
+    is_bundled,
+    list_candidates,
+)
 from supervisor.features.fleet.fleet_view import FleetView, read_replaceable
 from supervisor.features.fleet.group_edits import WantedGroup, compare_edit
-from supervisor.features.fleet.planning_messages import CheckGroups, GroupVerdict
+from supervisor.features.fleet.package_needs import read_needs
+from supervisor.features.fleet.planning_messages import CheckGroups, GroupVerdict, ReadNeeds
 from supervisor.features.fleet.release_settings import ReleaseSettings
 from supervisor.model.groups.config import ConfigDocument, parse_document
 from supervisor.model.secrets import sealed
@@ -50,10 +57,21 @@ async def check_groups(
     return verdicts
 
 
+@handler()
+async def list_needs(
+    host: Host, request: ReadNeeds, _: ProgressCallback
+) -> dict[str, PackageNeeds]:
+    view, needs = FleetView(host, read_replaceable(host, ignore)), {}
+    for name in request.drafts:
+        if (release := await GroupCheck(view, name, request).find_likely_release()) is not None:
+            needs[ServiceGroup.parse(name).service] = read_needs(release)
+    return needs
+
+
 class GroupCheck:
     """The check of one draft. It raises InputError or UsageError for an invalid one."""
 
-    def __init__(self, view: FleetView, name: str, request: CheckGroups) -> None:
+    def __init__(self, view: FleetView, name: str, request: CheckGroups | ReadNeeds) -> None:
         self._view, self._host, self._request = view, view.host, request
         self._group, self._draft = ServiceGroup.parse(name), request.drafts[name]
         document = parse_document(self._group, 1, self._draft.config.encode())
@@ -88,6 +106,20 @@ class GroupCheck:
         )
 
     # --- Choosing a release
+
+    async def find_likely_release(self) -> ReleaseSettings | None:
+        """Return the release that a spec will get, whatever its configuration, if readable."""
+        spec = self._spec
+        assert spec is not None
+        running = None if spec.ident.is_full else await self._find_running_settings()
+        if running is not None:
+            metadata = running.metadata
+            binds = {*metadata.binds, *metadata.binds_optional}
+            if metadata.ident.satisfies(spec.ident) and all(b.name in binds for b in spec.binds):
+                return running
+        with suppress(SteadError):
+            return ReleaseSettings(await self._read_package(spec.ident))
+        return None
 
     async def _find_running_settings(self) -> ReleaseSettings | None:
         members = self._host.census.reachable_members(self._group)
@@ -128,6 +160,8 @@ class GroupCheck:
         In a locked ring, that would need a signature for every release in the channel. A host
         prefers an installed release, so the newest is named if the package has been used before.
         """
+        if is_bundled(candidate) and not candidate.is_full:
+            return None  # No depot has it, and each host has its own release.
         spec = self._spec
         is_delegated = spec is not None and follows_channel(spec) and not spec.policy.approve
         if self._host.records.is_locked and not is_delegated:
@@ -168,7 +202,7 @@ class GroupCheck:
 
     async def _fetch_package(self, ident: Ident) -> Metadata:
         installed = self._host.installed_packages.find(ident)
-        if installed is not None and ident.is_full:
+        if installed is not None and (ident.is_full or is_bundled(ident)):
             return installed.metadata
         try:
             metadata = await self._download_package(ident)

@@ -2,14 +2,18 @@
 
 from __future__ import annotations
 
+import asyncio
+from collections.abc import Sequence
 from functools import partial
 from math import inf
+from typing import Final
 
 from supervisor.api.commands.configuration.config_secret import observe_secret
 from supervisor.api.commands.handlers import handler
 from supervisor.api.commands.services import admission
 from supervisor.api.host import Host
 from supervisor.api.waiter import wait_for_all, wait_for_change
+from supervisor.base import clock
 from supervisor.base.control.client import ProgressCallback, ignore
 
 # Importing these modules registers the handlers of the other requests.
@@ -21,12 +25,19 @@ from supervisor.features.fleet import (  # noqa: F401
     planning,
     publisher,
 )
+from supervisor.features.fleet.checker import Checker
 from supervisor.features.fleet.core.document import FORMAT
-from supervisor.features.fleet.core.group_status import build_group_status, describe_other_drift
+from supervisor.features.fleet.core.group_status import (
+    build_group_status,
+    describe_other_drift,
+    summarize_problems,
+)
 from supervisor.features.fleet.core.outcome import Finding, Kind
 from supervisor.features.fleet.fleet_view import FleetView, read_replaceable
 from supervisor.features.fleet.messages import (
     AwaitFleet,
+    CheckFleet,
+    CheckFleetStatus,
     FleetState,
     FleetStatus,
     GetFleet,
@@ -35,6 +46,8 @@ from supervisor.features.fleet.messages import (
 from supervisor.features.fleet.secrets.facts import list_diverged_secrets
 from supervisor.features.fleet.waiting import wait_for_revision
 from supervisor.model.spec.spec import ServiceGroup
+
+RECHECK_S: Final = 1.0
 
 
 def build_state(host: Host, say: ProgressCallback = ignore) -> FleetState:
@@ -59,7 +72,29 @@ async def get_fleet(host: Host, request: GetFleet, say: ProgressCallback) -> Fle
 
 @handler()
 async def get_status(host: Host, request: GetFleetStatus, say: ProgressCallback) -> FleetStatus:
-    view, census = FleetView(host, read_replaceable(host, say)), host.census
+    return await build_status(FleetView(host, read_replaceable(host, say)), [])
+
+
+@handler()
+async def check_status(host: Host, request: CheckFleetStatus, say: ProgressCallback) -> FleetStatus:
+    problems = await host.parts[Checker].collect(FleetView(host, read_replaceable(host, say)))
+    return await build_status(FleetView(host, read_replaceable(host, ignore)), problems)
+
+
+@handler()
+async def check_fleet(host: Host, request: CheckFleet, say: ProgressCallback) -> list[Finding]:
+    deadline = clock.now() + request.patience_s
+    while True:
+        view = FleetView(host, read_replaceable(host, ignore))
+        findings = await host.parts[Checker].collect(view)
+        if clock.now() >= deadline or all(item.kind is Kind.NOTICE for item in findings):
+            return findings
+        await asyncio.sleep(RECHECK_S)
+
+
+async def build_status(view: FleetView, problems: Sequence[Finding]) -> FleetStatus:
+    """Return the status. `problems` has the findings of the hosts' checks."""
+    host, census = view.host, view.host.census
     declaration = view.declaration
     hosts = view.settled_hosts if declaration.services else []
     findings = [*drift.list_group_findings(view), *electors.list_differences(view)]
@@ -68,6 +103,7 @@ async def get_status(host: Host, request: GetFleetStatus, say: ProgressCallback)
         for name in list_diverged_secrets(host, declaration)
     ]
     findings += await depot_checks.list_findings(view)
+    findings += summarize_problems(problems)
     groups = [
         build_group_status(name, declaration, hosts, census, findings)
         for name in sorted(declaration.services)

@@ -8,6 +8,7 @@ from supervisor.api.feature_hooks import FeatureHooks
 from supervisor.api.host import Host
 from supervisor.base.part import HostPart
 from supervisor.features.fleet.change_driver import ChangeDriver
+from supervisor.features.fleet.checker import Checker
 from supervisor.features.fleet.converger import Converger
 from supervisor.features.fleet.core.depot_access import list_member_ports
 from supervisor.features.fleet.core.document import read_document
@@ -29,6 +30,7 @@ class Hooks(FeatureHooks):
         yield Publisher()
         yield FleetSymptoms(host, converger)
         yield ReaderFollower(host)
+        yield Checker(host)
 
 
 def read_member_ports(host: Host) -> tuple[int, ...] | None:

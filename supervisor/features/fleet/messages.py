@@ -85,6 +85,13 @@ class AwaitFleet(Request[None], tag="fleet outcome"):
     secret_stamps: dict[str, float] = {}  # If set, only these values are awaited, by GROUP/KEY.
 
 
+class CheckFleet(Request[list[Finding]], tag="fleet checks"):
+    """Have every host run its checks. They are repeated for `patience_s` while one fails."""
+
+    required_role = OperatorRole.VIEW
+    patience_s: Duration = 0
+
+
 class FleetStatus(Struct, kw_only=True):
     groups: list[GroupStatus]
     undeclared: list[str]  # The groups that run although the file does not declare them.
@@ -93,4 +100,10 @@ class FleetStatus(Struct, kw_only=True):
 
 
 class GetFleetStatus(Request[FleetStatus], tag="fleet status"):
+    required_role = OperatorRole.VIEW
+
+
+class CheckFleetStatus(Request[FleetStatus], tag="fleet checked status"):
+    """Return the status, whose drift also has the findings of the hosts' checks."""
+
     required_role = OperatorRole.VIEW

@@ -5,6 +5,7 @@ from msgspec import Struct
 from supervisor.base.control.messages import OperatorRole, Request
 from supervisor.features.fleet.core.comparison import Standing
 from supervisor.features.fleet.core.declaration import ConfigScope
+from supervisor.features.fleet.core.needs import PackageNeeds
 from supervisor.features.fleet.core.selection import GroupEdit
 
 
@@ -90,6 +91,16 @@ class CheckGroups(Request[dict[str, GroupVerdict]], tag="fleet check"):
     drafts: dict[str, GroupDraft]
     depot_url: str = ""
     depot_authority: str = ""  # The CA certificate of a depot that is not declared yet.
+    origin_keys: tuple[str, ...] = ()
+
+
+class ReadNeeds(Request[dict[str, PackageNeeds]], tag="fleet needs"):
+    """Return what the packages of drafts need, by service. An unreadable package is left out."""
+
+    required_role = OperatorRole.ADMINISTER
+    drafts: dict[str, GroupDraft]
+    depot_url: str = ""
+    depot_authority: str = ""
     origin_keys: tuple[str, ...] = ()
 
 

@@ -80,6 +80,7 @@ class StepPreparation:
             uses_rollout=True,
             is_declared=True,
             is_from_table=bool(wanted.scope.has_table),
+            implied_keys=wanted.scope.implied_keys,
         ).with_spec_of(self._record.current_config)
         if wanted.spec is not None:
             document = document.with_spec(wanted.spec)

@@ -32,7 +32,7 @@ from supervisor.features.projects.checks import build_returned_host_check
 from supervisor.features.projects.core.network_problems import NetworkCheck
 from supervisor.features.projects.core.verdict import ACCESS_TOPIC, RETURNED_TOPIC
 from supervisor.features.projects.record import Record
-from supervisor.features.projects.services import PUBLIC_SOURCES, WEB_SERVER, is_service_healthy
+from supervisor.features.projects.services import is_service_healthy
 from supervisor.features.symptoms.core.incidents import IncidentKind, Symptom, is_broken
 from supervisor.features.symptoms.waits import describe_service_wait, redact_reason
 from supervisor.gossip.messages import MemberHealth
@@ -41,6 +41,8 @@ from supervisor.model.groups.census import ServiceFailure
 from supervisor.model.groups.jobs import all_jobs, read_host_jobs
 from supervisor.model.lifecycle.events import ServiceState
 from supervisor.model.private_network import NETWORK_SERVICE
+from supervisor.model.reverse_proxy import WEB_SERVER
+from supervisor.model.spec.publication import PUBLIC_SOURCES
 from supervisor.model.spec.spec import ServiceGroup
 from supervisor.model.verdict import Level, is_serving
 from supervisor.service.isolation.notices import list_isolation_gaps

@@ -16,12 +16,12 @@ from supervisor.features.projects.archive_checks import check_archivers, load_ar
 from supervisor.features.projects.core.verdict import PORT_TOPIC
 from supervisor.features.projects.project_checks import StoredProject, check_projects, load_projects
 from supervisor.features.projects.record import Record
-from supervisor.features.projects.services import WEB_SERVER
 from supervisor.features.symptoms.core.incidents import IncidentKind, Symptom
 from supervisor.features.symptoms.symptom_watch import SymptomSource
 from supervisor.gossip.membership.members import RingMember
 from supervisor.gossip.messages import MemberHealth
 from supervisor.model.groups.census import ServiceFailure
+from supervisor.model.reverse_proxy import WEB_SERVER
 from supervisor.service.host_interfaces import HostPort
 
 if TYPE_CHECKING:

@@ -13,12 +13,10 @@ from hart.runtime.backing_services import BACKING_SERVICES
 from supervisor.model.messages.service_status import ServiceRow
 from supervisor.model.verdict import is_serving
 
-WEB_SERVER: Final = "web-server"
 ARCHIVER_SUFFIX: Final = "-archiver"
 BACKUP_PACKAGE: Final = "stead/backup"  # The backup job and the archiver run this package.
 # The service group whose files announce the outcomes of cutovers to the other hosts.
 OUTCOMES_GROUP: Final = "stead.restores"
-PUBLIC_SOURCES: Final = frozenset({"any", "0.0.0.0/0", "::/0"})  # These publish a port to everyone.
 
 
 def get_archiver_name(service: str) -> str:

@@ -109,6 +109,7 @@ class ConfigDocument(Struct, frozen=True):
     spec: str = ""  # The text of a spec file, if a fleet file has declared the group's service.
     is_declared: bool = False  # Whether it was stored for a change of the fleet.
     is_from_table: bool = False  # Whether the fleet file had a table with its values.
+    implied_keys: tuple[tuple[str, ...], ...] = ()  # The paths of the keys that the file implied.
 
     @property
     def id(self) -> ConfigId:
@@ -164,6 +165,8 @@ class ConfigDocument(Struct, frozen=True):
             fields["spec"] = self.spec
         if self.is_declared:
             fields |= {"fleet": True, "table": self.is_from_table}
+        if self.implied_keys:
+            fields["implied"] = [list(path) for path in self.implied_keys]
         if self.uses_rollout:
             fields["rolled"] = True
         elif self.reverted_version:
@@ -224,7 +227,13 @@ def parse_body(version: int, raw: bytes) -> ConfigDocument:
         spec=_read_spec(text, body.get("spec")),
         is_declared=body.get("fleet") is True,
         is_from_table=body.get("table") is True,
+        implied_keys=_read_paths(body.get("implied")),
     )
+
+
+def _read_paths(value: object) -> tuple[tuple[str, ...], ...]:
+    paths = value if isinstance(value, list) else []
+    return tuple(tuple(map(str, path)) for path in paths if isinstance(path, list))
 
 
 def _read_spec(text: str, spec: object) -> str:

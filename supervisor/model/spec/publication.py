@@ -12,6 +12,7 @@ from hart.ident import NAME
 from steadlib.errors import FormatError
 
 ANY_SOURCE: Final = "any"
+PUBLIC_SOURCES: Final = frozenset({ANY_SOURCE, "0.0.0.0/0", "::/0"})  # These admit everyone.
 ALL_PORTS: Final = 0
 
 

@@ -5,11 +5,11 @@ import json
 import pytest
 
 from stead.fleet.ring import Ring
-from stead.project.steps.authority import PROXY_GROUP
 from steadlib.errors import DeniedError
 from supervisor.features.certificates.keeper import CertificateKeeper
 from supervisor.features.fleet.converger import Converger
 from supervisor.features.fleet.messages import PublishFleet
+from supervisor.model.reverse_proxy import PROXY_GROUP
 from supervisor.model.secrets import sealed
 from tests.support.sim.fleet import tls_ring
 from tests.support.sim.fleet.commands import GROUP, list_readers, run, set_password

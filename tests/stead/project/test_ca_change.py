@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from stead.project.authority_change import (
+from stead.hosts.authority_change import (
     AffectedNames,
     AuthorityAction,
     choose_action,

@@ -3,9 +3,9 @@
 import pytest
 
 from stead.project import site_rules
-from stead.project.agent_protocol.replies import SiteResponse
 from steadlib.errors import FormatError
 from supervisor.features.projects.record import Member, Record
+from supervisor.model.reverse_proxy import SiteResponse
 from tests.support.project_options import build_options, change_spec
 from tests.support.projects.project_files import parse_project
 

@@ -14,16 +14,17 @@ from msgspec.structs import replace
 from stead.hosts import protocol
 from stead.hosts.login import Login
 from stead.hosts.operations import Forward, InstallFiles, ReadSnapshot
-from stead.hosts.program_services import PROXY_PACKAGE, TUNNEL_PACKAGE
+from stead.hosts.program_services import TUNNEL_PACKAGE
 from stead.hosts.protocol import Call, Hello, Operation, Response
 from stead.project.agent_protocol import operations
-from stead.project.agent_protocol.replies import BackupStatus, Inventory, Package, SiteResponse
+from stead.project.agent_protocol.replies import BackupStatus, Inventory, Package
 from steadlib.messages import from_plain, to_plain
 from supervisor.base.control.messages import Request
 from supervisor.features.certificates import messages
 from supervisor.features.certificates.core.documents import ACCOUNT_SECRET, INTERNAL_CA
 from supervisor.model.messages import config, deploy, ring, supervisor
 from supervisor.model.messages.service_status import GetStatus
+from supervisor.model.reverse_proxy import PROXY_PACKAGE, SiteResponse
 
 DOMAIN, FIRST_RELEASE = "shop.test", "1/20260101000000"
 

@@ -4,8 +4,9 @@ This is the only such comparison. `stead fleet status` and the dashboard show it
 `stead apply` plans with it and waits for it.
 
 A group has a spec and a configuration. The file owns the spec of a declared service, the keys of a
-`[config]` table except those in `[keep]`, and the keys of its secrets. Other keys are compared
-only in a failed change, because that may have been meant to remove them.
+`[config]` table except those in `[keep]`, the keys of its secrets, and the keys that it implies,
+such as the routes for `domains`. Other keys are compared only in a failed change, because that may
+have been meant to remove them.
 """
 
 from __future__ import annotations
@@ -148,7 +149,13 @@ def _select_owned(record: GroupRecord, table: Mapping[str, Any]) -> Mapping[str,
     if record.scope.has_table is not False or record.is_in_failed_change:
         return without_keys(table, record.scope.kept)
     found = {".".join(map(str, path)): str(secret) for path, secret in references(table).items()}
-    return {key: found.get(key) for key in record.scope.secret_keys}
+    owned: dict[str, object] = {key: found.get(key) for key in record.scope.secret_keys}
+    for path in record.scope.implied_keys:
+        value: Any = table
+        for name in path:
+            value = value.get(name) if isinstance(value, Mapping) else None
+        owned[".".join(path)] = value
+    return owned
 
 
 def without_keys(table: Mapping[str, Any], paths: Collection[Sequence[str]]) -> dict[str, Any]:

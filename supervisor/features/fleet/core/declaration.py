@@ -6,6 +6,7 @@ from functools import lru_cache
 from msgspec import Struct
 
 from steadlib.limits import SERVICES_MAX
+from supervisor.features.fleet.core.needs import PackageNeeds
 from supervisor.model.spec.spec import ServiceSpec
 
 
@@ -43,6 +44,14 @@ class ConfigScope(Struct, frozen=True, kw_only=True, omit_defaults=True):
     has_table: bool | None = False
     kept: tuple[tuple[str, ...], ...] = ()  # The paths of the keys in [keep].
     secret_keys: tuple[str, ...] = ()
+    implied_keys: tuple[tuple[str, ...], ...] = ()  # The paths of the keys that Stead derives.
+
+
+class DeclaredSite(Struct, frozen=True, kw_only=True, omit_defaults=True):
+    """What the hosts' checks expect of a service. Its routes are in its configuration."""
+
+    domains: tuple[str, ...] = ()  # These need certificates.
+    checks_home_page: bool = True
 
 
 class Build(Struct, frozen=True, kw_only=True, omit_defaults=True):
@@ -76,6 +85,10 @@ class Declaration(Struct, frozen=True, kw_only=True, omit_defaults=True):
     builds: tuple[Build, ...] = ()  # The releases that run come first, then the last earlier ones.
     users: tuple[str, ...] = ()
     protection: Protection = Protection()
+    sites: dict[str, DeclaredSite] = {}  # By service.
+    certificates: str = ""  # The certificate authority, if the file names one.
+    needs: dict[str, PackageNeeds] = {}  # By service. Only `stead apply` reads them.
+    implied_secrets: tuple[str, ...] = ()  # The names of the secrets that have no [secret] table.
     config_scopes: dict[str, ConfigScope] = {}  # For each group that the file configures.
     # The version that has the file's settings, and its hash, by group. The publisher sets them.
     config_versions: dict[str, int] = {}

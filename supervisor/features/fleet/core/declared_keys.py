@@ -29,6 +29,7 @@ def list_declared_keys(record: GroupRecord, *, is_behind: bool) -> list[KeyPath]
         for path in references(read_table(current.text))
         if ".".join(map(str, path)) in scope.secret_keys
     }
+    paths.update(scope.implied_keys)
     if has_table(record):
         paths |= present.keys() & declared.keys()
         if is_behind:
@@ -48,7 +49,7 @@ def has_table(record: GroupRecord) -> bool:
 
 
 def list_table_keys(current: ConfigDocument, stored: Iterable[ConfigDocument]) -> list[KeyPath]:
-    """Return the keys of `current` that still have a value from a file's table or secret."""
+    """Return the keys of `current` that still have a value that a file has stated or implied."""
     tables = [_read_file_values(item) for item in stored if item.is_declared]
     return sorted(
         path
@@ -61,7 +62,8 @@ def _read_file_values(document: ConfigDocument) -> dict[KeyPath, object]:
     values, secret_paths = _read_values(document), references(read_table(document.text))
     if document.is_from_table:
         return values
-    return {path: value for path, value in values.items() if path in secret_paths}
+    owned = {*secret_paths, *document.implied_keys}
+    return {path: value for path, value in values.items() if path in owned}
 
 
 def _read_values(

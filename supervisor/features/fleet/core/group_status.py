@@ -11,6 +11,7 @@ from collections.abc import Sequence
 
 from msgspec.structs import replace
 
+from steadlib.listing import summarize_names
 from supervisor.features.fleet.core.declaration import Declaration
 from supervisor.features.fleet.core.outcome import Finding, Kind, describe, list_findings
 from supervisor.features.fleet.core.state import Convergence, FleetHost, GroupStatus
@@ -78,3 +79,19 @@ def describe_other_drift(
         if host.is_reachable and name not in subjects and status.state is not Convergence.CONVERGED
     ]
     return describe(findings)
+
+
+def summarize_problems(problems: Sequence[Finding]) -> list[Finding]:
+    """Turn the findings of the hosts' checks into one for each problem, about its service."""
+    similar: dict[tuple[str, str], list[Finding]] = {}
+    for problem in problems:
+        similar.setdefault((problem.service, problem.text), []).append(problem)
+    summaries = []
+    for (service, text), findings in similar.items():
+        first, hosts = findings[0], summarize_names([finding.host for finding in findings])
+        advice = f"; next: {first.next_step}"
+        if service:
+            summaries.append(Finding(first.kind, f"{hosts}: {text}{advice}", service))
+        else:
+            summaries.append(Finding(first.kind, f"{text}{advice}", hosts))
+    return summaries

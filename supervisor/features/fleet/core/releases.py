@@ -23,6 +23,7 @@ from hart.ident import Ident
 from hart.version import ident_key
 from supervisor.features.fleet.core.comparison import is_same_config, is_same_spec
 from supervisor.features.fleet.core.declaration import parse_spec
+from supervisor.model.reverse_proxy import PROXY_PACKAGE
 from supervisor.model.spec.spec import ServiceSpec, Strategy
 
 
@@ -63,6 +64,11 @@ def is_going_back(wanted: GroupState, history: Sequence[GroupState]) -> bool:
         if state.has_settings_of(current):
             break
     return False
+
+
+def is_bundled(ident: Ident) -> bool:
+    """Return whether a package comes with the host bundle instead of from a depot."""
+    return str(ident.family) == PROXY_PACKAGE
 
 
 def follows_channel(spec: ServiceSpec) -> bool:

@@ -15,7 +15,7 @@ from supervisor.features.projects.checks import Check, CheckKind, adapt_command
 from supervisor.features.projects.copies import DataLoss
 from supervisor.features.projects.core.network_problems import BROKEN_TUNNEL_TOPIC
 from supervisor.features.projects.record import Record
-from supervisor.features.projects.services import WEB_SERVER, list_possible_services
+from supervisor.features.projects.services import list_possible_services
 from supervisor.features.symptoms.core.incidents import IncidentKind, Symptom
 from supervisor.features.symptoms.core.service_problems import (
     CRASHES_TOPIC,
@@ -23,6 +23,7 @@ from supervisor.features.symptoms.core.service_problems import (
     RESPONSES_TOPIC,
 )
 from supervisor.model.private_network import NETWORK_SERVICE
+from supervisor.model.reverse_proxy import WEB_SERVER
 from supervisor.model.verdict import Level
 
 RETURNED_TOPIC: Final = "returned host"

@@ -16,6 +16,7 @@ from steadlib.errors import NotFoundError
 from supervisor.features.fleet.core.comparison import read_table
 from supervisor.features.fleet.core.declaration import parse_spec
 from supervisor.features.notifications.message import SECRETS_GROUP, URL_SECRET_NAME
+from supervisor.model.reverse_proxy import PROXY_GROUP, WEB_SERVER
 from supervisor.model.secrets import sealed
 from supervisor.model.spec.spec import ServiceGroup
 from tests.support.sim.fleet.checkers import Rule, ViolationError
@@ -46,6 +47,8 @@ class WholeChangeChecker:
             self._states[name].add(service.state)
 
     def _check_start(self, process: Process) -> None:
+        if process.service == WEB_SERVER:
+            return
         host = next(host for host in self._fleet.hosts if host.name == process.host)
         if not (host.root.sup / f"specs/{process.service}.spec").exists():
             return  # The service was unloaded while the process was being spawned.
@@ -61,6 +64,7 @@ def iter_differences(fleet: Fleet, file: FleetFile) -> Iterator[str]:
         if name in file.services:
             yield from _compare_access(fleet, file, file.services[name])
     yield from compare_keys(fleet, file.origin_keys)
+    yield from _compare_proxy(fleet, file)
     for host in fleet.hosts:
         webhook = sealed.get_stored_secret(host.internals.records, SECRETS_GROUP, URL_SECRET_NAME)
         if (webhook is not None) != file.has_alerts:
@@ -116,6 +120,27 @@ def _compare_service(
             yield from _compare_table(host, service)
 
 
+def _compare_proxy(fleet: Fleet, file: FleetFile) -> Iterator[str]:
+    sites = {name: service.site for name, service in file.services.items() if service.site}
+    hosts = {host for name in sites for host in file.list_hosts(name)}
+    rules = {
+        name: {"canonical-domain": site["canonical-domain"]}
+        for name, site in sites.items()
+        if "canonical-domain" in site
+    }
+    for host in fleet.hosts:
+        if (WEB_SERVER in host.internals.services) != (host.name in hosts):
+            yield f"{host} differs in whether it has the reverse proxy"
+        elif host.name in hosts:
+            document = host.internals.proposer.latest_config(ServiceGroup.parse(PROXY_GROUP))
+            table = read_table(document.text if document is not None else "")
+            if (table.get("sites", {}), "trusted-proxies" in table) != (
+                rules,
+                bool(file.depot_url),
+            ):
+                yield f"the reverse proxy of {host} has the configuration {table}"
+
+
 def _is_waiting(file: FleetFile, service: ServiceFile) -> bool:
     """Return whether a service may be unable to start, because it binds a bad addition."""
     table = file.build_spec_table(service.name)
@@ -130,7 +155,9 @@ def _compare_table(host: FleetHost, service: ServiceFile) -> Iterator[str]:
         return
     table = read_table(document.text if document is not None else "")
     has_secret = table.pop("password", None) is not None
-    if (table, has_secret) != (service.table or {}, service.has_secret):
+    routes = {key: service.site[key] for key in ("domains", "paths") if key in service.site}
+    wanted = (service.table or {}, service.has_secret)
+    if table.pop("web", {}) != routes or (table, has_secret) != wanted:
         yield f"{host} has the configuration {document and document.text!r} for {service.group}"
 
 

@@ -87,10 +87,21 @@ class ServiceFile:
     mode: str = "up"  # Or "down", or "job".
     settings: Mapping[str, Any] = field(default_factory=dict)
     is_bad: bool = False  # Whether its processes crash.
+    may_have_site: bool = False
 
     @property
     def group(self) -> str:
         return f"{self.name}.{self.group_name}"
+
+    @property
+    def site(self) -> dict[str, Any]:
+        """The keys of its site. They follow from the spec's number, and so change with the spec."""
+        if not self.may_have_site or self.spec_number % 3 == 2:
+            return {}
+        domain = f"{self.name}{self.spec_number}.example.org"
+        if self.spec_number % 2:
+            return {"domains": [domain], "paths": ["/app"], "check-home-page": False}
+        return {"domains": [domain], "canonical-domain": domain}
 
     @property
     def state(self) -> tuple[object, ...]:
@@ -145,9 +156,13 @@ class FleetFile:
         return table
 
     def render(self) -> str:
-        settings = {"origin_keys": list(self.origin_keys), "users": list(self.users)}
+        settings: dict[str, Any] = {
+            "origin_keys": list(self.origin_keys),
+            "users": list(self.users),
+        }
         if self.depot_url:
-            settings["depot"] = self.depot_url
+            settings |= {"depot": self.depot_url, "trusted-proxies": ["10.0.0.0/8"]}
+        settings["certificates"] = "none"  # test_sites.py has those that wait for certificates.
         document: dict[str, Any] = {
             "fleet": {"name": RING, "alerts": self.has_alerts, **settings},
             "hosts": {host: list(roles) for host, roles in self.hosts.items()},
@@ -158,6 +173,7 @@ class FleetFile:
             document["role"]["spare"] = dict(self.spare_role)
         for name, service in self.services.items():
             document["service"][name] = {**self.build_spec_table(name), "roles": [*service.roles]}
+            document["service"][name] |= service.site
             if service.has_leader and service.electors:
                 document["service"][name]["electors"] = [*service.electors]
             if service.table is not None:
@@ -174,9 +190,11 @@ class FleetFile:
 class FileEditor:
     """The author of a fleet's files. It also publishes the releases that they name."""
 
-    def __init__(self, fleet: Fleet, rng: Random, *, has_operator: bool) -> None:
+    def __init__(
+        self, fleet: Fleet, rng: Random, *, has_operator: bool, has_sites: bool = False
+    ) -> None:
         """`has_operator` tells whether somebody approves releases."""
-        self._fleet, self._rng = fleet, rng
+        self._fleet, self._rng, self._has_sites = fleet, rng, has_sites
         self._policies = (*POLICIES, *MANUAL_POLICIES) if has_operator else POLICIES
         self._numbers = count(100)
         self._keys = [generate_signing_pair(name, TIMESTAMP).public.text() for name in "ab"]
@@ -242,6 +260,7 @@ class FileEditor:
             spec_number=next(self._numbers),
             has_leader=has_leader,
             binds_server=True,
+            may_have_site=self._has_sites and name in SERVERS,
         )
         return self._edit_service(self._edit_spec(service, self._policies))
 

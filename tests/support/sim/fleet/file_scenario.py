@@ -53,6 +53,7 @@ class FileScenario:
         monkeypatch: pytest.MonkeyPatch,
         *,
         has_faults: bool,
+        has_sites: bool,
     ) -> None:
         self._has_faults = has_faults
         self.fleet, self.rng, self._people = fleet, rng, people
@@ -64,7 +65,7 @@ class FileScenario:
                 return main(arguments)
 
         monkeypatch.setattr(stead, "main", run_with_webhook)
-        self._editor = FileEditor(fleet, rng, has_operator=not has_faults)
+        self._editor = FileEditor(fleet, rng, has_operator=not has_faults, has_sites=has_sites)
         fleet.add_hosts(3)
         fleet.wait(5)
 

@@ -6,12 +6,12 @@ import asyncio
 from contextlib import asynccontextmanager
 from types import SimpleNamespace
 
-from stead.project.steps.authority import PROXY_GROUP
 from steadlib.errors import DeniedError
 from steadlib.messages import from_plain
 from supervisor.base import clock
 from supervisor.features.certificates.certificate_watch import check_certificates
 from supervisor.features.certificates.core.order_messages import OrderEvent
+from supervisor.model.reverse_proxy import PROXY_GROUP
 from supervisor.model.secrets import sealed
 
 CA = "https://ca.test/directory"

@@ -1,0 +1,154 @@
+"""Plan and make the changes to the certificate authority (CA) of a fleet's reverse proxy.
+
+- A fleet with `domains` gets the CA in `certificates`, or else Let's Encrypt. If the file has never
+  had that key, a CA that the ring already has stays.
+- A new CA must issue the certificates that are in use before it replaces the present one.
+- Secrets of the proxy that only lost hosts could read are discarded, and are then created again.
+
+These steps precede the revision. The hosts can therefore order certificates as soon as the domains
+are routed, also if the command does not wait, and a CA that fails has changed nothing.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterable
+
+from msgspec import Struct
+from msgspec.structs import replace
+
+from stead.fleet.fleet_file import FleetFile
+from stead.fleet.placement import list_pinned
+from stead.fleet.ring import Ring
+from stead.fleet.secrets.inputs import Inputs, list_access
+from stead.fleet.steps import Step, StepLog
+from stead.hosts.authority_change import UNTRUSTED_AUTHORITIES, find_affected_names
+from stead.hosts.operations import ChooseAuthority
+from stead.hosts.site_settings import DEFAULT_AUTHORITY, NO_AUTHORITY
+from steadlib.errors import UnavailableError
+from steadlib.listing import summarize_names
+from supervisor.features.certificates.core.documents import (
+    ACCOUNT_SECRET,
+    DNS_SECRET,
+)
+from supervisor.features.certificates.messages import CertificateList, ListCertificates
+from supervisor.model.reverse_proxy import PROXY_GROUP
+from supervisor.model.secrets.restrictions import is_certificate_secret
+
+
+class CertificatePlan(Struct, frozen=True, kw_only=True):
+    """The steps for certificates. `contact` is the member that receives `choice`."""
+
+    discard_step: Step | None = None
+    lost_keys: tuple[str, ...] = ()
+    stored_keys: tuple[str, ...] = ()
+    authority_step: Step | None = None
+    choice: ChooseAuthority | None = None
+    contact: str = ""
+
+    @property
+    def steps(self) -> list[Step]:
+        return [step for step in (self.discard_step, self.authority_step) if step is not None]
+
+
+def needs_certificates(fleet: FleetFile) -> bool:
+    return bool(fleet.domains) and fleet.certificates != NO_AUTHORITY
+
+
+def fetch_certificates(ring: Ring, inputs: Inputs) -> CertificateList:
+    if needs_certificates(inputs.fleet) and inputs.state.get_group(PROXY_GROUP).secrets:
+        return ring.send(ListCertificates(group=PROXY_GROUP))
+    return CertificateList(rows=[])
+
+
+def plan_certificates(inputs: Inputs, listing: CertificateList) -> CertificatePlan:
+    fleet, state = inputs.fleet, inputs.state
+    if not needs_certificates(fleet):
+        return CertificatePlan()
+    # This import is slow, and most fleets without domains never need it.
+    from stead.hosts.certificates import describe_authority, uses_authority
+
+    secrets, lost_keys = state.get_group(PROXY_GROUP).secrets, _list_lost_keys(inputs)
+    plan = CertificatePlan(
+        discard_step=_build_discard_step(lost_keys), lost_keys=lost_keys, stored_keys=tuple(secrets)
+    )
+    authority = fleet.certificates or DEFAULT_AUTHORITY
+    account = secrets.get(ACCOUNT_SECRET) if listing.authority else None
+    if {ACCOUNT_SECRET, DNS_SECRET}.intersection(lost_keys):
+        account = None
+    is_declared = bool(fleet.certificates or state.fleet.declaration.certificates)
+    if account and (not is_declared or uses_authority(listing, authority, fleet.trusted_cas)):
+        return plan
+    access = list_access(inputs)[PROXY_GROUP]
+    readers = access.list_first_readers()
+    if not readers and account is None:
+        return plan  # No host of the proxy is in the ring yet.
+    rows = [row for row in listing.rows if account is not None]
+    affected = find_affected_names(rows, fleet.domains, _list_former_domains(inputs))
+    renewed = (*affected.existing, *affected.of_other_services)
+    reason = describe_authority(authority)
+    if renewed:
+        reason += f"; it first issues those of {summarize_names(renewed)}"
+    # Hosts accept a new account only from a reader of the present one.
+    contact = inputs.choose_contact(account.readers if account else access.hosts)
+    return replace(
+        plan,
+        authority_step=Step(
+            "change" if account else "add",
+            "certificate authority",
+            reason,
+            is_removal=bool(renewed)
+            and (authority in UNTRUSTED_AUTHORITIES or bool(affected.of_other_services)),
+        ),
+        choice=ChooseAuthority(
+            PROXY_GROUP,
+            authority,
+            fleet.trusted_cas,
+            readers=() if account else state.to_recipients(readers),
+            renew=renewed,
+        ),
+        contact=contact if contact in inputs.sockets else state.facts.member_id,
+    )
+
+
+def _list_lost_keys(inputs: Inputs) -> tuple[str, ...]:
+    """Return the proxy's secrets none of whose readers is reachable or still in the file."""
+    state, fleet = inputs.state, inputs.fleet
+    if any(role in fleet.aws_roles for role in fleet.reader_roles[PROXY_GROUP]):
+        return ()  # A new instance may restore them from a snapshot, or with its role's key.
+    listed = list_pinned(inputs.declaration)
+
+    def has_reader(readers: Iterable[str]) -> bool:
+        return any(reader in listed or state.is_reachable(reader) for reader in readers)
+
+    return tuple(
+        key
+        for key, secret in sorted(state.get_group(PROXY_GROUP).secrets.items())
+        if is_certificate_secret(key) and not has_reader(secret.readers)
+    )
+
+
+def _build_discard_step(lost_keys: tuple[str, ...]) -> Step | None:
+    if not lost_keys:
+        return None
+    reason = f"no remaining host can read {summarize_names(lost_keys)}; new ones will be issued"
+    return Step("discard", "certificates", reason, is_removal=True)
+
+
+def _list_former_domains(inputs: Inputs) -> list[str]:
+    sites = inputs.state.fleet.declaration.sites.values()
+    return [domain for site in sites for domain in site.domains]
+
+
+def run_certificate_steps(ring: Ring, plan: CertificatePlan, log: StepLog) -> None:
+    if plan.discard_step is not None:
+        from stead.hosts.certificates import discard_secrets
+
+        with log.running(plan.discard_step):
+            discard_secrets(ring, plan.lost_keys, plan.stored_keys)
+    if plan.authority_step is not None and plan.choice is not None:
+        with log.running(plan.authority_step):
+            try:
+                ring.choose_authority(plan.contact, plan.choice)
+            except UnavailableError as error:
+                error.next = "check DNS, port 80 and certificates in [fleet]"
+                raise

@@ -1,0 +1,1 @@
+"""The settings that a fleet file implies without stating them. complete.py is the entry point."""

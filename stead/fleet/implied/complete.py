@@ -1,0 +1,77 @@
+"""Complete a fleet file with everything that it implies. This is a pure function.
+
+The result has only specs, configurations and secrets, which are planned and rolled out like those
+that a file states. A key that the user has chosen is never replaced by an implied one.
+"""
+
+from __future__ import annotations
+
+import dataclasses
+from collections.abc import Iterator, Mapping
+from typing import NamedTuple
+
+from msgspec.structs import replace
+
+from stead.fleet import placement
+from stead.fleet.fleet_file import FleetFile
+from stead.fleet.implied.databases import imply_databases
+from stead.fleet.implied.logins import list_clients, warn_about_missing_binds
+from stead.fleet.implied.ports import imply_ports
+from stead.fleet.implied.routes import imply_routes
+from stead.fleet.implied.settings import Inputs, combine
+from stead.fleet.ring import RingState
+from supervisor.features.fleet.core.declaration import Declaration
+from supervisor.features.fleet.core.needs import PackageNeeds
+from supervisor.model.reverse_proxy import WEB_SERVER
+
+
+class Completion(NamedTuple):
+    fleet: FleetFile
+    notes: tuple[str, ...]
+
+
+def complete_file(
+    fleet: FleetFile, declaration: Declaration, state: RingState, needs: Mapping[str, PackageNeeds]
+) -> Completion:
+    """Return the complete file. `declaration` is that of the file as it is written."""
+    fleet = fleet.with_specs(
+        {
+            name: dataclasses.replace(service.spec, isolate=declaration.protection.isolate)
+            for name, service in fleet.services.items()
+            if not service.states_isolation
+        }
+    )
+    hosts = placement.place_services(declaration, state)
+    inputs = Inputs(fleet=fleet, state=state, needs=needs, hosts=hosts)
+    clients = list(list_clients(inputs))
+    servers = {client.server for client in clients if client.is_implied}
+    implied = combine(
+        [*imply_routes(inputs), *imply_databases(inputs, clients), *imply_ports(inputs, servers)]
+    )
+    completed = replace(
+        fleet,
+        implied_values=implied.values,
+        secrets=fleet.secrets | implied.secrets,
+        implied_secrets=tuple(implied.secrets),
+        needs=dict(needs),
+    )
+    notes = (*implied.notes, *warn_about_missing_binds(inputs), *_warn_about_closed_ports(inputs))
+    return Completion(completed, notes)
+
+
+def _warn_about_closed_ports(inputs: Inputs) -> Iterator[str]:
+    """Yield a warning for each service whose ports are about to be closed to every client."""
+    fleet, declared = inputs.fleet, inputs.state.fleet.declaration.services
+    bound = {bind.group for service in fleet.services.values() for bind in service.spec.binds}
+    for name, service in fleet.services.items():
+        spec, needs = service.spec, inputs.needs.get(name)
+        was_isolated = name in declared and declared[name].parse().isolate
+        if was_isolated or not spec.isolate or needs is None or not needs.has_exports:
+            continue
+        has_routes = service.site.domains or inputs.read_chosen(name, ("web", "domains"))
+        has_clients = has_routes or spec.publish or inputs.get_group(name) in bound
+        if not has_clients and name != WEB_SERVER:
+            yield (
+                f"nothing can connect to {name}, because its ports are closed; next: if it has "
+                'clients, give it domains, bind them to it, or add publish = ["any"]'
+            )

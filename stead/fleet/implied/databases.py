@@ -1,0 +1,218 @@
+"""Derive accounts, databases and passwords from the logins that services declare.
+
+logins.py finds each server's *clients*. One whose login is *implied* gets a generated password,
+which is stored in its own group and in the server's. No two clients can read each other's data:
+
+- On an SQL server, each client gets an account with a private database. Clients share one only if
+  the [config] table of each names the same account.
+- A Redis server has no such accounts, so it has one client. So has a server whose client is its
+  administrator or holds a literal password. That login goes into the server's [application] table,
+  as in a project.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Sequence
+from itertools import combinations
+from typing import Final
+
+from hart.runtime.backing_services import BACKING_SERVICES
+from hart.runtime.server_login import TABLE
+from stead.fleet.fleet_file import SecretEntry, SecretKey, to_variable
+from stead.fleet.implied.logins import Client
+from stead.fleet.implied.settings import Implied, Inputs, KeyPath
+from steadlib.errors import ConfigError
+from supervisor.model.spec.spec import Topology
+
+REPLICATION_KEY: Final = "replication_password"
+
+
+def imply_databases(inputs: Inputs, clients: Sequence[Client]) -> Iterator[Implied]:
+    for server in sorted({client.server for client in clients}):
+        own_clients = [client for client in clients if client.server == server]
+        yield from _imply_server(inputs, server, own_clients)
+
+
+def _imply_server(inputs: Inputs, server: str, clients: Sequence[Client]) -> Iterator[Implied]:
+    for client in clients:
+        if not client.is_implied:
+            yield _imply_missing_database(inputs, client)
+    if not (implied := [client for client in clients if client.is_implied]):
+        return
+    has_accounts = inputs.needs[server].separates_accounts
+    if has_accounts and not any(client.is_privileged for client in implied):
+        _refuse_collisions(inputs, implied)
+        for user in sorted({client.login.user for client in implied}):
+            yield from _imply_account(inputs, [item for item in implied if item.login.user == user])
+    else:
+        yield from _imply_only_login(inputs, implied)
+    yield from _imply_access(inputs, server, implied)
+
+
+# --- Accounts
+
+
+def _imply_account(inputs: Inputs, clients: Sequence[Client]) -> Iterator[Implied]:
+    server, login = clients[0].server, clients[0].login
+    if "." in login.user:
+        cause = f"declares the account {login.user}, whose name must not contain a dot in a fleet"
+        raise ConfigError(
+            inputs.locate(clients[0].service), cause, next=_advise_renaming(clients[0])
+        )
+    yield inputs.offer(server, {("accounts", login.user, "database"): login.database})
+    yield from _imply_password(inputs, clients, ("accounts", login.user, "password"))
+
+
+def _refuse_collisions(inputs: Inputs, clients: Sequence[Client]) -> None:
+    for first, second in combinations(clients, 2):
+        are_same = first.login == second.login
+        is_stated = all(
+            inputs.read_stated(client.service, (client.kind, "account"))
+            for client in (first, second)
+        )
+        is_shared = first.login.user == second.login.user
+        is_shared = is_shared or first.login.database == second.login.database
+        if is_shared and not (are_same and is_stated):
+            raise ConfigError(
+                inputs.locate(second.service),
+                f"would use the database {second.login.database} as {second.login.user} on "
+                f"{second.server}, where {first.service} uses {first.login.database} as "
+                f"{first.login.user}",
+                next=f"{_advise_renaming(second)}; or, to share the data, give both services the "
+                "same values there",
+            )
+
+
+def _advise_renaming(client: Client) -> str:
+    return f"set {client.kind}.account and {client.kind}.database in its [config] table"
+
+
+def _imply_missing_database(inputs: Inputs, client: Client) -> Implied:
+    """Give an account of a [secret] table the database that its client declares."""
+    login, server = client.login, client.server
+    keys = {
+        f"{inputs.get_group(client.service)}:{client.kind}.password",
+        f"{inputs.get_group(server)}:accounts.{login.user}.password",
+    }
+    is_linked = any(keys <= set(map(str, item.keys)) for item in inputs.fleet.secrets.values())
+    has_role = inputs.is_chosen(server, ("accounts", login.user, "role"))
+    if not is_linked or has_role or login.user == login.database or client.is_privileged:
+        return Implied()
+    if not inputs.needs[server].separates_accounts:
+        return Implied()
+    return inputs.offer(server, {("accounts", login.user, "database"): login.database})
+
+
+# --- A server with one client
+
+
+def _imply_only_login(inputs: Inputs, clients: Sequence[Client]) -> Iterator[Implied]:
+    client = max(clients, key=lambda item: item.is_privileged)
+    server, kind = client.server, client.kind
+    group = inputs.get_group(server)
+    others = [
+        name
+        for name, service in inputs.fleet.services.items()
+        if name != client.service and any(bind.group == group for bind in service.spec.binds)
+    ]
+    if len(clients) > 1 or (others and client.is_privileged):
+        raise _build_sharing_error(inputs, client, others[0])
+    password_path = tuple(BACKING_SERVICES[kind].password_key.split("."))
+    needs_open_server = not BACKING_SERVICES[kind].account and any(map(inputs.is_running, others))
+    if needs_open_server and inputs.read_stored(server, password_path) is None:
+        note = f"{client.service} gets no password for {server}, which {others[0]} uses without one"
+        yield Implied(notes=(note,))
+        return
+    if client.declared.has_literal and not inputs.fleet.services[server].spec.isolate:
+        raise ConfigError(
+            inputs.locate(client.service),
+            f"has {kind}.literal_password in its plan, which would let other programs use {server}",
+            next=f"set isolate = true in [service.{server}]",
+        )
+    if client.login.user or client.declared.has_literal:
+        table = client.login.to_table()
+        yield inputs.offer(server, {(TABLE, key): value for key, value in table.items()})
+    yield from _imply_password(inputs, [client], password_path)
+
+
+def _build_sharing_error(inputs: Inputs, client: Client, other: str) -> ConfigError:
+    kind, server = client.kind, client.server
+    advice = f'add another service with plan = "{kind}", and bind {client.service} to that one'
+    if client.declared.has_literal:
+        reason = "holds its password itself"
+    elif client.is_privileged:
+        reason = f"uses the database {client.login.database} as {client.login.user}"
+        advice += f"; or {_advise_renaming(client)}"
+    elif BACKING_SERVICES[kind].account:
+        reason = "would use a package that cannot keep accounts apart"
+        advice += f"; or run stead apply --rebuild {server}"
+    else:
+        reason = f"uses {BACKING_SERVICES[kind].title}, which cannot keep its clients' data apart"
+        advice += "; or, to share the data, give them and the server one [secret] table"
+    cause = f"{reason}, so it cannot share {server} with {other}"
+    return ConfigError(inputs.locate(client.service), cause, next=advice)
+
+
+# --- Passwords and addresses
+
+
+def _imply_password(
+    inputs: Inputs, clients: Sequence[Client], server_path: KeyPath
+) -> Iterator[Implied]:
+    first = clients[0]
+    if inputs.is_chosen(first.server, server_path):
+        key = f"{inputs.get_group(first.server)}:{'.'.join(server_path)}"
+        note = (
+            f"{first.service} gets no password, because {key} is not generated; next: give that "
+            f"key and {inputs.get_group(first.service)}:{first.kind}.password one [secret] table"
+        )
+        yield Implied(notes=(note,))
+        return
+    keys = [_build_key(inputs, first.server, ".".join(server_path))]
+    for client in clients:
+        keys.append(_build_key(inputs, client.service, f"{client.kind}.password"))
+        yield _imply_names(inputs, client)
+    yield _imply_secret(inputs, f"{first.service}_{first.kind}", keys)
+
+
+def _imply_names(inputs: Inputs, client: Client) -> Implied:
+    """Tell a client the names that differ from those in its package."""
+    login, declared = client.login, client.declared
+    names: dict[KeyPath, object] = {}
+    if login.user != declared.user:
+        names[client.kind, "account"] = login.user
+    if login.database != declared.database and declared.has_database_key:
+        names[client.kind, "database"] = login.database
+    return inputs.offer(client.service, names)
+
+
+def _imply_access(inputs: Inputs, server: str, clients: Sequence[Client]) -> Iterator[Implied]:
+    """Let the clients on other hosts reach a server, and let its members replicate."""
+    entry, settings = inputs.fleet.services[server], BACKING_SERVICES[clients[0].kind]
+    is_replicated = entry.spec.topology is Topology.LEADER
+    has_remote_clients = any(
+        not set(inputs.fleet.services[client.service].roles).issubset(entry.roles)
+        for client in clients
+    )
+    # A server with closed ports always listens, so that a new host does not restart it.
+    if entry.spec.isolate or is_replicated or has_remote_clients or len(inputs.hosts[server]) > 1:
+        yield inputs.offer(server, {(settings.listen_key,): settings.all_interfaces_value})
+    is_postgresql = settings.name == "postgresql"
+    if is_replicated and is_postgresql and not inputs.is_chosen(server, (REPLICATION_KEY,)):
+        key = _build_key(inputs, server, REPLICATION_KEY)
+        yield _imply_secret(inputs, f"{server}_replication", [key])
+
+
+def _build_key(inputs: Inputs, service: str, key: str) -> SecretKey:
+    group = inputs.get_group(service)
+    return SecretKey(group, key, inputs.fleet.reader_roles[group])
+
+
+def _imply_secret(inputs: Inputs, name: str, keys: Sequence[SecretKey]) -> Implied:
+    if to_variable(name) in map(to_variable, inputs.fleet.secrets):
+        raise ConfigError(
+            f"{inputs.fleet.source} [secret.{name}]",
+            f"has the name of the password that Stead generates for {keys[-1]}",
+            next="rename the table",
+        )
+    return Implied(secrets={name: SecretEntry(keys=tuple(keys), is_generated=True)})

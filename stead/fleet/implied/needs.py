@@ -1,0 +1,53 @@
+"""Learn what the packages of a file need. The ring's declaration has the answer for most."""
+
+from __future__ import annotations
+
+from hart.runtime.backing_services import BACKING_SERVICES
+from stead.fleet.fleet_file import FleetFile
+from stead.fleet.ring import Ring, RingState
+from supervisor.features.fleet.core.declaration import Declaration
+from supervisor.features.fleet.core.document import FORMAT
+from supervisor.features.fleet.core.needs import PackageNeeds
+from supervisor.features.fleet.planning_messages import GroupDraft, ReadNeeds
+
+
+def fetch_needs(
+    ring: Ring, fleet: FleetFile, declaration: Declaration, state: RingState
+) -> dict[str, PackageNeeds]:
+    """Return the needs by service. A package that cannot be read keeps its earlier ones."""
+    if state.fleet.format < FORMAT or not _may_imply_settings(fleet, declaration):
+        return {}
+    earlier = state.fleet.declaration.needs
+    needs = {name: earlier[name] for name in fleet.services if name in earlier}
+    drafts = {
+        str(service.spec.service_group): GroupDraft(spec=service.spec.render())
+        for name, service in fleet.services.items()
+        if not _is_current(needs.get(name), str(service.spec.ident))
+    }
+    if drafts:
+        request = ReadNeeds(
+            drafts=drafts,
+            depot_url=declaration.depot_url,
+            depot_authority=declaration.depot_authority,
+            origin_keys=declaration.origin_keys,
+        )
+        reply = ring.send(request)
+        needs.update(reply)
+    return dict(sorted(needs.items()))
+
+
+def _may_imply_settings(fleet: FleetFile, declaration: Declaration) -> bool:
+    services = fleet.services.values()
+    binds = {bind.name for service in services for bind in service.spec.binds}
+    return (
+        declaration.protection.isolate
+        or fleet.trusted_proxies is not None
+        or any(service.site.domains for service in services)
+        or not binds.isdisjoint(BACKING_SERVICES)
+    )
+
+
+def _is_current(needs: PackageNeeds | None, ident: str) -> bool:
+    if needs is None or needs.release != ident:
+        return False
+    return not any(login.has_literal for login in needs.logins.values())

@@ -1,0 +1,98 @@
+"""The inputs from which implied settings follow, and the collection of those settings.
+
+An *implied* key is a key of a group's configuration that Stead derives from the file, such as a
+database's account. The file owns it like a key that it states, and removes it when it no longer
+follows.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Mapping
+from typing import Any
+
+from msgspec import Struct
+
+from stead.fleet.configuration import read_config
+from stead.fleet.fleet_file import FleetFile, SecretEntry
+from stead.fleet.ring import RingState
+from supervisor.cli.host.host_plan import get_path
+from supervisor.features.fleet.core.needs import PackageNeeds
+from supervisor.model.spec.spec import ServiceGroup
+
+KeyPath = tuple[str, ...]
+
+
+class Implied(Struct, frozen=True, kw_only=True):
+    """Implied values by group and key path, implied secrets by name, and warnings."""
+
+    values: dict[str, dict[KeyPath, object]] = {}
+    secrets: dict[str, SecretEntry] = {}
+    notes: tuple[str, ...] = ()
+
+
+def combine(parts: Iterable[Implied]) -> Implied:
+    values: dict[str, dict[KeyPath, object]] = {}
+    secrets: dict[str, SecretEntry] = {}
+    notes: list[str] = []
+    for part in parts:
+        for group, entries in part.values.items():
+            if entries:
+                values.setdefault(group, {}).update(entries)
+        secrets |= part.secrets
+        notes += part.notes
+    return Implied(values=values, secrets=secrets, notes=tuple(notes))
+
+
+class Inputs(Struct, frozen=True, kw_only=True):
+    """A file and its ring. `needs` and `hosts` are by service, and `needs` may lack some."""
+
+    fleet: FleetFile
+    state: RingState
+    needs: Mapping[str, PackageNeeds]
+    hosts: Mapping[str, set[str]]
+
+    def get_group(self, service: str) -> str:
+        return str(self.fleet.services[service].spec.service_group)
+
+    def locate(self, service: str) -> str:
+        return f"{self.fleet.source} [service.{service}]"
+
+    def read_stated(self, service: str, path: KeyPath) -> Any:
+        """Return the value in the service's [config] table, or None."""
+        group = ServiceGroup.parse(self.get_group(service))
+        return get_path(self.fleet.desired.config.get(group, {}), path)
+
+    def read_stored(self, service: str, path: KeyPath) -> Any:
+        """Return the value with which the service runs, or None. It may be changing its group."""
+        group = self.state.get_declared_group(service) or self.get_group(service)
+        return get_path(read_config(self.state.get_group(group)), path)
+
+    def read_chosen(self, service: str, path: KeyPath) -> Any:
+        """Return the value that the user has given a key, in the file or by hand, or None."""
+        name = self.get_group(service)
+        group, facts = ServiceGroup.parse(name), self.state.get_group(name)
+        if (stated := self.read_stated(service, path)) is not None:
+            return stated
+        kept = self.fleet.desired.kept_key_paths.get(group, ())
+        is_kept = any(path[: len(prefix)] == tuple(prefix) for prefix in kept)
+        is_unowned = group not in self.fleet.desired.config and list(path) not in facts.file_keys
+        return get_path(read_config(facts), path) if is_kept or is_unowned else None
+
+    def is_chosen(self, service: str, path: KeyPath) -> bool:
+        """Return whether the user provides a key, as a value or through a [secret] table."""
+        location = f"{self.get_group(service)}:{'.'.join(path)}"
+        is_secret = location in map(str, self.fleet.secret_keys)
+        return is_secret or self.read_chosen(service, path) is not None
+
+    def offer(self, service: str, values: Mapping[KeyPath, object]) -> Implied:
+        """Imply those of the values for which the user has not chosen another."""
+        unset = {path: value for path, value in values.items() if not self.is_chosen(service, path)}
+        return Implied(values={self.get_group(service): unset})
+
+    def is_running(self, service: str) -> bool:
+        group = self.state.get_declared_group(service) or self.get_group(service)
+        return bool(self.state.get_group(group).members)
+
+    def may_share_host(self, first: str, second: str) -> bool:
+        roles = (set(self.fleet.services[name].roles) for name in (first, second))
+        return bool(set.intersection(*roles) or self.hosts[first] & self.hosts[second])

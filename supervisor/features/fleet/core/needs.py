@@ -1,0 +1,54 @@
+"""What a package needs from a fleet: logins on its servers, its allowed hosts and a port.
+
+`stead apply` derives settings from these facts. The declaration keeps them, so that the settings
+stay the same while a package cannot be read.
+"""
+
+from __future__ import annotations
+
+from msgspec import Struct
+from msgspec.structs import replace
+
+
+class NeededLogin(Struct, frozen=True, kw_only=True, omit_defaults=True):
+    """The login that an application declares for one server. Redis has no user or database.
+
+    Attributes:
+        may_rename_user, may_rename_database: Whether the application reads the name from its
+            configuration, so that the fleet can choose another one.
+        has_database_key: Whether it declares a database. Otherwise, that has the user's name.
+        has_literal: Whether the application holds the password itself.
+        literal: That password, or None if it is not known. The declaration never has it.
+    """
+
+    user: str = ""
+    database: str = ""
+    may_rename_user: bool = False
+    may_rename_database: bool = False
+    has_database_key: bool = False
+    has_literal: bool = False
+    literal: str | None = None
+
+
+class PackageNeeds(Struct, frozen=True, kw_only=True, omit_defaults=True):
+    """The facts about one release.
+
+    Attributes:
+        logins: By the name of the bind, which is also that of the server's package.
+        allowed_hosts: The variables in which the application expects its domains.
+        port: The default of its setting `port`, if that is exported.
+        has_login_table: Whether it is a server with an `[application]` table.
+        separates_accounts: Whether it is a server whose accounts can have private databases.
+    """
+
+    release: str
+    logins: dict[str, NeededLogin] = {}
+    allowed_hosts: tuple[str, ...] = ()
+    port: int = 0
+    has_exports: bool = False
+    has_login_table: bool = False
+    separates_accounts: bool = False
+
+    def without_literals(self) -> PackageNeeds:
+        logins = {kind: replace(login, literal=None) for kind, login in self.logins.items()}
+        return replace(self, logins=logins)

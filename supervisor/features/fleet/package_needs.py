@@ -1,0 +1,81 @@
+"""Read from a release's metadata what it needs from a fleet."""
+
+from __future__ import annotations
+
+import json
+import re
+from typing import Any
+
+from hart.runtime.allowed_hosts import ALLOWED_HOSTS_VARIABLES
+from hart.runtime.backing_services import BACKING_SERVICES
+from hart.runtime.server_login import TABLE, read_declared_login
+from hart.toml import loads
+from steadlib.fields import Fields
+from supervisor.features.fleet.core.needs import NeededLogin, PackageNeeds
+from supervisor.features.fleet.release_settings import ReleaseSettings
+from supervisor.model.template_rendering.disclosure import parse_port
+
+
+def read_needs(release: ReleaseSettings) -> PackageNeeds:
+    """Return a release's needs, or raise FormatError if it declares an invalid login."""
+    metadata, defaults = release.metadata, release.defaults
+    binds = {*metadata.binds, *metadata.binds_optional}
+    schema = Fields(json.loads(metadata.schema or "{}"), "config.schema.json")
+    variables = schema.subtable("properties").subtable("env").subtable("properties")
+    is_server = metadata.ident.name in BACKING_SERVICES
+    own_database = {"accounts": {"shop": {"password": "example", "database": "shop"}}}
+    return PackageNeeds(
+        release=str(metadata.ident),
+        logins={
+            kind: _read_login(release, kind)
+            for kind, server in BACKING_SERVICES.items()
+            if kind in binds and server.password_key and "password" in _get_table(release, kind)
+        },
+        allowed_hosts=tuple(name for name in ALLOWED_HOSTS_VARIABLES if name in variables),
+        port=(parse_port(defaults.get("port")) or 0) if "port" in metadata.exports.values() else 0,
+        has_exports=bool(metadata.exports),
+        has_login_table=is_server and TABLE in defaults,
+        separates_accounts=is_server and bool(release.schema) and _accepts(release, own_database),
+    )
+
+
+def _get_table(release: ReleaseSettings, kind: str) -> dict[str, Any]:
+    table = release.defaults.get(kind)
+    return table if isinstance(table, dict) else {}
+
+
+def _accepts(release: ReleaseSettings, config: dict[str, Any]) -> bool:
+    known = release.list_problems({})
+    return all(problem in known for problem in release.list_problems(config))
+
+
+def _read_login(release: ReleaseSettings, kind: str) -> NeededLogin:
+    login, table = read_declared_login(kind, release.defaults), _get_table(release, kind)
+    may_rename_user = _reads_name(release, kind, "user", "account")
+    may_rename_database = _reads_name(release, kind, "database", "database")
+    if "database" not in table and not _has_connections(release):
+        may_rename_database = may_rename_user  # Its templates use the account for both.
+    return NeededLogin(
+        user=login.user,
+        database=login.database,
+        may_rename_user=may_rename_user,
+        may_rename_database=may_rename_database,
+        has_literal=login.literal is not None,
+        literal=login.literal,
+        has_database_key="database" in table,
+    )
+
+
+def _has_connections(release: ReleaseSettings) -> bool:
+    return "connections" in loads(release.metadata.service or "", thing="service.toml")
+
+
+def _reads_name(release: ReleaseSettings, kind: str, reference: str, key: str) -> bool:
+    """Return whether a configuration key, which `reference` stands for, reaches the application."""
+    if not BACKING_SERVICES[kind].account or not _accepts(release, {kind: {key: "shop"}}):
+        return False
+    if not _has_connections(release):
+        return key in _get_table(release, kind)
+    # The manifest ends with the plan, whose [connections] have the references.
+    pattern = rf"""[{{"']{kind}\.(?:url|{reference})[}}"']"""
+    return re.search(pattern, release.metadata.manifest) is not None

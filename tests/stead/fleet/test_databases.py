@@ -1,0 +1,213 @@
+"""A declared database gets its account and password. The tests use a simulated fleet."""
+
+import json
+import tomllib
+
+import pytest
+
+from supervisor.model.secrets import sealed
+from tests.support.paths import PROJECT
+from tests.support.sim.fleet.commands import run
+from tests.support.sim.fleet.fleet import simulated_fleet
+from tests.support.sim.fleet.fleet_files import apply, plan, refuse
+from tests.support.sim.fleet.service import DEFAULTS, PACKAGE
+
+pytestmark = pytest.mark.simulation
+BINDS = 'binds = ["postgresql:postgresql.default"]'
+REFERENCES = 'DATABASE_URL = "postgresql.url"'
+
+
+def publish_server(fleet, kind, port, *, separates_accounts=True):
+    """Publish a test service with the real package's schema for its accounts."""
+    real = json.loads((PROJECT / "plans/postgresql/config.schema.json").read_text())
+    accounts = real["properties"]["accounts"]
+    if not separates_accounts:
+        del accounts["additionalProperties"]["properties"]["database"]
+    schema = {"properties": {"accounts": accounts}, "$defs": real["$defs"]}
+    if kind == "redis":
+        schema["properties"]["accounts"] = False
+    files = {
+        "default.toml": DEFAULTS.replace("8080", str(port)) + "[application]\n",
+        "config.schema.json": json.dumps({**schema, "additionalProperties": True}),
+    }
+    fleet.publish(f"t/{kind}/1", files)
+
+
+def publish_client(fleet, name, login="", *, kind="postgresql", connections=REFERENCES, version=1):
+    port = 8000 + sum(name.encode())
+    files = {
+        "default.toml": DEFAULTS.replace("8080", str(port)) + f'[{kind}]\npassword = ""\n{login}\n',
+        "BINDS_OPTIONAL": f"db=port\n{kind}=port\n",
+        "service.toml": PACKAGE["service.toml"] + '[connections]\nshared = ["DATABASE_URL"]\n',
+        "MANIFEST": f"[connections]\n{connections}\n",
+    }
+    return fleet.publish(f"t/{name}/{version}", files)
+
+
+@pytest.fixture
+def fleet(tmp_path):
+    with simulated_fleet(tmp_path) as fleet:
+        publish_server(fleet, "postgresql", 5432)
+        publish_server(fleet, "redis", 6379)
+        fleet.add_hosts(2)
+        fleet.wait(5)
+        yield fleet
+
+
+def declare(name, keys=BINDS, ident="", role="app"):
+    return (
+        f'[service.{name}]\nident = "{ident or f"t/{name}"}"\nroles = ["{role}"]\n'
+        f'update.min_healthy_time = "2s"\n{keys}\n'
+    )
+
+
+def build_file(*tables, server=""):
+    hosts = '[hosts]\nh1 = ["app", "db"]\nh2 = ["app"]\n'
+    return hosts + (server or declare("postgresql", "", role="db")) + "".join(tables)
+
+
+def read_config(fleet, service):
+    return tomllib.loads(run(fleet.hosts[0], "config", "show", f"{service}.default"))
+
+
+def read_secret(fleet, service, key):
+    host = fleet.hosts[0].internals
+    return sealed.read(host.records, host.ring.identity.key, f"{service}.default/{key}")
+
+
+def list_databases(fleet):
+    accounts = read_config(fleet, "postgresql")["accounts"]
+    return {name: account.get("database") for name, account in accounts.items()}
+
+
+def test_each_client_gets_its_own_account_database_and_password(fleet):
+    publish_client(fleet, "shop", 'account = "shop_user"\ndatabase = "shop_db"')
+    publish_client(fleet, "my-blog", 'account = "postgres"\ndatabase = "postgres"')
+    server = declare("postgresql", 'topology = "leader"', role="db")
+    text = build_file(declare("shop"), declare("my-blog"), server=server)
+    apply(fleet, text, "--yes")
+    assert list_databases(fleet) == {"shop_user": "shop_db", "my_blog": "my_blog"}
+    assert read_config(fleet, "my-blog")["postgresql"]["account"] == "my_blog"
+    assert read_config(fleet, "postgresql")["listen"] == "*"
+    passwords = [read_secret(fleet, name, "postgresql.password") for name in ("shop", "my-blog")]
+    assert passwords[0] != passwords[1]
+    assert passwords[0] == read_secret(fleet, "postgresql", "accounts.shop_user.password")
+    assert read_secret(fleet, "postgresql", "replication_password")
+    apply(fleet, text, "--dry-run")
+
+    apply(fleet, text, "--yes", "--rotate", "shop_postgresql")
+    assert read_secret(fleet, "shop", "postgresql.password") != passwords[0]
+    apply(fleet, build_file(declare("shop"), server=server), "--yes")
+    assert list_databases(fleet) == {"shop_user": "shop_db"}
+
+
+def test_the_logins_stay_while_no_package_can_be_read(fleet):
+    publish_client(fleet, "shop")
+    text = build_file(declare("shop")).replace('h1 = ["app", "db"]', 'h1 = ["db"]')
+    apply(fleet, text, "--yes")
+    fleet.depot.is_reachable = False
+    apply(fleet, text, "--dry-run")
+
+
+def test_the_exported_file_applies_without_a_change(fleet):
+    publish_client(fleet, "shop")
+    apply(fleet, build_file(declare("shop")), "--yes")
+    apply(fleet, run(fleet.hosts[0], "export", "--fleet"), "--dry-run")
+
+
+@pytest.mark.parametrize(
+    ("login", "connections"),
+    [
+        ('account = "shop"', REFERENCES),
+        ('account = "postgres"', 'PASSWORD = "postgresql.password"'),
+        ('account = "blog"\nliteral_password = "known"', REFERENCES),
+    ],
+    ids=["same names", "administrator", "literal password"],
+)
+def test_a_client_that_could_read_anothers_data_is_refused(fleet, login, connections):
+    publish_client(fleet, "shop", 'account = "shop"')
+    publish_client(fleet, "blog", login, connections=connections)
+    refuse(fleet, build_file(declare("shop"), declare("blog")), 3, "--yes")
+
+
+def test_clients_share_a_database_if_the_file_says_so(fleet):
+    tables = []
+    for name in ("shop", "worker"):
+        publish_client(fleet, name)
+        tables += [declare(name), f'[config."{name}.default"]\npostgresql.account = "shop"\n']
+    apply(fleet, build_file(*tables), "--yes")
+    assert list_databases(fleet) == {"shop": "shop"}
+    assert (
+        len({read_secret(fleet, name, "postgresql.password") for name in ("shop", "worker")}) == 1
+    )
+
+
+def test_an_administrator_gets_a_server_of_its_own(fleet):
+    publish_client(fleet, "shop", 'account = "postgres"', connections='A = "postgresql.password"')
+    apply(fleet, build_file(declare("shop")), "--yes")
+    assert read_config(fleet, "postgresql")["application"]["user"] == "postgres"
+    password = read_secret(fleet, "shop", "postgresql.password")
+    assert password == read_secret(fleet, "postgresql", "accounts.app.password")
+
+
+def test_each_client_of_redis_needs_its_own_server_which_gets_a_free_port(fleet):
+    for name in ("shop", "blog"):
+        publish_client(fleet, name, kind="redis")
+    redis, shop = (
+        declare("redis", "", role="db"),
+        declare("shop", 'binds = ["redis:redis.default"]'),
+    )
+    blog = declare("blog", 'binds = ["redis:redis.default"]')
+    refuse(fleet, build_file(shop, blog, server=redis), 3, "--yes")
+    second = declare("second", "", "t/redis", role="db") + blog.replace(":redis.", ":second.")
+    apply(fleet, build_file(shop, second, server=redis), "--yes")
+    assert read_config(fleet, "second")["port"] == 6380
+    assert read_secret(fleet, "blog", "redis.password") == read_secret(fleet, "second", "password")
+
+
+def test_a_release_that_would_hide_its_data_is_refused(fleet):
+    first = publish_client(fleet, "shop", 'account = "shop"')
+    apply(fleet, build_file(declare("shop", ident=first)), "--yes")
+    renamed = publish_client(fleet, "shop", 'account = "store"', version=2)
+    refuse(fleet, build_file(declare("shop", ident=renamed)), 6, "--yes")
+
+
+SECRET = """[secret.login]
+keys = ["postgresql.default:accounts.app.password", "shop.default:postgresql.password"]
+generate = true
+"""
+
+
+def test_deleting_a_secret_table_keeps_the_database_and_the_password(fleet):
+    publish_client(fleet, "shop")
+    apply(fleet, build_file(declare("shop"), SECRET), "--yes")
+    assert list_databases(fleet) == {"app": None}
+    password = read_secret(fleet, "shop", "postgresql.password")
+    apply(fleet, build_file(declare("shop")), "--yes")
+    assert list_databases(fleet) == {"app": "app"}
+    assert read_secret(fleet, "postgresql", "accounts.app.password") == password
+
+
+def test_an_account_of_a_secret_table_gets_its_declared_database(fleet):
+    publish_client(fleet, "shop", 'database = "shop_db"')
+    apply(fleet, build_file(declare("shop"), SECRET), "--yes")
+    assert list_databases(fleet) == {"app": "shop_db"}
+
+
+def test_a_service_that_runs_without_a_password_is_left_alone(fleet):
+    publish_client(fleet, "shop", kind="redis")
+    fleet.hosts[0].load("t/redis")
+    for host in fleet.hosts:
+        host.load("t/shop", binds=["redis:redis.default"])
+    shop = declare("shop", 'binds = ["redis:redis.default"]')
+    steps = plan(fleet, build_file(shop, server=declare("redis", "", role="db")))
+    assert not [name for name in steps if name.startswith(("configure", "store"))]
+
+
+def test_an_older_server_package_serves_one_client(fleet):
+    publish_server(fleet, "postgresql", 5432, separates_accounts=False)
+    for name in ("shop", "blog"):
+        publish_client(fleet, name)
+    apply(fleet, build_file(declare("shop")), "--yes")
+    assert read_config(fleet, "postgresql")["application"]["database"] == "shop"
+    assert "--rebuild" in refuse(fleet, build_file(declare("shop"), declare("blog")), 3).stderr

@@ -1,0 +1,200 @@
+"""`domains` and the final checks. The tests run `stead apply` on a simulated fleet."""
+
+import json
+import tomllib
+
+import pytest
+
+from supervisor.model.reverse_proxy import PROXY_GROUP
+from tests.support.sim.fleet.commands import run
+from tests.support.sim.fleet.fleet import simulated_fleet
+from tests.support.sim.fleet.fleet_files import add_host, apply, plan, refuse
+from tests.support.sim.fleet.service import CRASHES
+from tests.support.sim.fleet.sites import get_certificate_path, serving_sites
+
+pytestmark = pytest.mark.simulation
+DOMAIN = "shop.example.org"
+VARIABLES = {"env": {"properties": {"ALLOWED_HOSTS": {"type": "string"}}}}
+DJANGO = {"config.schema.json": json.dumps({"additionalProperties": True, "properties": VARIABLES})}
+
+
+@pytest.fixture
+def fleet(tmp_path):
+    with simulated_fleet(tmp_path) as fleet, serving_sites(fleet) as sites:
+        fleet.sites = sites
+        fleet.publish("t/web/1", DJANGO)
+        fleet.add_hosts(2)
+        fleet.wait(5)
+        yield fleet
+
+
+def declare(name="shop", keys=f'domains = ["{DOMAIN}"]', ident="t/web"):
+    return (
+        f'[service.{name}]\nident = "{ident}"\nroles = ["web"]\n'
+        f'update.min_healthy_time = "2s"\nwarm_up = 1\n{keys}\n'
+    )
+
+
+def build_file(*tables, hosts=("h1", "h2"), settings='certificates = "internal"'):
+    lines = "".join(f'{host} = ["web"]\n' for host in hosts)
+    return f"[fleet]\n{settings}\n[hosts]\n{lines}{''.join(tables or [declare()])}"
+
+
+def read_config(fleet, group):
+    return tomllib.loads(run(fleet.hosts[0], "config", "show", group))
+
+
+def check(fleet):
+    return fleet.hosts[0].stead("fleet", "status", "--check").returncode
+
+
+def test_domains_bring_the_proxy_certificates_and_allowed_hosts_to_every_host(fleet):
+    apply(fleet, build_file(), "--yes")
+    assert read_config(fleet, "shop.default") == {
+        "web": {"domains": [DOMAIN]},
+        "env": {"ALLOWED_HOSTS": f"{DOMAIN},localhost,127.0.0.1"},
+    }
+    assert set(fleet.sites.requests) == {("h1", f"{DOMAIN}/"), ("h2", f"{DOMAIN}/")}
+    apply(fleet, build_file(), "--dry-run")
+
+    add_host(fleet)
+    apply(fleet, build_file(hosts=("h1", "h2", "h3")), "--yes")
+    assert len({get_certificate_path(host, DOMAIN).read_text() for host in fleet.hosts}) == 1
+    assert check(fleet) == 0
+
+
+def test_deleting_a_sites_keys_removes_what_they_implied_and_keeps_manual_settings(fleet):
+    keys = f'domains = ["{DOMAIN}", "www.{DOMAIN}"]\ncanonical-domain = "{DOMAIN}"'
+    settings = 'certificates = "internal"\ntrusted-proxies = ["10.0.0.0/8"]'
+    apply(fleet, build_file(declare(keys=keys), settings=settings), "--yes")
+    assert read_config(fleet, PROXY_GROUP) == {
+        "trusted-proxies": ["10.0.0.0/8"],
+        "sites": {"shop": {"canonical-domain": DOMAIN}},
+    }
+    apply(fleet, run(fleet.hosts[0], "export", "--fleet"), "--dry-run")
+    run(fleet.hosts[0], "config", "apply", PROXY_GROUP, "wait-s=5")
+    run(fleet.hosts[0], "config", "apply", "shop.default", "word=manual")
+    apply(fleet, build_file(), "--yes")
+    assert read_config(fleet, PROXY_GROUP) == {"wait-s": 5}
+    apply(fleet, build_file(declare(keys="")), "--yes")
+    assert read_config(fleet, "shop.default") == {"word": "manual"}
+    assert not any("web-server" in host.internals.services for host in fleet.hosts)
+
+
+def test_a_service_that_returns_without_domains_has_no_routes(fleet):
+    other = declare("blog", f'domains = ["blog.{DOMAIN}"]')
+    apply(fleet, build_file(declare(), other), "--yes")
+    apply(fleet, build_file(other), "--yes")
+    apply(fleet, build_file(declare(keys=""), other), "--yes")
+    assert read_config(fleet, "shop.default") == {}
+
+
+def test_sites_with_one_default_port_get_their_own_and_keep_them(fleet):
+    api = declare("api", f'domains = ["{DOMAIN}"]\npaths = ["/api"]')
+    apply(fleet, build_file(), "--yes")
+    apply(fleet, build_file(declare(), api), "--yes")
+    assert "port" not in read_config(fleet, "shop.default")
+    assert read_config(fleet, "api.default")["port"] == 8081
+    assert ("h2", f"{DOMAIN}/api") in fleet.sites.requests
+    assert set(plan(fleet, build_file(api))) == {"stop shop"}
+
+
+def test_a_failed_change_takes_its_domain_back(fleet):
+    apply(fleet, build_file(), "--yes")
+    release = fleet.publish("t/web/2", {**DJANGO, **CRASHES}, channel="unstable")
+    moved = declare(keys='domains = ["other.example.org"]', ident=release)
+    apply(fleet, build_file(moved), "--yes", code=11)
+    assert read_config(fleet, "shop.default")["web"] == {"domains": [DOMAIN]}
+    apply(fleet, build_file(), "--yes")
+
+
+def test_the_successor_of_a_lost_only_host_gets_new_certificates(fleet):
+    apply(fleet, build_file(hosts=["h2"]), "--yes")
+    fleet.hosts[1].power_off()
+    fleet.wait(60)
+    assert plan(fleet, build_file(hosts=["h1"]))["discard certificates"]["removal"]
+    apply(fleet, build_file(hosts=["h1"]), "--yes")
+    assert get_certificate_path(fleet.hosts[0], DOMAIN).exists()
+
+
+def test_an_authority_that_the_file_never_named_stays(fleet):
+    run(fleet.hosts[0], "certificate", "authority", PROXY_GROUP, "internal", "--for=h1,h2")
+    apply(fleet, build_file(settings=""), "--yes")
+    apply(fleet, build_file(), "--yes")
+    assert "change certificate authority" in plan(fleet, build_file(settings=""))
+
+
+@pytest.mark.parametrize(
+    "tables",
+    [
+        declare() + declare("other"),
+        declare() + '[config."shop.default"]\nweb.domains = ["other.example.org"]\n',
+        declare(keys=f'domains = ["{DOMAIN}"]\nallow-from = ["10.0.0.0/8"]'),
+        declare(keys='domains = ["not a domain"]'),
+    ],
+    ids=["same route", "routes twice", "open port", "invalid"],
+)
+def test_a_site_that_could_not_work_as_written_is_refused(fleet, tables):
+    refuse(fleet, build_file(tables), 3, "--yes")
+
+
+@pytest.mark.parametrize("style", ["domains", "configuration"])
+def test_a_site_that_rejects_its_requests_fails_the_apply_and_the_status(fleet, style):
+    tables = declare()
+    if style == "configuration":
+        proxy = '[service.web-server]\nident = "stead/web-server"\nroles = ["web"]\n'
+        tables = f"{proxy}{declare(keys='')}"
+    routes = "" if style == "domains" else f'[config."shop.default"]\nweb.domains = ["{DOMAIN}"]\n'
+    fleet.sites.statuses["shop.default"] = 400
+    assert "400" in apply(fleet, build_file(tables, routes), "--yes", code=11).stderr
+    assert check(fleet) == 12
+    apply(fleet, build_file(tables, "check-home-page = false\n", routes), "--yes")
+    assert check(fleet) == 0
+
+
+def remove_authority(fleet):
+    run(fleet.hosts[0], "certificate", "authority", PROXY_GROUP, "none")
+    run(fleet.hosts[0], "certificate", "remove", PROXY_GROUP, DOMAIN)
+
+
+def unset(group, key):
+    return lambda fleet: run(fleet.hosts[0], "config", "apply", group, "--unset", key)
+
+
+REMOVALS = {
+    "domains": unset("shop.default", "web"),
+    "paths": unset("api.default", "web.paths"),
+    "canonical-domain": unset(PROXY_GROUP, "sites"),
+    "trusted-proxies": unset(PROXY_GROUP, "trusted-proxies"),
+    "certificates": remove_authority,
+    "the certificate on one host": lambda fleet: fleet.sites.stale.add("h2"),
+    "the proxy on one host": lambda fleet: run(fleet.hosts[1], "svc", "stop", "web-server"),
+    "the site's responses": lambda fleet: fleet.sites.statuses.update({"api.default": 502}),
+}
+
+
+@pytest.mark.parametrize("effect", REMOVALS)
+def test_the_status_fails_without_an_effect_that_the_file_asks_for(fleet, effect):
+    shop = declare(keys=f'domains = ["{DOMAIN}"]\ncanonical-domain = "{DOMAIN}"')
+    api = declare("api", f'domains = ["api.{DOMAIN}"]\npaths = ["/v1"]')
+    settings = 'certificates = "internal"\ntrusted-proxies = ["10.0.0.0/8"]'
+    apply(fleet, build_file(shop, api, settings=settings), "--yes")
+    assert check(fleet) == 0
+    REMOVALS[effect](fleet)
+    fleet.wait(5)
+    assert check(fleet) == 12
+
+
+@pytest.mark.parametrize("place", ["fleet", "service"])
+def test_isolation_that_a_host_cannot_enforce_fails_the_apply_and_the_status(fleet, place):
+    keys = {place: "isolate = true"}
+    text = build_file(declare(keys=keys.get("service", "")), settings=keys.get("fleet", ""))
+    assert "isolate is not in force" in apply(fleet, text, "--yes", code=11).stderr
+    assert check(fleet) == 12
+
+
+def test_a_host_that_does_not_respond_to_the_checks_is_not_counted_as_good(fleet):
+    apply(fleet, build_file(), "--yes")
+    fleet.hosts[1].power_off()
+    (finding,) = fleet.hosts[0].send_command("fleet checks")
+    assert finding["host"] == "h2"
