@@ -1,7 +1,6 @@
 """A declared database gets its account and password. The tests use a simulated fleet."""
 
 import json
-import tomllib
 
 import pytest
 
@@ -9,7 +8,7 @@ from supervisor.model.secrets import sealed
 from tests.support.paths import PROJECT
 from tests.support.sim.fleet.commands import run
 from tests.support.sim.fleet.fleet import simulated_fleet
-from tests.support.sim.fleet.fleet_files import apply, plan, refuse
+from tests.support.sim.fleet.fleet_files import apply, plan, read_stored_config, refuse
 from tests.support.sim.fleet.service import DEFAULTS, PACKAGE
 
 pytestmark = pytest.mark.simulation
@@ -67,7 +66,7 @@ def build_file(*tables, server=""):
 
 
 def read_config(fleet, service):
-    return tomllib.loads(run(fleet.hosts[0], "config", "show", f"{service}.default"))
+    return read_stored_config(fleet, f"{service}.default")
 
 
 def read_secret(fleet, service, key):

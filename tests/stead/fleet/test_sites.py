@@ -1,14 +1,13 @@
 """`domains` and the final checks. The tests run `stead apply` on a simulated fleet."""
 
 import json
-import tomllib
 
 import pytest
 
 from supervisor.model.reverse_proxy import PROXY_GROUP
 from tests.support.sim.fleet.commands import run
 from tests.support.sim.fleet.fleet import simulated_fleet
-from tests.support.sim.fleet.fleet_files import add_host, apply, plan, refuse
+from tests.support.sim.fleet.fleet_files import add_host, apply, plan, read_stored_config, refuse
 from tests.support.sim.fleet.service import CRASHES
 from tests.support.sim.fleet.sites import get_certificate_path, serving_sites
 
@@ -40,17 +39,13 @@ def build_file(*tables, hosts=("h1", "h2"), settings='certificates = "internal"'
     return f"[fleet]\n{settings}\n[hosts]\n{lines}{''.join(tables or [declare()])}"
 
 
-def read_config(fleet, group):
-    return tomllib.loads(run(fleet.hosts[0], "config", "show", group))
-
-
 def check(fleet):
     return fleet.hosts[0].stead("fleet", "status", "--check").returncode
 
 
 def test_domains_bring_the_proxy_certificates_and_allowed_hosts_to_every_host(fleet):
     apply(fleet, build_file(), "--yes")
-    assert read_config(fleet, "shop.default") == {
+    assert read_stored_config(fleet, "shop.default") == {
         "web": {"domains": [DOMAIN]},
         "env": {"ALLOWED_HOSTS": f"{DOMAIN},localhost,127.0.0.1"},
     }
@@ -67,7 +62,7 @@ def test_deleting_a_sites_keys_removes_what_they_implied_and_keeps_manual_settin
     keys = f'domains = ["{DOMAIN}", "www.{DOMAIN}"]\ncanonical-domain = "{DOMAIN}"'
     settings = 'certificates = "internal"\ntrusted-proxies = ["10.0.0.0/8"]'
     apply(fleet, build_file(declare(keys=keys), settings=settings), "--yes")
-    assert read_config(fleet, PROXY_GROUP) == {
+    assert read_stored_config(fleet, PROXY_GROUP) == {
         "trusted-proxies": ["10.0.0.0/8"],
         "sites": {"shop": {"canonical-domain": DOMAIN}},
     }
@@ -75,26 +70,26 @@ def test_deleting_a_sites_keys_removes_what_they_implied_and_keeps_manual_settin
     run(fleet.hosts[0], "config", "apply", PROXY_GROUP, "wait-s=5")
     run(fleet.hosts[0], "config", "apply", "shop.default", "word=manual")
     apply(fleet, build_file(), "--yes")
-    assert read_config(fleet, PROXY_GROUP) == {"wait-s": 5}
+    assert read_stored_config(fleet, PROXY_GROUP) == {"wait-s": 5}
     apply(fleet, build_file(declare(keys="")), "--yes")
-    assert read_config(fleet, "shop.default") == {"word": "manual"}
+    assert read_stored_config(fleet, "shop.default") == {"word": "manual"}
     assert not any("web-server" in host.internals.services for host in fleet.hosts)
 
 
 def test_a_service_that_returns_without_domains_has_no_routes(fleet):
-    other = declare("blog", f'domains = ["blog.{DOMAIN}"]')
+    other = declare("blog", f'domains = ["blog.{DOMAIN}"]\n[config."blog.default"]\nport = 9000')
     apply(fleet, build_file(declare(), other), "--yes")
     apply(fleet, build_file(other), "--yes")
     apply(fleet, build_file(declare(keys=""), other), "--yes")
-    assert read_config(fleet, "shop.default") == {}
+    assert read_stored_config(fleet, "shop.default") == {}
 
 
 def test_sites_with_one_default_port_get_their_own_and_keep_them(fleet):
     api = declare("api", f'domains = ["{DOMAIN}"]\npaths = ["/api"]')
     apply(fleet, build_file(), "--yes")
     apply(fleet, build_file(declare(), api), "--yes")
-    assert "port" not in read_config(fleet, "shop.default")
-    assert read_config(fleet, "api.default")["port"] == 8081
+    assert "port" not in read_stored_config(fleet, "shop.default")
+    assert read_stored_config(fleet, "api.default")["port"] == 8081
     assert ("h2", f"{DOMAIN}/api") in fleet.sites.requests
     assert set(plan(fleet, build_file(api))) == {"stop shop"}
 
@@ -104,7 +99,7 @@ def test_a_failed_change_takes_its_domain_back(fleet):
     release = fleet.publish("t/web/2", {**DJANGO, **CRASHES}, channel="unstable")
     moved = declare(keys='domains = ["other.example.org"]', ident=release)
     apply(fleet, build_file(moved), "--yes", code=11)
-    assert read_config(fleet, "shop.default")["web"] == {"domains": [DOMAIN]}
+    assert read_stored_config(fleet, "shop.default")["web"] == {"domains": [DOMAIN]}
     apply(fleet, build_file(), "--yes")
 
 

@@ -2,6 +2,7 @@
 
 import json
 import os
+import tomllib
 from unittest.mock import patch
 
 import pytest
@@ -77,3 +78,9 @@ def create_token(fleet, environ):
     arguments = ("sup", "token", "create", "--name", "ci", "--role", "administer")
     environ["STEAD_SUP_TOKEN"] = run(fleet.hosts[0], *arguments).strip()
     fleet.wait(5)
+
+
+def read_stored_config(fleet, group):
+    """Return a group's configuration without its package's defaults."""
+    facts = fleet.hosts[0].send_command("fleet inspect")["groups"][group]
+    return tomllib.loads(facts["config"])
