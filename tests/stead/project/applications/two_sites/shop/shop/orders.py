@@ -37,7 +37,7 @@ def add_order(_, name):
 
 
 def list_orders(_, condition):
-    rows = run(f"SELECT name FROM orders WHERE {condition}")  # noqa: S608
+    rows = run(f"SELECT name FROM orders WHERE {condition}")
     return HttpResponse(" ".join(name for (name,) in rows))
 
 

@@ -2,9 +2,9 @@ import os
 
 import dj_database_url
 
-SECRET_KEY = "only for tests"  # noqa: S105
+SECRET_KEY = "only for tests"
 ALLOWED_HOSTS = os.environ.get("ALLOWED_HOSTS", "").split(",")
 ROOT_URLCONF = "shop.orders"
 WSGI_APPLICATION = "shop.wsgi.application"
-DATABASES = {"default": dj_database_url.config()}
+DATABASES = {"default": dj_database_url.parse(os.environ["DATABASE_URL"])}
 REDIS_URL = os.environ.get("REDIS_URL", "")

@@ -1,0 +1,149 @@
+"""A short fleet file gets HTTPS, closed ports and its databases. `-s` shows the measurements."""
+
+import shutil
+import socket
+import threading
+import time
+from concurrent.futures import ThreadPoolExecutor
+from contextlib import contextmanager
+from itertools import count
+
+import pytest
+
+from tests.support.lab.laptop import APPLICATIONS, Exit
+from tests.support.network_isolation import capture, entered
+from tests.support.waiting import until
+
+pytestmark = [pytest.mark.slow, pytest.mark.network, pytest.mark.timeout(2400)]
+SHOP, NOTES = "shop.example.test", "notes.example.test"
+PUBLIC_PORTS = {22, 80, 443, 9638}
+NUMBERS = count()
+
+
+def declare_host(host, *roles):
+    return f'"{host}" = {list(roles)}\n'
+
+
+def create_repository(ann, hosts):
+    ann.folder = ann.home / "shop"
+    shutil.copytree(APPLICATIONS / "two_sites", ann.folder)
+    ann.git("init", "--quiet")
+    for name in ("shop", "notes"):
+        ann.run("plan", "init", name)
+    lines = [declare_host(hosts[0], "web", "db", "cache")]
+    lines += [declare_host(host, "web", "db") for host in hosts[1:]]
+    authority = ann.lab.authority
+    settings = f'certificates = "{authority.directory}"\ncertificates-trust = "{authority.trust}"\n'
+    ann.commit("fleet.toml", "\n[hosts]\n", f"{settings}\n[hosts]\n{''.join(lines)}")
+    for domain in (SHOP, NOTES):
+        ann.lab.point_dns(domain, *hosts)
+
+
+def list_responding_ports(lab, host):
+    """Return those of a host's listening TCP ports that accept a connection from outside."""
+    tables = lab.run(host, "cat /proc/net/tcp /proc/net/tcp6").stdout.splitlines()
+    ports = {int(row[1].partition(":")[2], 16) for row in map(str.split, tables) if row[3] == "0A"}
+
+    def responds(port):
+        with entered(lab.network), socket.socket() as client:
+            client.settimeout(2)
+            return client.connect_ex((lab.address(host), port)) == 0
+
+    with ThreadPoolExecutor(len(ports)) as pool:
+        return {
+            port for port, is_open in zip(ports, pool.map(responds, ports), strict=True) if is_open
+        }
+
+
+@contextmanager
+def writing(lab, host):
+    """Store orders in the background. Yield the stored names, and the times of the failures."""
+    stored, failures, stop = [], [], threading.Event()
+
+    def write():
+        while not stop.wait(0.05):
+            name, began_at = f"order-{next(NUMBERS)}", time.monotonic()
+            if lab.get(host, SHOP, f"/add/{name}") == "stored":
+                stored.append(name)
+            else:
+                failures.extend((began_at, time.monotonic()))
+
+    (thread := threading.Thread(target=write)).start()
+    try:
+        yield stored, failures
+    finally:
+        stop.set()
+        thread.join()
+
+
+def assert_serves(lab, *hosts):
+    for host in hosts:
+        assert lab.get(host, NOTES) == "notes"
+        assert lab.get(host, SHOP, f"/add/order-{next(NUMBERS)}") == "stored"
+        assert list_responding_ports(lab, host) == PUBLIC_PORTS
+
+
+def find_leader(ann):
+    groups = {row["group"]: row for row in ann.json("fleet", "status")["groups"]}
+    return groups["postgresql.default"]["leader"]
+
+
+def test_two_sites_with_their_databases_need_one_command_and_survive_changes(lab, ann):
+    first, second, third = hosts = lab.boot(3)
+    ann.uses_cached_servers = False
+    create_repository(ann, hosts)
+    text = (ann.folder / "fleet.toml").read_text()
+    assert len(text.splitlines()) <= 40
+    assert "[secret" not in text
+    assert "[config" not in text
+    ann.run("apply", "--yes")
+    ann.commit()
+    assert_serves(lab, *hosts)
+    ann.run("status")
+    ann.run("apply", "--dry-run")
+    assert "permission denied" in lab.get(first, NOTES, "/open/shop")
+
+    with entered(lab.network), capture("web2") as frames:
+        for host in hosts:
+            assert lab.get(host, SHOP, f"/add/confidential-{next(NUMBERS)}") == "stored"
+        until("the worker confirms", lambda: lab.get(first, SHOP, "/confirmed").count("conf") == 3)
+    assert len(frames) > 50
+    for plain_text in (b"confidential", b"INSERT", b"SCRAM", b"AUTH"):
+        assert not any(plain_text in frame for frame in frames), plain_text
+
+    leader = find_leader(ann)
+    successor = next(name for name in ("web1", "web2") if name != leader)
+    with writing(lab, third) as (stored, failures):
+        until("orders are stored", lambda: len(stored) > 5)
+        ann.run("lease", "pin", "postgresql.default", successor)
+        until("the leader has changed", lambda: find_leader(ann) == successor, interval_s=1)
+        stored_count = len(stored)
+        until("orders are stored again", lambda: len(stored) > stored_count + 50)
+    ann.run("lease", "pin", "postgresql.default", "--none")
+    outage_s = max(failures, default=0) - min(failures, default=0)
+    print(f"{len(failures) // 2} writes failed within {outage_s:.1f} s of the change of leader")
+    assert set(stored) <= set(lab.get(first, SHOP).split())
+
+    added, replacement = lab.boot(2)
+    with writing(lab, first) as (stored, failures):
+        ann.commit("fleet.toml", "[hosts]\n", f"[hosts]\n{declare_host(added, 'web')}")
+        ann.run("apply", "--yes")
+    assert_serves(lab, added)
+    lab.power_off(added)
+    ann.commit("fleet.toml", added, replacement)
+    with writing(lab, first) as (_, later_failures):
+        ann.run("apply", "--yes")
+    assert_serves(lab, first, second, third, replacement)
+    assert not failures + later_failures
+
+    # Each protection that is no longer in force fails the status, and an apply restores it.
+    for damage in (
+        "mv $(command -v nft) /root; stead sup upgrade; /root/nft flush ruleset",
+        "stead svc stop private-network",
+    ):
+        lab.run(replacement, damage)
+        until("the status fails", lambda: ann.run("status", code=None).returncode, interval_s=1)
+        ann.run("status", code=Exit.PROBLEM_FOUND)
+        ann.run("apply", "--yes")
+        ann.run("status")
+    assert_serves(lab, replacement)
