@@ -1,5 +1,6 @@
 """A short fleet file gets HTTPS, closed ports and its databases. `-s` shows the measurements."""
 
+import json
 import shutil
 import socket
 import threading
@@ -25,11 +26,13 @@ def declare_host(host, *roles):
 
 
 def create_repository(ann, hosts):
-    ann.folder = ann.home / "shop"
+    ann.folder = repository = ann.home / "shop"
     shutil.copytree(APPLICATIONS / "two_sites", ann.folder)
     ann.git("init", "--quiet")
     for name in ("shop", "notes"):
-        ann.run("plan", "init", name)
+        ann.folder = repository / name
+        ann.run("plan", "init")
+    ann.folder = repository
     lines = [declare_host(hosts[0], "web", "db", "cache")]
     lines += [declare_host(host, "web", "db") for host in hosts[1:]]
     authority = ann.lab.authority
@@ -83,6 +86,10 @@ def assert_serves(lab, *hosts):
         assert list_responding_ports(lab, host) == PUBLIC_PORTS
 
 
+def read_pid(lab, host):
+    return json.loads(lab.run(host, "stead svc status shop --json").stdout)[0]["pid"]
+
+
 def find_leader(ann):
     groups = {row["group"]: row for row in ann.json("fleet", "status")["groups"]}
     return groups["postgresql.default"]["leader"]
@@ -111,17 +118,17 @@ def test_two_sites_with_their_databases_need_one_command_and_survive_changes(lab
     for plain_text in (b"confidential", b"INSERT", b"SCRAM", b"AUTH"):
         assert not any(plain_text in frame for frame in frames), plain_text
 
-    leader = find_leader(ann)
+    leader, pid = find_leader(ann), read_pid(lab, third)
     successor = next(name for name in ("web1", "web2") if name != leader)
     with writing(lab, third) as (stored, failures):
         until("orders are stored", lambda: len(stored) > 5)
-        ann.run("lease", "pin", "postgresql.default", successor)
+        ann.run("lease", "promote", "postgresql.default", successor)
         until("the leader has changed", lambda: find_leader(ann) == successor, interval_s=1)
         stored_count = len(stored)
         until("orders are stored again", lambda: len(stored) > stored_count + 50)
-    ann.run("lease", "pin", "postgresql.default", "--none")
     outage_s = max(failures, default=0) - min(failures, default=0)
     print(f"{len(failures) // 2} writes failed within {outage_s:.1f} s of the change of leader")
+    assert read_pid(lab, third) == pid
     assert set(stored) <= set(lab.get(first, SHOP).split())
 
     added, replacement = lab.boot(2)
