@@ -154,6 +154,7 @@ nav:
       - Services:
           - reference/services.md
           - reference/fleet-file.md
+          - reference/fleet-services.md
           - reference/fleet-hosts.md
           - reference/spec-file.md
           - reference/isolation.md

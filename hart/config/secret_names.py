@@ -44,6 +44,14 @@ def is_internal_secret(name: str) -> bool:
     return bool(INTERNAL_SECRET.fullmatch(name)) and not THIRD_PARTY.search(name)
 
 
+def is_session_key(name: str) -> bool:
+    """Return whether frameworks have a publicly known default for an internal secret, or none.
+
+    Examples are `secret_key_base` and `env.APP_KEY`.
+    """
+    return is_internal_secret(name) and bool(re.search(r"(?i)secret|(?:^|\.)app_key$", name))
+
+
 def generate_secret(key: str = "") -> str:
     """Generate a random secret that never needs quoting.
 

@@ -35,10 +35,12 @@ def require_answers(
     *,
     command: str,
     set_command: str,
+    provided_keys: Collection[str] = (),
 ) -> None:
     """Raise ConflictError if an omission remains. `accepted` holds IDs, or "all".
 
-    `command` repeats the deployment, and `set_command` sets a variable.
+    `command` repeats the deployment, and `set_command` sets a variable. `provided_keys` are the
+    configuration keys that a fleet file sets.
     """
     path = project_dir / "habitat" / QUESTIONS_FILE
     stored, names = read_questions(path), _list_plan_names(path.parent)
@@ -48,8 +50,11 @@ def require_answers(
     stored = _drop_resolved(stored, names)
     stored = _accept(stored, stored if "all" in accepted else accepted, environment)
     _save(path, stored)
+    provided = {*provided_keys, *(key.removeprefix("env.") for key in provided_keys)}
     questions = {
-        name: stored[name] for name in stored if stored[name].remaining.get(environment) != []
+        name: question
+        for name, question in stored.items()
+        if not _is_answered(question, environment, provided)
     }
     if not questions:
         return
@@ -68,6 +73,12 @@ def require_answers(
         f"{command} --accept {','.join(questions)}",
         omissions=list(questions),
     )
+
+
+def _is_answered(question: Question, environment: str, provided: set[str]) -> bool:
+    if environment in question.remaining:
+        return provided.issuperset(question.remaining[environment])
+    return bool(question.needs) and provided.issuperset(question.needs)
 
 
 def asks_for(project_dir: Path, file: str) -> bool:

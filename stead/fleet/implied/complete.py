@@ -16,6 +16,7 @@ from stead.fleet import placement
 from stead.fleet.fleet_file import FleetFile
 from stead.fleet.implied.databases import imply_databases
 from stead.fleet.implied.logins import list_clients, warn_about_missing_binds
+from stead.fleet.implied.own_secrets import imply_own_secrets
 from stead.fleet.implied.ports import imply_ports
 from stead.fleet.implied.routes import imply_routes
 from stead.fleet.implied.settings import Inputs, combine
@@ -46,7 +47,12 @@ def complete_file(
     clients = list(list_clients(inputs))
     servers = {client.server for client in clients if client.is_implied}
     implied = combine(
-        [*imply_routes(inputs), *imply_databases(inputs, clients), *imply_ports(inputs, servers)]
+        [
+            *imply_routes(inputs),
+            *imply_databases(inputs, clients),
+            *imply_own_secrets(inputs, {client.service for client in clients if client.is_implied}),
+            *imply_ports(inputs, servers),
+        ]
     )
     completed = replace(
         fleet,

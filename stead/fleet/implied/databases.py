@@ -18,7 +18,6 @@ from typing import Final
 
 from hart.runtime.backing_services import BACKING_SERVICES
 from hart.runtime.server_login import TABLE
-from stead.fleet.fleet_file import SecretEntry, SecretKey, to_variable
 from stead.fleet.implied.logins import Client
 from stead.fleet.implied.settings import Implied, Inputs, KeyPath
 from steadlib.errors import ConfigError
@@ -168,11 +167,11 @@ def _imply_password(
         )
         yield Implied(notes=(note,))
         return
-    keys = [_build_key(inputs, first.server, ".".join(server_path))]
+    keys = [inputs.build_key(first.server, ".".join(server_path))]
     for client in clients:
-        keys.append(_build_key(inputs, client.service, f"{client.kind}.password"))
+        keys.append(inputs.build_key(client.service, f"{client.kind}.password"))
         yield _imply_names(inputs, client)
-    yield _imply_secret(inputs, f"{first.service}_{first.kind}", keys)
+    yield inputs.generate(f"{first.service}_{first.kind}", keys)
 
 
 def _imply_names(inputs: Inputs, client: Client) -> Implied:
@@ -199,20 +198,5 @@ def _imply_access(inputs: Inputs, server: str, clients: Sequence[Client]) -> Ite
         yield inputs.offer(server, {(settings.listen_key,): settings.all_interfaces_value})
     is_postgresql = settings.name == "postgresql"
     if is_replicated and is_postgresql and not inputs.is_chosen(server, (REPLICATION_KEY,)):
-        key = _build_key(inputs, server, REPLICATION_KEY)
-        yield _imply_secret(inputs, f"{server}_replication", [key])
-
-
-def _build_key(inputs: Inputs, service: str, key: str) -> SecretKey:
-    group = inputs.get_group(service)
-    return SecretKey(group, key, inputs.fleet.reader_roles[group])
-
-
-def _imply_secret(inputs: Inputs, name: str, keys: Sequence[SecretKey]) -> Implied:
-    if to_variable(name) in map(to_variable, inputs.fleet.secrets):
-        raise ConfigError(
-            f"{inputs.fleet.source} [secret.{name}]",
-            f"has the name of the password that Stead generates for {keys[-1]}",
-            next="rename the table",
-        )
-    return Implied(secrets={name: SecretEntry(keys=tuple(keys), is_generated=True)})
+        key = inputs.build_key(server, REPLICATION_KEY)
+        yield inputs.generate(f"{server}_replication", [key])

@@ -5,6 +5,7 @@ or `redis`. The fleet provides its login if the bound server is a service of the
 
 - The user provides the password, in the file or by hand.
 - The client already runs with that bind and without a password.
+- No host of the client or of the server is in the file, so that none could read the password.
 
 The names are those in the client's [config] table, or else those that its package declares. A
 generic name, such as `app` or `postgres`, is replaced with the service's name if the package allows
@@ -81,6 +82,7 @@ def _build_client(inputs: Inputs, name: str, kind: str, server: str) -> Client:
     has_password = inputs.read_stored(name, (kind, "password")) is not None
     is_implied = not inputs.is_chosen(name, (kind, "password"))
     is_implied = is_implied and (has_password or not _runs_with_bind(inputs, name, kind))
+    is_implied = is_implied and all(map(inputs.can_read_secrets, (name, server)))
     user, database = declared.user, declared.database
     if is_implied and has_password:
         _refuse_other_names(inputs, name, kind)

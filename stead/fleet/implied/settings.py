@@ -7,14 +7,15 @@ follows.
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Mapping
+from collections.abc import Iterable, Mapping, Sequence
 from typing import Any
 
 from msgspec import Struct
 
 from stead.fleet.configuration import read_config
-from stead.fleet.fleet_file import FleetFile, SecretEntry
+from stead.fleet.fleet_file import FleetFile, SecretEntry, SecretKey, to_variable
 from stead.fleet.ring import RingState
+from steadlib.errors import ConfigError
 from supervisor.cli.host.host_plan import get_path
 from supervisor.features.fleet.core.needs import PackageNeeds
 from supervisor.model.spec.spec import ServiceGroup
@@ -88,6 +89,29 @@ class Inputs(Struct, frozen=True, kw_only=True):
         """Imply those of the values for which the user has not chosen another."""
         unset = {path: value for path, value in values.items() if not self.is_chosen(service, path)}
         return Implied(values={self.get_group(service): unset})
+
+    def build_key(self, service: str, key: str) -> SecretKey:
+        group = self.get_group(service)
+        return SecretKey(group, key, self.fleet.reader_roles[group])
+
+    def generate(self, name: str, keys: Sequence[SecretKey]) -> Implied:
+        """Imply a secret with a generated value."""
+        if to_variable(name) in map(to_variable, self.fleet.secrets):
+            raise ConfigError(
+                f"{self.fleet.source} [secret.{name}]",
+                f"has the name of the secret that Stead generates for {keys[-1]}",
+                next="rename the table",
+            )
+        return Implied(secrets={name: SecretEntry(keys=tuple(keys), is_generated=True)})
+
+    def can_read_secrets(self, service: str) -> bool:
+        """Return whether a service has readers. A host that only claims its role is none."""
+        roles = self.fleet.reader_roles[self.get_group(service)]
+        return bool(self.fleet.list_hosts(roles) or self.fleet.aws_roles.keys() & roles)
+
+    def is_serving(self, service: str) -> bool:
+        group = self.state.get_declared_group(service) or self.get_group(service)
+        return bool(self.state.get_group(group).serving)
 
     def is_running(self, service: str) -> bool:
         group = self.state.get_declared_group(service) or self.get_group(service)

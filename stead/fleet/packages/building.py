@@ -23,6 +23,7 @@ from stead.hosts.build import Builder
 from stead.hosts.build_source import BuildSource
 from stead.hosts.login import Login
 from stead.hosts.operations import ListArtifacts, ReadFile
+from stead.hosts.plan_files import flatten
 from stead.hosts.plan_questions import require_answers
 from supervisor.features.fleet.core.state import HostSystem
 
@@ -58,6 +59,7 @@ class BuildJob(Struct, frozen=True):
                 accepted,
                 command="stead apply fleet.toml",
                 set_command="add to the service's [config] table:",
+                provided_keys=self._list_provided_keys(),
             ),
         )
         return Builder(self.site.open_builder(self.target, list(self.hosts)), source)
@@ -68,6 +70,12 @@ class BuildJob(Struct, frozen=True):
         if plan.is_included:
             return builder.build_included_plan(plan.text, force=force)
         return builder.build_application(force=force)
+
+    def _list_provided_keys(self) -> list[str]:
+        group = self.fleet.services[self.service].spec.service_group
+        secret_keys = [key.key for key in self.fleet.secret_keys if key.group == str(group)]
+        stated = flatten(self.fleet.desired.config.get(group, {}))
+        return [*secret_keys, *(key for key, _ in stated)]
 
     def _provide_directory(self) -> Path:
         """Return the plan's directory. A shipped plan is copied, because a build may edit it."""

@@ -30,6 +30,7 @@ from builder.inputs.scope import find_scope, resolve, walk_filtered
 from builder.plan.folder import FILES, NOT_OF_THE_PLAN, PlanPlace, locate, read_optional, read_text
 from builder.plan.model import Plan
 from builder.plan.plan_toml import read_build_toml, read_plan
+from builder.plan.questions import QUESTIONS_FILE
 from builder.source.folder import select_files
 from hart.editor_files import is_editor_file
 from hart.image.build_values import locate_files, read_values
@@ -106,7 +107,8 @@ def read_sources(
     for folder in plan.folders:
         found.update(select_files(folder, application, without=list(skipped)).files)
     secrets = locate_files(plan.image.secrets.values() if plan.image else (), application)
-    uncounted = {*skipped, *secrets.values()}
+    # Accepting an omission edits the questions, which no build reads.
+    uncounted = {*skipped, *secrets.values(), resolve(place.directory / QUESTIONS_FILE)}
     named = {path for top in scope.named & tops for path in _walk_written(top, scope.outputs)}
     base = resolve(source.directory)
     return Sources(

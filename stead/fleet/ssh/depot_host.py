@@ -11,6 +11,7 @@ from collections.abc import Sequence
 from stead.fleet.fleet_file import DEPOT_ROLE, FleetFile, find_depot_host
 from supervisor.features.fleet.core import depot_access
 from supervisor.features.fleet.core.declaration import Declaration
+from supervisor.features.fleet.core.releases import is_bundled
 from supervisor.features.fleet.messages import FleetState
 
 
@@ -43,7 +44,10 @@ def choose_depot_host(
     previous = find_declared_depot_host(declaration)
     # A new depot is filled from the archives that hosts have installed, which restores releases but
     # not channels. A service without a plan may follow one, so then the depot's host is awaited.
-    may_move = fleet.plans.keys() == fleet.services.keys()
+    may_move = all(
+        name in fleet.plans or is_bundled(service.spec.ident)
+        for name, service in fleet.services.items()
+    )
     if previous in usable or (previous in fleet.ssh_hosts and not may_move):
         return previous
     return next(iter(usable), "")

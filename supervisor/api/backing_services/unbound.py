@@ -12,7 +12,6 @@ package declares it as a *bind*, which the service's spec file connects to a ser
 from __future__ import annotations
 
 import errno
-import re
 import socket
 from collections.abc import Callable, Collection, Iterable, Mapping
 from typing import Final
@@ -22,7 +21,7 @@ from msgspec import structs
 from hart.config.layers import host_layers, layered
 from hart.config.schema import Schema
 from hart.config.schema_messages import name
-from hart.config.secret_names import is_internal_secret
+from hart.config.secret_names import is_session_key
 from hart.config.secret_reference import references
 from hart.ident import Ident
 from hart.installed.tree import InstalledPackage
@@ -50,9 +49,6 @@ from supervisor.model.spec.spec import (
 )
 from supervisor.ring.lookup import find_member
 
-# Matches the keys for which frameworks have a publicly known default, or no default. Examples are
-# `secret_key_base` and `env.APP_KEY`.
-SESSION_KEY_PATTERN: Final = re.compile(r"(?i)secret|(?:^|\.)app_key$")
 PORT_ATTEMPTS_MAX: Final = 200  # The number of ports to try, counting up from the default port.
 
 
@@ -245,11 +241,7 @@ def find_unset_secrets(host: Host, group: ServiceGroup, package: InstalledPackag
     # `name` formats a key path as a dotted key.
     secret_reference_keys = {name(path) for path in references(table)}
     configured_keys = overridden_keys | secret_reference_keys
-    return [
-        key
-        for key in sorted(schema.secrets() - configured_keys)
-        if is_internal_secret(key) and SESSION_KEY_PATTERN.search(key)
-    ]
+    return list(filter(is_session_key, sorted(schema.secrets() - configured_keys)))
 
 
 def describe_need(

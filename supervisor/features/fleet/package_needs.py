@@ -6,6 +6,7 @@ import json
 import re
 from typing import Any
 
+from hart.config.secret_names import is_internal_secret, is_session_key
 from hart.runtime.allowed_hosts import ALLOWED_HOSTS_VARIABLES
 from hart.runtime.backing_services import BACKING_SERVICES
 from hart.runtime.server_login import TABLE, read_declared_login
@@ -32,11 +33,19 @@ def read_needs(release: ReleaseSettings) -> PackageNeeds:
             if kind in binds and server.password_key and "password" in _get_table(release, kind)
         },
         allowed_hosts=tuple(name for name in ALLOWED_HOSTS_VARIABLES if name in variables),
+        own_secrets=_list_own_secrets(release),
         port=(parse_port(defaults.get("port")) or 0) if "port" in metadata.exports.values() else 0,
         has_exports=bool(metadata.exports),
         has_login_table=is_server and TABLE in defaults,
         separates_accounts=is_server and bool(release.schema) and _accepts(release, own_database),
     )
+
+
+def _list_own_secrets(release: ReleaseSettings) -> tuple[str, ...]:
+    secrets = release.schema.secrets() if release.schema else set()
+    required = (problem.key for problem in release.list_problems({}) if problem.is_missing)
+    keys = {*filter(is_session_key, secrets), *filter(is_internal_secret, required)}
+    return tuple(sorted(key for key in keys if "*" not in key))
 
 
 def _get_table(release: ReleaseSettings, kind: str) -> dict[str, Any]:

@@ -108,6 +108,11 @@ def test_the_logins_stay_while_no_package_can_be_read(fleet):
     apply(fleet, text, "--dry-run")
 
 
+def test_a_client_without_hosts_needs_no_password(fleet):
+    publish_client(fleet, "shop")
+    apply(fleet, build_file(declare("shop", role="spare"), "[role.spare]\n"), "--yes")
+
+
 def test_the_exported_file_applies_without_a_change(fleet):
     publish_client(fleet, "shop")
     apply(fleet, build_file(declare("shop")), "--yes")

@@ -76,6 +76,18 @@ def test_deleting_a_sites_keys_removes_what_they_implied_and_keeps_manual_settin
     assert not any("web-server" in host.internals.services for host in fleet.hosts)
 
 
+def test_a_new_site_gets_a_session_key_that_a_serving_one_never_had(fleet):
+    variables = {"env": {"properties": {"SECRET_KEY": {"type": "string", "secret": True}}}}
+    schema = json.dumps({"additionalProperties": True, "properties": variables})
+    fleet.publish("t/web/2", {"config.schema.json": schema})
+    apply(fleet, build_file(declare(keys="")), "--yes")
+    text = build_file(declare(), declare("blog", f'domains = ["blog.{DOMAIN}"]'))
+    apply(fleet, text, "--yes")
+    assert "env" not in read_stored_config(fleet, "shop.default")
+    assert list(read_stored_config(fleet, "blog.default")["env"]["SECRET_KEY"]) == ["secret"]
+    apply(fleet, text, "--dry-run")
+
+
 def test_a_service_that_returns_without_domains_has_no_routes(fleet):
     other = declare("blog", f'domains = ["blog.{DOMAIN}"]\n[config."blog.default"]\nport = 9000')
     apply(fleet, build_file(declare(), other), "--yes")

@@ -1,4 +1,4 @@
-"""What a package needs from a fleet: logins on its servers, its allowed hosts and a port.
+"""What a package needs from a fleet: logins on its servers, allowed hosts, secrets and a port.
 
 `stead apply` derives settings from these facts. The declaration keeps them, so that the settings
 stay the same while a package cannot be read.
@@ -36,6 +36,7 @@ class PackageNeeds(Struct, frozen=True, kw_only=True, omit_defaults=True):
     Attributes:
         logins: By the name of the bind, which is also that of the server's package.
         allowed_hosts: The variables in which the application expects its domains.
+        own_secrets: The keys, such as Django's SECRET_KEY, for which any random value works.
         port: The default of its setting `port`, if that is exported.
         has_login_table: Whether it is a server with an `[application]` table.
         separates_accounts: Whether it is a server whose accounts can have private databases.
@@ -44,6 +45,7 @@ class PackageNeeds(Struct, frozen=True, kw_only=True, omit_defaults=True):
     release: str
     logins: dict[str, NeededLogin] = {}
     allowed_hosts: tuple[str, ...] = ()
+    own_secrets: tuple[str, ...] = ()
     port: int = 0
     has_exports: bool = False
     has_login_table: bool = False

@@ -2,7 +2,7 @@ import os
 
 import dj_database_url
 
-SECRET_KEY = "only for tests"
+SECRET_KEY = os.environ["SECRET_KEY"]
 ALLOWED_HOSTS = os.environ.get("ALLOWED_HOSTS", "").split(",")
 ROOT_URLCONF = "shop.orders"
 WSGI_APPLICATION = "shop.wsgi.application"
