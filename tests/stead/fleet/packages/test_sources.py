@@ -1,13 +1,17 @@
 """The hash of a plan's sources, which decides whether `stead apply` builds."""
 
 import shutil
+from functools import partial
 
 import pytest
 
+from builder.plan.questions import QUESTIONS_FILE, Question, render_questions
 from stead.clones import run_git
 from stead.fleet.fleet_file import parse_fleet_file
 from stead.fleet.packages.sources import read_sources
 from stead.fleet.plan_source import PlanSource
+from stead.hosts.plan_questions import require_answers
+from steadlib.errors import ConflictError
 from tests.support.errors import raises_error
 
 TARGET = "x86_64-linux"
@@ -74,7 +78,9 @@ def test_a_revert_returns_to_the_earlier_hash(clone):
     assert read(clone).key == first
 
 
-@pytest.mark.parametrize("name", ["debug.log", "fleet.toml", "staging.toml", ".stead/shop/lock"])
+@pytest.mark.parametrize(
+    "name", ["debug.log", "fleet.toml", "staging.toml", ".stead/shop/lock", "questions.toml"]
+)
 def test_ignored_files_fleet_files_and_local_state_do_not_count(clone, name):
     before = read(clone).key
     write(clone / name, "[hosts]\nh1 = []\n")
@@ -158,3 +164,12 @@ def test_a_directory_without_a_plan_is_refused(tmp_path, plan):
     (tmp_path / "empty").mkdir()
     with raises_error("not_found", thing=str(tmp_path / plan)):
         read(tmp_path, plan)
+
+
+def test_a_fleet_file_answers_a_question_about_a_variable(tmp_path):
+    question = Question("MAIL_KEY is not set", "stead set MAIL_KEY", ["env.MAIL_KEY"], True)
+    write(tmp_path / "habitat" / QUESTIONS_FILE, render_questions({"mail": question}))
+    check = partial(require_answers, tmp_path, "production", (), command="", set_command="")
+    with pytest.raises(ConflictError):
+        check(provided_keys=["env.OTHER"])
+    check(provided_keys=["env.MAIL_KEY"])
