@@ -24,7 +24,7 @@ from stead.fleet.fleet_file import FleetFile
 from stead.fleet.implied.complete import complete_file
 from stead.fleet.implied.needs import fetch_needs
 from stead.fleet.packages.releases import BuildOptions, ReleaseFinder, Releases
-from stead.fleet.packages.site import Site
+from stead.fleet.packages.site import NetworkAccess, Site
 from stead.fleet.placement import HostSetup
 from stead.fleet.plan import FleetPlan, PlanInputs, build_plan, hide_placeholders
 from stead.fleet.ring import Ring, RingState, build_too_old_error
@@ -86,6 +86,8 @@ def apply_to_ring(
     lacks_packages = plan.has_unchecked_groups and setup.depot_url and not state.fleet.revision
     if lacks_packages and not (options.dry_run and fleet.plans):
         return publish_depot(ring, fleet, options, setup, site)
+    if site.network is not None:
+        plan.steps.extend(site.network.plan(plan.declaration, plan.state))
     plan.steps[:0] = plan_undo(find_undone_revision(plan, options))
     setup = replace(setup, steps=(*setup.steps, *releases.steps))
     show_heading(fleet.name or state.fleet.ring, options.clone)
@@ -100,7 +102,7 @@ def apply_to_ring(
         for obstacle in plan.secrets.obstacles:
             warn(with_next(obstacle))
     else:
-        revision = run_plan(ring, plan, options)
+        revision = run_plan(ring, plan, options, site.network)
         if setup.failures:
             raise joined(setup.failures)
         delete_old_builds(plan, site)
@@ -207,7 +209,9 @@ def read_plan(
     return replace(plan, notes=[*notes, *plan.notes], drift=[*plan.drift, *releases.drift])
 
 
-def run_plan(ring: Ring, plan: FleetPlan, options: ApplyOptions) -> int:
+def run_plan(
+    ring: Ring, plan: FleetPlan, options: ApplyOptions, network: NetworkAccess | None = None
+) -> int:
     """Confirm and run the steps, wait for the hosts, and return the revision."""
     if plan.secrets.obstacles:
         raise joined(plan.secrets.obstacles)
@@ -220,6 +224,8 @@ def run_plan(ring: Ring, plan: FleetPlan, options: ApplyOptions) -> int:
     secrets = SecretRunner(ring, plan.secrets, log)
     secrets.prepare(can_prompt=options.can_prompt)
     run_certificate_steps(ring, plan.certificates, log)
+    if network is not None:
+        network.prepare()
     revision = publish(ring, plan, options) if can_publish else plan.state.fleet.revision
     secrets.grant_access()
     wait = AwaitFleet(revision=revision, wait_s=options.wait_s, known_drift=plan.drift)
@@ -229,6 +235,8 @@ def run_plan(ring: Ring, plan: FleetPlan, options: ApplyOptions) -> int:
     if options.wait_s:
         ring.send(wait)
         secrets.remove_access()
+        if network is not None:
+            network.finish()
     else:
         refuse_held_groups(plan, revision)
     return revision

@@ -40,6 +40,7 @@ from supervisor.features.fleet.planning_messages import (
 from supervisor.features.notifications.message import SECRETS_GROUP, URL_SECRET_NAME
 from supervisor.model.messages.host_file import GetHostState
 from supervisor.model.reverse_proxy import PROXY_GROUP
+from supervisor.model.private_network import NETWORK_GROUP
 from supervisor.model.spec.spec import ServiceSpec, Topology
 
 
@@ -59,7 +60,7 @@ def export_fleet(ring: Ring) -> dict[str, Any]:
     for group, facts in state.facts.groups.items():
         if group in drafts:
             drafts[group].config = facts.config or ""
-        elif facts.members:
+        elif facts.members and group != NETWORK_GROUP:
             warn(f"{group} is not included, because it was loaded by hand")
     document: dict[str, Any] = {
         "fleet": export_settings(declaration, state),

@@ -1,4 +1,4 @@
-"""Start a host's supervisor, and check that it has joined a ring."""
+"""Start a host's supervisor, and check that it has joined a ring and has the ring's documents."""
 
 from __future__ import annotations
 
@@ -6,14 +6,30 @@ import time
 from collections.abc import Mapping, Sequence
 from typing import Final
 
+from hart.toml import dumps
 from stead.hosts.host import HostConnection
 from stead.hosts.operations import GetBuild, ListVersions, StartSupervisor, UpgradeSupervisor
-from steadlib.errors import UnavailableError
+from steadlib.errors import LimitError, UnavailableError
+from steadlib.limits import GROUP_CONFIG_MAX
 from steadlib.polling import poll_until
 from supervisor.model.messages.ring import ListMembers
 from supervisor.model.messages.supervisor import GetSupervisorStatus
 
 GOSSIP_TIMEOUT_S: Final = 60.0
+
+
+def encode_config(group: str, table: Mapping[str, object]) -> bytes:
+    """Encode a configuration as TOML, and raise LimitError if it is too large.
+
+    The size is checked here because the supervisor drops oversized requests.
+    """
+    body = dumps(table).encode()
+    if len(body) > GROUP_CONFIG_MAX:
+        raise LimitError(
+            f"configuration of {group}",
+            f"is {len(body)} bytes, but the limit is {GROUP_CONFIG_MAX}",
+        )
+    return body
 
 
 def wait_for_replication(source: HostConnection, hosts: Sequence[HostConnection]) -> None:

@@ -14,6 +14,7 @@ from stead.environments import PRODUCTION
 from stead.fleet.destination import select_fleet
 from stead.fleet.selector import Selector, has_project, selector_option
 from stead.fleet.ssh.connections import Connections
+from stead.fleet.ssh.network import are_links_up
 from stead.hosts.host import HostConnection, map_concurrently
 from stead.hosts.options import yes_option
 from stead.hosts.reboot import RebootedHosts, confirm_and_reboot
@@ -60,6 +61,7 @@ def connect(text: str) -> Iterator[RebootedHosts]:
             reboot_command="stead host reboot",
             lock=partial(connections.lock, fleet.ssh_hosts, "host reboot"),
             select_jobs=lambda host: {host: list(host.services)},
+            are_links_up=partial(are_links_up, connections.read_state(fleet.ssh_hosts[0])),
         )
 
 

@@ -16,11 +16,14 @@ from msgspec import Struct, field
 
 from depot.address import parse_server
 from stead.fleet.fleet_file import FleetFile
+from stead.fleet.ring import RingState
+from stead.fleet.steps import Step
 from stead.hosts.connection import Agent
 from stead.hosts.login import Login
 from stead.hosts.replies import Artifact
 from stead.hosts.ssh import Ssh
 from steadlib.errors import UsageError
+from supervisor.features.fleet.core.declaration import Declaration
 
 
 class Archives(NamedTuple):
@@ -52,6 +55,18 @@ class HostAccess(Protocol):
     def log_in_to_any(self, preferred: Sequence[str]) -> Ssh: ...
 
 
+class NetworkAccess(Protocol):
+    """The private network of the fleet's SSH hosts. The other methods carry out the last plan."""
+
+    def plan(self, declaration: Declaration, state: RingState) -> list[Step]: ...
+
+    def prepare(self) -> None:
+        """Do what must precede the revision."""
+
+    def finish(self) -> None:
+        """Do what must wait until the hosts follow the revision."""
+
+
 class Site(Struct, kw_only=True):
     """The machines of one fleet. `build_environ` has the variables of a build on this machine."""
 
@@ -60,6 +75,7 @@ class Site(Struct, kw_only=True):
     assume_yes: bool = False
     own_depot: OwnDepot | None = None
     hosts: HostAccess | None = None
+    network: NetworkAccess | None = None
     build_environ: Mapping[str, str] = {}
     builders: dict[str, Agent] = field(default_factory=dict)  # By target.
 

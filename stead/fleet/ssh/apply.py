@@ -19,6 +19,7 @@ from stead.fleet.packages.site import Site
 from stead.fleet.placement import HostSetup
 from stead.fleet.ring import Ring, RingState
 from stead.fleet.ssh.connections import Connections
+from stead.fleet.ssh.network import SshNetwork
 from stead.fleet.ssh.packages import SshDepot, SshHosts
 from stead.fleet.ssh.settled import find_settled_members
 from stead.fleet.ssh.setup import Setup
@@ -87,6 +88,7 @@ def apply_over_ssh(fleet: FleetFile, options: ApplyOptions) -> int:
             assume_yes=options.yes,
             own_depot=SshDepot(connections, setup.depot_host, setup.depot) if setup.depot else None,
             hosts=SshHosts(connections),
+            network=SshNetwork(setup, member_ids),
         )
         return apply_to_ring(SshRing(result, connections), fleet, options, result, site)
 

@@ -10,7 +10,7 @@ from stead.fleet.ring import RingState
 from stead.fleet.ssh.connections import Connections
 from stead.fleet.ssh.program_rules import Needs, ProgramGroup, choose_needs, list_outdated_hosts
 from stead.fleet.ssh.rules import HostSurvey
-from stead.hosts import nftables
+from stead.hosts import nftables, tunnels
 from stead.hosts.bundles.programs import Programs, choose_source
 from stead.hosts.bundles.sources import Sources
 from stead.hosts.program_services import TUNNEL_PACKAGE, build_load, find_newest
@@ -125,11 +125,8 @@ class HostPrograms:
     def _upgrade_tunnels(self, group: ProgramGroup) -> None:
         for entry in filter(self._connections.usable.__contains__, group.hosts):
             host = self._connections.open_member(entry)
-            row, newest = (
-                host.services.get(NETWORK_SERVICE),
-                self._find_newest(group.program, entry),
-            )
-            is_own = row is not None and f"{row.ident}/".startswith(f"{TUNNEL_PACKAGE}/")
-            if row is not None and is_own and newest not in (None, row.release):
+            if not tunnels.runs_tunnel(host):
+                continue
+            if self._find_newest(group.program, entry) != host.services[NETWORK_SERVICE].release:
                 host.say(f"upgrading {TITLES[group.program]}")
                 host.send(build_load(TUNNEL_PACKAGE, LoadOptions()))

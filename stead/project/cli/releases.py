@@ -10,6 +10,7 @@ from msgspec import Struct
 from stead.hosts.certificates import list_certificates
 from stead.hosts.host import map_concurrently
 from stead.hosts.options import show_equivalent_command
+from stead.hosts.ring import encode_config
 from stead.project import history
 from stead.project.agent_protocol.operations import GetInventory
 from stead.project.cli.operate import connect_hosts
@@ -235,7 +236,7 @@ def build_return_request(
     return StartRollout(
         group=project.group,
         release=release,
-        body=settings.encode_config(project.group, table) if changes_config else None,
+        body=encode_config(project.group, table) if changes_config else None,
         replace=changes_config,
         config=None if changes_config else host.services[project.service].config or None,
         policy=application.choose_rollback_policy(hosts),

@@ -17,6 +17,7 @@ from hart.config.secret_names import generate_secret
 from stead.hosts.host import map_concurrently
 from stead.hosts.options import show_equivalent_command, yes_option
 from stead.hosts.plan_files import PLAN_PATHS
+from stead.hosts.ring import encode_config
 from stead.hosts.ssh import is_interactive
 from stead.project.cli.operate import connect_hosts
 from stead.project.cli.options import env_option
@@ -372,7 +373,7 @@ def apply_changes(
             application.explain_failure_or_interrupt(hosts),
             follow_rollout(hosts, host) as on_progress,
         ):
-            body = settings.encode_config(group, table)
+            body = encode_config(group, table)
             policy = application.choose_rollout_policy(hosts)
             request = ApplyConfig(
                 group=group,

@@ -28,7 +28,7 @@ from hart.version import ident_key
 from stead.hosts import running_jobs
 from stead.hosts.host import map_concurrently
 from stead.hosts.operations import ReadLogs
-from stead.hosts.ring import GOSSIP_TIMEOUT_S, wait_for_replication
+from stead.hosts.ring import GOSSIP_TIMEOUT_S, encode_config, wait_for_replication
 from stead.project import desired_state, job_scopes, queries
 from stead.project.agent_protocol.operations import DescribePackage, GetInventory, HideSecrets
 from stead.project.configuration.project_file import Project
@@ -562,7 +562,7 @@ def roll_out(
         config_version = host.services[project.service].config or None
     say(f"rolling out {format_short_release(release)}")
     policy = choose_rollout_policy(hosts, release)
-    config_text = settings.encode_config(project.group, config_changes) if config_changes else None
+    config_text = encode_config(project.group, config_changes) if config_changes else None
     request = StartRollout(
         group=project.group,
         release=release,

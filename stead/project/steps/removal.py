@@ -18,7 +18,7 @@ from typing import Final
 
 from msgspec import structs
 
-from stead.hosts import running_jobs
+from stead.hosts import running_jobs, tunnels
 from stead.hosts.login import Login
 from stead.hosts.operations import StopSupervisor
 from stead.hosts.plan_files import flatten
@@ -356,7 +356,7 @@ def remove_leaving_hosts(hosts: Hosts, labels_to_purge: Collection[str]) -> None
 
 def runs_only_project(hosts: Hosts, host: Host) -> bool:
     own_services = select_project_services(hosts.project.service, host.services)
-    tunnel = [NETWORK_SERVICE] if private_network.runs_tunnel(host) else []
+    tunnel = [NETWORK_SERVICE] if tunnels.runs_tunnel(host) else []
     return host.services.keys() <= {*own_services, WEB_SERVER, *tunnel}
 
 

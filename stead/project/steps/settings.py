@@ -13,15 +13,13 @@ from getpass import getpass
 from typing import Any, Final, TypeVar
 
 from hart.config.secret_names import generate_secret, is_internal_secret, is_secret
-from hart.toml import dumps
-from stead.hosts.ring import wait_for_replication
+from stead.hosts.ring import encode_config, wait_for_replication
 from stead.hosts.ssh import is_interactive
 from stead.project.agent_protocol.operations import CompareSecrets, ReadConfig, StoreSecrets
 from stead.project.configuration import variables
 from stead.project.hosts import Host, Hosts
 from steadlib.cli.console import say
-from steadlib.errors import ConfigError, ConflictError, LimitError
-from steadlib.limits import GROUP_CONFIG_MAX
+from steadlib.errors import ConfigError, ConflictError
 from supervisor.base import clock
 from supervisor.cli.configuration.sealing import fetch_named_readers, seal_value
 from supervisor.features.notifications import message
@@ -47,20 +45,6 @@ def compute_rollout_timeout_s(hosts: Hosts) -> int:
 def read_applied_config(host: Host, group: str) -> dict[str, Any]:
     """Return a group's configuration, with references in place of secret values."""
     return host.call(ReadConfig(group))
-
-
-def encode_config(group: str, table: Mapping[str, object]) -> bytes:
-    """Encode a configuration as TOML, and raise LimitError if it is too large.
-
-    The size is checked here because the supervisor drops oversized requests.
-    """
-    body = dumps(table).encode()
-    if len(body) > GROUP_CONFIG_MAX:
-        raise LimitError(
-            f"configuration of {group}",
-            f"is {len(body)} bytes, but the limit is {GROUP_CONFIG_MAX}",
-        )
-    return body
 
 
 def apply_config(

@@ -45,6 +45,7 @@ from supervisor.features.fleet.messages import (
 )
 from supervisor.features.fleet.secrets.facts import list_diverged_secrets
 from supervisor.features.fleet.waiting import wait_for_revision
+from supervisor.model.private_network import NETWORK_GROUP
 from supervisor.model.spec.spec import ServiceGroup
 
 RECHECK_S: Final = 1.0
@@ -109,6 +110,8 @@ async def build_status(view: FleetView, problems: Sequence[Finding]) -> FleetSta
         for name in sorted(declaration.services)
     ]
     others = census.groups.keys() - {row.group for row in groups}
+    if declaration.protection.private_network:
+        others.discard(NETWORK_GROUP)  # The setup of the hosts loads the tunnel.
     return FleetStatus(
         groups=groups,
         undeclared=sorted(group for group in others if census.serving_members(group)),

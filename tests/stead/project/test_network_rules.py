@@ -8,7 +8,8 @@ from ipaddress import IPv4Address, IPv4Network
 
 from msgspec.structs import replace
 
-from stead.project import network_rules
+from stead.hosts import network_rules
+from stead.project.steps.private_network import bypasses_tunnel
 from supervisor.features.private_network.rules import Link, NetworkConfig, TunnelStatus
 
 EMPTY_CONFIG = NetworkConfig()
@@ -96,9 +97,9 @@ def test_failed_endpoint_is_replaced_by_private_address_or_cleared() -> None:
 
 def test_a_database_at_a_ring_address_bypasses_the_tunnel() -> None:
     config = network_rules.with_peers(EMPTY_CONFIG, "shop", build_statuses("a", "b"))
-    assert network_rules.bypasses_tunnel(config, "id 192.0.2.1:5432")
-    assert not network_rules.bypasses_tunnel(config, f"id {config.hosts['a'].address}:5432")
-    assert not network_rules.bypasses_tunnel(config, "")
+    assert bypasses_tunnel(config, "id 192.0.2.1:5432")
+    assert not bypasses_tunnel(config, f"id {config.hosts['a'].address}:5432")
+    assert not bypasses_tunnel(config, "")
 
 
 def test_a_project_that_leaves_keeps_the_hosts_of_other_projects_connected() -> None:

@@ -12,6 +12,7 @@ from urllib.parse import urlsplit
 import pytest
 from msgspec.structs import replace
 
+from stead.hosts import tunnels
 from stead.project import recovery
 from stead.project.agent_protocol.replies import Package
 from stead.project.configuration.project_file import Project
@@ -314,8 +315,8 @@ def test_a_rebooted_host_has_recovered_when_it_reaches_all_other_hosts(ring: Fak
 def test_a_deployment_fails_while_a_tunnel_in_use_is_broken(
     ring: FakeRing, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(private_network, "HANDSHAKE_TIMEOUT_S", 0)
-    monkeypatch.setattr(private_network, "TEST_TIMEOUT_S", 0)
+    monkeypatch.setattr(tunnels, "HANDSHAKE_TIMEOUT_S", 0)
+    monkeypatch.setattr(tunnels, "TEST_TIMEOUT_S", 0)
     first, second, _ = ring.hosts
     deploy(ring, TUNNEL_ON, [first, second])
     config = ring.read_config(NETWORK_GROUP)
@@ -355,8 +356,8 @@ def test_tolerated_broken_link_fails_final_check(
     """A broken link to the data host (peer 0) is tolerated only with `force`, unlike other
     links.
     """
-    monkeypatch.setattr(private_network, "HANDSHAKE_TIMEOUT_S", 0)
-    monkeypatch.setattr(private_network, "TEST_TIMEOUT_S", 0)
+    monkeypatch.setattr(tunnels, "HANDSHAKE_TIMEOUT_S", 0)
+    monkeypatch.setattr(tunnels, "TEST_TIMEOUT_S", 0)
     hosts, third = deploy(ring, TUNNEL_ON, ring.hosts), ring.hosts[2]
     third.links = third.probe() | {ring.hosts[peer].member_id: Link(state="unreachable")}
     private_network.set_up(hosts, hosts.configured, force=force)

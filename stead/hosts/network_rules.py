@@ -1,6 +1,6 @@
-"""Choose the addresses and endpoints of a project's private network, and edit its configuration.
+"""Choose the addresses and endpoints of a private network, and edit its configuration.
 
-All projects of a ring share one configuration, in which each project has a network of its own.
+A ring has one configuration, in which its fleet and each of its projects have their own network.
 Hosts are identified by their member IDs.
 """
 
@@ -66,7 +66,7 @@ def choose_address(config: NetworkConfig, member_id: str) -> str:
     """Return a free address, or "" if there is none.
 
     The search starts at a hash of the ID. A new host thus rarely gets the address of a former host,
-    or one that another project assigns at the same time.
+    or one that another command assigns at the same time.
     """
     network = IPv4Network(config.range)
     taken = {host.address for host in config.hosts.values()}
@@ -111,34 +111,6 @@ def list_failed_peers(statuses: Statuses) -> set[str]:
         for peer, link in status.links.items()
         if peer in statuses and (link.state != "up" or link.preferred)
     }
-
-
-def get_database_ip(database: str) -> str:
-    return database.partition(" ")[2].rpartition(":")[0]
-
-
-def bypasses_tunnel(config: NetworkConfig, database: str) -> bool:
-    """Return whether a recorded database, `HOST_ID IP:PORT`, has an address outside the tunnel."""
-    ip = get_database_ip(database)
-    return ip not in {"", "127.0.0.1", *(host.address for host in config.hosts.values())}
-
-
-def will_change(
-    config: NetworkConfig, name: str, members: set[str], *, is_on: bool, database: str
-) -> bool:
-    """Return whether a deployment to exactly these hosts changes the project's network.
-
-    `database` is the recorded database, as in `bypasses_tunnel`.
-    """
-    if (network := config.networks.get(name)) is None:
-        return is_on and len(members) > 1
-    if set(network.peers) - members:
-        return True
-    if is_on:
-        return set(network.users) != members
-    # The hosts stay connected while a DATABASE_URL that was set by hand has a tunnel address.
-    addresses = {host.address for host in config.hosts.values()}
-    return bool(network.users) or get_database_ip(database) not in addresses
 
 
 def with_peers(

@@ -1,0 +1,215 @@
+"""Give a fleet's SSH hosts the private network that the file asks for.
+
+`prepare` runs before the revision is published. It connects new hosts, adds new groups and moves
+the traffic, so that a new service has its final address from its first start. `finish` runs once
+the hosts follow the revision, and removes what no service uses any more. Both can be repeated.
+"""
+
+from __future__ import annotations
+
+import time
+from collections.abc import Collection, Iterable, Mapping
+from contextlib import suppress
+from typing import Final
+
+from stead.clones import get_deployer_name
+from stead.fleet.placement import place_services
+from stead.fleet.ring import RingState
+from stead.fleet.ssh import network_plan
+from stead.fleet.ssh.network_plan import FLEET_NETWORK, NetworkPlan, get_network
+from stead.fleet.ssh.setup import Setup
+from stead.fleet.steps import Step
+from stead.hosts import network_rules, tunnels
+from stead.hosts.host import HostConnection, map_concurrently
+from steadlib.cli.console import say, warn
+from steadlib.cli.live_line import show_still_running
+from steadlib.errors import ServiceError, SteadError, UnavailableError
+from steadlib.polling import poll_until
+from supervisor.features.fleet.core.declaration import Declaration
+from supervisor.features.private_network.rules import Link, NetworkConfig
+
+RESTART_TIMEOUT_S: Final = 180.0  # The time for each host, because they restart in turns.
+POLL_S: Final = 0.5
+
+
+class SshNetwork:
+    """The private network during one `stead apply`. `member_ids` has the usable hosts."""
+
+    def __init__(self, setup: Setup, member_ids: Mapping[str, str]) -> None:
+        self._setup, self._connections = setup, setup.connections
+        self._entries = {member_id: entry for entry, member_id in member_ids.items()}
+        self._plan = NetworkPlan()
+        self._placement: dict[str, set[str]] = {}  # The declared hosts of each group.
+        self._broken_link: UnavailableError | None = None
+
+    def plan(self, declaration: Declaration, state: RingState) -> list[Step]:
+        network_plan.check_names(declaration, self._setup.fleet.source)
+        unlinked = self._list_unlinked(state) if declaration.protection.private_network else []
+        self._plan = network_plan.plan_network(declaration, state, self._entries, unlinked)
+        self._placement = {
+            str(declaration.services[name].parse().service_group): hosts
+            for name, hosts in place_services(declaration, state).items()
+        }
+        return list(network_plan.list_steps(self._plan, state))
+
+    def prepare(self) -> None:
+        plan = self._plan
+        if plan.joining or plan.broken:
+            self._connect()
+        if plan.joining:
+            self._admit(plan.joining)
+        elif plan.added_groups:
+            receivers = set[str]().union(*(self._placement[group] for group in plan.added_groups))
+            self._move(get_network(self._read_config()).users, receivers)
+        elif plan.stops_encrypting:
+            say("moving traffic out of the private network")
+            self._move((), self._entries)
+
+    def finish(self) -> None:
+        plan = self._plan
+        if plan.leaving or plan.removed_groups or plan.idle:
+            self._remove_unused()
+        if self._broken_link is not None:
+            self._broken_link.cause += "; the rest of the file was applied"
+            raise self._broken_link
+
+    @property
+    def _contact(self) -> HostConnection:
+        return self._connections.open_member(self._connections.contact)
+
+    def _read_state(self) -> RingState:
+        return self._connections.read_state(self._connections.contact)
+
+    def _read_config(self) -> NetworkConfig:
+        return network_plan.read_config(self._read_state())
+
+    def _open(self, member_ids: Iterable[str]) -> list[HostConnection]:
+        wanted = set(member_ids)
+        entries = [entry for member_id, entry in self._entries.items() if member_id in wanted]
+        return map_concurrently(entries, self._connections.open_member)
+
+    def _build_writer(self, receivers: Iterable[str]) -> tunnels.ConfigWriter:
+        user_name = get_deployer_name(self._setup.fleet.directory)
+        return tunnels.ConfigWriter(self._contact, self._open(receivers), user_name)
+
+    def _list_unlinked(self, state: RingState) -> list[str]:
+        """Return the users that the contact does not reach. Asking all hosts would need logins."""
+        contact, users = self._contact, get_network(network_plan.read_config(state)).users
+        if contact.member_id not in users:
+            return []
+        with suppress(SteadError):
+            status = tunnels.read_status(contact)
+            if not status.error:
+                peers = set(users) - {contact.member_id}
+                return [peer for peer in peers if status.links.get(peer, Link()).state != "up"]
+        return [contact.member_id]
+
+    def _load_tunnel(self, host: HostConnection) -> None:
+        entry = self._entries[host.member_id]
+        if entry not in self._setup.surveys:
+            self._setup.survey_host(entry)
+        host.refresh_services()
+        installed = self._setup.surveys[entry].system.program_idents
+        tunnels.load_service(host, installed, self._setup.fleet.source)
+
+    def _connect(self) -> None:
+        """Test the links of all hosts. A broken link that is already in use holds up no edit."""
+        config, writer = self._read_config(), self._build_writer(self._entries)
+        tunnels.check_range(config, self._contact.label)
+        members = writer.receivers
+        with tunnels.connect(writer, config, FLEET_NETWORK, members, self._load_tunnel) as test:
+            if (error := test.error) is None:
+                return
+            error.next = (
+                f"{error.next}, and apply the file again; or set private-network = false in "
+                "[fleet] on a network that you trust"
+            )
+            if not test.is_in_use:
+                error.cause += "; no traffic was moved, and nothing was published"
+                raise error
+            warn(str(error))
+            self._broken_link = error
+
+    def _admit(self, joining: Collection[str]) -> None:
+        state = self._read_state()
+        users = set(get_network(network_plan.read_config(state)).users)
+        serving = [state.get_group(group).serving for group in sorted(self._plan.groups)]
+        if any(member in joining for members in serving for member in members):
+            say("moving traffic into the private network")
+        if first := network_plan.choose_first_movers(joining, serving):
+            self._move(users | first, self._entries)
+        self._move(users.union(joining), self._entries)
+
+    def _move(self, users: Collection[str], receivers: Iterable[str]) -> None:
+        """Set the users, add the new groups, and wait for the services that get new addresses."""
+        before = self._read_state()
+        config = network_plan.read_config(before)
+        if FLEET_NETWORK not in config.networks:
+            return  # No host could be set up.
+        groups = sorted(self._plan.groups.union(get_network(config).groups))
+        moved = network_rules.with_users(config, FLEET_NETWORK, users, groups)
+        self._build_writer(receivers).write(config, moved)
+        self._await_restarts(before, config, moved)
+
+    @show_still_running("the move of the traffic")
+    def _await_restarts(self, before: RingState, old: NetworkConfig, new: NetworkConfig) -> None:
+        """Wait for the members that were serving. A broken one must not delay its own repair."""
+        serving = {
+            group: self._entries.keys() & before.get_group(group).serving
+            for group in get_network(new).groups
+        }
+        movers = network_plan.list_movers(serving, old, new)
+        if not movers:
+            return
+        hosts = self._open({member_id for _, member_id in movers})
+        deadline = time.monotonic() + RESTART_TIMEOUT_S * len(hosts)
+        for _ in poll_until(deadline, POLL_S):
+            map_concurrently(hosts, HostConnection.refresh_services)
+            state = self._read_state()
+            rows = {
+                (row.group, host.member_id): row for host in hosts for row in host.services.values()
+            }
+            pending = network_plan.find_pending(serving, movers, rows, state, new)
+            if pending is None:
+                return
+        assert pending is not None
+        group, member_id = pending
+        entry = self._entries[member_id]
+        raise ServiceError(
+            f"{group} on {entry}",
+            "has not switched to its new addresses; nothing was published",
+            next=f"stead --on {entry} why {group.partition('.')[0]}; then apply the file again",
+        )
+
+    def _remove_unused(self) -> None:
+        plan, config = self._plan, self._read_config()
+        remaining = network_rules.without_peers(config, FLEET_NETWORK, plan.leaving)
+        if FLEET_NETWORK in remaining.networks:
+            users = get_network(remaining).users
+            remaining = network_rules.with_users(
+                remaining, FLEET_NETWORK, users, sorted(plan.groups)
+            )
+        unused = plan.leaving | plan.idle
+        writer = self._build_writer(unused)
+        writer.write(config, remaining)
+        entries = self._connections.former_members | self._entries
+        state = self._read_state()
+
+        def unload(member_id: str) -> None:
+            try:
+                host = self._connections.open_member(entries[member_id])
+                host.refresh_services()
+                if host.member_id == member_id:
+                    tunnels.unload_unused([host], remaining)
+            except SteadError as error:
+                warn(f"the tunnel of {entries[member_id]} stays loaded without peers: {error}")
+
+        map_concurrently(filter(state.is_reachable, unused.intersection(entries)), unload)
+
+
+def are_links_up(state: RingState, host: HostConnection) -> bool:
+    """Return whether a rebooted host reaches the hosts that were reachable in `state`."""
+    users = get_network(network_plan.read_config(state)).users
+    member_id = host.refresh_ring_status().member
+    peers = [user for user in users if user != member_id and state.is_reachable(user)]
+    return member_id not in users or tunnels.reaches_peers(host, peers)

@@ -1,0 +1,190 @@
+"""Compare a fleet's private network with its declaration.
+
+The network is called `FLEET_NETWORK`. Its peers and users are the listed hosts, and its groups are
+those of the declared services. A host that cannot be set up keeps its place, if it has one. Hosts
+are identified by their member IDs.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Collection, Iterable, Iterator, Mapping
+from typing import Final
+
+from msgspec import Struct
+
+from hart.toml import loads
+from stead.fleet.ring import RingState
+from stead.fleet.steps import Step
+from stead.hosts.tunnels import parse_config
+from steadlib.errors import FormatError
+from steadlib.listing import summarize_names
+from supervisor.features.fleet.core.declaration import Declaration
+from supervisor.features.private_network.rules import Network, NetworkConfig
+from supervisor.model.messages.service_status import ServiceRow
+from supervisor.model.private_network import NETWORK_GROUP, NETWORK_SERVICE
+
+FLEET_NETWORK: Final = "_fleet"  # The name of a project cannot begin with an underscore.
+SUBJECT: Final = "the private network"
+
+Member = tuple[str, str]  # A group and a member ID.
+Serving = Mapping[str, Collection[str]]  # The IDs of the serving members, by group.
+
+
+class NetworkPlan(Struct, frozen=True, kw_only=True):
+    """The differences between the network and a declaration.
+
+    Attributes:
+        groups: The groups that must take the tunnel.
+        joining: The hosts that become users.
+        broken: The users whose tunnel does not run, or has a link that is down.
+        stops_encrypting: Whether the traffic of all users leaves the tunnel.
+        leaving: The peers that are disconnected.
+        idle: The hosts whose tunnel belongs to no network.
+    """
+
+    groups: frozenset[str] = frozenset()
+    added_groups: frozenset[str] = frozenset()
+    removed_groups: frozenset[str] = frozenset()
+    joining: frozenset[str] = frozenset()
+    broken: frozenset[str] = frozenset()
+    stops_encrypting: bool = False
+    leaving: frozenset[str] = frozenset()
+    idle: frozenset[str] = frozenset()
+
+
+def read_config(state: RingState) -> NetworkConfig:
+    text = state.get_group(NETWORK_GROUP).config or ""
+    return parse_config(loads(text, thing=f"configuration of {NETWORK_GROUP}"), "a host")
+
+
+def get_network(config: NetworkConfig) -> Network:
+    return config.networks.get(FLEET_NETWORK, Network())
+
+
+def check_names(declaration: Declaration, source: str) -> None:
+    """Refuse a file that would overwrite the tunnel's service or configuration."""
+    is_taken = NETWORK_SERVICE in declaration.services or NETWORK_GROUP in declaration.config_scopes
+    if declaration.protection.private_network and is_taken:
+        raise FormatError(
+            source,
+            f"declares or configures {NETWORK_GROUP}, which belongs to {SUBJECT}",
+            next="rename the service; or remove the table, and set its keys with "
+            f"stead config apply {NETWORK_GROUP}",
+        )
+
+
+def plan_network(
+    declaration: Declaration, state: RingState, usable: Collection[str], unlinked: Collection[str]
+) -> NetworkPlan:
+    """Plan for the `usable` hosts. `unlinked` are the users that the contact does not reach."""
+    if NETWORK_SERVICE in declaration.services:
+        return NetworkPlan()  # The group and its configuration belong to another program.
+    config, tunnels = read_config(state), state.get_group(NETWORK_GROUP)
+    network = get_network(config)
+    if not declaration.protection.private_network:
+        # A host that was unreachable when the network was turned off still has the service.
+        managed = {host.member_id for host in state.fleet.declaration.hosts.values()}
+        idle = managed.intersection(tunnels.members, usable) - config.hosts.keys()
+        return NetworkPlan(
+            stops_encrypting=bool(network.users),
+            leaving=frozenset(network.peers),
+            idle=frozenset(idle if config.range else ()),
+        )
+    groups = frozenset(str(item.parse().service_group) for item in declaration.services.values())
+    listed = {host.member_id for host in declaration.hosts.values()}
+    users = frozenset(usable).intersection(network.users)
+    return NetworkPlan(
+        groups=groups,
+        added_groups=groups.difference(network.groups),
+        removed_groups=frozenset(network.groups) - groups,
+        joining=frozenset(usable) - users,
+        broken=users.difference(tunnels.serving) | users.intersection(unlinked),
+        leaving=frozenset(network.peers) - listed,
+    )
+
+
+def list_steps(plan: NetworkPlan, state: RingState) -> Iterator[Step]:
+    restarts = "the running services restart in turns with their new addresses"
+    if plan.joining:
+        reason = "traffic takes the tunnel once all links work"
+        if any(plan.joining.intersection(state.get_group(name).members) for name in plan.groups):
+            reason += f"; {restarts}"
+        yield Step("start", SUBJECT, reason, state.name_members(plan.joining))
+    if plan.broken:
+        reason = "the tunnel does not run, or a link is down"
+        yield Step("repair", SUBJECT, reason, state.name_members(plan.broken))
+    changes = [
+        f"{verb} {summarize_names(sorted(groups))}"
+        for verb, groups in (("add", plan.added_groups), ("remove", plan.removed_groups))
+        if groups
+    ]
+    if changes:
+        yield Step("change", SUBJECT, f"its groups differ: {'; '.join(changes)}")
+    if plan.stops_encrypting:
+        reason = f"the traffic between hosts will not be encrypted; {restarts}"
+        yield Step("stop", SUBJECT, reason, is_removal=True)
+    elif unused := plan.leaving | plan.idle:
+        yield Step("stop", SUBJECT, "the file does not need it there", state.name_members(unused))
+
+
+def choose_first_movers(joining: Collection[str], groups: Iterable[Collection[str]]) -> set[str]:
+    """Return the hosts whose traffic moves before that of the other `joining` hosts.
+
+    `groups` has the serving members of each group. A member that listens only on `sys.ip` refuses
+    connections until it has restarted, so a part of each group should move while the rest serves.
+    """
+    redundant = [set(members) for members in groups if len(members) > 1]
+    first: set[str] = set()
+    for members in redundant:
+        if not members.issubset(joining) or not members.isdisjoint(first):
+            continue
+        for member in sorted(members):
+            if not any(others <= first | {member} for others in redundant):
+                first.add(member)
+                break
+    return first
+
+
+def get_tunnel_address(config: NetworkConfig, group: str, member_id: str) -> str:
+    """Return the address of a group's member in any network, or "" if it uses its ring address."""
+    networks = config.networks.values()
+    is_user = any(member_id in item.users and group in item.groups for item in networks)
+    return config.hosts[member_id].address if is_user else ""
+
+
+def list_movers(serving: Serving, old: NetworkConfig, new: NetworkConfig) -> list[Member]:
+    """Return the members whose own address changes."""
+    return [
+        (group, member_id)
+        for group, member_ids in serving.items()
+        for member_id in sorted(member_ids)
+        if get_tunnel_address(old, group, member_id) != get_tunnel_address(new, group, member_id)
+    ]
+
+
+def find_pending(
+    serving: Serving,
+    movers: Collection[Member],
+    rows: Mapping[tuple[str | None, str], ServiceRow],
+    state: RingState,
+    config: NetworkConfig,
+) -> Member | None:
+    """Return a member that served before a move, and has yet to serve with its new addresses.
+
+    `rows` has the statuses of the movers. The ring tells whether their clients have restarted too.
+    """
+    for group, member_id in movers:
+        row = rows.get((group, member_id))
+        if row is None or row.desired == "down":
+            continue
+        has_tunnel_address = row.address == config.hosts[member_id].address
+        has_moved = has_tunnel_address == bool(get_tunnel_address(config, group, member_id))
+        if not (has_moved and row.ready) or row.earlier or row.next:
+            return group, member_id
+    for group, member_ids in serving.items():
+        facts = state.get_group(group)
+        # A job is a member only during its run.
+        for member_id in sorted(set(member_ids).intersection(facts.members)):
+            if member_id not in facts.serving and state.is_reachable(member_id):
+                return group, member_id
+    return None
