@@ -12,19 +12,22 @@ NETWORK_SERVICE: Final = "private-network"
 NETWORK_GROUP: Final = f"{NETWORK_SERVICE}.default"
 INTERFACE: Final = "stead0"
 DEFAULT_PORT: Final = 9639
+FLEET_NETWORK: Final = "_fleet"  # The name of a project's network cannot begin with an underscore.
 
 
 class PrivateNetwork(Struct, frozen=True, kw_only=True):
     """The private network as one host sees it. `range` is None if that host has no tunnel.
 
     `addresses` holds the tunnel addresses of the host and its peers by member ID, and `users` the
-    hosts whose members of each group are reached at those addresses.
+    hosts whose members of each group are reached at those addresses. `fleet_groups` are the
+    groups of a fleet's network, whose members leave the tunnel one at a time.
     """
 
     range: IPv4Network | None = None
     port: int = DEFAULT_PORT
     addresses: Mapping[str, str] = field(default_factory=dict)
     users: Mapping[str, frozenset[str]] = field(default_factory=dict)
+    fleet_groups: frozenset[str] = frozenset()
 
     def get_address(self, group: str, member_id: str) -> str:
         """Return a member's tunnel address, or "" if it is reached at its ring address."""

@@ -27,6 +27,7 @@ from supervisor.model.template_rendering.rendering import build_own_member, read
 
 if TYPE_CHECKING:
     from supervisor.service.instance import Service
+    from supervisor.service.run.run import ServiceRun
 
 
 class PublishedState:
@@ -160,6 +161,16 @@ class PublishedState:
             awaits_data=service.preparation.awaits_data,
         )
 
+    def _has_tunnel_address(self, run: ServiceRun) -> bool:
+        host = self._service.host
+        network = host.census.network
+        if (
+            run.rendering is None
+            or str(self._service.spec.service_group) not in network.fleet_groups
+        ):
+            return False
+        return bool(run.rendering.context["sys"]["ip"] == network.addresses[host.sys.member_id])
+
     def _find_package(self) -> InstalledPackage | None:
         """Return the release of the next start, without reading it again for every update."""
         choice = self._service.records.current.choice
@@ -211,6 +222,7 @@ class PublishedState:
             binds=tuple(sorted({bind.group for bind in service.spec.binds})),
             receives_routes=run.prepared.receives_routes,
             exposure=service.host.firewall.get_exposure(service.name),
+            has_tunnel_address=self._has_tunnel_address(run),
             missing_releases=self._missing_releases,
             failing=is_crash_looping,
             depot_unreachable=self.depot_unreachable,

@@ -101,6 +101,8 @@ def build_service_row(service: Service, to_wall_time: Callable[[float], float]) 
     )
     if service.run.rendering is not None and service.host.census.network.range is not None:
         row.address = str(service.run.rendering.context["sys"]["ip"])
+        if service.turn.wait_reason or service.reconfiguration.delay.wait_reason:
+            row.awaits_restart = True
     add_job_fields(row, service)
     add_other_instance(row, service)
     return row

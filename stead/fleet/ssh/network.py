@@ -16,7 +16,7 @@ from stead.clones import get_deployer_name
 from stead.fleet.placement import place_services
 from stead.fleet.ring import RingState
 from stead.fleet.ssh import network_plan
-from stead.fleet.ssh.network_plan import FLEET_NETWORK, NetworkPlan, get_network
+from stead.fleet.ssh.network_plan import NetworkPlan, get_network
 from stead.fleet.ssh.setup import Setup
 from stead.fleet.steps import Step
 from stead.hosts import network_rules, tunnels
@@ -27,8 +27,10 @@ from steadlib.errors import ServiceError, SteadError, UnavailableError
 from steadlib.polling import poll_until
 from supervisor.features.fleet.core.declaration import Declaration
 from supervisor.features.private_network.rules import Link, NetworkConfig
+from supervisor.model.private_network import FLEET_NETWORK
 
 RESTART_TIMEOUT_S: Final = 180.0  # The time for each host, because they restart in turns.
+QUIET_S: Final = 2.0  # Clients learn within this time that the last member has moved.
 POLL_S: Final = 0.5
 
 
@@ -61,7 +63,7 @@ class SshNetwork:
         elif plan.added_groups:
             receivers = set[str]().union(*(self._placement[group] for group in plan.added_groups))
             self._move(get_network(self._read_config()).users, receivers)
-        elif plan.stops_encrypting:
+        elif plan.is_turned_off:
             say("moving traffic out of the private network")
             self._move((), self._entries)
 
@@ -158,28 +160,30 @@ class SshNetwork:
             group: self._entries.keys() & before.get_group(group).serving
             for group in get_network(new).groups
         }
-        movers = network_plan.list_movers(serving, old, new)
-        if not movers:
+        # An interrupted command may have left services that still need the tunnel.
+        if not (self._plan.is_turned_off or network_plan.has_movers(serving, old, new)):
             return
-        hosts = self._open({member_id for _, member_id in movers})
-        deadline = time.monotonic() + RESTART_TIMEOUT_S * len(hosts)
-        for _ in poll_until(deadline, POLL_S):
+        hosts = self._open(set[str]().union(*serving.values()))
+        busy_at = time.monotonic()
+        for _ in poll_until(busy_at + RESTART_TIMEOUT_S * len(hosts), POLL_S):
             map_concurrently(hosts, HostConnection.refresh_services)
-            state = self._read_state()
-            rows = {
-                (row.group, host.member_id): row for host in hosts for row in host.services.values()
-            }
-            pending = network_plan.find_pending(serving, movers, rows, state, new)
-            if pending is None:
+            moving = [
+                (self._entries[host.member_id], row)
+                for host in hosts
+                for row in host.services.values()
+                if host.member_id in serving.get(row.group or "", ())
+                and network_plan.is_moving(row, host.member_id, new)
+            ]
+            if moving:
+                busy_at = time.monotonic()
+            elif time.monotonic() - busy_at >= QUIET_S:
                 return
-        assert pending is not None
-        group, member_id = pending
-        entry = self._entries[member_id]
-        raise ServiceError(
-            f"{group} on {entry}",
-            "has not switched to its new addresses; nothing was published",
-            next=f"stead --on {entry} why {group.partition('.')[0]}; then apply the file again",
-        )
+        for entry, row in moving:
+            raise ServiceError(
+                f"{row.service} on {entry}",
+                f"has not switched to its new addresses: {row.because}; nothing was published",
+                next=f"stead --on {entry} why {row.service}; then apply the file again",
+            )
 
     def _remove_unused(self) -> None:
         plan, config = self._plan, self._read_config()

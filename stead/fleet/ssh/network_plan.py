@@ -10,7 +10,7 @@ from __future__ import annotations
 from collections.abc import Collection, Iterable, Iterator, Mapping
 from typing import Final
 
-from msgspec import Struct
+from msgspec import UNSET, Struct
 
 from hart.toml import loads
 from stead.fleet.ring import RingState
@@ -21,12 +21,10 @@ from steadlib.listing import summarize_names
 from supervisor.features.fleet.core.declaration import Declaration
 from supervisor.features.private_network.rules import Network, NetworkConfig
 from supervisor.model.messages.service_status import ServiceRow
-from supervisor.model.private_network import NETWORK_GROUP, NETWORK_SERVICE
+from supervisor.model.private_network import FLEET_NETWORK, NETWORK_GROUP, NETWORK_SERVICE
 
-FLEET_NETWORK: Final = "_fleet"  # The name of a project cannot begin with an underscore.
 SUBJECT: Final = "the private network"
 
-Member = tuple[str, str]  # A group and a member ID.
 Serving = Mapping[str, Collection[str]]  # The IDs of the serving members, by group.
 
 
@@ -37,7 +35,7 @@ class NetworkPlan(Struct, frozen=True, kw_only=True):
         groups: The groups that must take the tunnel.
         joining: The hosts that become users.
         broken: The users whose tunnel does not run, or has a link that is down.
-        stops_encrypting: Whether the traffic of all users leaves the tunnel.
+        is_turned_off: Whether the whole network goes.
         leaving: The peers that are disconnected.
         idle: The hosts whose tunnel belongs to no network.
     """
@@ -47,7 +45,7 @@ class NetworkPlan(Struct, frozen=True, kw_only=True):
     removed_groups: frozenset[str] = frozenset()
     joining: frozenset[str] = frozenset()
     broken: frozenset[str] = frozenset()
-    stops_encrypting: bool = False
+    is_turned_off: bool = False
     leaving: frozenset[str] = frozenset()
     idle: frozenset[str] = frozenset()
 
@@ -86,7 +84,7 @@ def plan_network(
         managed = {host.member_id for host in state.fleet.declaration.hosts.values()}
         idle = managed.intersection(tunnels.members, usable) - config.hosts.keys()
         return NetworkPlan(
-            stops_encrypting=bool(network.users),
+            is_turned_off=bool(network.peers),
             leaving=frozenset(network.peers),
             idle=frozenset(idle if config.range else ()),
         )
@@ -120,7 +118,7 @@ def list_steps(plan: NetworkPlan, state: RingState) -> Iterator[Step]:
     ]
     if changes:
         yield Step("change", SUBJECT, f"its groups differ: {'; '.join(changes)}")
-    if plan.stops_encrypting:
+    if plan.is_turned_off:
         reason = f"the traffic between hosts will not be encrypted; {restarts}"
         yield Step("stop", SUBJECT, reason, is_removal=True)
     elif unused := plan.leaving | plan.idle:
@@ -152,39 +150,21 @@ def get_tunnel_address(config: NetworkConfig, group: str, member_id: str) -> str
     return config.hosts[member_id].address if is_user else ""
 
 
-def list_movers(serving: Serving, old: NetworkConfig, new: NetworkConfig) -> list[Member]:
-    """Return the members whose own address changes."""
-    return [
-        (group, member_id)
+def has_movers(serving: Serving, old: NetworkConfig, new: NetworkConfig) -> bool:
+    """Return whether the address of any serving member changes."""
+    return any(
+        get_tunnel_address(old, group, member_id) != get_tunnel_address(new, group, member_id)
         for group, member_ids in serving.items()
-        for member_id in sorted(member_ids)
-        if get_tunnel_address(old, group, member_id) != get_tunnel_address(new, group, member_id)
-    ]
+        for member_id in member_ids
+    )
 
 
-def find_pending(
-    serving: Serving,
-    movers: Collection[Member],
-    rows: Mapping[tuple[str | None, str], ServiceRow],
-    state: RingState,
-    config: NetworkConfig,
-) -> Member | None:
-    """Return a member that served before a move, and has yet to serve with its new addresses.
-
-    `rows` has the statuses of the movers. The ring tells whether their clients have restarted too.
-    """
-    for group, member_id in movers:
-        row = rows.get((group, member_id))
-        if row is None or row.desired == "down":
-            continue
-        has_tunnel_address = row.address == config.hosts[member_id].address
-        has_moved = has_tunnel_address == bool(get_tunnel_address(config, group, member_id))
-        if not (has_moved and row.ready) or row.earlier or row.next:
-            return group, member_id
-    for group, member_ids in serving.items():
-        facts = state.get_group(group)
-        # A job is a member only during its run.
-        for member_id in sorted(set(member_ids).intersection(facts.members)):
-            if member_id not in facts.serving and state.is_reachable(member_id):
-                return group, member_id
-    return None
+def is_moving(row: ServiceRow, member_id: str, config: NetworkConfig) -> bool:
+    """Return whether a service has yet to serve with its own and its peers' new addresses."""
+    if row.desired == "down" or row.runs is not UNSET:  # A job gets them with its next run.
+        return False
+    host = config.hosts.get(member_id)
+    has_tunnel_address = host is not None and row.address == host.address
+    if has_tunnel_address != bool(get_tunnel_address(config, row.group or "", member_id)):
+        return True
+    return not row.ready or bool(row.awaits_restart or row.earlier or row.next)

@@ -5,6 +5,8 @@ assigns the keys and addresses, so that only operators can change them in a lock
 
 Members always publish their ring address. A host replaces that address in its own census, and only
 if it shares a network with the member's host. Hosts without a tunnel therefore keep working.
+When a fleet's traffic leaves the tunnel, each member keeps its tunnel address until it has
+restarted or been reconfigured, because it may listen only there.
 
 This module performs no I/O.
 """
@@ -20,6 +22,7 @@ from msgspec import Struct
 
 from supervisor.model.private_network import (
     DEFAULT_PORT,
+    FLEET_NETWORK,
     INTERFACE,
     NETWORK_GROUP,
     NETWORK_SERVICE,
@@ -114,7 +117,14 @@ def read_private_network(table: Mapping[str, object], member_id: str) -> Private
         raise ValueError(f"an address is outside {tunnel_range}")
     for peer in addresses:
         bytes.fromhex(peer)  # This validates the member ID.
-    return PrivateNetwork(range=tunnel_range, port=config.port, addresses=addresses, users=users)
+    fleet = config.networks.get(FLEET_NETWORK, Network())
+    return PrivateNetwork(
+        range=tunnel_range,
+        port=config.port,
+        addresses=addresses,
+        users=users,
+        fleet_groups=frozenset(fleet.groups if member_id in fleet.peers else ()),
+    )
 
 
 def describe_link(link: Link | None, peer: str, port: int) -> tuple[str, str]:

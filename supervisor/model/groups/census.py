@@ -191,6 +191,8 @@ class GroupMember:
     binds: tuple[str, ...] = ()
     receives_routes: bool = False  # True for a reverse proxy.
     exposure: Exposure | None = None  # The closed ports of an isolated service.
+    # True if it belongs to a fleet, and its process has the tunnel address as `sys.ip`.
+    has_tunnel_address: bool = False
     # The host's own `sys.ip`, if `with_service_address` has replaced it. It is never published.
     advertised_ip: str = field(default="", compare=False)
     # The releases in the group's history that are not installed on the host.
@@ -245,7 +247,12 @@ class GroupMember:
 
 def with_service_address(member: GroupMember, network: PrivateNetwork) -> GroupMember:
     """Return the member with its tunnel address as `sys.ip`, if this host uses that address."""
-    if network.users and (address := network.get_address(str(member.group), member.sys.member_id)):
+    address = ""
+    if member.has_tunnel_address and str(member.group) in network.fleet_groups:
+        address = network.addresses.get(member.sys.member_id, "")
+    elif network.users:
+        address = network.get_address(str(member.group), member.sys.member_id)
+    if address:
         return replace(member, sys=replace(member.sys, ip=address), advertised_ip=member.sys.ip)
     return member
 

@@ -252,6 +252,8 @@ def _encode_turn(member: GroupMember) -> dict[str, object]:
         values["awaits_balancer"] = True
     if member.awaits_data:
         values["awaits_data"] = True
+    if member.has_tunnel_address:
+        values["in_tunnel"] = True
     return values
 
 
@@ -336,6 +338,7 @@ def parse_service_fact(record: Record, presence: MemberHealth = MemberHealth.ALI
         turn=_parse_turn(fact),
         awaits_balancer=fact.table.get("awaits_balancer") is True,
         awaits_data=fact.table.get("awaits_data") is True,
+        has_tunnel_address=fact.table.get("in_tunnel") is True,
         is_inactive=is_inactive,
         is_restarting=fact.table.get("restarting") is True,
         config_report=ConfigReport(

@@ -131,6 +131,7 @@ class ServiceRow(Struct, kw_only=True):
     awaits: str | UnsetType = UNSET  # The reason why the service is not receiving requests yet.
     # The `sys.ip` that the service was configured with. Only hosts with a tunnel report it.
     address: str | UnsetType = UNSET
+    awaits_restart: bool | UnsetType = UNSET  # Such hosts also report a delayed restart.
     binds: list[str] = []
     after: list[str] = []
     requires_ready: list[str] = []

@@ -21,7 +21,7 @@ from supervisor.features.private_network.tunnel import GROUP, NetworkCache
 from supervisor.model.groups.census import build_census
 from supervisor.model.lifecycle.events import ServiceState
 from supervisor.model.lifecycle.order import describe_unmet_dependency, stop_order, uses_tunnel
-from supervisor.model.private_network import NETWORK_SERVICE
+from supervisor.model.private_network import FLEET_NETWORK, NETWORK_SERVICE
 from tests.support.ring.census_cache import CensusHarness, make_service_fact
 from tests.support.ring.records import ME, PEER, THIRD, config, member
 from tests.support.supervisor.start_order import make_dependency_state, make_spec
@@ -61,6 +61,17 @@ def test_tunnel_is_used_only_between_users_and_for_listed_groups() -> None:
     assert list_tunnel_addresses(build_table(IDS, "other.default")) == []
     # A later, empty version removes the network.
     assert list_tunnel_addresses(build_table(IDS), {}) == []
+
+
+@pytest.mark.parametrize(("name", "expected"), [(FLEET_NETWORK, ADDRESSES[1:2]), ("web", [])])
+def test_a_member_of_a_fleet_keeps_its_tunnel_address_until_it_has_switched(name, expected) -> None:
+    ring, table = CensusHarness(), build_table([])
+    table["networks"] = {name: {"peers": IDS, "users": [], "groups": ["web.default"]}}
+    ring.records.merge(make_service_fact(replace(member(PEER), has_tunnel_address=True), PEER))
+    ring.records.merge(make_service_fact(member(THIRD), THIRD))
+    network = read_private_network(table, IDS[0])
+    census = ring.cache.refresh([], ME.id, ring.records, ring.healths.get, network=network)
+    assert [item.sys.ip for item in census.members("web.default") if item.advertised_ip] == expected
 
 
 @pytest.mark.parametrize("mistake", [{"range": "10.9.0.0/24"}, {"range": ""}, {"hosts": 3}])
