@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import time
 from collections.abc import Callable, Iterable, Mapping
 from typing import Final
 
@@ -13,15 +14,32 @@ from stead.fleet.ssh.rules import HostSurvey
 from stead.hosts import nftables, tunnels
 from stead.hosts.bundles.programs import Programs, choose_source
 from stead.hosts.bundles.sources import Sources
+from stead.hosts.host import HostConnection
 from stead.hosts.program_services import TUNNEL_PACKAGE, build_load, find_newest
 from stead.hosts.ssh import Ssh
 from steadlib.cli.console import say, warn
-from steadlib.errors import SteadError, with_next
+from steadlib.errors import SteadError, UnavailableError, with_next
+from steadlib.polling import poll_until
 from supervisor.model.messages.deploy import StartRollout
 from supervisor.model.messages.service import LoadOptions
 from supervisor.model.private_network import NETWORK_SERVICE
 
 UPGRADE_TIMEOUT_S: Final = 600.0
+
+
+def replace_tunnel(host: HostConnection) -> None:
+    """Run the newest release, and give the links that worked the time to come up again."""
+    links = tunnels.read_status(host).links
+    peers = [peer for peer, link in links.items() if link.state == "up"]
+    host.send(build_load(TUNNEL_PACKAGE, LoadOptions()))
+    for _ in poll_until(time.monotonic() + tunnels.TEST_TIMEOUT_S, tunnels.POLL_S):
+        if tunnels.reaches_peers(host, peers):
+            return
+    raise UnavailableError(
+        host.label,
+        "has lost a link with the new release, so the remaining hosts keep theirs",
+        next=f"stead --on {host.label} svc logs {NETWORK_SERVICE}",
+    )
 
 
 class HostPrograms:
@@ -129,4 +147,4 @@ class HostPrograms:
                 continue
             if self._find_newest(group.program, entry) != host.services[NETWORK_SERVICE].release:
                 host.say(f"upgrading {TITLES[group.program]}")
-                host.send(build_load(TUNNEL_PACKAGE, LoadOptions()))
+                replace_tunnel(host)

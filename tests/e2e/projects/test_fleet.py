@@ -12,6 +12,7 @@ from pathlib import Path
 
 import pytest
 
+from stead.bundle.parts import TUNNEL
 from tests.support.builder.workshop import Workshop
 from tests.support.lab.laptop import Exit
 from tests.support.lab.old_release import OldLaptop
@@ -200,7 +201,7 @@ def test_a_locked_fleet_is_operated_from_a_terminal_and_replaces_its_depot(lab, 
     ann.run_on_terminal("apply", "fleet.toml", code=Exit.UNAVAILABLE)
     follow(ann, upload)
     ann.run("apply", "fleet.toml", code=Exit.INVALID_INPUT)  # nginx has the same port.
-    assert not ann.json("--on", first, "svc", "status")
+    assert [row["service"] for row in ann.json("--on", first, "svc", "status")] == [TUNNEL]
     ann.commit("fleet.toml", "port = 8080", "")
     url, alerts = lab.start_webhook()
     assert url not in ann.run_on_terminal("apply", "fleet.toml", password=url)

@@ -41,14 +41,11 @@ def has_tunnel(lab, host):
 
 
 def apply_under_load(laptop, host):
-    """Apply the file, and return the responses that differ from the one before."""
-    lab = laptop.lab
-    site = (host, "shop.test:8080", "/ready")
-    expected = lab.get(*site, secure=False)
-    with lab.send_requests(*site, secure=False) as responses:
-        print(laptop.stead("apply", "--yes"))
+    """Apply the file, and return the failed requests. Only a success has an empty response."""
+    with laptop.lab.send_requests(host, "shop.test:8080", "/ready", secure=False) as responses:
+        laptop.run("apply", "--yes")
     assert responses
-    return [response for response in responses if response != expected]
+    return [response for response in responses if response]
 
 
 def test_a_fleet_encrypts_from_the_start_and_moves_its_traffic_without_failed_requests(
@@ -57,7 +54,7 @@ def test_a_fleet_encrypts_from_the_start_and_moves_its_traffic_without_failed_re
     copy_example(ann)
     first, second, third = hosts = lab.boot(3)
     list_hosts(ann, {first: ROLES, second: ROLES})
-    print(ann.stead("apply"))
+    ann.run("apply")
     follow(ann, ORDER, lab.address(first))
     assert count_starts(lab, first, "api") == 1
     await_replication(lab, [first, second], list_tunnel_addresses(lab, first, second))
@@ -71,33 +68,31 @@ def test_a_fleet_encrypts_from_the_start_and_moves_its_traffic_without_failed_re
     # A new host starts nothing while its link is blocked.
     list_hosts(ann, dict.fromkeys(hosts, ROLES))
     run_ip(lab, third, "rule add ipproto udp dport 9639 blackhole")
-    print(ann.stead("apply", code=Exit.UNAVAILABLE))
+    ann.run("apply", code=Exit.UNAVAILABLE)
     assert not read_api_config(lab, third)
     run_ip(lab, third, "rule del ipproto udp dport 9639 blackhole")
-    print(ann.stead("apply"))
+    ann.run("apply")
     await_replication(lab, hosts, list_tunnel_addresses(lab, *hosts))
     assert not any(lab.address(host) in read_api_config(lab, third) for host in hosts)
 
     ann.run("--on", second, "svc", "stop", "private-network")
     ann.run("apply", "--dry-run", code=Exit.PROBLEM_FOUND)
-    print(ann.stead("apply"))
+    ann.run("apply")
     await_replication(lab, hosts, list_tunnel_addresses(lab, *hosts))
 
     ann.commit("fleet.toml", "[fleet]\n", "[fleet]\nprivate-network = false\n")
     ann.run("apply", code=Exit.CONFLICT)
-    failures = {"off": apply_under_load(ann, first)}
+    assert apply_under_load(ann, first) == []
     await_replication(lab, hosts, set(map(lab.address, hosts)))
     assert not any(has_tunnel(lab, host) for host in hosts)
     ann.run("apply", "--dry-run")
 
     ann.commit("fleet.toml", "private-network = false\n", "")
-    failures["on"] = apply_under_load(ann, first)
+    assert apply_under_load(ann, first) == []
     await_replication(lab, hosts, list_tunnel_addresses(lab, *hosts))
-    print({name: (len(items), set(items)) for name, items in failures.items()})
 
     ann.run("host", "remove", third, "--yes")
     assert "stead0" not in run_ip(lab, third, "link")
     ann.run("apply", "--dry-run")
     ann.run("down", "--purge", "--yes")
     assert "stead0" not in run_ip(lab, first, "link")
-    assert failures == {"off": [], "on": []}
