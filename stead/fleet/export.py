@@ -39,8 +39,8 @@ from supervisor.features.fleet.planning_messages import (
 )
 from supervisor.features.notifications.message import SECRETS_GROUP, URL_SECRET_NAME
 from supervisor.model.messages.host_file import GetHostState
-from supervisor.model.reverse_proxy import PROXY_GROUP
 from supervisor.model.private_network import NETWORK_GROUP
+from supervisor.model.reverse_proxy import PROXY_GROUP
 from supervisor.model.spec.spec import ServiceSpec, Topology
 
 
