@@ -3,51 +3,45 @@
 import json
 import os
 import re
-import shlex
 import shutil
 import subprocess
 import sys
 import time
-from pathlib import Path
 
 import pytest
 
 from stead.bundle.parts import TUNNEL
 from tests.support.builder.workshop import Workshop
+from tests.support.lab.fleet_tutorial import (
+    APPLY,
+    BACKUP,
+    CHANGE,
+    DOWN,
+    INSPECT,
+    ORDER,
+    REVERT,
+    STAGING,
+    TEXT,
+    WORKFLOW,
+    copy_example,
+    follow,
+    list_hosts,
+    run_sql,
+)
 from tests.support.lab.laptop import Exit
 from tests.support.lab.old_release import OldLaptop
 from tests.support.paths import PROJECT
 from tests.support.plans.packages import build_plan
 from tests.support.plans.three_tier import build_variant
 from tests.support.release_builds import build_released
-from tests.support.tutorials import FLEET_TUTORIAL, parse_shell_blocks
+from tests.support.tutorials import parse_shell_blocks
 from tests.support.waiting import until
 
 pytestmark = [pytest.mark.slow, pytest.mark.network, pytest.mark.timeout(2400)]
 
-TEXT = FLEET_TUTORIAL.read_text()
-COPY, APPLY, ORDER, INSPECT, CHANGE, REVERT, STAGING, WORKFLOW, BACKUP, DOWN = (
-    commands for commands, _ in parse_shell_blocks(TEXT)
-)
 CHANNEL_GUIDE = (PROJECT / "docs/guides/fleet-channels.md").read_text()
 BUILD, START, CI = (commands for commands, _ in parse_shell_blocks(CHANNEL_GUIDE))
 _, _, BACKUP_TABLES, RESTORE_LINE = re.findall(r"```toml\n(.*?)```", TEXT, re.DOTALL)
-PSQL = (
-    "cd /; runuser -u postgres -- stead pkg exec ORIGIN/postgresql "
-    "psql -h /hab/svc/postgresql/data/pgdata -U postgres shop -Atc"
-)
-
-
-def follow(laptop, commands, host=""):
-    """Run a block of the manual, with `host` for the host that it names and without `pkg build`."""
-    commands = re.sub(r"app\d\.example\.org", host, commands)
-    commands = re.sub(r"(?m)^stead (pkg build|origin key generate) .*", "", commands)
-    commands = commands.replace("curl ", f"{shlex.join(laptop.lab.nsenter)} curl --noproxy '*' ")
-    commands = commands.replace("~/", f"{laptop.home}/").replace("--purge", "--purge --yes")
-    path = f"{Path(sys.executable).parent}:{laptop.env['PATH']}"
-    env = laptop.env | {"PATH": path}
-    argv = ["sh", "-exc", commands]
-    subprocess.run(argv, cwd=laptop.folder, env=env, stdin=subprocess.DEVNULL, check=True)
 
 
 def add_results(laptop, archives):
@@ -56,27 +50,9 @@ def add_results(laptop, archives):
         shutil.copy(archive, laptop.folder / "results")
 
 
-def list_hosts(laptop, roles):
-    """Commit a new [hosts] table."""
-    (old,) = re.findall(r"\[hosts\]\n(?:.+\n)+", (laptop.folder / "fleet.toml").read_text())
-    lines = "".join(f'"{host}" = {held}\n' for host, held in roles.items())
-    laptop.commit("fleet.toml", old, f"[hosts]\n{lines}")
-
-
-def run_sql(lab, host, statement, origin="acme"):
-    return lab.run(host, f"{PSQL.replace('ORIGIN', origin)} '{statement}'").stdout.split()
-
-
 def assert_has_first_order(laptop, host, origin="acme"):
     assert run_sql(laptop.lab, host, "SELECT number FROM orders", origin) == ["1"]
     follow(laptop, ORDER, laptop.lab.address(host))
-
-
-def copy_example(ann):
-    ann.folder = ann.home / "shop"
-    ann.folder.mkdir(parents=True)
-    (ann.home / "stead").symlink_to(PROJECT)
-    follow(ann, COPY)
 
 
 def prepare_channels(ann, tmp_path):

@@ -5,7 +5,7 @@ import subprocess
 
 import pytest
 
-from tests.e2e.projects.test_fleet import ORDER, copy_example, follow, list_hosts, run_sql
+from tests.support.lab.fleet_tutorial import ORDER, copy_example, follow, list_hosts, run_sql
 from tests.support.lab.laptop import Exit
 from tests.support.lab.tunnels import list_tunnel_addresses, run_ip
 from tests.support.waiting import until
