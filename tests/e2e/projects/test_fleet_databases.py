@@ -8,7 +8,6 @@ import psycopg
 import pytest
 
 from steadlib.errors import ServiceError, UsageError
-from tests.support.lab.small_fleet import create_repository
 
 pytestmark = [pytest.mark.slow, pytest.mark.network, pytest.mark.timeout(1800)]
 
@@ -108,10 +107,12 @@ def query_through_tunnel(ann, service, sql):
 
 def test_each_service_reaches_its_own_database_on_the_leader(lab, ann):
     hosts = lab.boot(3)
-    create_repository(ann, *hosts)
+    ann.folder, ann.uses_cached_servers = ann.home / "shop", False  # Both plans are built.
+    (ann.folder / "web").mkdir(parents=True)
     files = {"fleet.toml": FILE.format(*hosts), "web/plan.toml": PLAN, "web/default.toml": DEFAULTS}
     for name, text in files.items():
         (ann.folder / name).write_text(text)
+    ann.git("init", "--quiet")
     ann.commit()
     ann.run("apply")
 
