@@ -11,6 +11,7 @@ from typing import Final
 
 from msgspec import Struct
 
+from hart.runtime.postgresql_variant import POSTGRESQL, parse_plan_name
 from steadlib.errors import FormatError
 from steadlib.spelling import did_you_mean
 
@@ -29,7 +30,8 @@ class PlanSource(Struct, frozen=True):
 
     @property
     def is_included(self) -> bool:
-        return self.is_shipped and self.text in INCLUDED_PLANS
+        is_variant = self.text != self.directory.name  # Such as postgresql@17+vector.
+        return self.is_shipped and (self.text in INCLUDED_PLANS or is_variant)
 
 
 def list_shipped_plans() -> list[str]:
@@ -42,6 +44,12 @@ def parse_plan(text: str, base: Path, subject: str) -> PlanSource:
         raise FormatError(subject, "plan contains a NUL character", next="correct the path")
     if "/" in text or text in (".", ".."):
         return PlanSource(text, Path(os.path.abspath(base / text)))  # noqa: PTH100  Links stay.
+    try:
+        variant = parse_plan_name(text)
+    except FormatError as error:
+        raise FormatError(subject, f"plan {error.cause}", next="correct the plan's name") from None
+    if variant is not None:
+        return PlanSource(variant.plan_name, SHIPPED_DIR / POSTGRESQL, is_shipped=True)
     shipped = list_shipped_plans()
     if text not in shipped:
         raise FormatError(

@@ -15,7 +15,7 @@ from msgspec.structs import replace
 from stead.fleet import placement
 from stead.fleet.fleet_file import FleetFile
 from stead.fleet.implied.databases import imply_databases
-from stead.fleet.implied.logins import list_clients, warn_about_missing_binds
+from stead.fleet.implied.logins import list_clients, warn_about_missing_binds, warn_about_variants
 from stead.fleet.implied.own_secrets import imply_own_secrets
 from stead.fleet.implied.ports import imply_ports
 from stead.fleet.implied.routes import imply_routes
@@ -61,7 +61,12 @@ def complete_file(
         implied_secrets=tuple(implied.secrets),
         needs=dict(needs),
     )
-    notes = (*implied.notes, *warn_about_missing_binds(inputs), *_warn_about_closed_ports(inputs))
+    notes = (
+        *implied.notes,
+        *warn_about_missing_binds(inputs),
+        *warn_about_variants(inputs, clients),
+        *_warn_about_closed_ports(inputs),
+    )
     return Completion(completed, notes)
 
 

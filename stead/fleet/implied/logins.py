@@ -14,13 +14,15 @@ that. Applications can then share a server, and none becomes its administrator.
 
 from __future__ import annotations
 
-from collections.abc import Iterator
+from collections.abc import Iterator, Sequence
 from typing import Final
 
 from msgspec import Struct
 
 from hart.ident import Ident
 from hart.runtime.backing_services import BACKING_SERVICES
+from hart.runtime.database_data import get_major_version
+from hart.runtime.postgresql_variant import POSTGRESQL
 from hart.runtime.server_login import NAME, TABLE, ServerLogin
 from stead.fleet.implied.settings import Inputs
 from steadlib.errors import ConfigError, ConflictError
@@ -69,6 +71,25 @@ def warn_about_missing_binds(inputs: Inputs) -> Iterator[str]:
             yield (
                 f"{name} declares {BACKING_SERVICES[kind].title}, but binds no server; next: add a "
                 f'service with plan = "{kind}", and "{kind}:SERVICE.default" to the binds of {name}'
+            )
+
+
+def warn_about_variants(inputs: Inputs, clients: Sequence[Client]) -> Iterator[str]:
+    """Yield a warning for each new client whose PostgreSQL is older, or may lack an extension."""
+    for client in clients:
+        plan_name, server = inputs.needs[client.service].postgresql, client.server
+        if client.kind != POSTGRESQL or not plan_name or inputs.is_serving(client.service):
+            continue
+        plan = inputs.fleet.plans.get(server)
+        offered = plan.text if plan is not None else ""
+        name, *extensions = plan_name.split("+")
+        version = get_major_version(Ident.parse(inputs.needs[server].release))
+        is_older = version.isdecimal() and int(version) < int(name.partition("@")[2] or 0)
+        if is_older or not set(extensions).issubset(offered.split("+")):
+            yield (
+                f"{client.service} asks for {plan_name}, but {server} is {offered or POSTGRESQL} "
+                f"in version {version}; next: if it needs that, bind a server with "
+                f'plan = "{plan_name}"'
             )
 
 

@@ -9,6 +9,7 @@ from typing import Any
 from hart.config.secret_names import is_internal_secret, is_session_key
 from hart.runtime.allowed_hosts import ALLOWED_HOSTS_VARIABLES
 from hart.runtime.backing_services import BACKING_SERVICES
+from hart.runtime.postgresql_variant import Variant, read_declared_variant
 from hart.runtime.server_login import TABLE, read_declared_login
 from hart.toml import loads
 from steadlib.fields import Fields
@@ -23,6 +24,7 @@ def read_needs(release: ReleaseSettings) -> PackageNeeds:
     binds = {*metadata.binds, *metadata.binds_optional}
     schema = Fields(json.loads(metadata.schema or "{}"), "config.schema.json")
     variables = schema.subtable("properties").subtable("env").subtable("properties")
+    variant = read_declared_variant(defaults)
     is_server = metadata.ident.name in BACKING_SERVICES
     own_database = {"accounts": {"shop": {"password": "example", "database": "shop"}}}
     return PackageNeeds(
@@ -34,6 +36,7 @@ def read_needs(release: ReleaseSettings) -> PackageNeeds:
         },
         allowed_hosts=tuple(name for name in ALLOWED_HOSTS_VARIABLES if name in variables),
         own_secrets=_list_own_secrets(release),
+        postgresql=variant.plan_name if variant != Variant() else "",
         port=(parse_port(defaults.get("port")) or 0) if "port" in metadata.exports.values() else 0,
         has_exports=bool(metadata.exports),
         has_login_table=is_server and TABLE in defaults,

@@ -113,6 +113,13 @@ def test_a_client_without_hosts_needs_no_password(fleet):
     apply(fleet, build_file(declare("shop", role="spare"), "[role.spare]\n[role.app]\n"), "--yes")
 
 
+@pytest.mark.parametrize("need", ["server_version = 17", 'server_extensions = ["vector"]'])
+def test_the_plan_warns_if_a_client_asks_for_another_postgresql(fleet, need):
+    publish_client(fleet, "shop", need)
+    result = apply(fleet, build_file(declare("shop")), "--dry-run", "--json", code=12)
+    assert len(json.loads(result.stdout)["notes"]) == 1
+
+
 def test_the_exported_file_applies_without_a_change(fleet):
     publish_client(fleet, "shop")
     apply(fleet, build_file(declare("shop")), "--yes")

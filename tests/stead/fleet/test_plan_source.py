@@ -33,7 +33,10 @@ def test_every_shipped_plan_has_its_files():
 @pytest.mark.parametrize(
     "service",
     [
-        *({"plan": plan} for plan in ("", "api", "postgres", 1, ["./api"], "./a\0b")),
+        *(
+            {"plan": plan}
+            for plan in ("", "api", "postgres", "postgresql@9", 1, ["./api"], "./a\0b")
+        ),
         {"plan": "./api", "ident": "t/api"},
         {"plan": "./api", "channel": "stable"},
         {"plan": "./api", "bldr_url": "https://depot.example.org"},
@@ -48,3 +51,9 @@ def test_a_bad_plan_is_refused_with_its_place(service):
 def test_a_plan_needs_a_valid_origin(settings):
     with raises_error("format", thing="fleet.toml [fleet]"):
         parse(settings=settings, plan="./api")
+
+
+def test_a_variant_of_postgresql_is_built_like_that_of_a_project():
+    plan = parse(plan="postgresql@17+pgvector").plans["api"]
+    assert (plan.text, plan.is_included) == ("postgresql@17+vector", True)
+    assert not parse(plan="postgresql").plans["api"].is_included

@@ -37,6 +37,7 @@ class PackageNeeds(Struct, frozen=True, kw_only=True, omit_defaults=True):
         logins: By the name of the bind, which is also that of the server's package.
         allowed_hosts: The variables in which the application expects its domains.
         own_secrets: The keys, such as Django's SECRET_KEY, for which any random value works.
+        postgresql: The variant of PostgreSQL that it asks for, such as `postgresql@17+vector`.
         port: The default of its setting `port`, if that is exported.
         has_login_table: Whether it is a server with an `[application]` table.
         separates_accounts: Whether it is a server whose accounts can have private databases.
@@ -46,6 +47,7 @@ class PackageNeeds(Struct, frozen=True, kw_only=True, omit_defaults=True):
     logins: dict[str, NeededLogin] = {}
     allowed_hosts: tuple[str, ...] = ()
     own_secrets: tuple[str, ...] = ()
+    postgresql: str = ""
     port: int = 0
     has_exports: bool = False
     has_login_table: bool = False
