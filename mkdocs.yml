@@ -84,6 +84,7 @@ nav:
           - guides/domains.md
           - guides/workers.md
           - guides/staging.md
+          - guides/project-to-fleet.md
           - guides/ci.md
           - guides/hosts.md
           - guides/backups.md

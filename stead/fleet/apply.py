@@ -14,7 +14,7 @@ from contextlib import ExitStack
 from msgspec import Struct
 from msgspec.structs import replace
 
-from stead.fleet import placement
+from stead.fleet import placement, takeover
 from stead.fleet.certificates import fetch_certificates, run_certificate_steps
 from stead.fleet.checks import build_removed_drafts, check_references
 from stead.fleet.commits import Clone, plan_undo
@@ -82,21 +82,25 @@ def apply_to_ring(
         state = ring.fetch_state(fleet.aws_roles)
     if options.clone is not None:
         options = replace(options, clone=options.clone.with_sources(releases.source_paths))
-    plan = read_plan(ring, fleet.with_releases(releases.idents), state, options, setup, releases)
+    built_fleet = fleet.with_releases(releases.idents)
+    plan = read_plan(ring, built_fleet, state, options, setup, releases)
     lacks_packages = plan.has_unchecked_groups and setup.depot_url and not state.fleet.revision
     if lacks_packages and not (options.dry_run and fleet.plans):
         return publish_depot(ring, fleet, options, setup, site)
+    if running := takeover.list_running(fleet, state):
+        step = takeover.plan_takeover(running)
+        if options.dry_run:
+            plan.steps[:] = [step, *(item for item in plan.steps if item.action != "adopt")]
+        else:
+            confirm_step(step, options)
+            takeover.take_over(ring, fleet, state, plan.declaration, step)
+            state = ring.fetch_state(fleet.aws_roles)
+            plan = read_plan(ring, built_fleet, state, options, setup, releases)
     if site.network is not None:
         plan.steps.extend(site.network.plan(plan.declaration, plan.state))
     plan.steps[:0] = plan_undo(find_undone_revision(plan, options))
     setup = replace(setup, steps=(*setup.steps, *releases.steps))
-    show_heading(fleet.name or state.fleet.ring, options.clone)
-    if options.dry_run and not options.as_json:
-        show_steps(releases.steps)
-    if not options.as_json:
-        show_steps(plan.steps)
-    for line in (*plan.notes, *plan.drift):
-        warn(line)
+    show_plan(plan, releases, options)
     revision = plan.state.fleet.revision
     if options.dry_run:
         for obstacle in plan.secrets.obstacles:
@@ -110,6 +114,23 @@ def apply_to_ring(
             confirm_fleet(ring, fleet, revision, options.wait_s)
             show_addresses(fleet)
     return show_result(plan, setup, revision, options)
+
+
+def show_plan(plan: FleetPlan, releases: Releases, options: ApplyOptions) -> None:
+    show_heading(plan.state.fleet.ring, options.clone)
+    if options.dry_run and not options.as_json:
+        show_steps(releases.steps)
+    if not options.as_json:
+        show_steps(plan.steps)
+    for line in (*plan.notes, *plan.drift):
+        warn(line)
+
+
+def confirm_step(step: Step, options: ApplyOptions) -> None:
+    if not options.as_json:
+        show_steps([step])
+    if not options.yes:
+        confirm([step], can_prompt=options.can_prompt)
 
 
 def find_releases(

@@ -3,6 +3,8 @@
 - A fleet with `domains` gets the CA in `certificates`, or else Let's Encrypt. If the file has never
   had that key, a CA that the ring already has stays.
 - A new CA must issue the certificates that are in use before it replaces the present one.
+- A certificate that is restricted to certain hosts, as that of a former project is, is also given
+  to the other hosts of the proxy.
 - Secrets of the proxy that only lost hosts could read are discarded, and are then created again.
 
 These steps precede the revision. The hosts can therefore order certificates as soon as the domains
@@ -11,7 +13,7 @@ are routed, also if the command does not wait, and a CA that fails has changed n
 
 from __future__ import annotations
 
-from collections.abc import Iterable
+from collections.abc import Iterable, Iterator
 
 from msgspec import Struct
 from msgspec.structs import replace
@@ -29,10 +31,25 @@ from steadlib.listing import summarize_names
 from supervisor.features.certificates.core.documents import (
     ACCOUNT_SECRET,
     DNS_SECRET,
+    covers,
+    iter_restricted_names,
+    secret_name,
 )
-from supervisor.features.certificates.messages import CertificateList, ListCertificates
+from supervisor.features.certificates.messages import (
+    CertificateList,
+    ChangeCertificateHosts,
+    ListCertificates,
+)
 from supervisor.model.reverse_proxy import PROXY_GROUP
 from supervisor.model.secrets.restrictions import is_certificate_secret
+
+
+class Sharing(Struct, frozen=True, kw_only=True):
+    """New readers for a restricted certificate, which the member `contact` can read."""
+
+    step: Step
+    request: ChangeCertificateHosts
+    contact: str
 
 
 class CertificatePlan(Struct, frozen=True, kw_only=True):
@@ -44,10 +61,12 @@ class CertificatePlan(Struct, frozen=True, kw_only=True):
     authority_step: Step | None = None
     choice: ChooseAuthority | None = None
     contact: str = ""
+    sharings: tuple[Sharing, ...] = ()
 
     @property
     def steps(self) -> list[Step]:
-        return [step for step in (self.discard_step, self.authority_step) if step is not None]
+        steps = (self.discard_step, *(item.step for item in self.sharings), self.authority_step)
+        return [step for step in steps if step is not None]
 
 
 def needs_certificates(fleet: FleetFile) -> bool:
@@ -63,13 +82,16 @@ def fetch_certificates(ring: Ring, inputs: Inputs) -> CertificateList:
 def plan_certificates(inputs: Inputs, listing: CertificateList) -> CertificatePlan:
     fleet, state = inputs.fleet, inputs.state
     if not needs_certificates(fleet):
-        return CertificatePlan()
+        return CertificatePlan(sharings=tuple(_plan_sharings(inputs)))
     # This import is slow, and most fleets without domains never need it.
     from stead.hosts.certificates import describe_authority, uses_authority
 
     secrets, lost_keys = state.get_group(PROXY_GROUP).secrets, _list_lost_keys(inputs)
     plan = CertificatePlan(
-        discard_step=_build_discard_step(lost_keys), lost_keys=lost_keys, stored_keys=tuple(secrets)
+        discard_step=_build_discard_step(lost_keys),
+        lost_keys=lost_keys,
+        stored_keys=tuple(secrets),
+        sharings=tuple(_plan_sharings(inputs)),
     )
     authority = fleet.certificates or DEFAULT_AUTHORITY
     account = secrets.get(ACCOUNT_SECRET) if listing.authority else None
@@ -110,6 +132,27 @@ def plan_certificates(inputs: Inputs, listing: CertificateList) -> CertificatePl
     )
 
 
+def _plan_sharings(inputs: Inputs) -> Iterator[Sharing]:
+    fleet, state = inputs.fleet, inputs.state
+    secrets = state.get_group(PROXY_GROUP).secrets
+    for name in sorted(iter_restricted_names(secrets)):
+        secret = secrets.get(secret_name(name))
+        if secret is None or not any(covers([name], domain) for domain in fleet.domains):
+            continue
+        wanted = list_pinned(inputs.declaration, fleet.reader_roles[PROXY_GROUP])
+        added = wanted.intersection(state.members).difference(secret.readers)
+        if added and (contact := inputs.choose_contact(secret.readers)):
+            kept = set(secret.readers).difference(state.fleet.declaration.former_hosts)
+            hosts = state.name_members(added)
+            yield Sharing(
+                step=Step("add", f"readers of the certificate for {name}", "they serve it", hosts),
+                request=ChangeCertificateHosts(
+                    group=PROXY_GROUP, names=[name], hosts=sorted(kept | added)
+                ),
+                contact=contact,
+            )
+
+
 def _list_lost_keys(inputs: Inputs) -> tuple[str, ...]:
     """Return the proxy's secrets none of whose readers is reachable or still in the file."""
     state, fleet = inputs.state, inputs.fleet
@@ -145,6 +188,9 @@ def run_certificate_steps(ring: Ring, plan: CertificatePlan, log: StepLog) -> No
 
         with log.running(plan.discard_step):
             discard_secrets(ring, plan.lost_keys, plan.stored_keys)
+    for sharing in plan.sharings:
+        with log.running(sharing.step):
+            ring.send_to(sharing.contact, sharing.request)
     if plan.authority_step is not None and plan.choice is not None:
         with log.running(plan.authority_step):
             try:

@@ -50,6 +50,13 @@ def export_fleet(ring: Ring) -> dict[str, Any]:
     if state.facts.has_role_key:
         state = ring.fetch_state(list_aws_roles(state.fleet.declaration))
     declaration = state.fleet.declaration if state.fleet.revision else survey_hosts(ring, state)
+    for group, facts in state.facts.groups.items():
+        if facts.members and group not in (*declaration.list_groups(), NETWORK_GROUP):
+            warn(f"{group} is not included, because it was loaded by hand")
+    return export_declaration(ring, state, declaration)
+
+
+def export_declaration(ring: Ring, state: RingState, declaration: Declaration) -> dict[str, Any]:
     specs = [
         ServiceSpec.parse(item.spec, thing=name) for name, item in declaration.services.items()
     ]
@@ -60,8 +67,6 @@ def export_fleet(ring: Ring) -> dict[str, Any]:
     for group, facts in state.facts.groups.items():
         if group in drafts:
             drafts[group].config = facts.config or ""
-        elif facts.members and group != NETWORK_GROUP:
-            warn(f"{group} is not included, because it was loaded by hand")
     document: dict[str, Any] = {
         "fleet": export_settings(declaration, state),
         "hosts": {key: list(host.roles) for key, host in declaration.hosts.items()},
@@ -83,8 +88,11 @@ def export_fleet(ring: Ring) -> dict[str, Any]:
     return {name: table for name, table in document.items() if table or name == "fleet"}
 
 
-def survey_hosts(ring: Ring, state: RingState) -> Declaration:
-    """Build a declaration from the hosts' specs, with one role for each service."""
+def survey_hosts(ring: Ring, state: RingState, names: Collection[str] = ()) -> Declaration:
+    """Build a declaration from the hosts' specs, with one role for each service.
+
+    If there are `names`, only those services are included.
+    """
     services: dict[str, DeclaredService] = {}
     hosts = {}
     name_counts = Counter(host.name for host in state.members.values())
@@ -94,6 +102,8 @@ def survey_hosts(ring: Ring, state: RingState) -> Declaration:
             continue
         roles = []
         for name, text in sorted(ring.send_to(member_id, GetHostState()).services.items()):
+            if names and name not in names:
+                continue
             spec = dataclasses.replace(ServiceSpec.parse(text, thing=name), other={})
             roles.append(f"{name}-service" if name == DEPOT_ROLE else name)
             service = DeclaredService(spec.render(), (roles[-1],))

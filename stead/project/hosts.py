@@ -12,7 +12,7 @@ from contextlib import ExitStack
 from copy import deepcopy
 from functools import partial
 from pathlib import Path
-from typing import Any
+from typing import Any, Final
 
 from msgspec.structs import replace
 
@@ -23,7 +23,7 @@ from stead.hosts.login import Login
 from stead.hosts.operations import Lock, ReadSnapshot
 from stead.hosts.protocol import Operation
 from stead.hosts.ssh import Ssh, is_interactive
-from stead.project.agent_protocol.operations import ReadRecord, SaveRecord
+from stead.project.agent_protocol.operations import IN_FLEET_KEY, ReadRecord, SaveRecord
 from stead.project.configuration.project_file import Project
 from stead.project.desired_state import choose_isolation
 from stead.project.history import is_fork
@@ -43,6 +43,14 @@ from supervisor.model.spec.format import read_spec
 from supervisor.model.spec.spec import ServiceSpec
 
 Query = Operation[Any] | Request[Any]
+# These commands change neither the services nor the configuration that a fleet file owns.
+COMMANDS_BESIDE_FLEET: Final = (
+    "database import",
+    "host reboot",
+    "maintenance",
+    "notify",
+    "password",
+)
 
 
 class Host(HostConnection):
@@ -118,6 +126,7 @@ class Hosts(ExitStack):
         self.snapshots = Snapshots()
         self.forked_hosts: list[str] = []
         self.is_locked = False
+        self.is_in_fleet = False  # Whether a fleet file has taken the application over.
         self.server_releases: dict[str, str] = {}  # The exact releases to start, by server kind.
         self.has_broken_tunnel = False
         self.is_isolated_by_default = True  # A restore takes this from the backup.
@@ -261,9 +270,9 @@ class Hosts(ExitStack):
     def read_record(self) -> None:
         """Read the record from every host, and keep the newest copy."""
         request = ReadRecord(self.project.service)
-        records = map_concurrently(
-            self.connected, lambda host: Record.from_wire(host.call(request))
-        )
+        replies = map_concurrently(self.connected, lambda host: host.call(request))
+        records = list(map(Record.from_wire, replies))
+        self.is_in_fleet = any(IN_FLEET_KEY in reply for reply in replies)
         self._stored_records = dict(zip(self.connected, records, strict=True))
         self.project_record = newest = pick_newest_record(records)
         self.forked_hosts = [
@@ -302,6 +311,8 @@ class Hosts(ExitStack):
         if list_queries is not None:
             self.read_snapshots(list_queries)
         self.read_record()
+        if command_name not in COMMANDS_BESIDE_FLEET:
+            self.refuse_if_in_fleet()
         if fork := self.describe_fork():
             warn(fork)
         for host_id in self.project_record.hosts.keys() - known_ids:
@@ -309,6 +320,14 @@ class Hosts(ExitStack):
                 self.project_record.hosts[host_id].login,
                 "was added to the project in the meantime",
                 next="run git pull, then run the command again",
+            )
+
+    def refuse_if_in_fleet(self) -> None:
+        if self.is_in_fleet:
+            raise ConflictError(
+                self.project.service,
+                "belongs to a fleet now, so only its fleet file can change it",
+                next="edit fleet.toml, and run stead apply",
             )
 
     def require_all_connected(self, consequence: str) -> None:

@@ -193,6 +193,7 @@ def build_and_lock(
             plan_choice=request.plan_choice,
             may_skip_build=request.restore_options is not None,
         )
+        hosts.refuse_if_in_fleet()  # A build would only delay this.
         if not (checkout.path / PROJECT_FILE).exists() and request.restore_options is None:
             create_project_file(hosts, checkout)
         elif not (checkout.previous_hosts or request.restore_options):

@@ -17,10 +17,12 @@ from itertools import combinations
 from typing import Final
 
 from hart.runtime.backing_services import BACKING_SERVICES
+from hart.runtime.postgresql_variant import POSTGRESQL
 from hart.runtime.server_login import TABLE
-from stead.fleet.implied.logins import Client
+from stead.fleet.implied.logins import Client, is_server
 from stead.fleet.implied.settings import Implied, Inputs, KeyPath
 from steadlib.errors import ConfigError
+from supervisor.features.fleet.core.declaration import parse_spec
 from supervisor.model.spec.spec import Topology
 
 REPLICATION_KEY: Final = "replication_password"
@@ -30,6 +32,9 @@ def imply_databases(inputs: Inputs, clients: Sequence[Client]) -> Iterator[Impli
     for server in sorted({client.server for client in clients}):
         own_clients = [client for client in clients if client.server == server]
         yield from _imply_server(inputs, server, own_clients)
+    for name, service in inputs.fleet.services.items():
+        if service.spec.topology is Topology.LEADER and is_server(inputs, name, POSTGRESQL):
+            yield _imply_replication(inputs, name)
 
 
 def _imply_server(inputs: Inputs, server: str, clients: Sequence[Client]) -> Iterator[Implied]:
@@ -186,7 +191,7 @@ def _imply_names(inputs: Inputs, client: Client) -> Implied:
 
 
 def _imply_access(inputs: Inputs, server: str, clients: Sequence[Client]) -> Iterator[Implied]:
-    """Let the clients on other hosts reach a server, and let its members replicate."""
+    """Let the clients on other hosts reach a server."""
     entry, settings = inputs.fleet.services[server], BACKING_SERVICES[clients[0].kind]
     is_replicated = entry.spec.topology is Topology.LEADER
     has_remote_clients = any(
@@ -196,7 +201,15 @@ def _imply_access(inputs: Inputs, server: str, clients: Sequence[Client]) -> Ite
     # A server with closed ports always listens, so that a new host does not restart it.
     if entry.spec.isolate or is_replicated or has_remote_clients or len(inputs.hosts[server]) > 1:
         yield inputs.offer(server, {(settings.listen_key,): settings.all_interfaces_value})
-    is_postgresql = settings.name == "postgresql"
-    if is_replicated and is_postgresql and not inputs.is_chosen(server, (REPLICATION_KEY,)):
-        key = inputs.build_key(server, REPLICATION_KEY)
-        yield inputs.generate(f"{server}_replication", [key])
+
+
+def _imply_replication(inputs: Inputs, server: str) -> Implied:
+    """Generate the password of a PostgreSQL with a leader, unless it already runs without one."""
+    if inputs.is_chosen(server, (REPLICATION_KEY,)) or not inputs.can_read_secrets(server):
+        return Implied()
+    spec = inputs.state.get_group(inputs.get_group(server)).spec
+    was_standalone = spec is not None and parse_spec(spec).topology is not Topology.LEADER
+    has_password = inputs.read_stored(server, (REPLICATION_KEY,)) is not None
+    if inputs.is_serving(server) and not (has_password or was_standalone):
+        return Implied()
+    return inputs.generate(f"{server}_replication", [inputs.build_key(server, REPLICATION_KEY)])

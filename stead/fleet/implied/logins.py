@@ -58,7 +58,7 @@ def list_clients(inputs: Inputs) -> Iterator[Client]:
         logins = inputs.needs[name].logins if name in inputs.needs else {}
         for bind in service.spec.binds:
             server = servers.get(bind.group, "")
-            if bind.name in logins and _is_server(inputs, server, bind.name):
+            if bind.name in logins and is_server(inputs, server, bind.name):
                 yield _build_client(inputs, name, bind.name, server)
 
 
@@ -93,7 +93,7 @@ def warn_about_variants(inputs: Inputs, clients: Sequence[Client]) -> Iterator[s
             )
 
 
-def _is_server(inputs: Inputs, name: str, kind: str) -> bool:
+def is_server(inputs: Inputs, name: str, kind: str) -> bool:
     needs = inputs.needs.get(name)
     return needs is not None and needs.has_login_table and Ident.parse(needs.release).name == kind
 

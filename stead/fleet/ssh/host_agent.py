@@ -9,6 +9,7 @@ from hart.root import DEFAULT_ROOT, Root
 from stead.fleet.ssh.operations import PurgeHost, StopHost
 from stead.fleet.ssh.rules import DEPOT_DATA_DIR, DEPOT_SETTINGS_DIR, DEPOT_UNIT, UNIT_MARK
 from stead.hosts.protocol import PROJECTS_DIR
+from stead.project.agent.projects import is_in_fleet
 from stead.project.agent.uninstall import delete, find_installation, remove_stead
 from steadlib.errors import ConflictError
 from steadlib.linux.program import run_program
@@ -23,7 +24,8 @@ def has_own_depot() -> bool:
 
 def stop_host(request: StopHost) -> None:
     """Stop the supervisor and the depot, also across reboots. The next apply starts them again."""
-    if projects := sorted(Path(PROJECTS_DIR).glob("*/record.json")):
+    records = sorted(Path(PROJECTS_DIR).glob("*/record.json"))
+    if projects := [path for path in records if not is_in_fleet(path.parent.name)]:
         raise ConflictError(
             f"the project {projects[0].parent.name}",
             "also runs here, and would stop with the fleet",

@@ -9,6 +9,7 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 from contextlib import suppress
+from itertools import product
 from pathlib import PurePosixPath
 from typing import Final
 
@@ -16,6 +17,7 @@ from stead.fleet.packages.site import Archives
 from stead.fleet.ssh.connections import Connections
 from stead.fleet.ssh.operations import INCOMING_DIR, DeleteReleases, DepotAddress, PublishPackages
 from stead.hosts.operations import ListArtifacts
+from stead.hosts.protocol import PACKAGES_DIR
 from stead.hosts.ssh import Ssh
 from stead.hosts.transfer import copy_file
 from steadlib.cli.live_line import show_still_running
@@ -38,10 +40,11 @@ class SshHosts:
         return list(dict.fromkeys([*entries, *self._connections.former_logins]))
 
     def find_copy(self, release: str, preferred: Sequence[str]) -> Archives | None:
-        for entry in self._order(preferred):
+        # A project keeps its archives in PACKAGES_DIR.
+        for entry, directory in product(self._order(preferred), (ARTIFACTS_DIR, PACKAGES_DIR)):
             with suppress(SteadError):
                 host = self._connections.open_member(entry)
-                return Archives(host, host.call(ListArtifacts(release, ARTIFACTS_DIR)))
+                return Archives(host, host.call(ListArtifacts(release, directory)))
         return None
 
     def log_in_to_any(self, preferred: Sequence[str]) -> Ssh:

@@ -52,7 +52,19 @@ def ensure_project_dir(service: str) -> Path:
 def read_raw_record(request: operations.ReadRecord) -> dict[str, object]:
     """Return a project's record as plain data, or {} if this host has none."""
     path = Path(PROJECTS_DIR, request.service, "record.json")
-    return dict(json.loads(path.read_bytes())) if path.exists() else {}
+    if not path.exists():
+        return {}
+    record = dict(json.loads(path.read_bytes()))
+    return {**record, operations.IN_FLEET_KEY: True} if is_in_fleet(request.service) else record
+
+
+def is_in_fleet(service: str) -> bool:
+    """Return whether a fleet file has taken a project's application over."""
+    # Import lazily, because most operations need neither module.
+    from supervisor.features.fleet.memory import list_managed_services
+    from supervisor.model.settings import Settings
+
+    return service in list_managed_services(Settings(root=ROOT))
 
 
 def load_record(service: str) -> Record:

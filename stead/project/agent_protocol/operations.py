@@ -89,6 +89,10 @@ class ForgetKeys(Operation[None], tag="forget_keys"):
 # --- Projects
 
 
+# A host adds this key to a record while a fleet file controls the application. It is never stored.
+IN_FLEET_KEY = "in_fleet"
+
+
 class ReadRecord(Operation[dict[str, object]], tag="record"):
     """Read a project's record, the JSON file with its state and deployment history.
 

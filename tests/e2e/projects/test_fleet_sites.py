@@ -1,6 +1,7 @@
 """A short fleet file gets HTTPS, closed ports and its databases. `-s` shows the measurements."""
 
 import json
+import re
 import shutil
 import socket
 import threading
@@ -154,3 +155,43 @@ def test_two_sites_with_their_databases_need_one_command_and_survive_changes(lab
         ann.run("apply", "--yes")
         ann.run("status")
     assert_serves(lab, replacement)
+
+
+def test_a_project_becomes_a_fleet_and_gets_two_standbys(lab, ann):
+    first, *standbys = lab.boot(3)
+    ann.uses_cached_servers = False
+    ann.create("two_sites/shop", name="shop")
+    lab.point_dns(SHOP, first)
+    ann.run("up", f"--host={first}", f"--domain={SHOP}", "--yes")
+    read_state = "cat /hab/svc/web-server/data/certificates/*/fullchain.pem; pgrep -ox postgres"
+    before = lab.run(first, read_state).stdout
+
+    ann.run("fleet", "init")
+    print((ann.folder / "fleet.toml").read_text())
+    ann.commit()
+    ann.run("apply", code=Exit.CONFLICT)
+    with writing(lab, first) as (stored, failures):
+        ann.run("apply", "--yes")
+    assert not failures
+    assert lab.run(first, read_state).stdout == before
+    ann.commit()
+    ann.run("apply", "--dry-run")
+    ann.run("status", "--env", "fleet.toml")
+    for command in (["up"], ["set", "MOOD=good"], ["rollback"], ["down"]):
+        assert "fleet.toml" in ann.stead(*command, code=Exit.CONFLICT)
+    ann.run("backup")
+
+    # These are the edits of docs/guides/project-to-fleet.md.
+    lines = "".join(declare_host(host, "db") for host in standbys)
+    ann.commit("fleet.toml", "[hosts]\n", f"[hosts]\n{lines}")
+    table = "[service.shop-postgresql]\n"
+    ann.commit("fleet.toml", table, f'{table}topology = "leader"\n')
+    text = re.sub(r"(?m)^(listen|clients) = .*\n", "", (ann.folder / "fleet.toml").read_text())
+    table = '[config."shop-postgresql.default"]\n'
+    (ann.folder / "fleet.toml").write_text(text.replace(table, f'{table}listen = "*"\n'))
+    with writing(lab, first) as (later, _):
+        ann.run("apply", "--yes")
+        ann.run("lease", "promote", "shop-postgresql.default", "web2")
+        stored_count = len(later)
+        until("orders are stored on the new leader", lambda: len(later) > stored_count + 50)
+    assert {*stored, *later} <= set(lab.get(first, SHOP).split())

@@ -83,9 +83,10 @@ class Laptop:
         self.env["no_proxy"] = self.env["NO_PROXY"] = "*"
         return self
 
-    def create(self, application: str, extra_settings: str = "") -> Laptop:
+    def create(self, application: str, extra_settings: str = "", *, name: str = "") -> Laptop:
         """Create a git repository with a sample application and a stead.toml for the lab's CA."""
-        self.folder = self.home / application
+        name = name or application
+        self.folder = self.home / name
         shutil.copytree(APPLICATIONS / application, self.folder)
         ca_settings = (
             f'certificates = "{self.lab.authority.directory}"\n'
@@ -95,9 +96,7 @@ class Laptop:
             # A scheduled backup during a test would become the newest one, which a restore uses.
             distant_hour = (time.gmtime(clock.wall()).tm_hour + 12) % 24
             extra_settings = f'backup-at = "0 {distant_hour} * * *"\n{extra_settings}'
-        (self.folder / "stead.toml").write_text(
-            f'name = "{application}"\n{ca_settings}{extra_settings}'
-        )
+        (self.folder / "stead.toml").write_text(f'name = "{name}"\n{ca_settings}{extra_settings}')
         self.git("init", "--quiet")
         self.commit()
         return self

@@ -87,10 +87,14 @@ async def exclude_readers(host: Host, request: ExcludeReaders, _: ProgressCallba
 @handler()
 async def copy_secret(host: Host, request: CopyFleetSecret, say: ProgressCallback) -> None:
     """Give a key the value of another one, which this host must be able to read."""
+    read = partial(sealed.read, host.records, host.ring.identity.key)
+    value = read(request.source)
+    if request.only_if_equal and read(f"{request.group}/{request.key}") != value:
+        return
     secret = sealed.seal(
         request.group,
         request.key,
-        sealed.read(host.records, host.ring.identity.key, request.source),
+        value,
         config_secret.find_public_keys(host, request.readers),
         by=request.by,
         at=sealed.read_stamp(host.records, request.source),

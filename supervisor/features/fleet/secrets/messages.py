@@ -34,6 +34,7 @@ class CopyFleetSecret(GroupRequest[None], tag="fleet secret copy", kw_only=True)
     key: str
     source: str  # GROUP/KEY
     readers: list[str]
+    only_if_equal: bool = False  # This only records that the key already has the same value.
 
 
 class ConsentToReaders(GroupRequest[None], tag="fleet secret consent", kw_only=True):

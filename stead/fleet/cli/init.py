@@ -1,0 +1,127 @@
+"""The `stead fleet init` command, which writes the fleet file for a running project."""
+
+from __future__ import annotations
+
+from pathlib import Path
+from typing import Final
+
+from msgspec.structs import replace
+
+from hart.keys.format import parse_key
+from hart.toml import dumps
+from stead.fleet.export import export_declaration, survey_hosts
+from stead.fleet.from_project import adapt_document, choose_role
+from stead.fleet.ring import Ring
+from stead.hosts.operations import ReadFile
+from stead.project.cli.operate import connect_hosts
+from stead.project.cli.options import env_option
+from stead.project.hosts import Host, Hosts
+from stead.project.steps.packages import HOST_KEYS_DIR
+from steadlib.cli import declare
+from steadlib.cli.console import show_outcome, warn
+from steadlib.cli.options import json_option
+from steadlib.errors import ConflictError
+from steadlib.files import translate_os_errors, write_atomic
+from supervisor.base.control.messages import Reply, Request
+from supervisor.features.fleet.core.declaration import Declaration, DeclaredHost
+from supervisor.features.projects.services import list_possible_servers
+from supervisor.model.reverse_proxy import WEB_SERVER
+
+FLEET_FILE: Final = "fleet.toml"
+KEYS_DIR: Final = "keys"
+HEADER: Final = "# docs/guides/project-to-fleet.md explains this file.\n\n"
+
+
+class ProjectRing(Ring):
+    """The ring of a project, which is reached through the project's own connections."""
+
+    def __init__(self, hosts: Hosts) -> None:
+        super().__init__(None)
+        self._hosts = hosts
+
+    def send(self, request: Request[Reply], *, shown: bool = True) -> Reply:
+        return self._hosts.data_host.send(request)
+
+    def send_to(self, member_id: str, request: Request[Reply]) -> Reply:
+        (host,) = (host for host in self._hosts.configured if host.member_id == member_id)
+        return host.send(request)
+
+
+@declare.command("fleet init", "Write the fleet file for the project in this directory")
+@env_option
+@json_option
+def init(environment: str, *, as_json: bool) -> None:
+    """Write fleet.toml, which continues the running project as a fleet.
+
+    The command changes nothing on the hosts. `stead apply` then takes the application and its
+    databases over, with their data, secrets, certificates and backups.
+
+    Example:  stead fleet init
+    """
+    with connect_hosts(environment) as hosts:
+        path, project = hosts.project_dir / FLEET_FILE, hosts.project
+        if path.exists():
+            raise ConflictError(str(path), "already exists", next="move it away, or edit it")
+        hosts.require_all_connected("the fleet file would lack that host")
+        hosts.choose_running_host()
+        ring = ProjectRing(hosts)
+        for host in hosts.configured:
+            host.refresh_ring_status()
+        state = ring.fetch_state()
+        if state.fleet.revision:
+            cause = "already belong to a fleet, and a ring has only one fleet file"
+            raise ConflictError("the project's hosts", cause, next="stead export --fleet")
+        members = {host.member_id: state.members[host.member_id] for host in hosts.configured}
+        names = {project.service, *list_possible_servers(project.service)}
+        names.update([WEB_SERVER] if project.domains else [])
+        surveyed = survey_hosts(ring, replace(state, members=members), names)
+        document = export_declaration(ring, state, assign_roles(hosts, surveyed))
+        settings = {"isolate": hosts.is_isolated}
+        if hosts.uses_private_network != hosts.is_isolated:
+            settings["private-network"] = hosts.uses_private_network
+        keys = {"origin_keys": paths} if (paths := save_deployer_keys(hosts)) else {}
+        text = HEADER + dumps(adapt_document(document, project, {**settings, **keys}))
+        write_atomic(path, text.encode(), mode=0o644)
+    if project.database:
+        warn(
+            "DATABASE_URL has the server's present address, and cannot follow a standby; next: "
+            'before you add one, put DATABASE_URL = "postgresql.url" in the plan\'s [connections]'
+        )
+    message = f"wrote {path}; next: review and commit it, and run stead apply"
+    show_outcome({"file": str(path)}, message, as_json=as_json)
+
+
+def assign_roles(hosts: Hosts, surveyed: Declaration) -> Declaration:
+    """Replace the role that each service has in a survey, and name the hosts by their logins."""
+    project = hosts.project
+    services_by_member = {host.member_id: host.roles for host in surveyed.hosts.values()}
+    declared = {}
+    for host in hosts.configured:
+        roles = {choose_role(project, name) for name in services_by_member[host.member_id]}
+        declared[format_login(host)] = DeclaredHost(tuple(sorted(roles)), host.member_id)
+    services = {
+        name: replace(service, roles=(choose_role(project, name),))
+        for name, service in surveyed.services.items()
+    }
+    return replace(surveyed, hosts=declared, services=services)
+
+
+def format_login(host: Host) -> str:
+    """Return a host as USER@HOST. A project may leave the user to the SSH configuration."""
+    login = host.ssh.login
+    return str(replace(login, user=login.user or host.ssh.run("id -un", as_root=False).strip()))
+
+
+def save_deployer_keys(hosts: Hosts) -> list[str]:
+    """Save the public keys that have signed the running releases, which new hosts must trust."""
+    host, names = hosts.data_host, hosts.project_record.deployers
+    paths = []
+    for name in sorted(names):
+        chunks: list[bytes] = []
+        host.call(ReadFile(f"{HOST_KEYS_DIR}/{name}.pub"), sink=chunks.append)
+        path = hosts.project_dir / KEYS_DIR / f"{name}.pub"
+        with translate_os_errors(path):
+            path.parent.mkdir(exist_ok=True)
+        write_atomic(path, parse_key(b"".join(chunks)).text().encode(), mode=0o644)
+        paths.append(str(Path(KEYS_DIR, path.name)))
+    return paths
