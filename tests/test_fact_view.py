@@ -21,6 +21,7 @@ RAW_ACCESS = re.compile(
 # Replication and the lock itself must see the claims of hosts without a permit.
 EXEMPT_DIRECTORIES = ("gossip/", "ring/lock/", "api/lock/")
 EXEMPT_FILES = {
+    "features/fleet/checker.py",  # A finding can only make a command fail, never succeed.
     "features/fleet/core/reports.py",  # It checks permits, and names the hosts without one.
     "model/groups/fact_view.py",
     "model/groups/census_cache.py",  # It passes each service fact to `Membership.screen`.

@@ -1,7 +1,7 @@
 """Turn the exported services of a project into the fleet file that continues it.
 
 export.py describes what runs, so that applying it changes nothing. This module then restores the
-intent, without I/O: the application is built from its directory, has `domains`, and shares each
+intent: the application is built from its directory, has `domains`, and shares each
 password with its server.
 """
 

@@ -1,4 +1,4 @@
-"""Judge whether a domain has the certificate that it should have. This module performs no I/O."""
+"""Judge whether a domain has the certificate that it should have."""
 
 from __future__ import annotations
 
