@@ -8,6 +8,8 @@ from typing import Final
 SELF: Final = "self"
 HOST_NAME: Final = re.compile(r"(?!localhost\Z)[A-Za-z0-9_][A-Za-z0-9_.-]{0,252}")
 TARGET: Final = re.compile(rf"{SELF}|[a-z0-9.-]+:[1-9][0-9]{{0,4}}")
+# The key in `bind.NAME` that holds the relay's port. It exists only if the service has that relay.
+RELAY_PORT_KEY: Final = "relay_port"
 
 
 def is_valid_host(name: str, target: str) -> bool:
@@ -28,17 +30,36 @@ def split_target(target: str) -> tuple[str, int]:
     return bind, int(port)
 
 
+def get_relay_path(bind: str) -> str:
+    """Return the path by which a template asks for a relay, and reads its port."""
+    return f"bind.{bind}.{RELAY_PORT_KEY}"
+
+
+def render_if_relayed(bind: str, relayed: str, direct: str = "") -> str:
+    """Return a template that chooses between two others, also under an older supervisor."""
+    condition = f'(lookup bind.{bind} "{RELAY_PORT_KEY}")'
+    return f"{{{{#if {condition}}}}}{relayed}{{{{else}}}}{direct}{{{{/if}}}}"
+
+
+def render_relay_port(bind: str) -> str:
+    return f"{{{{sh {get_relay_path(bind)}}}}}"
+
+
 def render_bind_address(bind: str) -> tuple[str, str]:
     """Return templates for a server's address and port.
 
-    In a group with a leader, only that member accepts writes, so it is the server.
+    In a group with a leader, only that member accepts writes, so it is the server. The service
+    reaches it through a relay if the supervisor provides one.
     """
     leader, first = (_render_member_address(f"bind.{bind}.{key}") for key in ("leader", "first"))
     host, port = (
         f"{{{{#if bind.{bind}.leader}}}}{of_leader}{{{{else}}}}{of_first}{{{{/if}}}}"
         for of_leader, of_first in zip(leader, first, strict=True)
     )
-    return host, port
+    return (
+        render_if_relayed(bind, "127.0.0.1", host),
+        render_if_relayed(bind, render_relay_port(bind), port),
+    )
 
 
 def _render_member_address(member: str) -> tuple[str, str]:

@@ -9,7 +9,14 @@ from typing import Final
 
 from msgspec import Struct
 
-from hart.image.host_names import SELF, is_external, render_bind_address, split_target
+from hart.image.host_names import (
+    SELF,
+    is_external,
+    render_bind_address,
+    render_if_relayed,
+    render_relay_port,
+    split_target,
+)
 from hart.image.owners import Owner
 from hart.image.settings import RUN_IMAGE, ImageSettings
 from hart.metafiles import port_number
@@ -75,15 +82,26 @@ def _list_named_binds(image: ImageSettings) -> list[str]:
     return sorted({split_target(target)[0] for target in targets} - {SELF})
 
 
-def build_command_template(image: ImageSettings, binds: Mapping[str, Sequence[str]]) -> str:
-    """Return the template of `run-image`, which reports its arguments and variables, and exits."""
+def build_command_template(
+    image: ImageSettings, binds: Mapping[str, Sequence[str]], relayed_binds: Sequence[str]
+) -> str:
+    """Return the template of `run-image`, which reports its arguments and variables, and exits.
+
+    The hooks may give the image the port of a relay for each of `relayed_binds`.
+    """
 
     def render_if_set(name: str) -> str:
         return f"{{{{#if {name}}}}}{{{{sh {name}}}}}{{{{/if}}}},"
 
+    def render_outbound_port(bind: str, key: str) -> str:
+        direct = render_if_set(f"bind.{bind}.first.cfg.{key}")
+        if key == "port" and bind in (*relayed_binds, *_list_named_binds(image)):
+            return render_if_relayed(bind, f"{render_relay_port(bind)},", direct)
+        return direct
+
     inbound = "".join(render_if_set(f"cfg.{key}") for key in image.ports)
     outbound = "".join(
-        render_if_set(f"bind.{bind}.first.cfg.{key}")
+        render_outbound_port(bind, key)
         for bind, keys in binds.items()
         for key in keys
         if "port" in key.lower()

@@ -39,6 +39,7 @@ def get_process_name(name: str) -> str:
 
 # The log of a main process that was started alongside another instance.
 SECOND_RUN_LOG: Final = "run-2"
+RELAY_LOG_PREFIX: Final = "relay-"  # The name of the relay's group follows.
 
 
 def get_log_name(process: str, *, is_second_instance: bool = False) -> str:

@@ -1,4 +1,4 @@
-"""Exchange rtnetlink(7) messages with the kernel."""
+"""Exchange netlink(7) messages with the kernel."""
 
 from __future__ import annotations
 
@@ -14,6 +14,7 @@ RESPONSE_TIMEOUT_S: Final = 1.0
 _HEADER = struct.Struct("=IHHII")  # Length, type, flags, sequence number and port.
 _ATTRIBUTE = struct.Struct("=HH")  # Length and type.
 _RECEIVE_BYTES = 65536
+_ROUTE = 0  # The protocol NETLINK_ROUTE.
 # Message types (NLMSG_*).
 _DONE = 3
 _ERROR = 2
@@ -32,10 +33,12 @@ def change_kernel(kind: int, flags: int, body: bytes) -> None:
             raise OSError(code, os.strerror(code))
 
 
-def query_kernel(kind: int, flags: int, body: bytes) -> Iterator[tuple[int, bytes]]:
+def query_kernel(
+    kind: int, flags: int, body: bytes, *, protocol: int = _ROUTE
+) -> Iterator[tuple[int, bytes]]:
     """Send a netlink request and yield each response's type and body, including errors."""
     with socket.socket(
-        socket.AF_NETLINK, socket.SOCK_RAW | socket.SOCK_CLOEXEC, socket.NETLINK_ROUTE
+        socket.AF_NETLINK, socket.SOCK_RAW | socket.SOCK_CLOEXEC, protocol
     ) as connection:
         connection.settimeout(RESPONSE_TIMEOUT_S)
         connection.send(_HEADER.pack(_HEADER.size + len(body), kind, flags, 1, 0) + body)

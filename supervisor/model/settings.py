@@ -305,6 +305,10 @@ class Settings(Struct, frozen=True, kw_only=True):
         return self.root.sup / "jobs"
 
     @property
+    def relays_dir(self) -> Path:
+        return self.root.sup / "relays"
+
+    @property
     def journal(self) -> Path:
         return self.root.sup / "journal.jsonl"
 

@@ -76,6 +76,7 @@ from supervisor.service.part import ServicePart
 from supervisor.service.port_conflict import PortConflict
 from supervisor.service.preparation import Preparation
 from supervisor.service.published_state import PublishedState
+from supervisor.service.relays import Relays
 from supervisor.service.role_credentials import RoleCredentials
 from supervisor.service.run import hook_runner
 from supervisor.service.run.run import ServiceRun
@@ -151,6 +152,7 @@ class Service:
         self.failure_reporter = FailureReporter(self)
         self.data_notices = DataNotices(self)
         self.role = RoleCredentials(self)
+        self.relays = Relays(self)
         # The components that receive the lifecycle callbacks, in this order.
         self.parts: tuple[ServicePart, ...] = (
             self.monitor, self.registration, self.hooks, self.files, self.reconfiguration,
@@ -265,6 +267,7 @@ class Service:
 
     def inputs_changed(self, census: Census) -> None:
         """Recheck the rendered files if a census or document change affects this service."""
+        self.relays.follow_leaders()
         self.turn.on_census(census)
         self.preparation.retry_if_permitted()
         previous, current = self.configuration.take_snapshot(census)
@@ -291,6 +294,7 @@ class Service:
 
     def retry_or_rerender(self) -> None:
         """Retry a blocked start, or rerender the files if the service is running."""
+        self.relays.follow_leaders()
         self.preparation.retry()
         if self.machine.state in UP_STATES:
             self.queue_rerender()

@@ -35,6 +35,7 @@ from supervisor.service.damaged_records import (
 from supervisor.service.driver import run_until_unloaded
 from supervisor.service.host_interfaces import HostPort
 from supervisor.service.instance import Service
+from supervisor.service.relays import is_relay
 
 
 @contextmanager
@@ -78,6 +79,7 @@ def add_service(host: HostPort, name: str, spec: ServiceSpec | None) -> Service:
     else:
         service.records.set_unknown_spec_reason(UNREADABLE_SPEC_MESSAGE)
     host.services[name] = service
+    service.relays.on_loaded()
 
     async def run_service() -> None:
         await run_until_unloaded(service)
@@ -93,6 +95,7 @@ def add_service(host: HostPort, name: str, spec: ServiceSpec | None) -> Service:
                 host.journal.write(
                     "service", service.name, f"cannot remove the service record: {error}"
                 )
+            await service.relays.on_unloaded()
         host.sync.notify_services_soon()
 
     host.tasks.create_task(run_service(), name=name)
@@ -240,7 +243,7 @@ async def on_exit(host: HostPort, event: Exited) -> None:
     if host.init_hooks.record_exit(event):
         return
     service = find_service(host, event.service)
-    if service is not None:
+    if service is not None and not is_relay(event.service):
         await service.on_exit(event)
         unadopted = service.run.pop_unadopted()
         if unadopted is not None and service.spec.should_run and not service.is_unloading:
@@ -250,6 +253,8 @@ async def on_exit(host: HostPort, event: Exited) -> None:
         await host.holder.forget(event.service, event.start_id)
     except SteadError as error:
         host.journal.write("service", event.service, error.cause)
+    if service is not None:
+        service.relays.repair_soon()
 
 
 def on_notification(host: HostPort, event: SaidReady | SaidStatus) -> None:
@@ -282,6 +287,8 @@ async def stop_all(host: HostPort, reason: str, *, within_s: float = STOP_ALL_TI
             service.send(Event.WANTED_DOWN, reason)
         # The lambda is safe in this loop, because it is used up before the next wave begins.
         await host.changed.wait_until(lambda: are_down(stopping), deadline - clock.now())  # noqa: B023
+    for service in list(host.services.values()):
+        await service.relays.stop()
     return are_down(host.services.values())
 
 

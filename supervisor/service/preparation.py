@@ -178,6 +178,7 @@ class Preparation(ServicePart):
         service.published.update()  # Its peers can list the service once it has a release.
         self._require_dependencies()
         prepared = cached or self._prepare_and_cache_release(package, read_at)
+        await service.relays.prepare(prepared, is_starting=True)
         self._require_leader_and_data(prepared)
         self._require_founding_members(prepared)
         try:

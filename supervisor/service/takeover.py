@@ -2,8 +2,8 @@
 
 The processes are children of the holder, which outlives the supervisor. It names them `SERVICE`,
 `SERVICE.PROCESS` for an additional process such as a worker, and `SERVICE._next` or
-`SERVICE._former` for the second instance in an update. A service's spec holds its settings, and
-its record holds its saved state.
+`SERVICE._former` for the second instance in an update. relays.py names the relays. A service's
+spec holds its settings, and its record holds its saved state.
 Running processes are adopted before anything new is started. A process whose package is unreadable
 is left alone until the package becomes readable or the service must stop.
 """
@@ -34,6 +34,7 @@ from supervisor.service.host_interfaces import HostPort
 from supervisor.service.instance import Service
 from supervisor.service.jobs import job
 from supervisor.service.manager import add_service, apply_spec, isolate_errors, start_if_allowed
+from supervisor.service.relays import is_relay, remove_relay
 from supervisor.service.run import sockets
 from supervisor.service.run.process import KILL, age_s
 from supervisor.service.workers.sync import add_process
@@ -89,6 +90,11 @@ async def _take_over_process(
         return
     holder_name = held_process.service
     name, _, suffix = holder_name.partition(".")
+    if is_relay(holder_name):  # A loaded service finds its relays itself.
+        if name not in {*host.services, *scan.specs, *scan.errors}:
+            with isolate_errors(host, holder_name, "removing a relay"):
+                await remove_relay(host, holder_name)
+        return
     if await is_job_leftover(host, held_process):
         return
     spec = scan.specs.get(name) or recorded_specs.get(name)

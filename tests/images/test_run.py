@@ -51,6 +51,7 @@ from tests.support.packages.image_services import (
     write_plan,
 )
 from tests.support.released import releases
+from tests.support.supervisor.leading_server import BIND, GROUP, elect_server, greet, load_server
 from tests.support.supervisor.real_supervisor import RealSupervisor, install_package, run_supervisor
 from tests.support.waiting import until
 
@@ -430,6 +431,31 @@ while :; do sleep 0.1; done' '''
 stop_signal = "USR1"
 stop_timeout_s = 1
 """
+
+
+@pytest.mark.parametrize("hosts", ["", 'hosts = { db = "postgresql" }'], ids=["address", "name"])
+def test_an_image_follows_the_leader_of_its_server_through_an_update(root, host, hosts) -> None:
+    plan = hosts + '\n[connections]\nSERVER = "{postgresql.host}/{postgresql.port}"'
+    idents = []
+    for version in (1, 2):
+        directory = write_plan(root, version, plan)
+        with (directory / "default.toml").open("a") as defaults:
+            defaults.write('[postgresql]\npassword = ""\n')
+        idents.append(build_and_install(root, directory))
+
+    def ask() -> str:
+        return run_in_container(root, "cat </dev/tcp/$SERVER")
+
+    with greet("first") as first, greet("second") as second:
+        load_server(host, first)
+        elect_server(host)
+        pid = host.load(idents[0], binds=[BIND])["pid"]
+        assert ask() == "first"
+        host.apply(GROUP, 1, f"port = {second}")
+        host.until("the relay follows", lambda: ask() == "second")
+        assert host.service_status(SHOP)["pid"] == pid
+        update(host, idents[1])
+        assert ask() == "second"
 
 
 def test_image_gets_its_own_name_secret_files_an_init_and_stop_signals(root, host) -> None:

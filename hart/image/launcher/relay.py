@@ -7,15 +7,11 @@ the firewall applies to it.
 
 from __future__ import annotations
 
-import os
-import resource
-import selectors
 import socket
 import sys
-import threading
-import time
 from collections.abc import Mapping
 from contextlib import suppress
+from functools import partial
 from ipaddress import IPv4Address
 from typing import Final
 
@@ -23,15 +19,11 @@ from hart.image.host_names import SELF, is_external, split_target
 from hart.image.launch import Address, Request
 from hart.image.launcher.network import INBOUND_ADDRESS
 from hart.image.owners import Owner
-from steadlib.limits import KIB
+from hart.relay import forwarding
+from hart.relay.route import LOOPBACK
 
-LOOPBACK: Final = "127.0.0.1"
 FIRST_ADDRESS: Final = IPv4Address("127.0.2.1")
 CONNECT_TIMEOUT_S: Final = 10.0
-BUFFER_SIZE: Final = 64 * KIB
-# The client's own keepalives end at the relay. These detect a lost server within two minutes.
-KEEPALIVE_IDLE_S, KEEPALIVE_INTERVAL_S = 30, 10
-ACCEPT_RETRY_S: Final = 0.1
 
 
 def plan_routes(
@@ -67,48 +59,19 @@ def _find_own_address(listen_address: str) -> str:
 
 def serve(listeners: Mapping[socket.socket, Address], owner: Owner) -> None:
     """Become the service's user, and relay connections until the process is killed."""
-    limit = resource.getrlimit(resource.RLIMIT_NOFILE)[1]
-    resource.setrlimit(resource.RLIMIT_NOFILE, (limit, limit))
-    os.setgroups([])
-    os.setgid(owner[1])
-    os.setuid(owner[0])
-    selector = selectors.DefaultSelector()
-    for listener in listeners:
-        selector.register(listener, selectors.EVENT_READ, listener)
-    while True:
-        for key, _ in selector.select():
-            try:
-                client, _ = key.data.accept()
-                threading.Thread(target=relay, args=(client, listeners[key.data])).start()
-            except (OSError, RuntimeError):  # The service has reached a limit on files or tasks.
-                time.sleep(ACCEPT_RETRY_S)
+    forwarding.become_user(owner)
+    forwarding.serve(
+        {listener: partial(relay, destination=address) for listener, address in listeners.items()}
+    )
 
 
 def relay(client: socket.socket, destination: Address) -> None:
     host, port = destination
-    with client, socket.socket(socket.AF_INET6 if ":" in host else socket.AF_INET) as server:
+    with client, forwarding.create_socket(host) as server:
         server.settimeout(CONNECT_TIMEOUT_S)
         try:
             server.connect(destination)
         except OSError as error:
             sys.stderr.write(f"stead: cannot connect to {host}:{port}: {error}\n")
             return
-        server.settimeout(None)
-        server.setsockopt(socket.SOL_SOCKET, socket.SO_KEEPALIVE, 1)
-        server.setsockopt(socket.IPPROTO_TCP, socket.TCP_KEEPIDLE, KEEPALIVE_IDLE_S)
-        server.setsockopt(socket.IPPROTO_TCP, socket.TCP_KEEPINTVL, KEEPALIVE_INTERVAL_S)
-        responses = threading.Thread(target=_copy, args=(server, client))
-        responses.start()
-        _copy(client, server)
-        responses.join()
-
-
-def _copy(source: socket.socket, sink: socket.socket) -> None:
-    try:
-        sink.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
-        while data := source.recv(BUFFER_SIZE):
-            sink.sendall(data)
-        sink.shutdown(socket.SHUT_WR)
-    except OSError:
-        with suppress(OSError):  # This also ends the other direction.
-            sink.shutdown(socket.SHUT_RDWR)
+        forwarding.forward(client, server)

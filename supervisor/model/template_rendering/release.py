@@ -225,6 +225,7 @@ class Rendering(Struct, frozen=True, kw_only=True):
     # Whether the templates received empty values because there is no leader.
     has_placeholder_leader: bool = False
     secret_paths: frozenset[str] = frozenset()  # The files that contain a secret.
+    relayed_groups: frozenset[str] = frozenset()  # The bound groups that have a relay.
 
     @property
     def bound_leaders(self) -> dict[str, str]:
@@ -249,7 +250,8 @@ def prepare_release(
     )
     image = read_image_settings(metadata)
     if image is not None:
-        text = build_command_template(image, {**metadata.binds, **metadata.binds_optional})
+        binds = {**metadata.binds, **metadata.binds_optional}
+        text = build_command_template(image, binds, list(filter(templates.uses_relay, binds)))
         command = compile_template(text, name=RUN_IMAGE_HOOK, strict=False, hook=True)
         templates = replace(templates, templates={**templates.templates, RUN_IMAGE_HOOK: command})
     source_name = f"service.toml of {package.ident}"

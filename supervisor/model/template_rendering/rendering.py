@@ -52,17 +52,25 @@ def render_release(
     binds: Mapping[str, Sequence[GroupMember]],
     secrets: SecretValues,
     was_leader: bool = False,
+    relay_ports: Mapping[str, int] | None = None,
 ) -> Rendering:
     """Render all of a service's files in memory.
 
     `was_leader` is true if the process has been configured as the leader, in which case its files
-    must also render when there is no leader.
+    must also render when there is no leader. `relay_ports` has the ports of the service's relays,
+    by group.
 
     Raise ConfigError, TemplateError or LimitError, without side effects, if rendering fails. Raise
     SecretsUnreadError if the configuration refers to a secret that is not in `secrets`.
     """
     cfg, origins = merge_and_validate_config(host, spec, prepared, document, secrets)
     data = build_context(host, spec, prepared, cfg, census=census, binds=binds, secrets=secrets)
+    bind_ports = {
+        bind.name: relay_ports[bind.group]
+        for bind in spec.binds
+        if relay_ports and bind.group in relay_ports and prepared.templates.uses_relay(bind.name)
+    }
+    data = context.with_relay_ports(data, bind_ports)
     is_habitat_package = not prepared.package.metadata.strict_templates
     get_membership = partial(
         build_membership, census=census, binds=binds, is_habitat_package=is_habitat_package
@@ -86,7 +94,8 @@ def render_release(
         host.sys.member_id,
         with_peers=prepared.templates.uses_peers,
     )
-    inputs = compute_render_inputs(data["cfg"], reload_keys, (host.sys, visible_census))
+    other_data = (host.sys, visible_census, *bind_ports.values())
+    inputs = compute_render_inputs(data["cfg"], reload_keys, other_data)
     # The leader's term is the token of its lease, which its process receives as LEADER_TERM.
     term = data["svc"]["leader_term"] if data["svc"]["me"]["leader"] else 0
     digests = compute_file_digests(files, term=term)
@@ -107,6 +116,7 @@ def render_release(
         term=term,
         has_placeholder_leader=has_placeholder_leader,
         secret_paths=secret_paths,
+        relayed_groups=frozenset(bind.group for bind in spec.binds if bind.name in bind_ports),
     )
 
 

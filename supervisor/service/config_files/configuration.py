@@ -282,6 +282,7 @@ class ServiceConfiguration:
                 binds=binds,
                 secrets=secrets,
                 was_leader=was_leader,
+                relay_ports=self._service.relays.ports,
             )
         except TemplateError:
             for name, (member, *_) in binds.items():

@@ -124,6 +124,8 @@ class Reconfiguration(ServicePart):
     async def rerender(self) -> ServiceEvent | None:
         """Rerender the files and return the required restart or reconfigure event, if any."""
         service = self._service
+        if service.machine.state in UP_STATES and service.run.prepared is not None:
+            await service.relays.prepare(service.run.prepared, is_starting=False)
         hook_rendering = self._applied_rendering
         self._applied_rendering = None
         if service.machine.state not in UP_STATES or service.run.prepared is None:

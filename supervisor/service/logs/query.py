@@ -13,7 +13,7 @@ from itertools import islice
 from pathlib import Path
 from typing import Final, NamedTuple
 
-from hart.runtime.processes import PROCESS_HOOK_PREFIX, SECOND_RUN_LOG
+from hart.runtime.processes import PROCESS_HOOK_PREFIX, RELAY_LOG_PREFIX, SECOND_RUN_LOG
 from steadlib.errors import ErrorCode, NotFoundError
 from steadlib.files import translate_os_errors
 from steadlib.limits import LOG_LINE_MAX
@@ -51,7 +51,7 @@ def find_logs(directory: Path, query: LogQuery) -> tuple[Logs, list[str]]:
     if (
         hook is not None
         and hook not in HOOK_NAMES | {"probe", FAILED_LOG_NAME}
-        and not hook.startswith(PROCESS_HOOK_PREFIX)
+        and not hook.startswith((PROCESS_HOOK_PREFIX, RELAY_LOG_PREFIX))
     ):
         raise NotFoundError(
             f"hook {hook}",
@@ -71,11 +71,13 @@ def find_logs(directory: Path, query: LogQuery) -> tuple[Logs, list[str]]:
 def _find_existing_logs(directory: Path) -> dict[str, Path]:
     """Return the path of each stream that has a current or rotated file, in display order."""
     with translate_os_errors(directory):
-        # The logs of additional processes are selected like hooks, with the name `process-NAME`.
+        # The logs of additional processes and relays are selected like hooks, with the names
+        # `process-NAME` and `relay-GROUP`.
         processes = sorted(
             {
                 path.name.partition(".log")[0]
-                for path in directory.glob(f"{PROCESS_HOOK_PREFIX}*.log*")
+                for prefix in (PROCESS_HOOK_PREFIX, RELAY_LOG_PREFIX)
+                for path in directory.glob(f"{prefix}*.log*")
             }
         )
         hooks = sorted(HOOK_NAMES - {"run"})

@@ -64,6 +64,12 @@ def test_a_connection_goes_to_the_leader_if_the_group_has_one(has_leader, expect
     assert export({}, postgresql=bind)["HOST"] == expected
 
 
+def test_a_connection_goes_to_the_relay_if_the_supervisor_provides_one() -> None:
+    leader = {"sys": {"ip": "10.0.0.2"}, "cfg": {"port": 5432}}
+    bind = {"first": leader, "leader": leader, "relay_port": 40000}
+    assert export({}, postgresql=bind)["URL"] == "postgresql://app:@127.0.0.1:40000/app"
+
+
 def test_process_has_its_own_connections() -> None:
     cfg = {"redis": {"password": "generated", "literal_password": ""}}
     assert export(cfg, "worker")["HOST"] == "redis://:@127.0.0.1:port/1"

@@ -26,6 +26,7 @@ from operator import is_not, itemgetter
 from typing import Any, NotRequired, TypedDict
 
 from hart.config.secret_reference import without_references
+from hart.image.host_names import RELAY_PORT_KEY
 from hart.metafiles import Metadata
 from hart.runtime.package_view import PackageView, build_ident_context, build_pkg_context
 from hart.template.absent_bind import AbsentBind
@@ -76,6 +77,15 @@ def build_template_context(
         "bind": build_absent_binds(package_view.metadata)
         | {name: build_bind_view(members, census) for name, members in binds.items() if members},
     }
+
+
+def with_relay_ports(context: TemplateData, ports: Mapping[str, int]) -> TemplateData:
+    """Return the context with the port of the relay in each satisfied bind that has one."""
+    views = dict(context["bind"])
+    for name, port in ports.items():
+        if (view := views.get(name)) and isinstance(view, dict):
+            views[name] = {**view, RELAY_PORT_KEY: port}
+    return {**context, "bind": views}
 
 
 def reads_peers(template: Template) -> bool:

@@ -1,0 +1,1 @@
+"""The TCP relay between a service and its servers."""
