@@ -163,7 +163,7 @@ class PublishedState:
 
     def _has_tunnel_address(self, run: ServiceRun) -> bool:
         host = self._service.host
-        network = host.census.network
+        network = host.tunnel.read_network()
         if (
             run.rendering is None
             or str(self._service.spec.service_group) not in network.fleet_groups
