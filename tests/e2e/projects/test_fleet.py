@@ -30,6 +30,7 @@ from tests.support.lab.fleet_tutorial import (
 )
 from tests.support.lab.laptop import Exit
 from tests.support.lab.old_release import OldLaptop
+from tests.support.lab.tunnels import list_tunnel_addresses
 from tests.support.paths import PROJECT
 from tests.support.plans.packages import build_plan
 from tests.support.plans.three_tier import build_variant
@@ -102,7 +103,7 @@ def test_three_empty_hosts_serve_three_tiers_and_survive_changes_of_hosts(lab, a
     bob.commit("fleet.toml", "backend:typo", "backend:api")
     follow(bob, APPLY + ORDER, lab.address(added))
 
-    lost_address = lab.address(third)
+    (lost_address,) = list_tunnel_addresses(lab, third)
     lab.power_off(third)
     until("the ring misses the host", lambda: bob.run("status", code=None).returncode, within_s=120)
     assert "web3" in bob.stead("apply", "fleet.toml", code=Exit.UNAVAILABLE)
@@ -115,7 +116,7 @@ def test_three_empty_hosts_serve_three_tiers_and_survive_changes_of_hosts(lab, a
         bob.run(*line.split(), program=[sys.executable, "-m", "tests.support.macos"])
     bob.run("svc", "status")
     addresses = lab.run(first, "cat /hab/svc/api/config/orders.json").stdout
-    assert lab.address(replacement) in addresses
+    assert list_tunnel_addresses(lab, replacement).pop() in addresses
     assert lost_address not in addresses
     with bob.start("host", "reboot", first, second, "--yes") as command:
         for _ in range(2):

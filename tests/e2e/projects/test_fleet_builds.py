@@ -35,6 +35,8 @@ def follow_hint(laptop, output):
 def test_the_commit_determines_the_release_and_the_depot_needs_no_attention(lab, ann):
     first, second, third, fourth = lab.boot(4)
     create_repository(ann, first, second)
+    # An isolated service would not run as the user of its package.
+    ann.commit("fleet.toml", "[service.web]\n", "[service.web]\nisolate = false\n")
     assert "build" in list_actions(ann)
     assert not (ann.home / "data").exists()
     ann.run("apply")

@@ -14,7 +14,7 @@ COPY, APPLY, ORDER, INSPECT, CHANGE, REVERT, STAGING, WORKFLOW, BACKUP, DOWN = (
     commands for commands, _ in parse_shell_blocks(TEXT)
 )
 PSQL = (
-    "cd /; runuser -u postgres -- stead pkg exec ORIGIN/postgresql "
+    "cd /; runuser -u hab-postgresql -- stead pkg exec ORIGIN/postgresql "
     "psql -h /hab/svc/postgresql/data/pgdata -U postgres shop -Atc"
 )
 
