@@ -15,7 +15,7 @@ from stead.fleet.alerts import WEBHOOK_KEY
 from stead.fleet.aws_roles import parse_aws_role
 from stead.fleet.configuration import read_config
 from stead.fleet.electors import choose_instances
-from stead.fleet.fleet_file import DEPOT_ROLE, HOST, NAME, to_variable
+from stead.fleet.fleet_file import HOST, NAME, to_variable
 from stead.fleet.placement import list_pinned
 from stead.fleet.ring import Ring, RingState
 from stead.fleet.secrets.inputs import render_rule
@@ -33,6 +33,7 @@ from supervisor.features.fleet.core.declaration import (
     DeclaredSite,
     Protection,
 )
+from supervisor.features.fleet.core.depot_access import DEPOT_ROLE
 from supervisor.features.fleet.planning_messages import (
     GroupDraft,
     GroupVerdict,

@@ -35,6 +35,7 @@ from supervisor.cli.host.host_plan import (
     parse_group,
     parse_tables,
 )
+from supervisor.features.fleet.core.depot_access import DEPOT_ROLE
 from supervisor.features.fleet.core.needs import PackageNeeds
 from supervisor.features.notifications.message import (
     SECRETS_GROUP,
@@ -50,7 +51,6 @@ from supervisor.model.spec.spec import (
 )
 from supervisor.model.spec.update_policy import POLICY_KEYS
 
-DEPOT_ROLE: Final = "depot"
 TABLES: Final = ("fleet", "hosts", "role", "service", "config", "keep", "secret")
 FLEET_KEYS: Final = (
     *("name", "origin", "depot", "builder", "origin_keys", "users", "alerts"),

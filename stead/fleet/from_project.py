@@ -1,8 +1,8 @@
 """Turn the exported services of a project into the fleet file that continues it.
 
 export.py describes what runs, so that applying it changes nothing. This module then restores the
-intent: the application is built from its directory, has `domains`, and shares each
-password with its server.
+intent: the application is built from its directory, has `domains`, and shares each password with
+its server.
 """
 
 from __future__ import annotations

@@ -10,7 +10,7 @@ from msgspec.structs import replace
 from hart.keys.format import parse_key
 from stead.fleet.alerts import find_withdrawn_webhook
 from stead.fleet.configuration import build_scopes
-from stead.fleet.fleet_file import DEPOT_ROLE, FleetFile
+from stead.fleet.fleet_file import FleetFile
 from stead.fleet.protection import choose_protection
 from stead.fleet.records import NO_RECORDS, Records
 from stead.fleet.ring import RingState
@@ -24,6 +24,7 @@ from supervisor.features.fleet.core.declaration import (
     DeclaredService,
     DeclaredSite,
 )
+from supervisor.features.fleet.core.depot_access import DEPOT_ROLE
 from supervisor.features.fleet.core.outcome import Finding, list_findings
 from supervisor.model.spec.spec import ServiceSpec
 

@@ -14,7 +14,7 @@ from stead.fleet import placement
 from stead.fleet.apply import ApplyOptions, apply_to_ring, plan_new_ring, show_plan_without_ring
 from stead.fleet.checks import check_references
 from stead.fleet.commits import plan_undo
-from stead.fleet.fleet_file import DEPOT_ROLE, FleetFile
+from stead.fleet.fleet_file import FleetFile
 from stead.fleet.packages.site import Site
 from stead.fleet.placement import HostSetup
 from stead.fleet.ring import Ring, RingState
@@ -28,6 +28,7 @@ from stead.hosts.operations import ChooseAuthority
 from steadlib.cli.console import say
 from steadlib.cli.invocation import use_relay
 from steadlib.errors import SteadError
+from supervisor.features.fleet.core.depot_access import DEPOT_ROLE
 from supervisor.features.fleet.core.validation import validate
 
 

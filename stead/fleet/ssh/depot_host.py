@@ -8,15 +8,11 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 
-from stead.fleet.fleet_file import DEPOT_ROLE, FleetFile, find_depot_host
-from supervisor.features.fleet.core import depot_access
+from stead.fleet.fleet_file import FleetFile, find_depot_host
 from supervisor.features.fleet.core.declaration import Declaration
+from supervisor.features.fleet.core.depot_access import DEPOT_ROLE, find_declared_depot_host
 from supervisor.features.fleet.core.releases import is_bundled
 from supervisor.features.fleet.messages import FleetState
-
-
-def find_declared_depot_host(declaration: Declaration) -> str:
-    return depot_access.find_depot_host(declaration)
 
 
 def is_depot_alive(state: FleetState | None) -> bool:

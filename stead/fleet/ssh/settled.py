@@ -20,13 +20,14 @@ from __future__ import annotations
 from stead.fleet.fleet_file import FleetFile
 from stead.fleet.ring import RingState
 from stead.fleet.ssh import rules
-from stead.fleet.ssh.depot_host import choose_depot_host, find_declared_depot_host
+from stead.fleet.ssh.depot_host import choose_depot_host
 from stead.fleet.ssh.operations import DepotAddress
 from stead.fleet.ssh.program_rules import are_needs_met
 from stead.fleet.ssh.setup import Setup
 from stead.hosts.host import map_concurrently
 from stead.hosts.operations import GetBuild
 from steadlib.errors import SteadError
+from supervisor.features.fleet.core.depot_access import find_declared_depot_host
 from supervisor.features.fleet.messages import FleetState
 from supervisor.features.fleet.planning_messages import CheckDepot
 

@@ -12,7 +12,7 @@ from contextlib import suppress
 
 from stead.fleet.ssh import rules
 from stead.fleet.ssh.connections import Connections
-from stead.fleet.ssh.depot_host import choose_depot_host, find_declared_depot_host, is_depot_alive
+from stead.fleet.ssh.depot_host import choose_depot_host, is_depot_alive
 from stead.fleet.ssh.operations import DepotAddress, StartDepot
 from stead.fleet.ssh.programs import HostPrograms
 from stead.fleet.ssh.rules import HostSurvey
@@ -26,6 +26,7 @@ from stead.hosts.ring_addresses import AddressSettings, assign_addresses, get_ip
 from steadlib.errors import ErrorCode, SteadError, UnavailableError
 from steadlib.polling import poll_until
 from supervisor.features.fleet.core.declaration import Declaration
+from supervisor.features.fleet.core.depot_access import find_declared_depot_host
 from supervisor.features.fleet.messages import FleetState, GetFleet
 from supervisor.model.messages.ring import JoinRing
 
