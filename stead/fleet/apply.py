@@ -88,13 +88,13 @@ def apply_to_ring(
     if lacks_packages and not (options.dry_run and fleet.plans):
         return publish_depot(ring, fleet, options, setup, site)
     if running := takeover.list_running(fleet, state):
-        step = takeover.plan_takeover(running)
-        if options.dry_run:
-            plan.steps[:] = [step, *(item for item in plan.steps if item.action != "adopt")]
-        else:
-            confirm_step(step, options)
+        step = takeover.plan_takeover(fleet, running)
+        plan.steps[:] = [step, *(item for item in plan.steps if item.action != "adopt")]
+        if not options.dry_run:
+            show_plan(plan, releases, options)
+            confirm_plan(plan, options)
             takeover.take_over(ring, fleet, state, plan.declaration, step)
-            state = ring.fetch_state(fleet.aws_roles)
+            state, options = ring.fetch_state(fleet.aws_roles), replace(options, yes=True)
             plan = read_plan(ring, built_fleet, state, options, setup, releases)
     if site.network is not None:
         plan.steps.extend(site.network.plan(plan.declaration, plan.state))
@@ -126,11 +126,14 @@ def show_plan(plan: FleetPlan, releases: Releases, options: ApplyOptions) -> Non
         warn(line)
 
 
-def confirm_step(step: Step, options: ApplyOptions) -> None:
-    if not options.as_json:
-        show_steps([step])
+def confirm_plan(plan: FleetPlan, options: ApplyOptions) -> None:
+    """Raise an error unless the plan can be carried out, and the user accepts it."""
+    if plan.secrets.obstacles:
+        raise joined(plan.secrets.obstacles)
+    if plan.state.fleet.format < FORMAT and len(plan.steps) > len(plan.secrets.rotations):
+        raise build_too_old_error()
     if not options.yes:
-        confirm([step], can_prompt=options.can_prompt)
+        confirm(plan.steps, can_prompt=options.can_prompt)
 
 
 def find_releases(
@@ -234,13 +237,8 @@ def run_plan(
     ring: Ring, plan: FleetPlan, options: ApplyOptions, network: NetworkAccess | None = None
 ) -> int:
     """Confirm and run the steps, wait for the hosts, and return the revision."""
-    if plan.secrets.obstacles:
-        raise joined(plan.secrets.obstacles)
+    confirm_plan(plan, options)
     can_publish = plan.state.fleet.format >= FORMAT
-    if not can_publish and len(plan.steps) > len(plan.secrets.rotations):
-        raise build_too_old_error()
-    if not options.yes:
-        confirm(plan.steps, can_prompt=options.can_prompt)
     log = StepLog()
     secrets = SecretRunner(ring, plan.secrets, log)
     secrets.prepare(can_prompt=options.can_prompt)

@@ -263,7 +263,8 @@ def export_key(
             table["keys"].append(location)
             table.pop("roles", None)  # Each key is read by the roles of its own service.
             return True
-    for name in (declared_name, "_".join([service, *path])):
+    # The key `redis.password` of shop and the key `password` of shop-redis need different names.
+    for name in (declared_name, "_".join([service, *path]), "_".join([service, "own", *path])):
         if NAME.fullmatch(name) and to_variable(name) not in map(to_variable, tables):
             tables[name] = {"keys": [location], "roles": roles}
             return True
@@ -278,7 +279,13 @@ def list_implied_keys(declaration: Declaration, group: str) -> list[Sequence[str
         for key in scope.secret_keys
         if declaration.secret_names.get(f"{group}:{key}") in declaration.implied_secrets
     ]
-    return [*scope.implied_keys, *secret_paths]
+    # The other keys of the proxy come from its table in the file.
+    paths = [
+        path
+        for path in scope.implied_keys
+        if group != PROXY_GROUP or path[0] in ("sites", "trusted-proxies")
+    ]
+    return [*paths, *secret_paths]
 
 
 def export_group(
@@ -306,7 +313,7 @@ def export_group(
     if len(role_sets) == 1 and (roles := list(role_sets.pop())):
         for path in ([*map(str, path)] for path in secrets):
             if export_key(document, group, path, roles, declaration):
-                del get_path(config, path[:-1])[path[-1]]
+                config = without_keys(config, [path])
     if verdict.unchecked_reason or verdict.error:  # Any value may be a secret.
         warn(f"{group}: its values are omitted: {verdict.unchecked_reason or verdict.error}")
         return

@@ -35,6 +35,7 @@ from supervisor.cli.host.host_plan import (
     parse_group,
     parse_tables,
 )
+from supervisor.features.fleet.core.declaration import ServiceChoices
 from supervisor.features.fleet.core.depot_access import DEPOT_ROLE
 from supervisor.features.fleet.core.needs import PackageNeeds
 from supervisor.features.notifications.message import (
@@ -120,6 +121,7 @@ class FleetFile(Struct, frozen=True, kw_only=True):
     implied_values: dict[str, dict[tuple[str, ...], object]] = {}
     implied_secrets: tuple[str, ...] = ()
     needs: dict[str, PackageNeeds] = {}
+    choices: dict[str, ServiceChoices] = {}
 
     @property
     def directory(self) -> Path:

@@ -14,6 +14,7 @@ from hart.runtime.allowed_hosts import ALLOWED_HOSTS_VARIABLES, format_allowed_h
 from hart.runtime.backing_services import BACKING_SERVICES
 from stead.hosts.site_settings import DEFAULT_AUTHORITY
 from stead.project.configuration.project_file import Project
+from supervisor.features.fleet.core.comparison import without_keys
 from supervisor.model.groups.web_table import WEB_KEY
 from supervisor.model.reverse_proxy import PROXY_GROUP, PROXY_PACKAGE, WEB_SERVER
 
@@ -77,10 +78,14 @@ def _adapt_application(document: Document, project: Project) -> None:
     if not project.checks_home_page:
         leading["check-home-page"] = False
     document["service"][project.service] = {**leading, **table}
-    variables = config.get("env", {})
-    for name in ALLOWED_HOSTS_VARIABLES:
-        if variables.get(name) == format_allowed_hosts(routes.get("domains", ())):
-            del variables[name]  # The domains imply it.
+    allowed_hosts = format_allowed_hosts(routes.get("domains", ()))
+    implied = [
+        ("env", name)
+        for name in ALLOWED_HOSTS_VARIABLES
+        if config.get("env", {}).get(name) == allowed_hosts
+    ]
+    if implied:
+        document["config"][project.group] = without_keys(config, implied)
 
 
 def _adapt_proxy(document: Document, project: Project) -> None:

@@ -107,6 +107,7 @@ def build_declaration(
         sites=build_sites(fleet),
         certificates=fleet.certificates,
         needs={name: needs.without_literals() for name, needs in fleet.needs.items()},
+        choices=fleet.choices,
         implied_secrets=fleet.implied_secrets,
         config_scopes=build_scopes(fleet, state),
         secret_names={str(key): name for name, item in fleet.secrets.items() for key in item.keys},
@@ -118,7 +119,11 @@ def build_declaration(
 
 def build_sites(fleet: FleetFile) -> dict[str, DeclaredSite]:
     sites = {
-        name: DeclaredSite(domains=item.site.domains, checks_home_page=item.site.checks_home_page)
+        name: DeclaredSite(
+            domains=item.site.domains,
+            checks_home_page=item.site.checks_home_page,
+            is_restricted=bool(item.site.allowed_networks),
+        )
         for name, item in sorted(fleet.services.items())
     }
     return {name: site for name, site in sites.items() if site != DeclaredSite()}

@@ -95,7 +95,13 @@ def build_plan(inputs: PlanInputs) -> FleetPlan:
     else:
         # Version 0.4.0 declared no electors, readers or needs. That is no reason for a revision.
         reader_roles = new.reader_roles if old.reader_roles else {}
-        new = replace(new, electors=old.electors, reader_roles=reader_roles, needs=old.needs)
+        new = replace(
+            new,
+            electors=old.electors,
+            reader_roles=reader_roles,
+            needs=old.needs,
+            choices=old.choices,
+        )
     replaced_services = list_replaced_services(new, state, verdicts)
     unchecked = _warn_about_unchecked_groups(inputs)
     findings = sorted([*placement.list_host_findings(new, state), *groups.findings])

@@ -26,7 +26,8 @@ def choose_protection(fleet: FleetFile, state: RingState | None) -> Protection:
     isolate = is_default if fleet.isolate is None else fleet.isolate
     private_network = fleet.private_network
     if private_network is None:
-        private_network = isolate and (is_default or has_only_ssh_hosts)
+        has_network = state is not None and state.fleet.declaration.protection.private_network
+        private_network = isolate and (is_default or has_network or has_only_ssh_hosts)
     if private_network and not has_only_ssh_hosts:
         raise FormatError(
             f"{fleet.source} [fleet]",

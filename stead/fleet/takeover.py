@@ -36,8 +36,9 @@ def list_running(fleet: FleetFile, state: RingState) -> dict[str, list[str]]:
     return {} if state.fleet.revision or running.keys().isdisjoint(fleet.plans) else running
 
 
-def plan_takeover(running: Mapping[str, list[str]]) -> Step:
-    reason = "nothing restarts for this step; afterwards, only the fleet file changes them"
+def plan_takeover(fleet: FleetFile, running: Mapping[str, list[str]]) -> Step:
+    built = summarize_names(sorted(running.keys() & fleet.plans.keys()))
+    reason = f"only the fleet file can change them afterwards; {built} gets its new build"
     return Step("take over", summarize_names(sorted(running)), reason, is_removal=True)
 
 

@@ -12,6 +12,7 @@ from hart.toml import dumps
 from stead.fleet.export import export_declaration, survey_hosts
 from stead.fleet.from_project import adapt_document, choose_role
 from stead.fleet.ring import Ring
+from stead.fleet.selector import FLEET_FILE
 from stead.hosts.operations import ReadFile
 from stead.project.cli.operate import connect_hosts
 from stead.project.cli.options import env_option
@@ -27,7 +28,6 @@ from supervisor.features.fleet.core.declaration import Declaration, DeclaredHost
 from supervisor.features.projects.services import list_possible_servers
 from supervisor.model.reverse_proxy import WEB_SERVER
 
-FLEET_FILE: Final = "fleet.toml"
 KEYS_DIR: Final = "keys"
 HEADER: Final = "# docs/guides/project-to-fleet.md explains this file.\n\n"
 

@@ -7,7 +7,7 @@ that a file states. A key that the user has chosen is never replaced by an impli
 from __future__ import annotations
 
 import dataclasses
-from collections.abc import Iterator, Mapping
+from collections.abc import Iterator, Mapping, Sequence
 from typing import NamedTuple
 
 from msgspec.structs import replace
@@ -15,13 +15,18 @@ from msgspec.structs import replace
 from stead.fleet import placement
 from stead.fleet.fleet_file import FleetFile
 from stead.fleet.implied.databases import imply_databases
-from stead.fleet.implied.logins import list_clients, warn_about_missing_binds, warn_about_variants
-from stead.fleet.implied.own_secrets import imply_own_secrets
-from stead.fleet.implied.ports import imply_ports
-from stead.fleet.implied.routes import imply_routes
+from stead.fleet.implied.logins import (
+    Client,
+    list_clients,
+    warn_about_missing_binds,
+    warn_about_variants,
+)
+from stead.fleet.implied.own_secrets import choose_secret_names, imply_own_secrets
+from stead.fleet.implied.ports import PORT, choose_ports
+from stead.fleet.implied.routes import imply_routes, split_proxy_settings
 from stead.fleet.implied.settings import Inputs, combine
 from stead.fleet.ring import RingState
-from supervisor.features.fleet.core.declaration import Declaration
+from supervisor.features.fleet.core.declaration import Declaration, ServiceChoices
 from supervisor.features.fleet.core.needs import PackageNeeds
 from supervisor.model.reverse_proxy import WEB_SERVER
 
@@ -42,16 +47,19 @@ def complete_file(
             if not service.states_isolation
         }
     )
+    fleet, proxy_settings = split_proxy_settings(fleet)
     hosts = placement.place_services(declaration, state)
     inputs = Inputs(fleet=fleet, state=state, needs=needs, hosts=hosts)
     clients = list(list_clients(inputs))
     servers = {client.server for client in clients if client.is_implied}
+    secret_names, ports = choose_secret_names(inputs, clients), choose_ports(inputs, servers)
     implied = combine(
         [
             *imply_routes(inputs),
             *imply_databases(inputs, clients),
-            *imply_own_secrets(inputs, {client.service for client in clients if client.is_implied}),
-            *imply_ports(inputs, servers),
+            *imply_own_secrets(inputs, secret_names),
+            *(inputs.offer(name, {PORT: port}) for name, port in ports.items()),
+            proxy_settings,
         ]
     )
     completed = replace(
@@ -60,6 +68,7 @@ def complete_file(
         secrets=fleet.secrets | implied.secrets,
         implied_secrets=tuple(implied.secrets),
         needs=dict(needs),
+        choices=_record_choices(inputs, clients, secret_names, ports),
     )
     notes = (
         *implied.notes,
@@ -68,6 +77,29 @@ def complete_file(
         *_warn_about_closed_ports(inputs),
     )
     return Completion(completed, notes)
+
+
+def _record_choices(
+    inputs: Inputs,
+    clients: Sequence[Client],
+    secret_names: Mapping[str, dict[str, str]],
+    ports: Mapping[str, int],
+) -> dict[str, ServiceChoices]:
+    recorded = {}
+    for name in sorted(inputs.fleet.services):
+        earlier = inputs.get_choices(name)
+        logins = {
+            client.kind: client.default_names
+            for client in clients
+            if client.service == name and client.is_implied and client.login.user
+        }
+        recorded[name] = ServiceChoices(
+            is_provided=earlier.is_provided,
+            logins=earlier.logins | logins,
+            secrets=earlier.secrets | secret_names.get(name, {}),
+            port=ports.get(name, earlier.port),
+        )
+    return {name: choices for name, choices in recorded.items() if choices != ServiceChoices()}
 
 
 def _warn_about_closed_ports(inputs: Inputs) -> Iterator[str]:

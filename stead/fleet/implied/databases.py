@@ -122,7 +122,7 @@ def _imply_only_login(inputs: Inputs, clients: Sequence[Client]) -> Iterator[Imp
     if len(clients) > 1 or (others and client.is_privileged):
         raise _build_sharing_error(inputs, client, others[0])
     password_path = tuple(BACKING_SERVICES[kind].password_key.split("."))
-    needs_open_server = not BACKING_SERVICES[kind].account and any(map(inputs.is_running, others))
+    needs_open_server = bool(others) and not BACKING_SERVICES[kind].account
     if needs_open_server and inputs.read_stored(server, password_path) is None:
         note = f"{client.service} gets no password for {server}, which {others[0]} uses without one"
         yield Implied(notes=(note,))
@@ -164,19 +164,20 @@ def _imply_password(
     inputs: Inputs, clients: Sequence[Client], server_path: KeyPath
 ) -> Iterator[Implied]:
     first = clients[0]
-    if inputs.is_chosen(first.server, server_path):
-        key = f"{inputs.get_group(first.server)}:{'.'.join(server_path)}"
-        note = (
-            f"{first.service} gets no password, because {key} is not generated; next: give that "
-            f"key and {inputs.get_group(first.service)}:{first.kind}.password one [secret] table"
-        )
-        yield Implied(notes=(note,))
-        return
-    keys = [inputs.build_key(first.server, ".".join(server_path))]
+    places = [(first.server, server_path)]
     for client in clients:
-        keys.append(inputs.build_key(client.service, f"{client.kind}.password"))
+        places.append((client.service, (client.kind, "password")))
         yield _imply_names(inputs, client)
-    yield inputs.generate(f"{first.service}_{first.kind}", keys)
+    keys = [inputs.build_key(service, ".".join(path)) for service, path in places]
+    are_chosen = [inputs.is_chosen(service, path) for service, path in places]
+    if not any(are_chosen):
+        yield inputs.generate(f"{first.service}_{first.kind}", keys)
+    elif not all(are_chosen):
+        raise ConfigError(
+            inputs.locate(first.service),
+            f"needs one password in {' and '.join(map(str, keys))}, but only some of them are set",
+            next="list these keys in one [secret] table, or let Stead generate the password",
+        )
 
 
 def _imply_names(inputs: Inputs, client: Client) -> Implied:
@@ -210,6 +211,6 @@ def _imply_replication(inputs: Inputs, server: str) -> Implied:
     spec = inputs.state.get_group(inputs.get_group(server)).spec
     was_standalone = spec is not None and parse_spec(spec).topology is not Topology.LEADER
     has_password = inputs.read_stored(server, (REPLICATION_KEY,)) is not None
-    if inputs.is_serving(server) and not (has_password or was_standalone):
+    if not (inputs.get_choices(server).is_provided or has_password or was_standalone):
         return Implied()
     return inputs.generate(f"{server}_replication", [inputs.build_key(server, REPLICATION_KEY)])

@@ -3,13 +3,14 @@
 A *client* is a service whose package declares a password for a bind named `postgresql`, `mariadb`
 or `redis`. The fleet provides its login if the bound server is a service of the file, unless:
 
-- The user provides the password, in the file or by hand.
-- The client already runs with that bind and without a password.
+- The user has provided the password from the start, in the file or by hand.
+- The client had that bind without a password before the fleet provided logins.
 - No host of the client or of the server is in the file, so that none could read the password.
 
 The names are those in the client's [config] table, or else those that its package declares. A
 generic name, such as `app` or `postgres`, is replaced with the service's name if the package allows
-that. Applications can then share a server, and none becomes its administrator.
+that. Applications can then share a server, and none becomes its administrator. The declaration
+records these default names, and an edit that would silently change them is refused.
 """
 
 from __future__ import annotations
@@ -26,7 +27,6 @@ from hart.runtime.postgresql_variant import POSTGRESQL
 from hart.runtime.server_login import NAME, TABLE, ServerLogin
 from stead.fleet.implied.settings import Inputs
 from steadlib.errors import ConfigError, ConflictError
-from supervisor.features.fleet.core.declaration import parse_spec
 from supervisor.features.fleet.core.needs import NeededLogin
 
 # The servers' administrators and their own databases.
@@ -42,6 +42,7 @@ class Client(Struct, frozen=True, kw_only=True):
     server: str
     declared: NeededLogin
     login: ServerLogin
+    default_names: tuple[str, str]  # The user and the database unless the file names others.
     is_implied: bool
 
     @property
@@ -100,43 +101,62 @@ def is_server(inputs: Inputs, name: str, kind: str) -> bool:
 
 def _build_client(inputs: Inputs, name: str, kind: str, server: str) -> Client:
     declared = inputs.needs[name].logins[kind]
-    has_password = inputs.read_stored(name, (kind, "password")) is not None
-    is_implied = not inputs.is_chosen(name, (kind, "password"))
-    is_implied = is_implied and (has_password or not _runs_with_bind(inputs, name, kind))
-    is_implied = is_implied and all(map(inputs.can_read_secrets, (name, server)))
-    user, database = declared.user, declared.database
-    if is_implied and has_password:
-        _refuse_other_names(inputs, name, kind)
-        user, database = _keep_generic_names(inputs, name, kind)
-    elif is_implied:
-        user, database = _replace_generic_names(name, declared)
-    chosen_user = inputs.read_chosen(name, (kind, "account"))
-    user = str(chosen_user or user)
-    if not declared.has_database_key:
-        database = user
+    is_implied = _is_implied(inputs, name, kind, server)
+    default_names = declared.user, declared.database
+    if is_implied:
+        default_names = _choose_default_names(inputs, name, kind)
+    user = str(inputs.read_chosen(name, (kind, "account")) or default_names[0])
+    database = default_names[1] if declared.has_database_key else user
     database = str(inputs.read_chosen(name, (kind, "database")) or database)
-    if user and is_implied and not (NAME.fullmatch(user) and NAME.fullmatch(database)):
-        cause = f"{kind}.account and {kind}.database may contain only letters, digits and _ . -"
-        raise ConfigError(inputs.locate(name), cause, next="correct them in its [config] table")
     literal = declared.literal
     if declared.has_literal and literal is None:  # The package cannot be read at the moment.
         literal = inputs.read_stored(server, (TABLE, "literal"))
-    return Client(
+    client = Client(
         service=name,
         kind=kind,
         server=server,
         declared=declared,
         login=ServerLogin(user=user, database=database, literal=literal),
+        default_names=default_names,
         is_implied=is_implied,
+    )
+    if is_implied and user:
+        _check_names(inputs, client)
+    return client
+
+
+def _is_implied(inputs: Inputs, name: str, kind: str, server: str) -> bool:
+    choices = inputs.get_choices(name)
+    if not all(map(inputs.can_read_secrets, (name, server))):
+        return False
+    if inputs.is_chosen(name, (kind, "password")):
+        return kind in choices.logins  # An SQL client keeps its names with another password.
+    if choices.is_provided or inputs.read_stored(name, (kind, "password")) is not None:
+        return True
+    declared = inputs.state.fleet.declaration.services.get(name)
+    # A service that is not declared yet was loaded by hand, perhaps with this bind.
+    return declared is not None and all(bind.name != kind for bind in declared.parse().binds)
+
+
+def _choose_default_names(inputs: Inputs, name: str, kind: str) -> tuple[str, str]:
+    declared, recorded = inputs.needs[name].logins[kind], inputs.get_choices(name).logins.get(kind)
+    if recorded is None and inputs.read_stored(name, (kind, "password")) is None:
+        return _replace_generic_names(name, declared)
+    # The service has had a login, and therefore may have data under a generic name's replacement.
+    user, database = recorded or read_stored_names(inputs, name, kind, declared)
+    return (
+        user if declared.user in GENERIC_NAMES else declared.user,
+        database if declared.database in GENERIC_NAMES else declared.database,
     )
 
 
-def _runs_with_bind(inputs: Inputs, name: str, kind: str) -> bool:
-    """Return whether a service serves with a bind. One that was loaded by hand may have any."""
-    facts = inputs.state.get_group(inputs.state.get_declared_group(name) or inputs.get_group(name))
-    if not facts.serving:
-        return False
-    return facts.spec is None or any(bind.name == kind for bind in parse_spec(facts.spec).binds)
+def read_stored_names(
+    inputs: Inputs, name: str, kind: str, declared: NeededLogin
+) -> tuple[str, str]:
+    """Return the user and the database with which a release runs in the present configuration."""
+    user = inputs.read_stored(name, (kind, "account")) or declared.user
+    database = declared.database if declared.has_database_key else user
+    return user, inputs.read_stored(name, (kind, "database")) or database
 
 
 def _replace_generic_names(service: str, declared: NeededLogin) -> tuple[str, str]:
@@ -153,32 +173,31 @@ def _replace_generic_names(service: str, declared: NeededLogin) -> tuple[str, st
     return user, database
 
 
-def _keep_generic_names(inputs: Inputs, name: str, kind: str) -> tuple[str, str]:
-    """Return the names of a client that has had a login, and therefore may have data."""
-    declared = inputs.needs[name].logins[kind]
-    user, database = declared.user, declared.database
-    if user in GENERIC_NAMES:
-        user = inputs.read_stored(name, (kind, "account")) or user
-    if database in GENERIC_NAMES:
-        database = inputs.read_stored(name, (kind, "database")) or database
-    return user, database
-
-
-def _refuse_other_names(inputs: Inputs, name: str, kind: str) -> None:
-    """Refuse a release that would hide its data, unless the file says which names it uses."""
-    earlier = inputs.state.fleet.declaration.needs.get(name)
-    before, after = earlier and earlier.logins.get(kind), inputs.needs[name].logins[kind]
-    if not before or (before.user, before.database) == (after.user, after.database):
+def _check_names(inputs: Inputs, client: Client) -> None:
+    """Refuse invalid names, and a new release or service name that would hide the data."""
+    name, kind, login = client.service, client.kind, client.login
+    if not (NAME.fullmatch(login.user) and NAME.fullmatch(login.database)):
+        cause = f"{kind}.account and {kind}.database may contain only letters, digits and _ . -"
+        raise ConfigError(inputs.locate(name), cause, next="correct them in its [config] table")
+    former = inputs.find_predecessor(name) or name
+    earlier = inputs.state.fleet.declaration.needs.get(former)
+    before = earlier.logins.get(kind) if earlier is not None else None
+    if before is None or kind not in inputs.get_choices(former).logins:
         return
-    is_stated = all(inputs.is_chosen(name, (kind, key)) for key in ("account", "database"))
-    if is_stated or not _runs_with_bind(inputs, name, kind):
-        return
-    user = inputs.read_stored(name, (kind, "account")) or before.user
-    database = inputs.read_stored(name, (kind, "database")) or before.database
-    raise ConflictError(
-        inputs.locate(name),
-        f"keeps its data in the database {database} of the user {user}, but its plan now declares "
-        f"{after.database} and {after.user}",
-        next=f"restore those names in its default.toml; or set {kind}.account and {kind}.database "
-        f'in [config."{inputs.get_group(name)}"]',
+    has_other_plan = (before.user, before.database) != (
+        client.declared.user,
+        client.declared.database,
     )
+    user, database = read_stored_names(inputs, former, kind, before)
+    keys = ("account", "database") if client.declared.has_database_key else ("account",)
+    is_stated = all(inputs.is_chosen(name, (kind, key)) for key in keys)
+    if is_stated or (user, database) == (login.user, login.database):
+        return
+    if has_other_plan or former != name:
+        raise ConflictError(
+            inputs.locate(name),
+            f"would get the empty database {login.database} as {login.user}, but {former} keeps "
+            f"its data in {database} as {user}",
+            next=f"set {' and '.join(f'{kind}.{key}' for key in keys)} to the names that you mean "
+            f'in [config."{inputs.get_group(name)}"]',
+        )

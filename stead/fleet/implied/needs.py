@@ -15,9 +15,9 @@ def fetch_needs(
     ring: Ring, fleet: FleetFile, declaration: Declaration, state: RingState
 ) -> dict[str, PackageNeeds]:
     """Return the needs by service. A package that cannot be read keeps its earlier ones."""
-    if state.fleet.format < FORMAT or not _may_imply_settings(fleet, declaration):
-        return {}
     earlier = state.fleet.declaration.needs
+    if state.fleet.format < FORMAT or not (earlier or _may_imply_settings(fleet, declaration)):
+        return {}
     needs = {name: earlier[name] for name in fleet.services if name in earlier}
     drafts = {
         str(service.spec.service_group): GroupDraft(spec=service.spec.render())

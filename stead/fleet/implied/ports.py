@@ -1,16 +1,17 @@
-"""Give a new site or database server a free port if its default one is taken on its hosts.
+"""Give a new service a free port if its default one is taken on its hosts.
 
-The reverse proxy and the clients learn the port from the ring, so the number does not matter. A
-service keeps the port with which it runs, also after the other service has left the file.
+This applies if all of its clients learn the port from the ring: to a site, to a database server
+with generated logins, and to an isolated service that publishes nothing. The service then keeps
+that port.
 """
 
 from __future__ import annotations
 
-from collections.abc import Collection, Iterator
+from collections.abc import Collection
 from itertools import count
 from typing import Final
 
-from stead.fleet.implied.settings import Implied, Inputs
+from stead.fleet.implied.settings import Inputs
 from supervisor.model.reverse_proxy import WEB_SERVER
 from supervisor.model.template_rendering.disclosure import parse_port
 
@@ -19,46 +20,37 @@ PROXY_PORTS: Final = (80, 443)
 FIRST_UNPRIVILEGED_CHOICE: Final = 8000  # This replaces a default such as 80.
 
 
-def imply_ports(inputs: Inputs, servers: Collection[str]) -> Iterator[Implied]:
-    """Yield the ports that differ from their defaults. `servers` have only implied clients."""
-    ports, undecided = {}, []
+def choose_ports(inputs: Inputs, servers: Collection[str]) -> dict[str, int]:
+    """Return the ports that replace the defaults. `servers` have generated logins."""
+    chosen, used, undecided = {}, {}, []
     for name, needs in inputs.needs.items():
-        if not needs.port or name not in inputs.fleet.services:
-            continue
-        is_free = name in servers or bool(inputs.fleet.services[name].site.domains)
-        if (chosen := parse_port(inputs.read_chosen(name, PORT))) or not is_free:
-            ports[name] = chosen or needs.port
-        elif inputs.is_running(name):
-            ports[name] = _find_implied_port(inputs, name) or needs.port
-            yield _imply_port(inputs, name, ports[name])
-        else:
+        if earlier_port := inputs.get_choices(name).port:
+            chosen[name] = earlier_port
+        if port := parse_port(inputs.read_chosen(name, PORT)) or earlier_port:
+            used[name] = port
+        elif needs.port and _may_choose(inputs, name, servers):
             undecided.append(name)
+        else:
+            used[name] = needs.port
+    defaults = {needs.port for needs in inputs.needs.values()}
     for name in sorted(undecided):
-        taken = _list_taken_ports(inputs, name, ports)
-        port = inputs.needs[name].port
+        taken, port = _list_taken_ports(inputs, name, used), inputs.needs[name].port
         if port in taken:
             first = port if port > max(PROXY_PORTS) else FIRST_UNPRIVILEGED_CHOICE
-            defaults = {needs.port for needs in inputs.needs.values()}
-            port = next(port for port in count(first) if port not in taken | defaults)
-        ports[name] = port
-        yield _imply_port(inputs, name, port)
+            chosen[name] = next(port for port in count(first) if port not in taken | defaults)
+        used[name] = chosen.get(name, port)
+    return chosen
 
 
-def _imply_port(inputs: Inputs, name: str, port: int) -> Implied:
-    is_default = port == inputs.needs[name].port and port != _find_implied_port(inputs, name)
-    return Implied() if is_default else Implied(values={inputs.get_group(name): {PORT: port}})
+def _may_choose(inputs: Inputs, name: str, servers: Collection[str]) -> bool:
+    service = inputs.fleet.services[name]
+    is_closed = service.spec.isolate and not service.spec.publish
+    has_only_ring_clients = name in servers or bool(service.site.domains) or is_closed
+    return has_only_ring_clients and name != WEB_SERVER and not inputs.is_running(name)
 
 
-def _find_implied_port(inputs: Inputs, name: str) -> int | None:
-    """Return the port that an earlier apply has chosen, as opposed to one that the file stated."""
-    scope = inputs.state.fleet.declaration.config_scopes.get(inputs.state.get_declared_group(name))
-    if scope is None or PORT not in scope.implied_keys:
-        return None
-    return parse_port(inputs.read_stored(name, PORT))
-
-
-def _list_taken_ports(inputs: Inputs, name: str, ports: dict[str, int]) -> set[int]:
-    taken = {port for other, port in ports.items() if inputs.may_share_host(name, other)}
+def _list_taken_ports(inputs: Inputs, name: str, used: dict[str, int]) -> set[int]:
+    taken = {port for other, port in used.items() if inputs.may_share_host(name, other)}
     if WEB_SERVER in inputs.fleet.services and inputs.may_share_host(name, WEB_SERVER):
         taken.update(PROXY_PORTS)
     # A removed service runs until the change has succeeded, so a renamed one must avoid its port.

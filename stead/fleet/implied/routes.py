@@ -1,28 +1,60 @@
 """Derive the configuration of sites and proxies from `domains` and the keys beside it.
 
 - A site gets its routes, and its allowed hosts if its package reads them.
-- The reverse proxy gets each site's rules. Other rules, such as a password, are left alone.
+- The reverse proxy gets each site's rules. A former site keeps its `allow-from`, because it serves
+  until its change has succeeded.
+- The proxy also has rules that the file cannot state, such as a site's password or those of a
+  project. Its [config] table therefore owns only its own keys, unlike that of other groups.
 - `trusted-proxies` goes to the reverse proxy, and to the packages nginx and haproxy.
 """
 
 from __future__ import annotations
 
-from collections.abc import Iterator
+from collections.abc import Iterator, Mapping
 from typing import Final
+
+from msgspec.structs import replace
 
 from hart.ident import Ident
 from hart.runtime.allowed_hosts import format_allowed_hosts
+from stead.fleet.configuration import read_config
+from stead.fleet.fleet_file import FleetFile
 from stead.fleet.implied.settings import Implied, Inputs, KeyPath
-from steadlib.errors import ConfigError
-from supervisor.model.groups.web_table import WEB_KEY
-from supervisor.model.reverse_proxy import PROXY_GROUP, WEB_SERVER
+from stead.fleet.placement import place_services
+from steadlib.errors import ConfigError, ConflictError
+from steadlib.listing import summarize_names
+from supervisor.features.fleet.core.declaration import ConfigScope
+from supervisor.model.groups.web_table import WEB_KEY, has_domains
+from supervisor.model.reverse_proxy import PROXY_GROUP, PROXY_PACKAGE, WEB_SERVER
 from supervisor.model.spec.publication import PUBLIC_SOURCES
+from supervisor.model.spec.spec import ServiceGroup
 
 PROXY_PACKAGES: Final = (WEB_SERVER, "nginx", "haproxy")
 
 
+def split_proxy_settings(fleet: FleetFile) -> tuple[FleetFile, Implied]:
+    """Return a file with domains without the proxy's [config] table, and that table's values."""
+    tables = dict(fleet.desired.config)
+    table = tables.pop(ServiceGroup.parse(PROXY_GROUP), None)
+    if table is None or not fleet.domains:
+        return fleet, Implied()
+    settings = Implied(values={PROXY_GROUP: dict(_iter_values(table))})
+    return replace(fleet, desired=replace(fleet.desired, config=tables)), settings
+
+
+def _iter_values(table: Mapping[str, object]) -> Iterator[tuple[KeyPath, object]]:
+    for key, value in table.items():
+        if isinstance(value, Mapping) and set(value) != {"secret"}:
+            yield from (((key, *path), item) for path, item in _iter_values(value))
+        else:
+            yield (key,), value
+
+
 def imply_routes(inputs: Inputs) -> Iterator[Implied]:
     fleet = inputs.fleet
+    _refuse_to_strand_routes(inputs)
+    if WEB_SERVER in fleet.services:
+        yield _keep_former_restrictions(inputs)
     for name, service in fleet.services.items():
         needs = inputs.needs.get(name)
         package = Ident.parse(needs.release).name if needs else service.spec.ident.name
@@ -31,6 +63,37 @@ def imply_routes(inputs: Inputs) -> Iterator[Implied]:
         if service.site.domains:
             yield from _imply_site(inputs, name)
             yield _imply_rules(inputs, name)
+
+
+def _refuse_to_strand_routes(inputs: Inputs) -> None:
+    """Refuse to take the proxy from a host on which a service outside the file has domains."""
+    state, declaration = inputs.state, inputs.state.fleet.declaration
+    former_hosts = place_services(declaration, state).get(WEB_SERVER, set())
+    leaving = former_hosts - inputs.hosts.get(WEB_SERVER, set())
+    known = {*declaration.services, *inputs.fleet.services}
+    for group, facts in state.facts.groups.items():
+        hosts = set(filter(state.is_reachable, leaving.intersection(facts.members)))
+        is_foreign = group.partition(".")[0] not in known
+        if hosts and is_foreign and has_domains(read_config(facts)):
+            raise ConflictError(
+                inputs.fleet.source,
+                f"would stop the reverse proxy on {summarize_names(state.name_members(hosts))}, "
+                f"where it also serves {group}",
+                next=f'keep it there, in [service.{WEB_SERVER}] with ident = "{PROXY_PACKAGE}"',
+            )
+
+
+def _keep_former_restrictions(inputs: Inputs) -> Implied:
+    scope = inputs.state.fleet.declaration.config_scopes.get(PROXY_GROUP, ConfigScope())
+    rules: dict[KeyPath, object] = {}
+    for path in scope.implied_keys:
+        if path[0] != "sites" or path[-1] != "allow-from":
+            continue
+        service = inputs.fleet.services.get(path[1])
+        networks = inputs.read_stored(WEB_SERVER, path)
+        if networks and (service is None or not service.site.domains):
+            rules[path] = networks
+    return Implied(values={PROXY_GROUP: rules})
 
 
 def _imply_site(inputs: Inputs, name: str) -> Iterator[Implied]:

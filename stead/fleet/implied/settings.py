@@ -17,6 +17,7 @@ from stead.fleet.fleet_file import FleetFile, SecretEntry, SecretKey, to_variabl
 from stead.fleet.ring import RingState
 from steadlib.errors import ConfigError
 from supervisor.cli.host.host_plan import get_path
+from supervisor.features.fleet.core.declaration import ServiceChoices
 from supervisor.features.fleet.core.needs import PackageNeeds
 from supervisor.model.spec.spec import ServiceGroup
 
@@ -108,6 +109,23 @@ class Inputs(Struct, frozen=True, kw_only=True):
         """Return whether a service has readers. A host that only claims its role is none."""
         roles = self.fleet.reader_roles[self.get_group(service)]
         return bool(self.fleet.list_hosts(roles) or self.fleet.aws_roles.keys() & roles)
+
+    def get_choices(self, service: str) -> ServiceChoices:
+        """Return what earlier applies have chosen. A service that has never run is provided for."""
+        declaration = self.state.fleet.declaration
+        is_new = service not in declaration.services and not self.is_running(service)
+        return declaration.choices.get(service, ServiceChoices(is_provided=is_new))
+
+    def find_predecessor(self, service: str) -> str:
+        """Return the removed service that a new one seems to be under another name, or ""."""
+        declared = self.state.fleet.declaration.services
+        package = self.fleet.services[service].spec.ident.family
+        removed = (
+            () if service in declared else sorted(declared.keys() - self.fleet.services.keys())
+        )
+        return next(
+            (name for name in removed if declared[name].parse().ident.family == package), ""
+        )
 
     def is_serving(self, service: str) -> bool:
         group = self.state.get_declared_group(service) or self.get_group(service)

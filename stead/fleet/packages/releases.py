@@ -309,8 +309,8 @@ class ReleaseFinder:
         refuse_edits(name, before.list_edits(after, with_pins=False))
         is_pinned = False
         if after.files != before.files:
-            # The build has pinned a download, or the user has edited the plan meanwhile. Only in
-            # the first case does the builder find nothing to do.
+            # The build has pinned a download or corrected a guess, or the user has edited the plan
+            # meanwhile. Only after an edit does the builder find something to do.
             first_release, release = release, builder.build_application()
             refuse_edits(name, after.list_edits(self._hash_sources(name)))
             is_pinned = release == first_release

@@ -40,8 +40,14 @@ from steadlib.files import translate_os_errors, walk
 
 HASH_BYTES: Final = 12
 INSTALLED_DIRS: Final = ("node_modules", ".venv", "venv")  # These are too large to read each time.
-# A first build pins its downloads in these files.
-PINNING_FILES: Final = ("plan.toml", "conda.lock", "pylock.toml")
+# A first build pins its downloads in these files, and corrects the guesses of a generated plan.
+PINNING_FILES: Final = (
+    "plan.toml",
+    "conda.lock",
+    "pylock.toml",
+    "default.toml",
+    "config.schema.json",
+)
 
 
 class Sources(Struct, frozen=True, kw_only=True):

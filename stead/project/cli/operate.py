@@ -154,6 +154,7 @@ def down(wait_s: float | None, environment: str, *, yes: bool, as_json: bool) ->
     equivalent to running `stead svc unload` on the hosts.
     """
     with connect_hosts(environment, "stead svc stop NAME") as hosts:
+        hosts.refuse_if_in_fleet()  # Do not ask first.
         project = hosts.project
         jobs = job_scopes.select_project(hosts)
         wait_s = running_jobs.WAIT_S if wait_s is None else wait_s

@@ -47,6 +47,7 @@ from supervisor.features.fleet.messages import PublishFleet
 from supervisor.features.fleet.step_drafts import StepPreparation, get_config_id
 from supervisor.gossip.records.digest import hash16
 from supervisor.model.groups.config import ConfigId, hash_text
+from supervisor.model.reverse_proxy import PROXY_GROUP
 from supervisor.model.spec.spec import ServiceGroup
 
 STEP_ID_BYTES: Final = 8
@@ -185,6 +186,9 @@ class Publication:
             good = self._view.states.find_good_service(wanted.group.service)
             for spec in filter(None, (wanted.spec, good.spec if good is not None else None)):
                 binds.setdefault(name, set()).update(bind.group for bind in parse_spec(spec).binds)
+            site = self._request.declaration.sites.get(wanted.group.service)
+            if site is not None and site.is_restricted:  # It needs the proxy's new rules.
+                binds.setdefault(name, set()).add(PROXY_GROUP)
         return {name: frozenset(groups) for name, groups in binds.items()}
 
     def _list_moves(

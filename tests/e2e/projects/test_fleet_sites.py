@@ -6,6 +6,7 @@ import shutil
 import socket
 import threading
 import time
+import tomllib
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import contextmanager
 from itertools import count
@@ -167,7 +168,8 @@ def test_a_project_becomes_a_fleet_and_gets_two_standbys(lab, ann):
     before = lab.run(first, read_state).stdout
 
     ann.run("fleet", "init")
-    print((ann.folder / "fleet.toml").read_text())
+    written = tomllib.loads((ann.folder / "fleet.toml").read_text())
+    assert written["secret"].keys() > {"postgresql_password", "redis_password"}
     ann.commit()
     ann.run("apply", code=Exit.CONFLICT)
     with writing(lab, first) as (stored, failures):

@@ -1,9 +1,11 @@
 """A declared database gets its account and password. The tests use a simulated fleet."""
 
 import json
+from unittest.mock import patch
 
 import pytest
 
+from stead.fleet import apply as apply_module
 from supervisor.model.secrets import sealed
 from tests.support.paths import PROJECT
 from tests.support.sim.fleet.commands import run
@@ -14,6 +16,10 @@ from tests.support.sim.fleet.service import DEFAULTS, PACKAGE
 pytestmark = pytest.mark.simulation
 BINDS = 'binds = ["postgresql:postgresql.default"]'
 REFERENCES = 'DATABASE_URL = "postgresql.url"'
+VARIABLES = {"env": {"properties": {"SECRET_KEY": {"type": "string", "secret": True}}}}
+SESSION_KEY = {
+    "config.schema.json": json.dumps({"additionalProperties": True, "properties": VARIABLES})
+}
 
 
 def publish_server(fleet, kind, port, *, separates_accounts=True):
@@ -32,9 +38,12 @@ def publish_server(fleet, kind, port, *, separates_accounts=True):
     fleet.publish(f"t/{kind}/1", files)
 
 
-def publish_client(fleet, name, login="", *, kind="postgresql", connections=REFERENCES, version=1):
+def publish_client(
+    fleet, name, login="", *, kind="postgresql", connections=REFERENCES, version=1, files=None
+):
     port = 8000 + sum(name.encode())
     files = {
+        **(files or {}),
         "default.toml": DEFAULTS.replace("8080", str(port)) + f'[{kind}]\npassword = ""\n{login}\n',
         "BINDS_OPTIONAL": f"db=port\n{kind}=port\n",
         "service.toml": PACKAGE["service.toml"] + '[connections]\nshared = ["DATABASE_URL"]\n',
@@ -144,10 +153,11 @@ def test_a_client_that_could_read_anothers_data_is_refused(fleet, login, connect
 def test_clients_share_a_database_if_the_file_says_so(fleet):
     tables = []
     for name in ("shop", "worker"):
-        publish_client(fleet, name)
+        publish_client(fleet, name, files=SESSION_KEY)
         tables += [declare(name), f'[config."{name}.default"]\npostgresql.account = "shop"\n']
     apply(fleet, build_file(*tables), "--yes")
     assert list_databases(fleet) == {"shop": "shop"}
+    assert len({read_secret(fleet, name, "env.SECRET_KEY") for name in ("shop", "worker")}) == 1
     assert (
         len({read_secret(fleet, name, "postgresql.password") for name in ("shop", "worker")}) == 1
     )
@@ -222,3 +232,44 @@ def test_an_older_server_package_serves_one_client(fleet):
     apply(fleet, build_file(declare("shop")), "--yes")
     assert read_config(fleet, "postgresql")["application"]["database"] == "shop"
     assert "--rebuild" in refuse(fleet, build_file(declare("shop"), declare("blog")), 3).stderr
+
+
+def test_a_stopped_service_of_an_older_file_gets_no_other_database(fleet):
+    publish_client(fleet, "shop")
+    text = build_file(declare("shop"))
+    with patch.object(apply_module, "complete_file", lambda fleet, *_: (fleet, ())):
+        apply(fleet, text, "--yes")
+    for host in fleet.hosts:
+        run(host, "svc", "stop", "shop")
+    fleet.wait(10)
+    assert not plan(fleet, text)
+
+
+def test_a_renamed_service_must_name_its_database_and_keeps_its_secrets(fleet):
+    publish_client(fleet, "shop", files=SESSION_KEY)
+    apply(fleet, build_file(declare("shop")), "--yes")
+    secrets = [read_secret(fleet, "shop", key) for key in ("env.SECRET_KEY", "postgresql.password")]
+    renamed = build_file(declare("store", ident="t/shop"))
+    refuse(fleet, renamed, 6, "--yes")
+    apply(fleet, f'{renamed}[config."store.default"]\npostgresql.account = "shop"\n', "--yes")
+    assert list_databases(fleet) == {"shop": "shop"}
+    assert secrets == [
+        read_secret(fleet, "store", key) for key in ("env.SECRET_KEY", "postgresql.password")
+    ]
+
+
+@pytest.mark.parametrize(
+    "edit",
+    ['[config."shop.default"]\npostgresql.account = "other"\n', SECRET.replace(".app.", ".shop.")],
+    ids=["another account", "an own password"],
+)
+def test_an_edit_and_its_revert_return_to_the_first_database_and_key(fleet, edit):
+    publish_client(fleet, "shop", files=SESSION_KEY)
+    apply(fleet, build_file(declare("shop")), "--yes")
+    config, key = read_config(fleet, "shop"), read_secret(fleet, "shop", "env.SECRET_KEY")
+    apply(fleet, build_file(declare("shop"), edit), "--yes")
+    assert read_config(fleet, "shop")["env"] == config["env"]
+    assert list(list_databases(fleet).values()) == ["other" if "other" in edit else "shop"]
+    apply(fleet, build_file(declare("shop")), "--yes")
+    assert read_config(fleet, "shop") == config
+    assert read_secret(fleet, "shop", "env.SECRET_KEY") == key

@@ -1,9 +1,11 @@
 """`domains` and the final checks. The tests run `stead apply` on a simulated fleet."""
 
 import json
+from unittest.mock import patch
 
 import pytest
 
+from stead.fleet import apply as apply_module
 from supervisor.model.reverse_proxy import PROXY_GROUP
 from tests.support.sim.fleet.commands import run
 from tests.support.sim.fleet.fleet import simulated_fleet
@@ -80,7 +82,8 @@ def test_a_new_site_gets_a_session_key_that_a_serving_one_never_had(fleet):
     variables = {"env": {"properties": {"SECRET_KEY": {"type": "string", "secret": True}}}}
     schema = json.dumps({"additionalProperties": True, "properties": variables})
     fleet.publish("t/web/2", {"config.schema.json": schema})
-    apply(fleet, build_file(declare(keys="")), "--yes")
+    with patch.object(apply_module, "complete_file", lambda fleet, *_: (fleet, ())):
+        apply(fleet, build_file(declare(keys="")), "--yes")  # As an older Stead has applied it.
     text = build_file(declare(), declare("blog", f'domains = ["blog.{DOMAIN}"]'))
     apply(fleet, text, "--yes")
     assert "env" not in read_stored_config(fleet, "shop.default")
@@ -104,6 +107,54 @@ def test_sites_with_one_default_port_get_their_own_and_keep_them(fleet):
     assert read_stored_config(fleet, "api.default")["port"] == 8081
     assert ("h2", f"{DOMAIN}/api") in fleet.sites.requests
     assert set(plan(fleet, build_file(api))) == {"stop shop"}
+    apply(fleet, build_file(declare(), declare("api", "")), "--yes")
+    assert read_stored_config(fleet, "api.default") == {"port": 8081}
+
+
+def test_the_proxys_table_keeps_a_sites_password(fleet):
+    apply(fleet, build_file(), "--yes")
+    run(fleet.hosts[0], "config", "apply", PROXY_GROUP, "sites.shop.password-sha256=ab")
+    text = build_file(declare(), f'[config."{PROXY_GROUP}"]\nwait-s = 5\n')
+    apply(fleet, text, "--yes")
+    rules = {"sites": {"shop": {"password-sha256": "ab"}}}
+    assert read_stored_config(fleet, PROXY_GROUP) == {"wait-s": 5, **rules}
+    apply(fleet, build_file(), "--yes")
+    assert read_stored_config(fleet, PROXY_GROUP) == rules
+
+
+def test_a_restricted_site_never_serves_without_its_rule(fleet):
+    def list_rules():
+        return [
+            host.internals.services["web-server"].run.cfg.get("sites", {}).get("admin")
+            for host in fleet.hosts
+        ]
+
+    rules_at_start = []
+    fleet.on_start.append(
+        lambda item: item.service == "admin" and rules_at_start.append(list_rules())
+    )
+    apply(fleet, build_file(), "--yes")
+    keys = f'domains = ["admin.{DOMAIN}"]\nallow-from = ["10.0.0.0/8"]\nisolate = true'
+    apply(fleet, build_file(declare(), declare("admin", keys)), "--yes", "--wait=0")
+    fleet.until("the site starts", lambda: rules_at_start)
+    assert all(rules_at_start[0])
+    fleet.wait(30)
+    apply(fleet, build_file(), "--yes")
+    assert all(list_rules())
+
+
+def test_the_proxy_stays_where_a_service_outside_the_file_needs_it(fleet):
+    apply(fleet, build_file(), "--yes")
+    run(
+        fleet.hosts[0],
+        "config",
+        "apply",
+        "other.default",
+        "web.domains=other.example.org",
+        "port=81",
+    )
+    fleet.hosts[0].load("t/web", name="other")
+    refuse(fleet, build_file(declare(keys="")), 6, "--yes")
 
 
 def test_a_failed_change_takes_its_domain_back(fleet):

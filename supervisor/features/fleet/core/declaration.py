@@ -48,10 +48,27 @@ class ConfigScope(Struct, frozen=True, kw_only=True, omit_defaults=True):
 
 
 class DeclaredSite(Struct, frozen=True, kw_only=True, omit_defaults=True):
-    """What the hosts' checks expect of a service. Its routes are in its configuration."""
+    """What the hosts need to know about a site. Its routes are in its configuration."""
 
     domains: tuple[str, ...] = ()  # These need certificates.
     checks_home_page: bool = True
+    is_restricted: bool = False  # Whether the proxy must have its rules before it gets requests.
+
+
+class ServiceChoices(Struct, frozen=True, kw_only=True, omit_defaults=True):
+    """What `stead apply` has chosen for a service. Its data may depend on that, so it stays.
+
+    Attributes:
+        is_provided: Whether the service has had generated logins and secrets from its first start.
+        logins: Its user and database by bind, as they are unless the file names others.
+        secrets: The names of its generated secrets, by configuration key.
+        port: The port that replaces its default one, or 0.
+    """
+
+    is_provided: bool = False
+    logins: dict[str, tuple[str, str]] = {}
+    secrets: dict[str, str] = {}
+    port: int = 0
 
 
 class Build(Struct, frozen=True, kw_only=True, omit_defaults=True):
@@ -87,7 +104,8 @@ class Declaration(Struct, frozen=True, kw_only=True, omit_defaults=True):
     protection: Protection = Protection()
     sites: dict[str, DeclaredSite] = {}  # By service.
     certificates: str = ""  # The certificate authority, if the file names one.
-    needs: dict[str, PackageNeeds] = {}  # By service. Only `stead apply` reads them.
+    needs: dict[str, PackageNeeds] = {}  # By service. Only `stead apply` reads these two.
+    choices: dict[str, ServiceChoices] = {}
     implied_secrets: tuple[str, ...] = ()  # The names of the secrets that have no [secret] table.
     config_scopes: dict[str, ConfigScope] = {}  # For each group that the file configures.
     # The version that has the file's settings, and its hash, by group. The publisher sets them.

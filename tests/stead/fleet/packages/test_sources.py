@@ -173,3 +173,11 @@ def test_a_fleet_file_answers_a_question_about_a_variable(tmp_path):
     with pytest.raises(ConflictError):
         check(provided_keys=["env.OTHER"])
     check(provided_keys=["env.MAIL_KEY"])
+
+
+@pytest.mark.parametrize("name", ["default.toml", "config.schema.json"])
+def test_correcting_a_generated_plan_is_no_edit_during_a_build(clone, name):
+    before = read(clone)
+    write(clone / name, "# Corrected.\n")
+    assert before.list_edits(read(clone)) == [name]
+    assert not before.list_edits(read(clone), with_pins=False)
