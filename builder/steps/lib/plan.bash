@@ -369,8 +369,12 @@ do_default_build_config() { _stead_ask config "$pkg_prefix"; }
 do_default_build_service() {
   if [[ -z "$pkg_svc_run" || -f "$PLAN_CONTEXT/hooks/run" ]]; then return 0; fi
   local command=${pkg_svc_run//@__pkg_name__@/$pkg_name}
+  local home=$pkg_svc_data_path directory=$pkg_svc_path
+  # The path of another root would tie the package to this machine. A service starts in its directory.
+  # shellcheck disable=SC2016
+  if [[ "$HAB_ROOT_PATH" != /hab ]]; then home='$PWD/data' directory=.; fi
   {
-    printf '#!/bin/sh\nexport HOME="%s"\ncd "%s"\n' "$pkg_svc_data_path" "$pkg_svc_path"
+    printf '#!/bin/sh\nexport HOME="%s"\ncd "%s"\n' "$home" "$directory"
     printf 'exec %s 2>&1\n' "$command"
   } >"$pkg_prefix/run"
 }

@@ -42,6 +42,7 @@ from supervisor.cli.options import send
 from supervisor.model.messages.supervisor import GetSupervisorStatus, Terminate
 
 STEAD: Final = (sys.executable, "-P", "-m", "stead")
+SERVER_MODULES: Final = frozenset({b"stead", b"supervisor.holder.main", b"supervisor.run"})
 BUILDS_DIR: Final = ".builds"  # No ring can have this name.
 POLL_S: Final = 0.1
 STOP_TIMEOUT_S: Final = 30.0
@@ -51,7 +52,8 @@ def is_server_in(directory: str, process: procfs.Stat) -> bool:
     """Return whether a process is a supervisor or a depot that works in the directory."""
     with suppress(OSError):
         is_here = str(Path(f"/proc/{process.pid}/cwd").readlink()) == directory
-        return is_here and b"\0stead\0" in Path(f"/proc/{process.pid}/cmdline").read_bytes()
+        arguments = Path(f"/proc/{process.pid}/cmdline").read_bytes().split(b"\0")
+        return is_here and not SERVER_MODULES.isdisjoint(arguments)
     return False
 
 
