@@ -16,7 +16,7 @@ from stead.fleet.aws_roles import parse_aws_role
 from stead.fleet.configuration import read_config
 from stead.fleet.electors import choose_instances
 from stead.fleet.fleet_file import HOST, NAME, to_variable
-from stead.fleet.placement import list_pinned
+from stead.fleet.placement import list_pinned, place_services
 from stead.fleet.ring import Ring, RingState
 from stead.fleet.secrets.inputs import render_rule
 from stead.fleet.verdicts import fetch_verdicts
@@ -199,6 +199,10 @@ def export_site(spec: ServiceSpec, declaration: Declaration, state: RingState) -
         "paths": read_implied(declaration, state, group, "web", "paths"),
         "check-home-page": None if site.checks_home_page else False,
     }
+    needs = declaration.needs.get(spec.name)
+    hosts = place_services(declaration, state)[spec.name]
+    if site.domains and needs is not None and needs.local_files and len(hosts) > 1:
+        keys["separate-data"] = True
     for rule in ("canonical-domain", "allow-from"):
         keys[rule] = read_implied(declaration, state, PROXY_GROUP, "sites", spec.name, rule)
     return {key: value for key, value in keys.items() if value is not None}

@@ -72,6 +72,7 @@ def _adapt_application(document: Document, project: Project) -> None:
         "paths": routes.get("paths"),
         "canonical-domain": project.canonical_domain,
         "allow-from": list(project.allowed_networks),
+        "separate-data": project.allows_separate_data,
     }
     leading = {"plan": ".", "roles": table.pop("roles")}
     leading |= {key: value for key, value in site.items() if value}

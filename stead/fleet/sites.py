@@ -17,7 +17,14 @@ from steadlib.fields import Fields
 from supervisor.model.groups.web_table import read_web_table
 from supervisor.model.reverse_proxy import PROXY_PACKAGE, WEB_SERVER
 
-SITE_KEYS: Final = ("domains", "paths", "canonical-domain", "allow-from", "check-home-page")
+SITE_KEYS: Final = (
+    "domains",
+    "paths",
+    "canonical-domain",
+    "allow-from",
+    "check-home-page",
+    "separate-data",
+)
 
 
 class SiteEntry(Struct, frozen=True, kw_only=True):
@@ -26,6 +33,7 @@ class SiteEntry(Struct, frozen=True, kw_only=True):
     canonical_domain: str = ""
     allowed_networks: tuple[str, ...] = ()
     checks_home_page: bool = True
+    allows_separate_data: bool = False
 
 
 def parse_site(table: Fields) -> SiteEntry:
@@ -41,6 +49,7 @@ def parse_site(table: Fields) -> SiteEntry:
         canonical_domain=parse_canonical_domain(table),
         allowed_networks=parse_networks(table, "allow-from"),
         checks_home_page=checks_home_page,
+        allows_separate_data=table.flag("separate-data", default=False),
     )
 
 

@@ -61,7 +61,7 @@ def require_answers(
     say("the plan omits parts of the application:")
     for name, question in questions.items():
         say(f"  {name}: {question.problem}")
-        for line in question.advice.replace("stead set", set_command).split("\n"):
+        for line in _adapt_advice(question.advice, set_command, name).split("\n"):
             say(f"      {line}")
     if is_interactive() and confirm("deploy without them?"):
         _save(path, _accept(stored, questions, environment))
@@ -73,6 +73,13 @@ def require_answers(
         f"{command} --accept {','.join(questions)}",
         omissions=list(questions),
     )
+
+
+def _adapt_advice(advice: str, set_command: str, name: str) -> str:
+    """Replace the advice's `stead set`. A fleet has no command that imports a file."""
+    if "stead set --from" in advice and not set_command.startswith("stead"):
+        return f"{set_command} the production values that you need\nthen use --accept {name}"
+    return advice.replace("stead set", set_command)
 
 
 def _is_answered(question: Question, environment: str, provided: set[str]) -> bool:

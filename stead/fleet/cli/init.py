@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import re
 from pathlib import Path
 from typing import Final
 
@@ -29,6 +30,7 @@ from supervisor.features.projects.services import list_possible_servers
 from supervisor.model.reverse_proxy import WEB_SERVER
 
 KEYS_DIR: Final = "keys"
+FLAT_ARRAY: Final = re.compile(r"= \[\n((?: {4}\S.*,\n)+)\]")
 HEADER: Final = "# docs/guides/project-to-fleet.md explains this file.\n\n"
 
 
@@ -80,8 +82,8 @@ def init(environment: str, *, as_json: bool) -> None:
         if hosts.uses_private_network != hosts.is_isolated:
             settings["private-network"] = hosts.uses_private_network
         keys = {"origin_keys": paths} if (paths := save_deployer_keys(hosts)) else {}
-        text = HEADER + dumps(adapt_document(document, project, {**settings, **keys}))
-        write_atomic(path, text.encode(), mode=0o644)
+        text = dumps(adapt_document(document, project, {**settings, **keys}))
+        write_atomic(path, (HEADER + join_array_lines(text)).encode(), mode=0o644)
     if project.database:
         warn(
             "DATABASE_URL has the server's present address, and cannot follow a standby; next: "
@@ -89,6 +91,16 @@ def init(environment: str, *, as_json: bool) -> None:
         )
     message = f"wrote {path}; next: review and commit it, and run stead apply"
     show_outcome({"file": str(path)}, message, as_json=as_json)
+
+
+def join_array_lines(text: str) -> str:
+    """Put each flat array on one line, as a person would write it."""
+
+    def join(match: re.Match[str]) -> str:
+        items = " ".join(line.strip() for line in match[1].splitlines())
+        return f"= [{items.removesuffix(',')}]"
+
+    return FLAT_ARRAY.sub(join, text)
 
 
 def assign_roles(hosts: Hosts, surveyed: Declaration) -> Declaration:

@@ -65,6 +65,9 @@ def build_service_schema() -> Schema:
             "paths": describe(TEXTS, "The path prefixes of those domains that the service gets"),
             "canonical-domain": describe(text, "The domain to which the others redirect"),
             "allow-from": describe(TEXTS, "The only addresses and networks that may visit"),
+            "separate-data": describe(
+                VALUE_TYPES["boolean"], "Whether each host may keep its own local files"
+            ),
             "check-home-page": describe(
                 VALUE_TYPES["boolean"], "Whether status 400 or 500 for / is a failure"
             ),

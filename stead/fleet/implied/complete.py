@@ -12,6 +12,7 @@ from typing import NamedTuple
 
 from msgspec.structs import replace
 
+from hart.runtime.local_files import describe_split
 from stead.fleet import placement
 from stead.fleet.fleet_file import FleetFile
 from stead.fleet.implied.databases import imply_databases
@@ -26,6 +27,7 @@ from stead.fleet.implied.ports import PORT, choose_ports
 from stead.fleet.implied.routes import imply_routes, split_proxy_settings
 from stead.fleet.implied.settings import Inputs, combine
 from stead.fleet.ring import RingState
+from steadlib.errors import ConflictError
 from supervisor.features.fleet.core.declaration import Declaration, ServiceChoices
 from supervisor.features.fleet.core.needs import PackageNeeds
 from supervisor.model.reverse_proxy import WEB_SERVER
@@ -50,6 +52,7 @@ def complete_file(
     fleet, proxy_settings = split_proxy_settings(fleet)
     hosts = placement.place_services(declaration, state)
     inputs = Inputs(fleet=fleet, state=state, needs=needs, hosts=hosts)
+    _refuse_split_data(inputs)
     clients = list(list_clients(inputs))
     servers = {client.server for client in clients if client.is_implied}
     secret_names, ports = choose_secret_names(inputs, clients), choose_ports(inputs, servers)
@@ -77,6 +80,20 @@ def complete_file(
         *_warn_about_closed_ports(inputs),
     )
     return Completion(completed, notes)
+
+
+def _refuse_split_data(inputs: Inputs) -> None:
+    """Refuse a site whose visitors would see other files on each of its hosts."""
+    for name, service in inputs.fleet.services.items():
+        site, needs, count = service.site, inputs.needs.get(name), len(inputs.hosts[name])
+        has_files = needs is not None and needs.local_files
+        if has_files and site.domains and count > 1 and not site.allows_separate_data:
+            raise ConflictError(
+                inputs.locate(name),
+                describe_split(inputs.needs[name].local_files, count),
+                next="give it a role with one host; or store the data in a database server or an "
+                "object store; or, if it is only a cache, set separate-data = true",
+            )
 
 
 def _record_choices(

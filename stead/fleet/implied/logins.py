@@ -102,6 +102,13 @@ def is_server(inputs: Inputs, name: str, kind: str) -> bool:
 def _build_client(inputs: Inputs, name: str, kind: str, server: str) -> Client:
     declared = inputs.needs[name].logins[kind]
     is_implied = _is_implied(inputs, name, kind, server)
+    is_stated = inputs.read_stated(name, (kind, "literal_password"))
+    if is_implied and is_stated and not declared.has_literal:
+        raise ConfigError(
+            inputs.locate(name),
+            f"sets {kind}.literal_password, which counts only in a package",
+            next="move the key to the plan's default.toml",
+        )
     default_names = declared.user, declared.database
     if is_implied:
         default_names = _choose_default_names(inputs, name, kind)

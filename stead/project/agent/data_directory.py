@@ -20,7 +20,7 @@ from msgspec import Struct
 
 from hart.image.owners import transfer_owner
 from hart.image.store import ImageStore
-from stead.project import data_rules
+from hart.runtime.local_files import NOT_DATA
 from stead.project.agent.projects import ROOT, ensure_project_dir
 from stead.project.agent_protocol.operations import ListDataFiles
 from steadlib.errors import ConflictError
@@ -130,7 +130,7 @@ def list_data_files(request: ListDataFiles) -> list[str]:
     names = (
         name
         for name in DataDirectory.locate(request.service, request.service).list_files()
-        if not data_rules.NOT_DATA.match(name)
+        if not NOT_DATA.match(name)
     )
     unsaved = map(ascii, ImageStore(ROOT.service(request.service)).list_data())
     return list(islice(chain(names, unsaved), LISTED_FILES_MAX))

@@ -20,13 +20,13 @@ from hart.installed.garbage import outdated
 from hart.installed.ownership import OwnedPackages
 from hart.installed.tree import InstalledTree
 from hart.root import DEFAULT_ROOT, Root
+from hart.runtime.local_files import find_data_paths, list_declared_data
 from hart.toml import loads
 from stead.hosts.agent.control import send
 from stead.hosts.operations import ListVersions
 from stead.hosts.protocol import PACKAGES_DIR, PROJECTS_DIR
 from stead.project.agent_protocol import operations
 from stead.project.agent_protocol.replies import Inventory, Package
-from stead.project.data_rules import find_data_paths
 from stead.project.stored_options import ISOLATE_OPTION
 from steadlib.errors import ConflictError, NotFoundError, SteadError
 from steadlib.fields import Fields
@@ -129,12 +129,11 @@ def describe_package(request: operations.DescribePackage) -> Package:
         *(installed.path / "config").rglob("*"),
     ]
     image = read_image_settings(metadata)
-    volumes = [*image.volumes, *image.data_files] if image else []
     return Package(
         ident=str(metadata.ident),
         name=metadata.ident.name,
         binds=[*metadata.binds, *metadata.binds_optional],
-        data=[*service.texts("data", []), *volumes],
+        data=list_declared_data(metadata),
         data_paths=find_data_paths(
             path.read_text(errors="replace") for path in templates if path.is_file()
         ),

@@ -11,6 +11,7 @@ from functools import partial
 from pathlib import Path
 
 from hart.runtime.backing_services import BACKING_SERVICES
+from hart.runtime.local_files import find_data_paths
 from hart.target import Target
 from hart.toml import loads
 from stead.hosts.build import Builder, PlanChoice, can_build_locally
@@ -22,7 +23,6 @@ from stead.hosts.plan_files import PLAN_PATHS, read_plan_outline
 from stead.hosts.ssh import Ssh
 from stead.project.agent_protocol.replies import Package
 from stead.project.configuration.project_file import Project
-from stead.project.data_rules import find_data_paths
 from stead.project.hosts import Hosts
 from steadlib.errors import FormatError
 from steadlib.files import read_text

@@ -195,7 +195,9 @@ class ServiceDriver:
         if spec.should_run and not spec.is_job:
             outcome = StartWatch(self._host, self._name).observe()
             if outcome.state is not ChangeState.APPLIED:
-                has_failed = outcome.state is ChangeState.FAILED
+                # The coming state may be the fix. Its rollout decides whether that fails too.
+                may_be_fixed = service_observer.is_about_to_change(view, spec.service_group)
+                has_failed = outcome.state is ChangeState.FAILED and not may_be_fixed
                 state = Convergence.FAILED if has_failed else Convergence.PENDING
                 return build_status(state, redact_reason(service, outcome.reason))
         elif not spec.is_job and not service.is_down:

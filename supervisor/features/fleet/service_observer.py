@@ -121,6 +121,12 @@ def is_awaiting_step(view: FleetView, group: ServiceGroup) -> bool:
     return progress.step.is_addition or (not view.list_members(group) and _is_step_due(view, group))
 
 
+def is_about_to_change(view: FleetView, group: ServiceGroup) -> bool:
+    """Return whether a step is going to give a group another state."""
+    found = view.find_step(str(group))
+    return found is not None and not found[0].has_failed and _has_unfinished_step(view, group)
+
+
 def _has_unfinished_step(view: FleetView, group: ServiceGroup) -> bool:
     found = view.find_step(str(group))
     return found is not None and found[1].state in (StepState.WAITING, StepState.RUNNING)

@@ -371,3 +371,10 @@ def test_a_secret_is_not_rotated_while_a_held_group_has_its_former_key(fleet):
     count = len(fleet.processes)
     apply(fleet, build("token", "crash = true"), "--yes", "--rotate", "shared", code=6)
     assert len(fleet.processes) == count
+
+
+def test_the_wait_lets_a_fix_reach_a_service_that_keeps_crashing(fleet):
+    apply(fleet, build_tiers("d1", "crash = true"), code=11)
+    fleet.wait(120)
+    apply(fleet, build_tiers("d2", "crash = false").replace('"2s"', '"60s"'), "--yes")
+    assert serves(fleet, "web", crash=False)

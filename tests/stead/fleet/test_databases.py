@@ -6,6 +6,7 @@ from unittest.mock import patch
 import pytest
 
 from stead.fleet import apply as apply_module
+from steadlib.errors import ConfigError
 from supervisor.model.secrets import sealed
 from tests.support.paths import PROJECT
 from tests.support.sim.fleet.commands import run
@@ -273,3 +274,10 @@ def test_an_edit_and_its_revert_return_to_the_first_database_and_key(fleet, edit
     apply(fleet, build_file(declare("shop")), "--yes")
     assert read_config(fleet, "shop") == config
     assert read_secret(fleet, "shop", "env.SECRET_KEY") == key
+
+
+def test_a_literal_password_in_the_file_is_refused_instead_of_ignored(fleet):
+    publish_client(fleet, "shop")
+    config = '[config."shop.default"]\npostgresql.literal_password = "fixed"\n'
+    error = refuse(fleet, build_file(declare("shop"), config), ConfigError.exit_code, "--yes")
+    assert "literal_password" in error.stderr

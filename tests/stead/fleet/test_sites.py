@@ -256,3 +256,12 @@ def test_a_host_that_does_not_respond_to_the_checks_is_not_counted_as_good(fleet
     fleet.hosts[1].power_off()
     (finding,) = fleet.hosts[0].send_command("fleet checks")
     assert finding["host"] == "h2"
+
+
+def test_a_site_with_local_files_needs_one_host_or_separate_data(fleet):
+    fleet.publish("t/blog/1", {"service.toml": 'data = ["app/uploads"]'})
+    blog = declare(ident="t/blog")
+    result = apply(fleet, build_file(blog), "--yes", code=6)
+    assert "uploads" in result.stderr
+    assert plan(fleet, build_file(blog, hosts=["h1"]))
+    assert plan(fleet, build_file(blog, "separate-data = true\n"))

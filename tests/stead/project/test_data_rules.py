@@ -2,10 +2,11 @@
 
 import pytest
 
+from hart.runtime.local_files import find_data_paths
 from stead.hosts.login import Login
 from stead.project.agent_protocol.replies import Package
 from stead.project.configuration.project_file import Project
-from stead.project.data_rules import find_data_paths, reject_split_data
+from stead.project.data_rules import reject_split_data
 from steadlib.errors import ConflictError
 
 TWO_HOSTS = (Login.parse("a"), Login.parse("b"))

@@ -14,9 +14,9 @@ from typing import Final
 
 from msgspec import Struct, field
 
+from hart.runtime.local_files import SQLITE_FILE
 from stead.project.agent.database_backups import sqlite_copy
 from stead.project.agent.programs import ProgramRunner
-from stead.project.data_rules import SQLITE_FILE
 
 HEADER: Final = b"SQLite format 3\0"
 PAGE_SIZE_MIN: Final = 512  # The smallest page size. A database's size is always a multiple of it.

@@ -4,11 +4,12 @@ import hashlib
 import ssl
 from contextlib import asynccontextmanager, contextmanager
 from types import SimpleNamespace
-from unittest.mock import patch
+from unittest.mock import AsyncMock, patch
 
 from stead.hosts import certificates
 from steadlib.messages import from_plain
 from supervisor.base import clock
+from supervisor.cluster.rollout import traffic_gate
 from supervisor.features.certificates import replacement
 from supervisor.features.certificates.core.order_messages import OrderEvent
 from supervisor.features.certificates.keeper import CertificateKeeper
@@ -82,6 +83,7 @@ def serving_sites(fleet):
         patch.object(certificates, "time", virtual_time),
         patch.object(CertificateKeeper.__init__, "__defaults__", (sites.begin_order,)),
         patch.object(replacement, "begin_order", sites.begin_order),
+        patch.object(traffic_gate, "find_page_error", AsyncMock(return_value="")),
         patch.object(site_probe, "request_page", sites.request_page),
         patch.object(site_probe, "read_served_fingerprint", sites.read_served_fingerprint),
     ):

@@ -1,0 +1,59 @@
+"""Find the files that an application keeps on its host, which would differ between two hosts."""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Collection, Iterable, Sequence
+from typing import Final
+
+from hart.image.settings import read_image_settings
+from hart.metafiles import Metadata
+from hart.toml import loads
+from steadlib.fields import Fields
+from steadlib.listing import summarize_names
+
+# For example, `app.db` or `db.sqlite3-wal`.
+SQLITE_FILE: Final = re.compile(r"\.(?:db|sqlite3?)(?:-wal|-shm|-journal)?$")
+# Captures `uploads` in `{{pkg.svc_data_path}}/uploads`.
+DATA_PATH: Final = re.compile(r"pkg\.svc_data_path\s*\}\}[\"']?/([\w.@+-][\w./@+-]*)")
+# Matches `.first/`, where Stead records the directory's initial contents, an image's list of
+# volumes, and the caches and histories that programs leave in any home directory.
+NOT_DATA: Final = re.compile(r"\.(?:first|cache|npm)/|\.\w+_history$|\.volumes$")
+
+
+def find_data_paths(templates: Iterable[str]) -> list[str]:
+    """Return the data directory paths that hook or configuration templates refer to."""
+    lines = (
+        line
+        for template in templates
+        for line in template.splitlines()
+        if not line.lstrip().startswith("#")
+    )
+    return sorted(
+        {path for line in lines for path in DATA_PATH.findall(line) if not NOT_DATA.match(path)}
+    )
+
+
+def list_declared_data(metadata: Metadata) -> list[str]:
+    """Return the paths that a plan lists in `data`, or as the volumes of its image."""
+    subject = str(metadata.ident)
+    service = Fields(loads(metadata.service or "", thing=subject), subject)
+    image = read_image_settings(metadata)
+    return [*service.texts("data", []), *([*image.volumes, *image.data_files] if image else [])]
+
+
+def select_used_paths(paths: Iterable[str], servers: Collection[str]) -> list[str]:
+    """Return the paths, without the SQLite files of an application that has a database server.
+
+    It has probably stopped using those.
+    """
+    has_server = not {"postgresql", "mariadb"}.isdisjoint(servers)
+    names = dict.fromkeys(path.removeprefix("app/") for path in paths)
+    return [name for name in names if not (has_server and SQLITE_FILE.search(name))]
+
+
+def describe_split(paths: Sequence[str], host_count: int) -> str:
+    return (
+        f"stores data in {summarize_names(paths)}, so each of the {host_count} hosts would have "
+        "different data"
+    )
