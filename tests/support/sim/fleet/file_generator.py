@@ -101,7 +101,7 @@ class ServiceFile:
         domain = f"{self.name}{self.spec_number}.example.org"
         if self.spec_number % 2:
             return {"domains": [domain], "paths": ["/app"], "check-home-page": False}
-        return {"domains": [domain], "canonical-domain": domain}
+        return {"domains": [domain], "canonical-domain": domain, "separate-data": True}
 
     @property
     def state(self) -> tuple[object, ...]:
