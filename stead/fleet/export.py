@@ -19,6 +19,7 @@ from stead.fleet.fleet_file import HOST, NAME, to_variable
 from stead.fleet.placement import list_pinned, place_services
 from stead.fleet.ring import Ring, RingState
 from stead.fleet.secrets.inputs import render_rule
+from stead.fleet.sites import TRAFFIC_KEY
 from stead.fleet.verdicts import fetch_verdicts
 from steadlib.cli.console import warn
 from steadlib.errors import ConflictError
@@ -199,6 +200,8 @@ def export_site(spec: ServiceSpec, declaration: Declaration, state: RingState) -
         "paths": read_implied(declaration, state, group, "web", "paths"),
         "check-home-page": None if site.checks_home_page else False,
     }
+    if site.domains:
+        keys[TRAFFIC_KEY] = spec.policy.traffic_check.value
     needs = declaration.needs.get(spec.name)
     hosts = place_services(declaration, state)[spec.name]
     if site.domains and needs is not None and needs.local_files and len(hosts) > 1:

@@ -19,7 +19,14 @@ from stead.environments import PRODUCTION
 from stead.fleet.aws_roles import AWS_KEYS, AwsRole, parse_aws_role
 from stead.fleet.environments import select_environment
 from stead.fleet.plan_source import PlanSource, parse_plan
-from stead.fleet.sites import SITE_KEYS, SiteEntry, add_proxy, check_claims, parse_site
+from stead.fleet.sites import (
+    SITE_KEYS,
+    SiteEntry,
+    add_proxy,
+    add_traffic_checks,
+    check_claims,
+    parse_site,
+)
 from stead.hosts.login import Login
 from stead.hosts.site_settings import parse_authority, parse_trusted_proxies
 from steadlib.cli.file_arguments import read_argument_text
@@ -231,6 +238,7 @@ def parse_fleet_file(
     settings = top.subtable("fleet")
     require_known_keys(settings, FLEET_KEYS)
     document["service"] = add_proxy(get_subtables(document, "service", source), source)
+    document["service"] = add_traffic_checks(document["service"])
     plans = parse_plans(document, source, path.parent)
     origin = parse_origin(settings) if plans else ""
     desired, services = parse_services(document, source, origin)

@@ -12,11 +12,13 @@ from typing import Any, Final
 
 from hart.runtime.allowed_hosts import ALLOWED_HOSTS_VARIABLES, format_allowed_hosts
 from hart.runtime.backing_services import BACKING_SERVICES
+from stead.fleet.sites import TRAFFIC_KEY
 from stead.hosts.site_settings import DEFAULT_AUTHORITY
 from stead.project.configuration.project_file import Project
 from supervisor.features.fleet.core.comparison import without_keys
 from supervisor.model.groups.web_table import WEB_KEY
 from supervisor.model.reverse_proxy import PROXY_GROUP, PROXY_PACKAGE, WEB_SERVER
+from supervisor.model.spec.update_policy import TrafficCheck
 
 WEB_ROLE: Final = "web"
 # Each server has its own role, so that one of them can get standbys.
@@ -76,6 +78,8 @@ def _adapt_application(document: Document, project: Project) -> None:
     }
     leading = {"plan": ".", "roles": table.pop("roles")}
     leading |= {key: value for key, value in site.items() if value}
+    if project.domains:
+        table.setdefault(TRAFFIC_KEY, TrafficCheck.OFF.value)  # The export omits this value.
     if not project.checks_home_page:
         leading["check-home-page"] = False
     document["service"][project.service] = {**leading, **table}

@@ -16,7 +16,9 @@ from steadlib.errors import FormatError
 from steadlib.fields import Fields
 from supervisor.model.groups.web_table import read_web_table
 from supervisor.model.reverse_proxy import PROXY_PACKAGE, WEB_SERVER
+from supervisor.model.spec.update_policy import TrafficCheck
 
+TRAFFIC_KEY: Final = "traffic_check"
 SITE_KEYS: Final = (
     "domains",
     "paths",
@@ -68,6 +70,17 @@ def add_proxy(services: Mapping[str, Any], source: str) -> dict[str, Any]:
     proxy: dict[str, Any] = {} if has_package else {"ident": PROXY_PACKAGE}
     proxy["roles"] = sorted({role for table in sites for role in table.texts("roles", ())})
     return {**services, WEB_SERVER: {**proxy, **own_table.table}}
+
+
+def add_traffic_checks(services: Mapping[str, Any]) -> dict[str, Any]:
+    """Return the [service] tables with the traffic check that a site has by default."""
+    completed = dict(services)
+    for name, table in services.items():
+        policy = table.get("update")
+        is_stated = isinstance(policy, Mapping) and TRAFFIC_KEY in policy
+        if table.get("domains") and not is_stated:
+            completed[name] = {TRAFFIC_KEY: TrafficCheck.ERRORS.value, **table}
+    return completed
 
 
 def check_claims(sites: Mapping[str, SiteEntry], source: str) -> None:

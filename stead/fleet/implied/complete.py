@@ -15,7 +15,7 @@ from msgspec.structs import replace
 from hart.runtime.local_files import describe_split
 from stead.fleet import placement
 from stead.fleet.fleet_file import FleetFile
-from stead.fleet.implied.databases import imply_databases
+from stead.fleet.implied.databases import imply_databases, refuse_early_standbys
 from stead.fleet.implied.logins import (
     Client,
     list_clients,
@@ -53,6 +53,7 @@ def complete_file(
     hosts = placement.place_services(declaration, state)
     inputs = Inputs(fleet=fleet, state=state, needs=needs, hosts=hosts)
     _refuse_split_data(inputs)
+    refuse_early_standbys(inputs)
     clients = list(list_clients(inputs))
     servers = {client.server for client in clients if client.is_implied}
     secret_names, ports = choose_secret_names(inputs, clients), choose_ports(inputs, servers)

@@ -184,14 +184,15 @@ def test_a_project_becomes_a_fleet_and_gets_two_standbys(lab, ann):
     ann.run("backup")
 
     # These are the edits of docs/guides/project-to-fleet.md.
-    lines = "".join(declare_host(host, "db") for host in standbys)
-    ann.commit("fleet.toml", "[hosts]\n", f"[hosts]\n{lines}")
     table = "[service.shop-postgresql]\n"
     ann.commit("fleet.toml", table, f'{table}topology = "leader"\n')
     text = re.sub(r"(?m)^(listen|clients) = .*\n", "", (ann.folder / "fleet.toml").read_text())
     table = '[config."shop-postgresql.default"]\n'
     (ann.folder / "fleet.toml").write_text(text.replace(table, f'{table}listen = "*"\n'))
     with writing(lab, first) as (later, _):
+        ann.run("apply", "--yes")
+        lines = "".join(declare_host(host, "db") for host in standbys)
+        ann.commit("fleet.toml", "[hosts]\n", f"[hosts]\n{lines}")
         ann.run("apply", "--yes")
         ann.run("lease", "promote", "shop-postgresql.default", "web2")
         stored_count = len(later)

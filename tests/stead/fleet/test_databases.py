@@ -6,7 +6,7 @@ from unittest.mock import patch
 import pytest
 
 from stead.fleet import apply as apply_module
-from steadlib.errors import ConfigError
+from steadlib.errors import ConfigError, ConflictError
 from supervisor.model.secrets import sealed
 from tests.support.paths import PROJECT
 from tests.support.sim.fleet.commands import run
@@ -281,3 +281,14 @@ def test_a_literal_password_in_the_file_is_refused_instead_of_ignored(fleet):
     config = '[config."shop.default"]\npostgresql.literal_password = "fixed"\n'
     error = refuse(fleet, build_file(declare("shop"), config), ConfigError.exit_code, "--yes")
     assert "literal_password" in error.stderr
+
+
+def test_a_server_gets_its_leader_before_its_standbys(fleet):
+    publish_client(fleet, "shop")
+    apply(fleet, build_file(declare("shop")), "--yes")
+    server = declare("postgresql", 'topology = "leader"', role="db")
+    with_leader = build_file(declare("shop"), server=server)
+    with_standby = with_leader.replace('h2 = ["app"]', 'h2 = ["app", "db"]')
+    refuse(fleet, with_standby, ConflictError.exit_code, "--yes")
+    apply(fleet, with_leader, "--yes")
+    apply(fleet, with_standby, "--yes")

@@ -265,3 +265,10 @@ def test_a_site_with_local_files_needs_one_host_or_separate_data(fleet):
     assert "uploads" in result.stderr
     assert plan(fleet, build_file(blog, hosts=["h1"]))
     assert plan(fleet, build_file(blog, "separate-data = true\n"))
+
+
+@pytest.mark.parametrize(("key", "expected"), [("", "errors"), ('traffic_check = "off"', "off")])
+def test_a_site_has_a_traffic_check_unless_the_file_turns_it_off(fleet, key, expected):
+    apply(fleet, build_file(declare(), key), "--yes")
+    assert fleet.hosts[0].internals.specs.require("shop").policy.traffic_check == expected
+    apply(fleet, run(fleet.hosts[0], "export", "--fleet"), "--dry-run")
