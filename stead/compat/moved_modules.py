@@ -6,9 +6,9 @@ stead.bundle -> stead.bundle: conda=tools prebuilt_restic=archive
 stead.cli -> stead.cli: usage_errors=main
 stead.fleet -> stead.fleet.secrets: instance_readers reader_rules rotation
 stead.fleet.ssh -> stead.fleet.cli: cli=reboot
-stead.project -> stead.hosts: address_rules confirmation connection consent=confirmation
-    dashboard_tunnel old_agent plan_questions preflight protocol reboot_rules running_jobs ssh
-    ssh_arguments survey=preflight
+stead.project -> stead.hosts: address_rules authority_change confirmation connection
+    consent=confirmation dashboard_tunnel network_rules old_agent plan_questions preflight protocol
+    reboot_rules running_jobs ssh ssh_arguments survey=preflight
 stead.project -> stead.project: places=local_state wishes=desired_state
 stead.project -> stead.project.agent_protocol: operations replies
 stead.project -> stead.project.backups: backup_catalog backup_copy backup_place=backup_location

@@ -41,14 +41,29 @@ RETRY_HINT: Final = "correct the file and apply it, or repeat the command with -
 def list_findings(view: FleetView) -> list[Finding]:
     """Return all findings, most important first."""
     host_findings = outcome.list_findings(view.declaration, view.settled_hosts)
-    stuck = _list_stuck_services(view)
-    host_findings = [
-        replace(finding, kind=Kind.FAILED)
-        if finding.kind is Kind.PENDING and finding.service in stuck
-        else finding
-        for finding in host_findings
-    ]
-    return sorted([*host_findings, *list_group_findings(view), *electors.list_differences(view)])
+    stuck, queued = _list_stuck_services(view), _list_queued_services(view)
+
+    def reconsider(finding: Finding) -> Finding:
+        if finding.kind is Kind.PENDING and finding.service in stuck:
+            return replace(finding, kind=Kind.FAILED)
+        # A host shows its permit only once it has loaded the group, which must await its turn.
+        if finding.service in queued and finding.next_step == reports.NO_PERMIT.next_step:
+            return replace(finding, kind=Kind.QUEUED)
+        return finding
+
+    other_findings = [*list_group_findings(view), *electors.list_differences(view)]
+    return sorted([*map(reconsider, host_findings), *other_findings])
+
+
+def _list_queued_services(view: FleetView) -> set[str]:
+    """Return the services whose step waits for other groups to change."""
+    return {
+        progress.step.group.partition(".")[0]
+        for change in view.changes
+        if not change.has_failed
+        for progress in change.steps
+        if progress.state is StepState.WAITING and progress.step.group not in change.list_moves()
+    }
 
 
 def _list_stuck_services(view: FleetView) -> set[str]:

@@ -5,7 +5,6 @@ from unittest.mock import patch
 
 import pytest
 
-from stead.fleet import apply as apply_module
 from steadlib.errors import ConfigError, ConflictError
 from supervisor.model.secrets import sealed
 from tests.support.paths import PROJECT
@@ -238,7 +237,7 @@ def test_an_older_server_package_serves_one_client(fleet):
 def test_a_stopped_service_of_an_older_file_gets_no_other_database(fleet):
     publish_client(fleet, "shop")
     text = build_file(declare("shop"))
-    with patch.object(apply_module, "complete_file", lambda fleet, *_: (fleet, ())):
+    with patch("stead.fleet.apply.complete_file", lambda fleet, *_: (fleet, ())):
         apply(fleet, text, "--yes")
     for host in fleet.hosts:
         run(host, "svc", "stop", "shop")

@@ -5,7 +5,6 @@ from unittest.mock import patch
 
 import pytest
 
-from stead.fleet import apply as apply_module
 from supervisor.model.reverse_proxy import PROXY_GROUP
 from tests.support.sim.fleet.commands import run
 from tests.support.sim.fleet.fleet import simulated_fleet
@@ -82,7 +81,7 @@ def test_a_new_site_gets_a_session_key_that_a_serving_one_never_had(fleet):
     variables = {"env": {"properties": {"SECRET_KEY": {"type": "string", "secret": True}}}}
     schema = json.dumps({"additionalProperties": True, "properties": variables})
     fleet.publish("t/web/2", {"config.schema.json": schema})
-    with patch.object(apply_module, "complete_file", lambda fleet, *_: (fleet, ())):
+    with patch("stead.fleet.apply.complete_file", lambda fleet, *_: (fleet, ())):
         apply(fleet, build_file(declare(keys="")), "--yes")  # As an older Stead has applied it.
     text = build_file(declare(), declare("blog", f'domains = ["blog.{DOMAIN}"]'))
     apply(fleet, text, "--yes")

@@ -29,7 +29,6 @@ from supervisor.gossip.membership.members import RingMember
 from supervisor.gossip.messages import MemberHealth, MemberId
 from supervisor.gossip.record_types import fact_prefix
 from supervisor.gossip.records.records import Records
-from supervisor.ring.lock.core.membership import claims_group
 
 REPORT_FACT: Final = "fleet"
 OBSTACLES_FACT: Final = "fleet-obstacles"
@@ -103,22 +102,15 @@ def read_rejections(records: Records, document: Document) -> dict[str, str]:
 def _list_unpermitted(
     records: Records, member: RingMember, content: Content, report: Report
 ) -> Iterator[str]:
-    """Yield the services for which a locked ring does not believe a host's report.
-
-    A host shows its permit once it has loaded a group. Until then, it can only say why it has not.
-    """
-    for name, status in report.services.items() if records.is_locked else ():
+    """Yield the services for which a locked ring does not believe a host's report."""
+    for name in report.services if records.is_locked else ():
         service = content.declaration.services.get(name)
-        if service is None:
-            continue
-        groups = [str(service.parse().service_group)]
-        if move := content.moves.get(groups[0]):  # The host may not have had its turn yet.
-            groups.append(str(parse_spec(move.former_spec).service_group))
-        if any(records.may_run(member.announcement.public_key, group) for group in groups):
-            continue
-        is_loaded = any(claims_group(records, member.id, group) for group in groups)
-        if is_loaded or status.state is Convergence.CONVERGED:
-            yield name
+        if service is not None:
+            groups = [str(service.parse().service_group)]
+            if move := content.moves.get(groups[0]):  # The host may not have had its turn yet.
+                groups.append(str(parse_spec(move.former_spec).service_group))
+            if not any(records.may_run(member.announcement.public_key, item) for item in groups):
+                yield name
 
 
 def iter_hosts(
