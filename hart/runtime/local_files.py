@@ -19,6 +19,9 @@ DATA_PATH: Final = re.compile(r"pkg\.svc_data_path\s*\}\}[\"']?/([\w.@+-][\w./@+
 # Matches `.first/`, where Stead records the directory's initial contents, an image's list of
 # volumes, and the caches and histories that programs leave in any home directory.
 NOT_DATA: Final = re.compile(r"\.(?:first|cache|npm)/|\.\w+_history$|\.volumes$")
+# The working directory of a restore, inside a data directory that is on a separate disk.
+WORK_DIR_NAME: Final = ".stead"
+NON_DATA_ENTRIES: Final = (WORK_DIR_NAME, "lost+found")
 
 
 def find_data_paths(templates: Iterable[str]) -> list[str]:

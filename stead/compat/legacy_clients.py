@@ -21,7 +21,7 @@ from steadlib.compat import legacy_text
 from steadlib.errors import EXIT_DIFFERS, ConflictError, SteadError
 from steadlib.local_socket import decode_error
 from supervisor.base import clock
-from supervisor.features.projects.backup_state import is_in_future
+from supervisor.model.backups.backup_state import is_in_future
 
 JSON_ERROR_PREFIX: Final = '{"error":'
 

@@ -11,18 +11,23 @@ stead.project -> stead.hosts: address_rules authority_change confirmation connec
     reboot_rules running_jobs ssh ssh_arguments survey=preflight
 stead.project -> stead.project: places=local_state wishes=desired_state
 stead.project -> stead.project.agent_protocol: operations replies
-stead.project -> stead.project.backups: backup_catalog backup_copy backup_place=backup_location
-    cutover_rules
+stead.project -> stead.project.backups: backup_copy cutover_rules
+stead.project -> stead.hosts.backups: backup_catalog backup_place=backup_location
 stead.project -> stead.project.configuration: folder=project_directory project_file variables
 stead.project.agent -> stead.compat: legacy_clients missing_proxy old_laptops=legacy_clients
 stead.project.agent -> stead.hosts.agent: channel commands control dispatch lock old_builds
     received_images system
-stead.project.agent -> stead.project.agent.backup_and_restore: backup_job backups cutover restic
-    staging
-stead.project.agent.backup_and_restore.log_archive ->
-    stead.project.agent.backup_and_restore.log_archive: retention=archiver
+stead.project.agent -> stead.project.agent.backup_and_restore: backup_job backups cutover staging
+stead.project.agent -> stead.hosts.backups: data_directory databases programs restic
+stead.project.agent.archiver -> stead.hosts.backups: copy_server
+stead.project.agent.backup_and_restore -> stead.hosts.backups: kept_packages restic
+stead.project.agent.backup_and_restore.log_archive -> stead.hosts.backups.log_archive: archiver
+    host replay repository retention=archiver server spool transfers verification
+stead.project.agent.database_backups -> stead.hosts.backups.database_backups: contents detach
+    mariadb postgresql redis sqlite sqlite_copy versions
 stead.project.agent.workers -> stead.hosts.agent.workers: build plan process transfer
 stead.project.agent_protocol -> stead.hosts: protocol
+stead.project.backups -> stead.hosts.backups: backup_catalog backup_location log_catalog log_rules
 stead.project.bundles -> stead.hosts.bundles: build_host=builds builds sources upload
 stead.project.database -> stead.hosts: pause
 stead.project.database -> stead.hosts.database: importing relay sql_script tunnel

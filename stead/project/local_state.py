@@ -35,11 +35,3 @@ def save_last_deployment(directory: Path, service: str, last: LastDeployment) ->
     write_atomic(hosts_file, "".join(f"{login}\n" for login in last.logins).encode(), durable=False)
     text = f"{last.generation} {last.base_backup}\n"
     write_atomic(Path(f"{hosts_file}.generation"), text.encode(), durable=False)
-
-
-def get_backup_keys_path(service: str) -> Path:
-    """Return the path of the file that stores the backup keys for a service name.
-
-    The file has one line for each key that a project with this name has used, with the newest last.
-    """
-    return get_state_dir() / "backup-keys" / service

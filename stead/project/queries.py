@@ -8,10 +8,10 @@ from __future__ import annotations
 from collections.abc import Iterator
 
 from hart.runtime.backing_services import BACKING_SERVICES
+from stead.hosts.backups.backup_schedule import BACKUPS_DISABLED
 from stead.hosts.operations import GetBuild, ReadFile
 from stead.project.agent_protocol import operations
 from stead.project.agent_protocol.database_operations import GetDatabaseUsage
-from stead.project.configuration.project_file import BACKUPS_DISABLED
 from stead.project.hosts import Host, Hosts, Query
 from stead.project.tls_key_rules import list_certificate_names
 from supervisor.features.certificates.messages import ChangeCertificateHosts, ListCertificates

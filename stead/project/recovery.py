@@ -13,10 +13,11 @@ from contextlib import contextmanager, suppress
 from msgspec.structs import replace
 
 from stead.hosts import running_jobs
+from stead.hosts.backups.backup_settings import StagedBackup
 from stead.hosts.confirmation import confirm_plan
 from stead.project import data_rules, desired_state, job_scopes, protection
 from stead.project.agent_protocol.operations import DescribePackage
-from stead.project.agent_protocol.replies import Package, StagedBackup
+from stead.project.agent_protocol.replies import Package
 from stead.project.backups import lineage
 from stead.project.backups.cutover_rules import Outcome
 from stead.project.hosts import Hosts

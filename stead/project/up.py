@@ -18,6 +18,7 @@ from hart.ident import Ident
 from hart.image.rules import UnsavedData
 from stead.clones import compare_commits, replaces_newer_commit
 from stead.hosts import running_jobs
+from stead.hosts.backups.backup_schedule import BACKUPS_DISABLED
 from stead.hosts.build import Builder, PlanChoice
 from stead.hosts.confirmation import confirm_plan
 from stead.hosts.login import Login
@@ -35,7 +36,6 @@ from stead.project.agent_protocol.operations import DescribePackage, GetBackupSt
 from stead.project.agent_protocol.replies import Package
 from stead.project.backups import lineage
 from stead.project.configuration.project_directory import ProjectDirectory
-from stead.project.configuration.project_file import BACKUPS_DISABLED
 from stead.project.data_rules import reject_split_data
 from stead.project.hosts import Hosts
 from stead.project.restoring import restore, reverted_hosts
@@ -67,8 +67,8 @@ from steadlib.cli.console import say, warn
 from steadlib.errors import ConflictError, NotFoundError, ServiceError, UnavailableError
 from steadlib.spelling import did_you_mean
 from supervisor.base import clock
-from supervisor.features.projects.backup_state import BackupState
 from supervisor.features.projects.record import Deployment, Member, Record
+from supervisor.model.backups.backup_state import BackupState
 from supervisor.model.spec.spec import JobMode
 
 

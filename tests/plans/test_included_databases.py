@@ -21,10 +21,10 @@ from hart.installed.tree import InstalledTree
 from hart.runtime.backing_services import BACKING_SERVICES
 from hart.runtime.server_login import TABLE, ServerLogin
 from hart.toml import dumps
-from stead.project.agent import databases
+from stead.hosts.backups import databases
+from stead.hosts.backups.database_backups import postgresql, redis, versions
+from stead.hosts.backups.programs import DiskGuard, ProgramRunner
 from stead.project.agent.database_access import usage
-from stead.project.agent.database_backups import postgresql, redis, versions
-from stead.project.agent.programs import DiskGuard, ProgramRunner
 from stead.project.agent_protocol.database_operations import DatabaseUsage, GetDatabaseUsage
 from tests.support.builder.workshop import Workshop
 from tests.support.fleet.demo_stages import stead

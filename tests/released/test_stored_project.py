@@ -16,22 +16,22 @@ from pathlib import Path
 import msgspec
 import pytest
 
-from stead.project.agent.backup_and_restore.log_archive.repository import LogRepository
-from stead.project.agent.backup_and_restore.log_archive.spool import Spool
-from stead.project.agent.backup_and_restore.restic import Repository
-from stead.project.agent.backup_and_restore.staging import _read_settings
-from stead.project.agent.database_backups.sqlite import restore_copies
-from stead.project.agent.programs import DiskGuard
-from stead.project.backups.log_catalog import choose_recovery
+from stead.hosts.backups.database_backups.sqlite import restore_copies
+from stead.hosts.backups.local_keys import read_local_keys
+from stead.hosts.backups.log_archive.repository import LogRepository
+from stead.hosts.backups.log_archive.spool import Spool
+from stead.hosts.backups.log_catalog import choose_recovery
+from stead.hosts.backups.programs import DiskGuard
+from stead.hosts.backups.restic import Repository
+from stead.hosts.backups.staging import _read_settings
 from stead.project.configuration.project_file import parse
-from stead.project.steps.backups import read_local_keys
 from steadlib.messages import to_plain
 from supervisor.features.metrics.core.series import METRICS
 from supervisor.features.metrics.core.spans import HOUR
 from supervisor.features.metrics.store import read_cells
-from supervisor.features.projects.backup_state import BackupState
-from supervisor.features.projects.log_state import LogState
 from supervisor.features.projects.record import Record
+from supervisor.model.backups.backup_state import BackupState
+from supervisor.model.backups.log_state import LogState
 from tests.support.projects.archived_server import Server, create_work_dir, find_programs
 from tests.support.released.recordings import RECORDINGS
 from tests.support.released.releases import RECORDINGS_DIR

@@ -3,8 +3,8 @@
 import time
 from collections.abc import Mapping
 
-from hart.root import DEFAULT_ROOT, Root
 from stead.hosts.agent.channel import Channel
+from stead.hosts.agent.root import ROOT
 from stead.hosts.operations import Forward, OfferSigning
 from steadlib.errors import UnavailableError
 from steadlib.messages import to_plain
@@ -42,19 +42,18 @@ def exchange(
     on_part: client.PartCallback = client.ignore,
 ) -> object:
     """Send a raw request and return the reply, retrying while the supervisor is starting."""
-    root = Root(DEFAULT_ROOT)
     deadline = time.monotonic() + startup_timeout_s
     while True:
         try:
             return send_signed(
                 {"by": get_login_name(), **fields},
-                lambda signed: client.send_raw(root.control_socket, signed, say, on_part),
+                lambda signed: client.send_raw(ROOT.control_socket, signed, say, on_part),
                 sign_locally,
             )
         except UnavailableError as error:
             if time.monotonic() >= deadline:
                 if error.data.get("lost"):
-                    raise add_diagnosis(error, root, is_root_explicit=True) from None
+                    raise add_diagnosis(error, ROOT, is_root_explicit=True) from None
                 raise error from None
             time.sleep(0.1)
 

@@ -14,8 +14,9 @@ from hart.ident import Ident
 from hart.installed.tree import InstalledTree
 from hart.toml import loads
 from stead.hosts.agent.control import send
+from stead.hosts.agent.root import ROOT
 from stead.hosts.protocol import PROJECTS_DIR
-from stead.project.agent.projects import ROOT, load_record
+from stead.project.agent.projects import load_record
 from stead.project.agent_protocol.operations import ListClaims
 from stead.project.agent_protocol.replies import Claim
 from steadlib.errors import SteadError

@@ -9,10 +9,10 @@ from msgspec.structs import replace
 
 from hart.image.store import ImageStore
 from hart.installed.tree import InstalledTree
+from stead.hosts.agent.root import ROOT
+from stead.hosts.backups.data_directory import SCRATCH_ROOT
+from stead.hosts.backups.databases import is_loaded
 from stead.hosts.protocol import PROJECTS_DIR
-from stead.project.agent.data_directory import SCRATCH_ROOT
-from stead.project.agent.databases import is_loaded
-from stead.project.agent.projects import ROOT
 from stead.project.agent.uninstall import delete, find_installation, remove_stead
 from stead.project.agent_protocol.operations import DeleteSecrets, PurgeProject, Uninstall
 from steadlib.errors import ConflictError

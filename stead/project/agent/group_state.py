@@ -11,10 +11,10 @@ from base64 import b64decode, b64encode
 from collections.abc import Mapping
 
 from stead.hosts.agent.control import send
+from stead.hosts.backups.backup_settings import GroupSettings
 from stead.project.agent.projects import read_applied_config
 from stead.project.agent.secret_store import read_group_secrets
 from stead.project.agent_protocol.operations import ForgetSecrets, ReadConfig, ReplaceFiles
-from stead.project.agent_protocol.replies import GroupSettings
 from stead.project.backups.cutover_rules import Checkpoint
 from steadlib.errors import DeniedError
 from supervisor.model.messages.config import ApplyConfig, ChangeSecretReaders, StoreSecret

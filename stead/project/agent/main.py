@@ -33,7 +33,7 @@ from supervisor.base.control.client import error_from_wire
 MODULES: Final = (
     *("main", "stead.hosts.agent.commands"),
     *("stead.hosts.agent.control", "projects", "stead.hosts.agent.system"),
-    *("claims", "data_directory", "probes"),
+    *("claims", "data_files", "probes"),
     *("backup_and_restore.backups", "archiver.survey"),
     *("images", "keys", "secret_store", "services", "addresses", "group_state", "cleanup"),
     *("database_access.servers", "database_access.importing", "database_access.usage"),

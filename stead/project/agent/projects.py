@@ -19,10 +19,10 @@ from hart.image.settings import read_image_settings
 from hart.installed.garbage import outdated
 from hart.installed.ownership import OwnedPackages
 from hart.installed.tree import InstalledTree
-from hart.root import DEFAULT_ROOT, Root
 from hart.runtime.local_files import find_data_paths, list_declared_data
 from hart.toml import loads
 from stead.hosts.agent.control import send
+from stead.hosts.agent.root import ROOT
 from stead.hosts.operations import ListVersions
 from stead.hosts.protocol import PACKAGES_DIR, PROJECTS_DIR
 from stead.project.agent_protocol import operations
@@ -36,7 +36,6 @@ from supervisor.model.messages.host_file import GetGroupVersions, GetHostState
 from supervisor.model.messages.ring import ListRecords
 from supervisor.model.messages.service import LoadOptions
 
-ROOT: Final = Root(DEFAULT_ROOT)
 # An empty file in this directory marks each archive that a project command sent to this host.
 SENT_MARKERS_DIR: Final = ".sent"
 NEWER_FIELDS: Final = ("generation", "restore", "states", "default_jobs")

@@ -23,6 +23,9 @@ from typing import Any
 from msgspec import Struct
 
 from hart.image.rules import UnsavedData
+from stead.hosts.backups.backup_catalog import ListedBackup
+from stead.hosts.backups.backup_settings import StagedBackup
+from stead.hosts.backups.log_catalog import Recovery
 from stead.hosts.protocol import Operation
 from stead.hosts.replies import IncludedPackage
 from stead.project.agent_protocol.replies import (
@@ -34,12 +37,9 @@ from stead.project.agent_protocol.replies import (
     Inventory,
     Package,
     SourceContents,
-    StagedBackup,
 )
-from stead.project.backups.backup_catalog import ListedBackup
 from stead.project.backups.cutover_rules import Outcome
 from stead.project.backups.lineage import Lineage
-from stead.project.backups.log_catalog import Recovery
 from supervisor.features.projects.record import Restore
 from supervisor.model.reverse_proxy import SiteResponse
 

@@ -21,7 +21,7 @@ from typing import Final
 
 from msgspec import Struct
 
-from stead.project.backups.backup_catalog import ListedBackup
+from stead.hosts.backups.backup_catalog import ListedBackup
 from stead.project.backups.lineage import SHORT_ID_LENGTH
 from steadlib.cli.console import say
 from steadlib.errors import ConflictError, FormatError, ServiceError
@@ -29,7 +29,7 @@ from steadlib.files import write_atomic
 from steadlib.listing import summarize_names
 from steadlib.messages import from_plain, to_plain
 from supervisor.base import clock
-from supervisor.features.projects.backup_state import REPAIR_ADVICE, BackupState
+from supervisor.model.backups.backup_state import REPAIR_ADVICE, BackupState
 
 DIGEST: Final = re.compile(r"[0-9a-f]{64}")
 CATALOG_FILE: Final = "catalog.json"

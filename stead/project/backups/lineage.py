@@ -19,10 +19,10 @@ from typing import Final
 
 from msgspec import Struct
 
-from stead.project.backups.backup_catalog import Snapshot, has_competing_writers
+from stead.hosts.backups.backup_catalog import Snapshot, has_competing_writers
 from steadlib.errors import ConflictError, NotFoundError
-from supervisor.features.projects.backup_state import BackupState
 from supervisor.features.projects.record import Record
+from supervisor.model.backups.backup_state import BackupState
 
 SHORT_ID_LENGTH: Final = 8  # The length of restic's short snapshot IDs.
 LISTED_BACKUPS_MAX: Final = 10  # The maximum number of backups that an error message lists.

@@ -13,17 +13,19 @@ import click
 from msgspec.structs import replace
 
 from hart.archive.tar_sink import open_tar_sink
+from stead.hosts.backups.backup_catalog import ListedBackup, describe_backup
+from stead.hosts.backups.backup_location import BackupPlace
+from stead.hosts.backups.backup_schedule import BACKUPS_DISABLED
+from stead.hosts.backups.local_keys import save_local_key
 from stead.hosts.operations import RunJob
 from stead.hosts.options import show_equivalent_command, yes_option
 from stead.project.agent_protocol.operations import BackupKey, ListBackups, PackBackups
-from stead.project.backups.backup_catalog import ListedBackup, describe_backup
 from stead.project.backups.backup_copy import read_catalog, update_copy
-from stead.project.backups.backup_location import BackupPlace
 from stead.project.cli.operate import connect_hosts
 from stead.project.cli.options import env_option, hosts_option
 from stead.project.cli.up import show_result
 from stead.project.configuration import project_directory
-from stead.project.configuration.project_file import BACKUPS_DISABLED, Project
+from stead.project.configuration.project_file import Project
 from stead.project.hosts import Hosts
 from stead.project.recovery import restore_project
 from stead.project.restoring import choice, moments, plan
@@ -41,7 +43,7 @@ from steadlib.limits import KEY_TEXT_MAX
 from steadlib.messages import to_plain
 from steadlib.text import decode_text
 from supervisor.base import clock
-from supervisor.features.projects.backup_state import BackupState
+from supervisor.model.backups.backup_state import BackupState
 from supervisor.model.messages.service import StartService, StopService
 
 DIRECTORY_TYPE = click.Path(path_type=Path, file_okay=False)
@@ -103,7 +105,7 @@ def backup(
         if lists and job not in host.services and show_surviving_backups(hosts, as_json=as_json):
             return
         require_backup_job(hosts, job)
-        backups.save_local_key(project.service, host.call(BackupKey(project.service)))
+        save_local_key(project.service, host.call(BackupKey(project.service)))
         if lists:
             show_backups(project, host.call(ListBackups(project.service)), as_json=as_json)
             if hosts.project_record.archives_log and not as_json:

@@ -23,6 +23,8 @@ from hart.runtime.postgresql_variant import Variant, read_variant, require_suppo
 from hart.runtime.resource_limits import normalize_amount, parse_amount
 from hart.toml import loads
 from stead.environments import PRODUCTION, find_overrides
+from stead.hosts.backups.backup_location import BackupPlace
+from stead.hosts.backups.backup_schedule import BACKUPS_DISABLED, check_backup_schedule
 from stead.hosts.login import Login
 from stead.hosts.site_settings import (
     DEFAULT_AUTHORITY,
@@ -33,7 +35,6 @@ from stead.hosts.site_settings import (
     parse_networks,
     parse_trusted_proxies,
 )
-from stead.project.backups.backup_location import BackupPlace
 from stead.project_location import PROJECT_FILE
 from steadlib.errors import FormatError
 from steadlib.fields import Fields
@@ -91,9 +92,6 @@ NAME_PATTERN: Final = re.compile(r"[a-z0-9][a-z0-9_-]{0,39}")
 RESERVED_NAMES: Final = ("stead", "included", "web-server")
 # The name suffixes of the services that run alongside an application.
 RESERVED_SUFFIXES: Final = tuple(f"-{kind}" for kind in ("backup", *BACKING_SERVICES))
-# For example, `3:30` or `03:30:00`.
-TIME_OF_DAY: Final = re.compile(r"(?P<hour>[01]?\d|2[0-3]):(?P<minute>[0-5]\d)(?::00)?")
-BACKUPS_DISABLED: Final = "never"  # The value of `backup-at` that disables backups.
 # Hosts are limited because a single client connects and uploads every package to each of them.
 HOSTS_MAX: Final = 32
 
@@ -353,29 +351,7 @@ def validate_values(fields: Fields) -> None:
         raise fields.build_type_error("healthy-for", 'a duration in quotes, such as "10s"')
     if "healthy-for" in fields:
         PERIOD.read(fields, "healthy-for")
-    check_backup_schedule(fields.table.get("backup-at", BACKUPS_DISABLED))
-
-
-def check_backup_schedule(value: object) -> None:
-    """Raise FormatError unless the value of `backup-at` is a cron expression or "never"."""
-    if value == BACKUPS_DISABLED:
-        return
-    try:
-        schedule.read({"cron": str(value)}, PROJECT_FILE)
-    except FormatError:
-        # If the user wrote a time of day, use it in the example.
-        hour, minute = 3, 0
-        if match := TIME_OF_DAY.fullmatch(str(value)):
-            hour, minute = int(match["hour"]), int(match["minute"])
-        example = (
-            f'set backup-at = "{minute} {hour} * * *" for a daily backup at {hour:02}:{minute:02} '
-            f'UTC, or "{BACKUPS_DISABLED}"'
-        )
-        raise FormatError(
-            f"{PROJECT_FILE}: backup-at {str(value)[:80]!r}",
-            "is not a valid cron expression",
-            next=example,
-        ) from None
+    check_backup_schedule(fields.table.get("backup-at", BACKUPS_DISABLED), PROJECT_FILE)
 
 
 def reject_unknown_keys(fields: Fields, valid_keys: Sequence[str]) -> None:

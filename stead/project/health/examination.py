@@ -6,9 +6,9 @@ from collections.abc import Iterator, Mapping, Sequence
 
 from msgspec import Struct
 
+from stead.hosts.backups.backup_schedule import BACKUPS_DISABLED
 from stead.hosts.certificates import list_certificates
 from stead.hosts.login import Login
-from stead.project.configuration.project_file import BACKUPS_DISABLED
 from stead.project.endpoints import Endpoint
 from stead.project.health import database_usage, inside
 from stead.project.hosts import Host, Hosts
@@ -28,7 +28,6 @@ from supervisor.base import clock
 from supervisor.features.certificates.core.documents import covers
 from supervisor.features.certificates.messages import CertificateRow
 from supervisor.features.certificates.validity import describe_certificate_problem, find_certificate
-from supervisor.features.projects.backup_state import BackupState
 from supervisor.features.projects.checks import (
     Check,
     CheckKind,
@@ -39,6 +38,7 @@ from supervisor.features.projects.checks import (
 )
 from supervisor.features.projects.copies import DataLoss
 from supervisor.features.projects.services import is_service_healthy, select_project_services
+from supervisor.model.backups.backup_state import BackupState
 from supervisor.model.private_network import NETWORK_SERVICE
 from supervisor.model.reverse_proxy import MAINTENANCE_KEY, WEB_SERVER
 from supervisor.model.verdict import Level, is_serving, judge_main_process, label_state

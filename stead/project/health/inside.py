@@ -16,10 +16,10 @@ from stead.project.hosts import Host, Hosts
 from stead.project.steps import removal
 from steadlib.errors import ErrorCode, SteadError
 from steadlib.polling import poll_until
-from supervisor.features.projects.backup_state import BackupState
 from supervisor.features.projects.checks import Check, CheckKind, build_lost_host_check
 from supervisor.features.projects.copies import DataLoss
 from supervisor.features.projects.messages import CheckProject, GetProjectProblems, ProjectReport
+from supervisor.model.backups.backup_state import BackupState
 from supervisor.model.verdict import Level
 
 T = TypeVar("T")

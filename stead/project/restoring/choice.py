@@ -13,9 +13,10 @@ from typing import Final
 from msgspec import Struct, field
 from msgspec.structs import replace
 
-from stead.project.backups import lineage, log_catalog
-from stead.project.backups.backup_catalog import Snapshot
-from stead.project.backups.log_catalog import LogEntry, LogRange, Recovery
+from stead.hosts.backups import log_catalog
+from stead.hosts.backups.backup_catalog import Snapshot
+from stead.hosts.backups.log_catalog import LogEntry, LogRange, Recovery
+from stead.project.backups import lineage
 from stead.project.restoring.moments import LATEST, describe_moment
 from steadlib.errors import ConflictError, NotFoundError
 from supervisor.features.projects.record import Restore

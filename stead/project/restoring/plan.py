@@ -8,7 +8,7 @@ from msgspec.structs import replace
 
 from hart.runtime.backing_services import BACKING_SERVICES
 from stead.clones import compare_commits
-from stead.project.backups.log_catalog import list_ranges
+from stead.hosts.backups.log_catalog import list_ranges
 from stead.project.hosts import Hosts
 from stead.project.restoring import choice, moments
 from stead.project.restoring.restore import Backup, RestoreOptions, list_keys

@@ -11,11 +11,12 @@ from hart.ident import Ident
 from hart.runtime.database_data import get_major_version
 from hart.version import ident_key
 from stead.clones import run_git
+from stead.hosts.backups.backup_settings import APPLICATION
 from stead.hosts.build import Builder
 from stead.hosts.confirmation import confirm_plan
 from stead.project import desired_state
 from stead.project.agent_protocol.operations import GetInventory, InstallKeptRelease
-from stead.project.agent_protocol.replies import APPLICATION, Package
+from stead.project.agent_protocol.replies import Package
 from stead.project.hosts import Hosts
 from stead.project.restoring.restore import Backup
 from stead.project.steps import backing_services, packages

@@ -14,8 +14,12 @@ from typing import Final
 
 from msgspec import Struct
 
+from stead.hosts.backups import local_keys
+from stead.hosts.backups.backup_location import BackupPlace
+from stead.hosts.backups.backup_settings import StagedBackup
+from stead.hosts.backups.location_access import BUCKET_ADVICE
 from stead.hosts.host import map_concurrently
-from stead.project import desired_state, local_state
+from stead.project import desired_state
 from stead.project.agent_protocol.operations import (
     BackupKey,
     DiscardStaged,
@@ -23,19 +27,17 @@ from stead.project.agent_protocol.operations import (
     RepositoryAccess,
     StageBackup,
 )
-from stead.project.agent_protocol.replies import BackupReleases, Package, StagedBackup
+from stead.project.agent_protocol.replies import BackupReleases, Package
 from stead.project.backups import lineage
-from stead.project.backups.backup_location import BackupPlace
 from stead.project.hosts import Hosts
 from stead.project.restoring import choice, moments
 from stead.project.restoring.sources import Sources, find_data_holder
 from stead.project.steps import backups, removal
-from stead.project.steps.backups import BUCKET_ADVICE
 from steadlib.cli.console import say, warn
 from steadlib.cli.duration import format_duration
 from steadlib.errors import ConflictError, NotFoundError, ServiceError, SteadError, UnavailableError
 from supervisor.base import clock
-from supervisor.features.projects.backup_state import is_in_future
+from supervisor.model.backups.backup_state import is_in_future
 
 DIFFERENCES_SHOWN: Final = 20
 
@@ -233,10 +235,10 @@ class Search:
 def list_keys(origin: Hosts, options: RestoreOptions) -> list[str]:
     service = origin.project.service
     host_keys = map_concurrently(origin.connected, lambda host: host.call(BackupKey(service)))
-    candidates = [*options.keys, *host_keys, *backups.read_local_keys(service)]
+    candidates = [*options.keys, *host_keys, *local_keys.read_local_keys(service)]
     if not any(candidates):
         raise NotFoundError(
-            f"backup key {local_state.get_backup_keys_path(service)}",
+            f"backup key {local_keys.get_backup_keys_path(service)}",
             "not found on this machine",
             next="pass the key with --key FILE",
         )

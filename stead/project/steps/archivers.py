@@ -11,20 +11,20 @@ from typing import Final
 import msgspec
 
 from hart.runtime.backing_services import BACKING_SERVICES
+from stead.hosts.backups.backup_location import DEFAULT_LOCATION, BackupPlace
 from stead.hosts.host import map_concurrently
 from stead.hosts.operations import ReadFile
 from stead.hosts.protocol import PROJECTS_DIR
 from stead.project.agent_protocol.operations import SetBackupCredentials, SurveyCopy
-from stead.project.backups.backup_location import DEFAULT_LOCATION, BackupPlace
 from stead.project.differences import plan_archiver
 from stead.project.hosts import Host, Hosts
 from stead.project.steps import packages
 from steadlib.cli.console import say, warn
 from steadlib.errors import NotFoundError, SteadError
 from steadlib.polling import poll_until
-from supervisor.features.projects.backup_state import BackupState
 from supervisor.features.projects.copies import COPY_STATE_FILE, PORT_TAKEN_FILE, CopyState
 from supervisor.features.projects.services import get_archiver_name, has_foreign_archiver
+from supervisor.model.backups.backup_state import BackupState
 from supervisor.model.messages.service import StartService, StopService
 
 COPY_WAIT_S: Final = 120.0

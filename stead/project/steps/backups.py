@@ -7,18 +7,18 @@ location `place`, and the schedule `backup_at`.
 
 from __future__ import annotations
 
-import os
 import re
 import secrets
-from contextlib import suppress
+from contextlib import closing, suppress
 from typing import Final
 
 from stead.hosts import running_jobs
+from stead.hosts.backups.backup_location import DEFAULT_LOCATION, BackupPlace
+from stead.hosts.backups.backup_schedule import BACKUPS_DISABLED
+from stead.hosts.backups.local_keys import get_backup_keys_path, save_local_key
+from stead.hosts.backups.location_access import BUCKET_ADVICE, SftpServer, read_bucket_credentials
 from stead.hosts.host import map_concurrently
-from stead.hosts.login import Login
 from stead.hosts.operations import RunJob
-from stead.hosts.ssh import Ssh, read_config
-from stead.project import local_state
 from stead.project.agent_protocol.operations import (
     BackupKey,
     ConfigureBackups,
@@ -26,56 +26,23 @@ from stead.project.agent_protocol.operations import (
     SetBackupCredentials,
     SetBackupLogin,
 )
-from stead.project.backups.backup_location import DEFAULT_LOCATION, BackupPlace
-from stead.project.configuration.project_file import BACKUPS_DISABLED
 from stead.project.hosts import Host, Hosts
 from stead.project.steps import archivers
 from stead.project_location import PROJECT_FILE
 from steadlib.cli.console import say, warn
 from steadlib.errors import DeniedError, SteadError
-from steadlib.files import make_dirs, write_atomic
 from steadlib.schedules.schedule import CRON_SHORTCUTS, Schedule
 from supervisor.base import clock
-from supervisor.features.projects.backup_state import BackupState
 from supervisor.features.projects.services import BACKUP_PACKAGE
+from supervisor.model.backups.backup_state import BackupState
 from supervisor.model.messages.service import LoadOptions, LoadService, StartService, UnloadService
 
 HOURLY_CRON: Final = re.compile(r"\d+ \* \* \* \*")
 JOB_TIMEOUT_S: Final = 12 * 3600
-# These are read from STEAD_BACKUP_* variables. The user's own AWS_* credentials are not used
-# because they grant much broader access.
-BUCKET_CREDENTIAL_NAMES: Final = ("ACCESS_KEY_ID", "SECRET_ACCESS_KEY", "DEFAULT_REGION")
-BUCKET_ADVICE: Final = (
-    "set STEAD_BACKUP_DEFAULT_REGION to the bucket's region, and if the host has no access to the "
-    "bucket, also STEAD_BACKUP_ACCESS_KEY_ID and STEAD_BACKUP_SECRET_ACCESS_KEY"
-)
-READ_HOST_KEYS: Final = "cat /etc/ssh/ssh_host_*_key.pub"
-AUTHORIZE_KEY_SCRIPT: Final = """
-set -e
-umask 077
-mkdir -p .ssh "$1"
-grep -qF "$2" .ssh/authorized_keys 2>/dev/null || printf '\\nrestrict,command="internal-sftp" %s\\n' "$2" >> .ssh/authorized_keys
-"""  # noqa: E501
 
 
 def get_job_name(service: str) -> str:
     return f"{service}-backup"
-
-
-def read_local_keys(service: str) -> list[str]:
-    """Return the backup keys stored on this machine, newest first."""
-    file = local_state.get_backup_keys_path(service)
-    return file.read_text().split()[::-1] if file.exists() else []
-
-
-def save_local_key(service: str, key: str) -> None:
-    stored_keys = read_local_keys(service)
-    if key in stored_keys:
-        return
-    path = local_state.get_backup_keys_path(service)
-    make_dirs(path.parent, mode=0o700)
-    oldest_first = [*reversed(stored_keys), key]
-    write_atomic(path, "".join(f"{entry}\n" for entry in oldest_first).encode(), mode=0o600)
 
 
 def distribute_backup_key(hosts: Hosts, restored_key: str = "") -> None:
@@ -98,7 +65,7 @@ def distribute_backup_key(hosts: Hosts, restored_key: str = "") -> None:
     is_generated = not any(keys_by_host.values()) and not restored_key
     if is_generated:
         say(
-            f"saved the backup encryption key to {local_state.get_backup_keys_path(service)}; "
+            f"saved the backup encryption key to {get_backup_keys_path(service)}; "
             "keep a copy in a safe place"
         )
     map_concurrently(
@@ -115,14 +82,6 @@ def read_backup_state(hosts: Hosts, host: Host | None = None) -> tuple[BackupSta
     ), status.now
 
 
-def read_bucket_credentials() -> dict[str, str]:
-    return {
-        f"AWS_{name}": value
-        for name in BUCKET_CREDENTIAL_NAMES
-        if (value := os.environ.get(f"STEAD_BACKUP_{name}"))
-    }
-
-
 def grant_access(hosts: Hosts, location: BackupPlace) -> None:
     """Give the data host access to a backup location."""
     host, service = hosts.data_host, hosts.project.service
@@ -134,20 +93,11 @@ def grant_access(hosts: Hosts, location: BackupPlace) -> None:
 
 def authorize_on_sftp_server(hosts: Hosts, location: BackupPlace) -> None:
     """Use the user's own SSH login to let the data host store backups on an SFTP server."""
-    ssh = Ssh(Login.parse(location.login))
-    hosts.callback(ssh.close)  # Close this connection together with those to the hosts.
-    ssh_config = read_config(ssh.login)
-    # Keep the type and the base64 data of each public key, which always starts with AAAA.
-    server_keys = [
-        " ".join(line.split()[:2])
-        for line in ssh.run(READ_HOST_KEYS, as_root=False).splitlines()
-        if " AAAA" in line
-    ]
-    config = {name: ssh_config[name] for name in ("hostname", "port", "user")}
-    data_host_public_key = hosts.data_host.call(
-        SetBackupLogin(service=hosts.project.service, config=config, host_keys=server_keys)
-    )
-    ssh.run(AUTHORIZE_KEY_SCRIPT, location.path, data_host_public_key, as_root=False)
+    with closing(SftpServer(location)) as server:
+        request = SetBackupLogin(
+            service=hosts.project.service, config=server.config, host_keys=server.read_host_keys()
+        )
+        server.authorize(hosts.data_host.call(request))
 
 
 def choose_schedule(setting: str, current: str, now_s: float) -> str:

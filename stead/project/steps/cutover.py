@@ -11,6 +11,7 @@ import time
 from collections.abc import Callable, Mapping, Sequence
 from contextlib import suppress
 
+from stead.hosts.backups.backup_settings import StagedBackup
 from stead.hosts.host import map_concurrently
 from stead.hosts.ring import GOSSIP_TIMEOUT_S
 from stead.project import commit
@@ -20,7 +21,7 @@ from stead.project.agent_protocol.operations import (
     SettleCutover,
     WithdrawOutcome,
 )
-from stead.project.agent_protocol.replies import Package, StagedBackup
+from stead.project.agent_protocol.replies import Package
 from stead.project.backups.cutover_rules import Outcome
 from stead.project.hosts import Host, Hosts
 from stead.project.steps import application, removal, restore_settings

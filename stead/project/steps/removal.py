@@ -19,6 +19,7 @@ from typing import Final
 from msgspec import structs
 
 from stead.hosts import running_jobs, tunnels
+from stead.hosts.backups.backup_location import DEFAULT_LOCATION
 from stead.hosts.login import Login
 from stead.hosts.operations import StopSupervisor
 from stead.hosts.plan_files import flatten
@@ -31,7 +32,6 @@ from stead.project.agent_protocol.operations import (
     Uninstall,
 )
 from stead.project.backups import lineage
-from stead.project.backups.backup_location import DEFAULT_LOCATION
 from stead.project.hosts import Host, Hosts
 from stead.project.steps import data, packages, private_network, settings, tls_keys
 from stead.project_location import PROJECT_FILE

@@ -8,10 +8,11 @@ from msgspec.structs import replace
 
 from hart.runtime.backing_services import BACKING_SERVICES
 from hart.runtime.server_login import TABLE, ServerLogin, read_declared_login, read_server_login
+from stead.hosts.backups.backup_settings import StagedBackup
 from stead.project import protection
 from stead.project.agent_protocol.database_operations import GetDatabaseUsage
 from stead.project.agent_protocol.operations import DescribePackage
-from stead.project.agent_protocol.replies import Package, StagedBackup
+from stead.project.agent_protocol.replies import Package
 from stead.project.hosts import Hosts
 from stead.project.steps import settings
 from steadlib.cli.console import warn

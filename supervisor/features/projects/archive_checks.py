@@ -11,7 +11,6 @@ from typing import TYPE_CHECKING, Final, NamedTuple
 import msgspec
 
 from supervisor.base import clock
-from supervisor.features.projects.backup_state import BackupState
 from supervisor.features.projects.copies import (
     COPY_STATE_FILE,
     HEARTBEAT_FILE,
@@ -21,11 +20,12 @@ from supervisor.features.projects.copies import (
     build_copy,
     count_restored_backup,
 )
-from supervisor.features.projects.log_state import LOG_STATE_FILE, LogState
 from supervisor.features.projects.project_checks import StoredProject
 from supervisor.features.projects.record import Record
 from supervisor.features.projects.services import get_archiver_name
 from supervisor.features.symptoms.core.incidents import IncidentKind, Symptom
+from supervisor.model.backups.backup_state import BackupState
+from supervisor.model.backups.log_state import LOG_STATE_FILE, LogState
 from supervisor.model.groups.census import ServiceFailure
 
 if TYPE_CHECKING:

@@ -14,9 +14,9 @@ from msgspec.structs import replace
 
 from hart.runtime.backing_services import BACKING_SERVICES
 from steadlib.cli.duration import describe_duration
-from supervisor.features.projects.backup_state import BackupState
-from supervisor.features.projects.log_state import LogState
 from supervisor.features.projects.record import Record, Restore
+from supervisor.model.backups.backup_state import BackupState
+from supervisor.model.backups.log_state import LogState
 
 COPY_STATE_FILE: Final = "copy.json"
 # A working archiver touches this file in the project's directory every few seconds.

@@ -6,7 +6,6 @@ from supervisor.api.commands.handlers import handler
 from supervisor.api.host import Host
 from supervisor.base import clock
 from supervisor.base.control.client import ProgressCallback
-from supervisor.features.projects.backup_state import BackupState
 from supervisor.features.projects.checks import RANKS, CheckKind
 from supervisor.features.projects.core import verdict
 from supervisor.features.projects.messages import (
@@ -26,6 +25,7 @@ from supervisor.features.projects.project_views import (
 from supervisor.features.projects.record import Record
 from supervisor.features.symptoms.ring_symptoms import list_symptoms, read_published_symptoms
 from supervisor.features.symptoms.symptom_watch import SymptomWatch
+from supervisor.model.backups.backup_state import BackupState
 from supervisor.model.verdict import Level
 
 

@@ -3,9 +3,9 @@
 from msgspec import Struct
 
 from supervisor.base.control.messages import OperatorRole, Request
-from supervisor.features.projects.backup_state import BackupState
 from supervisor.features.projects.checks import Check
 from supervisor.features.projects.copies import DataLoss
+from supervisor.model.backups.backup_state import BackupState
 
 
 class ProjectReport(Struct, kw_only=True):

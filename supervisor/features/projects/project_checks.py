@@ -27,7 +27,6 @@ from supervisor.base import clock
 from supervisor.features.certificates.core import documents
 from supervisor.features.firewall.table import NO_NFT
 from supervisor.features.private_network.tunnel import get_tunnel
-from supervisor.features.projects.backup_state import BackupState
 from supervisor.features.projects.checks import build_returned_host_check
 from supervisor.features.projects.core.network_problems import NetworkCheck
 from supervisor.features.projects.core.verdict import ACCESS_TOPIC, RETURNED_TOPIC
@@ -37,6 +36,7 @@ from supervisor.features.symptoms.core.incidents import IncidentKind, Symptom, i
 from supervisor.features.symptoms.waits import describe_service_wait, redact_reason
 from supervisor.gossip.messages import MemberHealth
 from supervisor.holder import sock_diag
+from supervisor.model.backups.backup_state import BackupState
 from supervisor.model.groups.census import ServiceFailure
 from supervisor.model.groups.jobs import all_jobs, read_host_jobs
 from supervisor.model.lifecycle.events import ServiceState

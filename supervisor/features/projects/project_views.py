@@ -15,7 +15,6 @@ import msgspec
 from steadlib.limits import RING_FACT_MAX
 from supervisor.base import clock
 from supervisor.features.projects.archive_checks import Archives, describe_own_copy, load_archives
-from supervisor.features.projects.backup_state import BackupState
 from supervisor.features.projects.copies import Copy, estimate_losses
 from supervisor.features.projects.core.verdict import ProjectView
 from supervisor.features.projects.messages import ArchiverView
@@ -23,6 +22,7 @@ from supervisor.features.projects.project_checks import StoredProject, load_proj
 from supervisor.features.projects.record import Record
 from supervisor.features.projects.services import get_archiver_name
 from supervisor.gossip.messages import MemberHealth, MemberId
+from supervisor.model.backups.backup_state import BackupState
 from supervisor.model.groups.census import GroupMember
 from supervisor.model.groups.fact_view import read_host_fact
 

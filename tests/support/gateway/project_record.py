@@ -6,8 +6,8 @@ import json
 
 from steadlib.messages import to_plain
 from supervisor.base import clock
-from supervisor.features.projects.backup_state import BackupState
 from supervisor.features.projects.record import Deployment, FailedDeployment, Record, State
+from supervisor.model.backups.backup_state import BackupState
 
 
 def write_project(root, service, releases):

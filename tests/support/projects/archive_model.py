@@ -13,7 +13,7 @@ from dataclasses import dataclass
 
 from msgspec.structs import replace
 
-from stead.project.backups.log_catalog import LogEntry
+from stead.hosts.backups.log_catalog import LogEntry
 from stead.project.restoring.choice import Choice, Goal, Source
 from stead.project.restoring.moments import LATEST
 from steadlib.errors import ConflictError, NotFoundError

@@ -14,17 +14,17 @@ from contextlib import ExitStack, contextmanager
 from dataclasses import dataclass
 from pathlib import Path
 
-from stead.project.agent.backup_and_restore.log_archive import server
-from stead.project.agent.backup_and_restore.log_archive.archiver import Archiver
-from stead.project.agent.backup_and_restore.log_archive.host import ArchiveHost
-from stead.project.agent.backup_and_restore.log_archive.replay import replay
-from stead.project.agent.backup_and_restore.log_archive.repository import LogRepository
-from stead.project.agent.backup_and_restore.restic import Repository
-from stead.project.agent.data_directory import chown_tree
-from stead.project.agent.database_backups.postgresql import CONNECTION_ENV, INITDB_OPTIONS, PSQL
-from stead.project.agent.programs import DiskGuard, ProgramRunner
-from stead.project.backups.backup_location import DEFAULT_LOCATION
-from stead.project.backups.log_rules import ServerAddress
+from stead.hosts.backups.backup_location import DEFAULT_LOCATION
+from stead.hosts.backups.data_directory import chown_tree
+from stead.hosts.backups.database_backups.postgresql import CONNECTION_ENV, INITDB_OPTIONS, PSQL
+from stead.hosts.backups.log_archive import server
+from stead.hosts.backups.log_archive.archiver import Archiver
+from stead.hosts.backups.log_archive.host import ArchiveHost
+from stead.hosts.backups.log_archive.replay import replay
+from stead.hosts.backups.log_archive.repository import LogRepository
+from stead.hosts.backups.log_rules import ServerAddress
+from stead.hosts.backups.programs import DiskGuard, ProgramRunner
+from stead.hosts.backups.restic import Repository
 from steadlib.linux.account import Account, get_current_account
 
 KEY = "backup-key"

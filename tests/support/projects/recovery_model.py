@@ -14,14 +14,13 @@ from dataclasses import dataclass, field
 
 from msgspec.structs import replace
 
+from stead.hosts.backups.backup_catalog import Snapshot, choose_expired, find_last_passed
 from stead.project.backups import backup_copy, lineage
-from stead.project.backups.backup_catalog import Snapshot, choose_expired, find_last_passed
 from stead.project.backups.backup_copy import Contents, CopyAction
 from stead.project.backups.cutover_rules import Journal, Outcome, decide_as_coordinator
 from stead.project.backups.lineage import LastDeployment, RestoreAction
 from stead.project.restoring import choice, moments
 from steadlib.errors import ConflictError, NotFoundError, ServiceError, SteadError, UnavailableError
-from supervisor.features.projects.backup_state import DAY_S, BackupState
 from supervisor.features.projects.record import (
     Deployment,
     Member,
@@ -29,6 +28,7 @@ from supervisor.features.projects.record import (
     Restore,
     pick_newest_record,
 )
+from supervisor.model.backups.backup_state import DAY_S, BackupState
 
 HOSTS = ("a", "b", "c")
 RELEASE = "shop/shop/1/1"

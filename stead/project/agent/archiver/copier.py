@@ -17,24 +17,24 @@ from typing import Any, Final
 import msgspec
 from msgspec import Struct
 
-from stead.project.agent.archiver import copy_server
-from stead.project.agent.archiver.copy_server import Summary
-from stead.project.agent.backup_and_restore.restic import Repository
-from stead.project.agent.programs import DiskGuard
-from stead.project.backups.backup_catalog import (
+from stead.hosts.backups import copy_server
+from stead.hosts.backups.backup_catalog import (
     Snapshot,
     choose_expired,
     choose_missing,
     is_maintenance_due,
 )
+from stead.hosts.backups.copy_server import Summary
+from stead.hosts.backups.programs import DiskGuard
+from stead.hosts.backups.restic import Repository
 from steadlib.cli.console import say, warn
 from steadlib.errors import DeniedError, SteadError, StorageError, UnavailableError
 from steadlib.files import make_dirs, write_atomic
 from steadlib.http.connection import create_connection
 from steadlib.limits import MIB
 from supervisor.base import clock
-from supervisor.features.projects.backup_state import DAY_S
 from supervisor.features.projects.copies import COPY_STATE_FILE, CopyState
+from supervisor.model.backups.backup_state import DAY_S
 
 REQUEST_TIMEOUT_S: Final = 10.0
 PROBE_EVERY_S: Final = 30.0

@@ -13,25 +13,21 @@ import sys
 import threading
 from collections.abc import Callable
 from contextlib import ExitStack, suppress
-from functools import partial
 from pathlib import Path
 from typing import Final
 
 from stead.hosts.agent.control import send
+from stead.hosts.backups.backup_location import DEFAULT_LOCATION, BackupPlace
+from stead.hosts.backups.copy_server import CopyServer
+from stead.hosts.backups.data_set import KEY_FILE
+from stead.hosts.backups.log_archive.archiver import Archiver as LogArchiver
+from stead.hosts.backups.log_rules import ServerAddress
+from stead.hosts.backups.programs import run_guarded
 from stead.hosts.preflight import PROGRAM
 from stead.project.agent.archiver.copier import Copier, Source
-from stead.project.agent.archiver.copy_server import CopyServer
-from stead.project.agent.backup_and_restore.backups import (
-    access_private_file,
-    lock_backups,
-    open_repository,
-    read_state,
-)
-from stead.project.agent.backup_and_restore.log_archive.archiver import archive_log
-from stead.project.agent.programs import run_guarded
+from stead.project.agent.backup_and_restore.archive_host import ProjectArchiveHost
+from stead.project.agent.backup_and_restore.backups import open_data_set
 from stead.project.agent.projects import ensure_project_dir, load_record
-from stead.project.backups.backup_location import DEFAULT_LOCATION, BackupPlace
-from stead.project.backups.log_rules import ServerAddress
 from steadlib.cli.console import warn
 from steadlib.errors import ServiceError, SteadError
 from supervisor.features.projects.copies import HEARTBEAT_FILE, PORT_TAKEN_FILE
@@ -63,7 +59,7 @@ def run_archiver(service: str) -> None:
 class Archiver:
     def __init__(self, service: str) -> None:
         self.stop = threading.Event()
-        self._service = service
+        self._service, self._data = service, open_data_set(service)
         self._record, self._view = load_record(service), ArchiverView()
         self._server = ExitStack()
         self._copier: Copier | None = None
@@ -78,8 +74,7 @@ class Archiver:
         # This thread is not awaited. Its programs can be interrupted, and die with the process.
         threads = [threading.Thread(target=self._protect_backups, name="backups", daemon=True)]
         if archives_log:
-            arguments = (self._service, self._find_server, self.stop)
-            threads.append(threading.Thread(target=archive_log, args=arguments, name="log"))
+            threads.append(threading.Thread(target=self._archive_log, name="log"))
         for thread in threads:
             thread.start()
         try:
@@ -95,6 +90,9 @@ class Archiver:
             self._server.close()
             for thread in threads[1:]:
                 thread.join()
+
+    def _archive_log(self) -> None:
+        LogArchiver(ProjectArchiveHost(self._data), self._find_server).run(self.stop)
 
     def _attempt(self, step: Callable[[], None]) -> None:
         try:
@@ -130,7 +128,7 @@ class Archiver:
     def _update_server(self) -> None:
         """Start, replace or stop the server from which the copy host pulls the backups."""
         view, port, service = self._view, self._record.copy_port, self._service
-        place, key = read_state(service).place, access_private_file(service, "backup.key")
+        place, key = self._data.read_state().place, self._data.access_file(KEY_FILE)
         settings = (view.is_source, view.listen_ip, view.peer_ip, port, place, key)
         if settings == self._server_settings:
             return
@@ -142,7 +140,7 @@ class Archiver:
                 client_ip=view.peer_ip,
                 repository=Path(BackupPlace.parse(place).get_repository_address(service)),
                 backup_key=key,
-                find_last_passed=lambda: read_state(service).last_passed_id,
+                find_last_passed=lambda: self._data.read_state().last_passed_id,
             )
             self._server.enter_context(server.serve_in_background())
         self._server_settings = settings
@@ -156,7 +154,7 @@ class Archiver:
         record = load_record(self._service)
         if record.unfinished_restore or not self._view.can_back_up:
             return
-        if not read_state(self._service).needs_first_backup(record.generation):
+        if not self._data.read_state().needs_first_backup(record.generation):
             self._retry_s = RETRY_MIN_S
             return
         command = [PROGRAM, "agent", f"--backup-job={self._service}-backup", "--first"]
@@ -165,13 +163,13 @@ class Archiver:
             self._retry_s = min(2 * self._retry_s, RETRY_MAX_S)
 
     def _copy_backups(self) -> None:
-        record, service = self._record, self._service
+        record = self._record
         if not (record.copy_port and self._view.peer_ip):
             return
-        key = access_private_file(service, "backup.key")
+        key = self._data.access_file(KEY_FILE)
         copier = self._copier
         if copier is None or copier.target.password != key or not copier.target.program.exists():
-            target = open_repository(service, DEFAULT_LOCATION)
-            copier = self._copier = Copier(target, partial(lock_backups, service))
+            target = self._data.open_repository(DEFAULT_LOCATION)
+            copier = self._copier = Copier(target, self._data.lock)
         source = Source(self._view.peer_ip, record.copy_port, key)
         copier.poll(source, record.generation)

@@ -9,14 +9,14 @@ from contextlib import suppress
 from pathlib import Path
 from typing import Final
 
+from hart.runtime.local_files import NON_DATA_ENTRIES
+from stead.hosts.backups.backup_location import DEFAULT_LOCATION, BackupPlace
+from stead.hosts.backups.programs import compute_reserve
 from stead.hosts.protocol import PROJECTS_DIR
-from stead.project.agent.backup_and_restore.backups import read_state
-from stead.project.agent.data_directory import NON_DATA_ENTRIES, DataDirectory
-from stead.project.agent.programs import compute_reserve
+from stead.project.agent.backup_and_restore.backups import open_data_set
 from stead.project.agent.projects import load_record
 from stead.project.agent_protocol.operations import SurveyCopy
 from stead.project.agent_protocol.replies import CopySurvey
-from stead.project.backups.backup_location import DEFAULT_LOCATION, BackupPlace
 from steadlib.errors import ConflictError
 from supervisor.features.projects.services import list_possible_servers
 
@@ -29,7 +29,7 @@ def survey_copy(request: SurveyCopy) -> CopySurvey:
     spare_bytes = usage.free - compute_reserve(usage.total)
     already_copied = measure_tree(location / request.service)
     sizes = {
-        name: measure_tree(DataDirectory.locate(request.service, name).path)
+        name: measure_tree(open_data_set(request.service).locate(name).path)
         for name in (request.service, *list_possible_servers(request.service))
     }
     return CopySurvey(
@@ -42,7 +42,7 @@ def survey_copy(request: SurveyCopy) -> CopySurvey:
 
 def estimate_copy_size(service: str, sizes: dict[str, int]) -> int:
     """Return the size of the backups, or else of the data, plus that of a base backup."""
-    state, total = read_state(service), sizes[f"{service}-postgresql"]
+    state, total = open_data_set(service).read_state(), sizes[f"{service}-postgresql"]
     if state.is_on_data_host:
         repository = Path(BackupPlace.parse(state.place).get_repository_address(service))
         total += measure_tree(repository) if state.saved else sum(sizes.values())

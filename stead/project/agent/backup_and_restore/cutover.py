@@ -27,13 +27,13 @@ from msgspec.structs import replace
 from stead.hosts.agent.channel import Channel
 from stead.hosts.agent.control import send
 from stead.hosts.agent.lock import take_lock
+from stead.hosts.backups.data_directory import Exchange
+from stead.hosts.backups.databases import is_loaded
 from stead.hosts.operations import ListVersions
 from stead.hosts.preflight import PROGRAM
 from stead.hosts.protocol import JOURNAL_FILE, LOCK_PATH, PROJECTS_DIR
 from stead.project.agent import group_state, projects
 from stead.project.agent.backup_and_restore import staging
-from stead.project.agent.data_directory import Exchange
-from stead.project.agent.databases import is_loaded
 from stead.project.agent_protocol import operations
 from stead.project.backups.cutover_rules import (
     Announcement,
@@ -157,7 +157,7 @@ def exchange_data(request: operations.ExchangeData) -> list[str]:
     The project's services must not be running.
     """
     journal = read_journal(request.service)
-    area = staging.StagingArea(request.service, staging.RESTORE_PURPOSE)
+    area = staging.open_area(request.service)
     archive_name = f"before-restore-{clock.format_timestamp(clock.wall())}"
     assert journal is not None
     exchanges = [

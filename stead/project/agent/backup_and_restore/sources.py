@@ -15,19 +15,20 @@ from typing import Final
 
 from stead.hosts.agent import commands
 from stead.hosts.agent.channel import Channel
+from stead.hosts.backups import kept_packages
+from stead.hosts.backups.backup_location import BackupPlace
+from stead.hosts.backups.log_archive.repository import LogRepository
+from stead.hosts.backups.log_catalog import LOG_SUFFIX
+from stead.hosts.backups.programs import DiskGuard
+from stead.hosts.backups.restic import Repository
 from stead.hosts.protocol import PROJECTS_DIR
-from stead.project.agent.backup_and_restore import kept_packages
-from stead.project.agent.backup_and_restore.backups import lock_backups, open_repository
-from stead.project.agent.backup_and_restore.log_archive.host import ArchiveHost
-from stead.project.agent.backup_and_restore.log_archive.repository import LogRepository
-from stead.project.agent.backup_and_restore.restic import Repository
-from stead.project.agent.programs import DiskGuard
+from stead.project.agent.backup_and_restore import project_packages
+from stead.project.agent.backup_and_restore.archive_host import ProjectArchiveHost
+from stead.project.agent.backup_and_restore.backups import open_data_set
 from stead.project.agent.projects import ensure_project_dir
 from stead.project.agent_protocol import operations
 from stead.project.agent_protocol.operations import RepositoryAccess
 from stead.project.agent_protocol.replies import BackupReleases, SourceContents
-from stead.project.backups.backup_location import BackupPlace
-from stead.project.backups.log_catalog import LOG_SUFFIX
 from steadlib.errors import DeniedError, NotFoundError, SteadError, UnavailableError
 from steadlib.messages import from_plain
 
@@ -39,7 +40,9 @@ TAR_SAW_CHANGES: Final = 1
 def open_source(service: str, access: RepositoryAccess, *, is_log: bool = False) -> Repository:
     name = access.origin + (LOG_SUFFIX if is_log else "")
     address = BackupPlace.parse(access.place).get_repository_address(name)
-    return replace(open_repository(service, access.place), address=address, password=access.key)
+    return replace(
+        open_data_set(service).open_repository(access.place), address=address, password=access.key
+    )
 
 
 def read_source(request: operations.ReadSource) -> SourceContents:
@@ -47,7 +50,7 @@ def read_source(request: operations.ReadSource) -> SourceContents:
     problem = ""
     if request.is_log and request.origin == request.service:
         try:
-            ArchiveHost(request.service).save_spool(request.place)
+            ProjectArchiveHost(open_data_set(request.service)).save_spool(request.place)
         except (SteadError, OSError) as error:
             problem = str(error)
     contents = list_contents(request)
@@ -75,7 +78,7 @@ def list_contents(request: operations.ReadSource) -> SourceContents:
 def pack_repository(request: operations.PackRepository, channel: Channel) -> None:
     """Send a repository as a tar archive, while the archiver may be adding to it."""
     argv = ["tar", "-cf", "-", "--warning=none", "-C", request.path, *REPOSITORY_PARTS]
-    with lock_backups(request.service):
+    with open_data_set(request.service).lock():
         code, lines = commands.run_streaming(channel, argv, say=channel.say, sink=channel.write)
     if code not in (0, TAR_SAW_CHANGES):
         raise UnavailableError(request.path, "; ".join(lines) or f"tar exited with code {code}")
@@ -100,7 +103,7 @@ def install_kept(request: operations.InstallKeptRelease, channel: Channel) -> li
         open_source(request.service, request.source).download(
             request.snapshot, path, downloads / "partial", DiskGuard(downloads)
         ).rename(directory)
-    return kept_packages.install(request.release, directory, channel)
+    return project_packages.install(request.release, directory, channel)
 
 
 def ensure_download_dir(service: str) -> Path:
@@ -112,7 +115,8 @@ def ensure_download_dir(service: str) -> Path:
 
 def keep_packages(request: operations.KeepPackages) -> None:
     """Keep the current archives for the next backup. One may be running, so remove nothing."""
-    kept_packages.keep(request.service, removes_others=False)
+    packages = project_packages.find_packages(request.service).values()
+    kept_packages.keep(open_data_set(request.service), packages, removes_others=False)
 
 
 OPERATIONS = (read_source, pack_repository, read_releases, install_kept, keep_packages)

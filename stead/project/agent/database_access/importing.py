@@ -17,6 +17,8 @@ from typing import Final, NamedTuple
 from hart.runtime.database_data import read_extensions
 from hart.runtime.postgresql_variant import POSTGRESQL
 from stead.hosts.agent.channel import Channel
+from stead.hosts.backups.database_backups import postgresql
+from stead.hosts.backups.programs import DiskGuard, ProgramRunner
 from stead.hosts.database import sql_script
 from stead.hosts.database.operations import (
     DatabaseLogin,
@@ -25,15 +27,13 @@ from stead.hosts.database.operations import (
     LoadDump,
     SwapDatabase,
 )
-from stead.project.agent.backup_and_restore.backups import lock_backups
+from stead.project.agent.backup_and_restore.backups import open_data_set
 from stead.project.agent.database_access.servers import (
     create_runner,
     get_login,
     log_in_as_application,
     read_database_name,
 )
-from stead.project.agent.database_backups import postgresql
-from stead.project.agent.programs import DiskGuard, ProgramRunner
 from stead.project.agent.projects import ensure_project_dir
 from steadlib.errors import ConflictError, FormatError, ServiceError, SteadError
 from steadlib.limits import MIB
@@ -69,7 +69,7 @@ def load_dump(request: LoadDump, channel: Channel) -> list[str]:
         access = read_access(server, login) if bound else Access(login.user, is_private=False)
         scratch = server.directory.parent if bound else ensure_project_dir(service)
         server = replace(server, guard=DiskGuard(scratch, server.directory))
-        backup_lock = nullcontext() if bound else lock_backups(service)
+        backup_lock = nullcontext() if bound else open_data_set(service).lock()
         with spool(chunks, scratch, server.guard) as dump, backup_lock:
             channel.say("loading the dump into a new database")
             return load(server, login, access, dump, scratch)
@@ -201,7 +201,7 @@ def create_extensions(server: ProgramRunner, schemas: Mapping[str, str], owner: 
 
 
 def hold_backups(request: HoldBackups) -> None:
-    HELD_LOCKS.enter_context(lock_backups(request.service))
+    HELD_LOCKS.enter_context(open_data_set(request.service).lock())
 
 
 def swap_database(request: SwapDatabase) -> None:

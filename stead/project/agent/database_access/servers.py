@@ -12,6 +12,11 @@ from hart.runtime.backing_services import BACKING_SERVICES
 from hart.runtime.database_data import opens_data, read_collation, read_release_variant
 from hart.runtime.server_login import read_server_login
 from stead.hosts.agent.channel import Channel
+from stead.hosts.agent.root import ROOT
+from stead.hosts.backups import databases
+from stead.hosts.backups.backup_settings import GroupSettings
+from stead.hosts.backups.database_backups import mariadb, postgresql, redis
+from stead.hosts.backups.programs import DiskGuard, ProgramRunner
 from stead.hosts.database.operations import (
     BoundDatabase,
     DatabaseLogin,
@@ -19,17 +24,13 @@ from stead.hosts.database.operations import (
     GetDatabaseLogin,
 )
 from stead.hosts.protocol import CHUNK_SIZE
-from stead.project.agent import databases, group_state
-from stead.project.agent.database_backups import mariadb, postgresql, redis
-from stead.project.agent.programs import DiskGuard, ProgramRunner
-from stead.project.agent.projects import ROOT
+from stead.project.agent import group_state
 from stead.project.agent_protocol.database_operations import (
     CheckDumpable,
     DescribePostgresql,
     FindReleaseForData,
     PostgresqlRelease,
 )
-from stead.project.agent_protocol.replies import GroupSettings
 from steadlib.errors import ConflictError, NotFoundError
 from supervisor.service.data.database_releases import find_release_for_data
 

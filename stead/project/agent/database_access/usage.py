@@ -10,11 +10,11 @@ from typing import Final
 from hart.image.rules import CACHE_PATH
 from hart.image.settings import is_within
 from hart.image.store import ImageStore
-from stead.project.agent.data_directory import DataDirectory
+from stead.hosts.agent.root import ROOT
+from stead.hosts.backups.database_backups import mariadb, postgresql, redis, sqlite
+from stead.hosts.backups.programs import ProgramRunner
+from stead.project.agent.backup_and_restore.backups import open_data_set
 from stead.project.agent.database_access.servers import create_runner
-from stead.project.agent.database_backups import mariadb, postgresql, redis, sqlite
-from stead.project.agent.programs import ProgramRunner
-from stead.project.agent.projects import ROOT
 from stead.project.agent_protocol.database_operations import (
     DatabaseUsage,
     FindSqliteFile,
@@ -84,7 +84,7 @@ def _iter_sqlite_files(service: str) -> Iterator[str]:
         for write in layer.iter_writes() if layer.is_running else ():
             if write.is_sqlite and not is_within(write.path, *layer.record.disposable):
                 yield write.path
-    yield from sqlite.find_databases(DataDirectory.locate(service, service).path)
+    yield from sqlite.find_databases(open_data_set(service).locate(service).path)
 
 
 OPERATIONS = (read_usage, find_sqlite_file)

@@ -10,7 +10,6 @@ from msgspec import Struct, field, structs
 from msgspec.structs import replace
 
 from supervisor.features.projects import checks
-from supervisor.features.projects.backup_state import BackupState
 from supervisor.features.projects.checks import Check, CheckKind, adapt_command
 from supervisor.features.projects.copies import DataLoss
 from supervisor.features.projects.core.network_problems import BROKEN_TUNNEL_TOPIC
@@ -22,6 +21,7 @@ from supervisor.features.symptoms.core.service_problems import (
     RELEASE_TOPIC,
     RESPONSES_TOPIC,
 )
+from supervisor.model.backups.backup_state import BackupState
 from supervisor.model.private_network import NETWORK_SERVICE
 from supervisor.model.reverse_proxy import WEB_SERVER
 from supervisor.model.verdict import Level

@@ -1,8 +1,8 @@
 import pytest
 
+from stead.hosts.backups.backup_settings import GroupSettings
 from stead.hosts.database.operations import BoundDatabase
 from stead.project.agent.database_access.servers import find_bound_password
-from stead.project.agent_protocol.replies import GroupSettings
 from steadlib.errors import NotFoundError
 
 STORED = {"password": {"secret": "ring:db.default/key"}}

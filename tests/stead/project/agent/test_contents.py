@@ -4,12 +4,12 @@ from pathlib import Path
 
 import pytest
 
-from stead.project.agent.database_backups.contents import (
+from stead.hosts.backups.database_backups.contents import (
     find_differences,
     summarize_mariadb,
     summarize_postgresql,
 )
-from stead.project.agent.database_backups.postgresql import choose_trial_overrides, find_roles
+from stead.hosts.backups.database_backups.postgresql import choose_trial_overrides, find_roles
 
 POSTGRESQL_DUMP = b"""-- Name: app; Type: DATABASE PROPERTIES; Schema: -; Owner: app
 ALTER DATABASE app SET search_path TO 'shop';

@@ -9,7 +9,7 @@ from pathlib import Path
 
 import pytest
 
-from stead.project.agent.data_directory import Exchange
+from stead.hosts.backups.data_directory import Exchange
 
 
 def read_tree(directory: Path) -> dict[str, str]:

@@ -3,7 +3,8 @@
 import pytest
 
 from hart.root import Root
-from stead.project.agent import cleanup, data_directory
+from stead.hosts.backups import data_directory
+from stead.project.agent import cleanup, data_files
 from stead.project.agent_protocol.operations import DeleteSecrets, ListDataFiles
 from tests.support.packages.image_volumes import create_service, run_instance
 
@@ -11,10 +12,10 @@ from tests.support.packages.image_volumes import create_service, run_instance
 @pytest.mark.parametrize(("name", "is_data"), [("app/a.db", True), ("etc/shop/config", False)])
 def test_a_layer_is_listed_and_kept_only_if_it_has_data(tmp_path, monkeypatch, name, is_data):
     root = Root(tmp_path)
-    for module in (cleanup, data_directory):
+    for module in (cleanup, data_directory, data_files):
         monkeypatch.setattr(module, "ROOT", root)
-    monkeypatch.setattr(data_directory, "ensure_project_dir", lambda _: tmp_path)
+    monkeypatch.setattr(data_files, "ensure_project_dir", lambda _: tmp_path)
     files = run_instance(create_service(root.service("shop")), {name: "text"})
-    assert bool(data_directory.list_data_files(ListDataFiles("shop"))) == is_data
+    assert bool(data_files.list_data_files(ListDataFiles("shop"))) == is_data
     cleanup.delete_secrets(DeleteSecrets("shop", with_proxy=False))
     assert (files / name).exists() == is_data

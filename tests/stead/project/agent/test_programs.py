@@ -6,7 +6,7 @@ from types import SimpleNamespace
 
 import pytest
 
-from stead.project.agent.programs import DiskGuard, run_guarded
+from stead.hosts.backups.programs import DiskGuard, run_guarded
 from steadlib.errors import StorageError
 
 

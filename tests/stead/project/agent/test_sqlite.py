@@ -10,13 +10,13 @@ from pathlib import Path
 
 import pytest
 
-from stead.project.agent.database_backups.sqlite import (
+from stead.hosts.backups.database_backups.sqlite import (
     CopyResults,
     copy_databases,
     is_application_database,
     restore_copies,
 )
-from stead.project.agent.programs import DiskGuard, ProgramRunner
+from stead.hosts.backups.programs import DiskGuard, ProgramRunner
 from steadlib.linux.account import get_current_account
 
 

@@ -9,7 +9,7 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from stead.project.backups.backup_catalog import (
+from stead.hosts.backups.backup_catalog import (
     MAINTENANCE_BATCH,
     MAINTENANCE_EVERY_S,
     ListedBackup,
@@ -22,7 +22,7 @@ from stead.project.backups.backup_catalog import (
     is_maintenance_due,
     sort_snapshots,
 )
-from supervisor.features.projects.backup_state import DAY_S, BackupState
+from supervisor.model.backups.backup_state import DAY_S, BackupState
 from tests.support.time_zone import five_hours_behind_utc
 
 NOW = 20_000 * DAY_S

@@ -2,7 +2,7 @@
 
 import pytest
 
-from stead.project.backups.backup_location import BackupPlace
+from stead.hosts.backups.backup_location import BackupPlace
 from steadlib.errors import FormatError
 
 

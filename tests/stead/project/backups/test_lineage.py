@@ -8,7 +8,7 @@ holds what a command knows about the current generation.
 import pytest
 from msgspec.structs import replace
 
-from stead.project.backups.backup_catalog import Snapshot, choose_expired
+from stead.hosts.backups.backup_catalog import Snapshot, choose_expired
 from stead.project.backups.lineage import (
     LISTED_BACKUPS_MAX,
     LastDeployment,
@@ -23,7 +23,6 @@ from stead.project.backups.lineage import (
     format_listing,
     list_hosts_to_consult,
 )
-from supervisor.features.projects.backup_state import DAY_S, BackupState
 from supervisor.features.projects.record import (
     Deployment,
     Member,
@@ -31,6 +30,7 @@ from supervisor.features.projects.record import (
     Restore,
     pick_newest_record,
 )
+from supervisor.model.backups.backup_state import DAY_S, BackupState
 from tests.support.explanations import assert_mentions, raises_explained
 from tests.support.time_zone import five_hours_behind_utc
 

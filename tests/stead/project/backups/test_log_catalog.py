@@ -9,7 +9,7 @@ import random
 
 import pytest
 
-from stead.project.backups.log_catalog import (
+from stead.hosts.backups.log_catalog import (
     RETENTION_S,
     SUPERSEDED_GRACE_S,
     LogEntry,
@@ -18,9 +18,9 @@ from stead.project.backups.log_catalog import (
     choose_recovery,
     list_ranges,
 )
-from stead.project.backups.log_rules import Chain, Mark, Reading, ServerAddress, is_too_large
+from stead.hosts.backups.log_rules import Chain, Mark, Reading, ServerAddress, is_too_large
 from steadlib.limits import GIB
-from supervisor.features.projects.backup_state import DAY_S
+from supervisor.model.backups.backup_state import DAY_S
 
 
 def make_piece(first, last, at, chain="a", **fields):

@@ -9,7 +9,7 @@ from msgspec.structs import replace
 
 from stead.project.backups import backup_copy, lineage
 from stead.project.restoring import choice
-from supervisor.features.projects.backup_state import BackupState
+from supervisor.model.backups.backup_state import BackupState
 from tests.support.projects.archive_model import run_archive_sequence
 from tests.support.projects.recovery_model import run_sequence
 

@@ -10,9 +10,9 @@ import math
 import pytest
 from msgspec.structs import replace
 
-from stead.project.backups.backup_catalog import Snapshot
+from stead.hosts.backups.backup_catalog import Snapshot
+from stead.hosts.backups.log_catalog import LogEntry, LogRange
 from stead.project.backups.lineage import Lineage, format_generation
-from stead.project.backups.log_catalog import LogEntry, LogRange
 from stead.project.restoring import choice
 from stead.project.restoring.choice import Goal, Source
 from stead.project.restoring.moments import LATEST, parse_at

@@ -12,7 +12,6 @@ import pytest
 from msgspec.structs import replace
 
 from steadlib.schedules.schedule import Schedule
-from supervisor.features.projects.backup_state import DAY_S, BackupState
 from supervisor.features.projects.checks import build_lost_host_check, check_copies
 from supervisor.features.projects.copies import (
     CopyState,
@@ -20,8 +19,9 @@ from supervisor.features.projects.copies import (
     count_restored_backup,
     estimate_losses,
 )
-from supervisor.features.projects.log_state import LogState
 from supervisor.features.projects.record import Member, Record, Restore
+from supervisor.model.backups.backup_state import DAY_S, BackupState
+from supervisor.model.backups.log_state import LogState
 from supervisor.model.verdict import Level
 
 NOW = 20_000 * DAY_S

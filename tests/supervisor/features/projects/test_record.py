@@ -7,8 +7,8 @@ import pytest
 from stead.clones import replaces_newer_commit
 from steadlib.messages import to_plain
 from steadlib.schedules.schedule import Schedule
-from supervisor.features.projects.backup_state import DAY_S, BackupState
 from supervisor.features.projects.record import Deployment, Member, Record
+from supervisor.model.backups.backup_state import DAY_S, BackupState
 
 
 def test_record_round_trips_and_ignores_unknown_keys() -> None:

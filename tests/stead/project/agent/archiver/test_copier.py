@@ -13,11 +13,11 @@ from pathlib import Path
 import pytest
 from msgspec.structs import replace
 
-from stead.project.agent import programs
+from stead.hosts.backups import programs
+from stead.hosts.backups.copy_server import CopyServer, format_authorization
+from stead.hosts.backups.programs import DiskGuard
+from stead.hosts.backups.restic import Repository
 from stead.project.agent.archiver.copier import Copier, Source
-from stead.project.agent.archiver.copy_server import CopyServer, format_authorization
-from stead.project.agent.backup_and_restore.restic import Repository
-from stead.project.agent.programs import DiskGuard
 from steadlib.errors import DeniedError, UnavailableError
 
 KEY = "key"

@@ -2,7 +2,7 @@
 
 import pytest
 
-from stead.project.agent.backup_and_restore import backup_job
+from stead.hosts.backups import backup_job
 
 
 @pytest.mark.parametrize(

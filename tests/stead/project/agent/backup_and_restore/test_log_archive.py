@@ -12,10 +12,10 @@ import time
 import pytest
 from msgspec.structs import replace
 
-from stead.project.agent.backup_and_restore.log_archive import archiver
-from stead.project.agent.backup_and_restore.log_archive.verification import replay_own_archive
-from stead.project.backups.log_catalog import choose_recovery, list_ranges
-from stead.project.backups.log_rules import SEGMENT_SIZE
+from stead.hosts.backups.log_archive import archiver
+from stead.hosts.backups.log_archive.verification import replay_own_archive
+from stead.hosts.backups.log_catalog import choose_recovery, list_ranges
+from stead.hosts.backups.log_rules import SEGMENT_SIZE
 from steadlib.limits import MIB
 from supervisor.base import clock
 from tests.support.projects.archived_server import (

@@ -5,7 +5,7 @@ import os
 
 import pytest
 
-from stead.project.agent.backup_and_restore.restic import (
+from stead.hosts.backups.restic import (
     classify_failure,
     has_vanished,
     list_label_options,

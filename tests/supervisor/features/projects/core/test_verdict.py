@@ -12,13 +12,13 @@ from msgspec.structs import replace
 
 from supervisor.features.notifications.core.alerts import update_alerts
 from supervisor.features.notifications.core.incident_rules import DEFAULT_RULES, Silence
-from supervisor.features.projects.backup_state import BackupState
 from supervisor.features.projects.checks import group_by_cause, judge_project
 from supervisor.features.projects.core.verdict import ProjectView, link_causes, list_checks
 from supervisor.features.projects.record import Deployment, Member, Record
 from supervisor.features.symptoms.core import findings
 from supervisor.features.symptoms.core.incidents import IncidentKind as Kind
 from supervisor.features.symptoms.core.incidents import Symptom, update_incidents
+from supervisor.model.backups.backup_state import BackupState
 from supervisor.model.groups.census import ServiceFailure
 from supervisor.model.verdict import Level
 

@@ -5,8 +5,8 @@ from __future__ import annotations
 from pathlib import Path
 from typing import Final
 
-from stead.project.agent.database_backups import postgresql
-from stead.project.agent.programs import ProgramRunner
+from stead.hosts.backups.database_backups import postgresql
+from stead.hosts.backups.programs import ProgramRunner
 
 # The catalog is shared by all databases. Without its slot's name, dropping a subscription cannot
 # drop the slot that the original server uses.

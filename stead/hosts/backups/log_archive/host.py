@@ -1,4 +1,4 @@
-"""What the log archive needs from a project's host."""
+"""What the log archive needs from its host."""
 
 from __future__ import annotations
 
@@ -10,38 +10,38 @@ from pathlib import Path
 
 from hart.ident import Ident
 from hart.installed.tree import InstalledTree
-from stead.project.agent import databases
-from stead.project.agent.backup_and_restore.backups import access_private_file, read_state
-from stead.project.agent.backup_and_restore.log_archive import server
-from stead.project.agent.backup_and_restore.log_archive.repository import (
+from stead.hosts.agent.root import ROOT
+from stead.hosts.backups import databases
+from stead.hosts.backups.backup_location import DEFAULT_LOCATION, BackupPlace
+from stead.hosts.backups.data_set import KEY_FILE, DataSet
+from stead.hosts.backups.log_archive import server
+from stead.hosts.backups.log_archive.repository import (
     LogRepository,
     open_log_repository,
 )
-from stead.project.agent.backup_and_restore.log_archive.spool import Spool
-from stead.project.agent.programs import DiskGuard, ProgramRunner
-from stead.project.agent.projects import ROOT, ensure_project_dir, load_record
-from stead.project.backups.backup_location import DEFAULT_LOCATION, BackupPlace
-from stead.project.backups.log_rules import ServerAddress
+from stead.hosts.backups.log_archive.spool import Spool
+from stead.hosts.backups.log_rules import ServerAddress
+from stead.hosts.backups.programs import DiskGuard, ProgramRunner
 from steadlib.errors import FormatError, NotFoundError
 from steadlib.linux.account import get_current_account
-from supervisor.features.projects.log_state import LOG_STATE_FILE, LogState
+from supervisor.model.backups.log_state import LOG_STATE_FILE, LogState
 
 
 @dataclass
 class ArchiveHost:
-    """The files, programs and repositories with which a host archives the log of `service`."""
+    """The files, programs and repositories with which a host archives a data set's log."""
 
-    service: str
+    data: DataSet
 
     @property
     def directory(self) -> Path:
-        return ensure_project_dir(self.service)
+        return self.data.directory
 
     def open_spool(self) -> Spool:
         return Spool(self.directory / "spool")
 
     def open_repository(self, place: str) -> LogRepository:
-        return open_log_repository(self.service, place)
+        return open_log_repository(self.data, place)
 
     def read_state(self) -> LogState:
         with suppress(OSError, ValueError, FormatError):
@@ -50,18 +50,12 @@ class ArchiveHost:
 
     def read_place(self, address: ServerAddress) -> str:
         return (
-            DEFAULT_LOCATION if address.host else read_state(self.service).place or DEFAULT_LOCATION
+            DEFAULT_LOCATION if address.host else self.data.read_state().place or DEFAULT_LOCATION
         )
 
     def read_generation(self) -> int | None:
-        """Return the data's generation, or None during a cutover, which may yet roll back."""
-        generation = load_record(self.service).generation
-        is_settled = not (self.directory / "cutover.json").exists()
-        return (
-            generation
-            if is_settled and generation == load_record(self.service).generation
-            else None
-        )
+        """Return the data's generation, or None while it may be about to change."""
+        raise NotImplementedError
 
     def connect(self, address: ServerAddress) -> ProgramRunner:
         tree, release = InstalledTree(ROOT), Ident.parse(address.release)
@@ -71,20 +65,20 @@ class ArchiveHost:
             package = tree.get(release.family)
         env = {"PATH": os.environ["PATH"]}
         runner = ProgramRunner(
-            service=f"{self.service}-postgresql",
+            service=self.data.servers["postgresql"],
             account=get_current_account(),
             directory=self.directory,
             guard=DiskGuard(),
             env=env | tree.environment(package, env),
         )
-        return server.connect(runner, address, access_private_file(self.service, "backup.key"))
+        return server.connect(runner, address, self.data.access_file(KEY_FILE))
 
     def prepare_server(self, address: ServerAddress) -> None:
-        name = f"{self.service}-postgresql"
+        name = self.data.servers["postgresql"]
         owner = databases.create_program_runner(
             name, databases.find_package(name), ROOT.service(name) / "data", DiskGuard()
         )
-        server.prepare(owner, address.port, access_private_file(self.service, "backup.key"))
+        server.prepare(owner, address.port, self.data.access_file(KEY_FILE))
 
     def save_spool(self, place: str | None = None) -> None:
         """Save all commits that this host can get, unless it archives to another place."""

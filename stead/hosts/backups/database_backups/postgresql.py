@@ -22,13 +22,13 @@ from pathlib import Path
 from typing import Final
 
 from hart.runtime.database_data import COLLATION_FILE, EXTENSIONS_FILE
-from stead.project.agent.database_backups.contents import (
+from stead.hosts.agent.root import ROOT
+from stead.hosts.backups.database_backups.contents import (
     ColumnOrders,
     find_differences,
     summarize_postgresql,
 )
-from stead.project.agent.programs import ProgramRunner
-from stead.project.agent.projects import ROOT
+from stead.hosts.backups.programs import ProgramRunner
 from steadlib.errors import ServiceError
 
 DATA_SUBDIRECTORY: Final = "pgdata"  # PostgreSQL's data directory, relative to that of the service.

@@ -14,7 +14,7 @@ from typing import Final
 
 from msgspec import UNSET, Struct, UnsetType
 
-from supervisor.features.projects.backup_state import DAY_S, BackupState, is_in_future
+from supervisor.model.backups.backup_state import DAY_S, BackupState, is_in_future
 
 KEEP_LAST: Final = 5
 # The number of recent backups that are checked for competing writers.

@@ -14,8 +14,8 @@ from collections.abc import Collection, Mapping, Sequence
 from pathlib import Path
 from typing import Final
 
-from stead.project.agent.programs import ProgramRunner
-from stead.project.agent.projects import ROOT
+from stead.hosts.agent.root import ROOT
+from stead.hosts.backups.programs import ProgramRunner
 from steadlib.errors import ServiceError
 from steadlib.limits import KIB, MIB
 

@@ -15,8 +15,8 @@ from typing import Final
 from msgspec import Struct, field
 
 from hart.runtime.local_files import SQLITE_FILE
-from stead.project.agent.database_backups import sqlite_copy
-from stead.project.agent.programs import ProgramRunner
+from stead.hosts.backups.database_backups import sqlite_copy
+from stead.hosts.backups.programs import ProgramRunner
 
 HEADER: Final = b"SQLite format 3\0"
 PAGE_SIZE_MIN: Final = 512  # The smallest page size. A database's size is always a multiple of it.

@@ -11,11 +11,11 @@ from typing import Final, Generic, TypeVar
 
 from msgspec.structs import replace
 
-from stead.project.agent.backup_and_restore.log_archive import server
-from stead.project.agent.backup_and_restore.log_archive.repository import LogRepository
-from stead.project.agent.backup_and_restore.log_archive.spool import Spool, build_entry
-from stead.project.agent.programs import DiskGuard, ProgramRunner
-from stead.project.backups.log_rules import SEGMENT_SIZE, Chain, Mark
+from stead.hosts.backups.log_archive import server
+from stead.hosts.backups.log_archive.repository import LogRepository
+from stead.hosts.backups.log_archive.spool import Spool, build_entry
+from stead.hosts.backups.log_rules import SEGMENT_SIZE, Chain, Mark
+from stead.hosts.backups.programs import DiskGuard, ProgramRunner
 from steadlib.errors import ConflictError, StorageError, UnavailableError
 from supervisor.base import clock
 

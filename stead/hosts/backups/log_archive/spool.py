@@ -20,12 +20,12 @@ from typing import Final
 import msgspec
 from msgspec.structs import replace
 
-from stead.project.agent.backup_and_restore.log_archive import server
-from stead.project.agent.backup_and_restore.log_archive.repository import LogRepository
-from stead.project.agent.programs import DiskGuard, ProgramRunner
-from stead.project.backups import log_rules
-from stead.project.backups.log_catalog import LogEntry
-from stead.project.backups.log_rules import SEGMENT_SIZE, Chain, Reading
+from stead.hosts.backups import log_rules
+from stead.hosts.backups.log_archive import server
+from stead.hosts.backups.log_archive.repository import LogRepository
+from stead.hosts.backups.log_catalog import LogEntry
+from stead.hosts.backups.log_rules import SEGMENT_SIZE, Chain, Reading
+from stead.hosts.backups.programs import DiskGuard, ProgramRunner
 from steadlib.errors import NotFoundError, ServiceError
 from steadlib.files import make_dirs, write_atomic
 

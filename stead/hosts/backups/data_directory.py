@@ -12,26 +12,19 @@ import os
 import shutil
 from collections.abc import Iterator
 from dataclasses import dataclass
-from itertools import chain, islice
 from pathlib import Path
 from typing import Final
 
 from msgspec import Struct
 
 from hart.image.owners import transfer_owner
-from hart.image.store import ImageStore
-from hart.runtime.local_files import NOT_DATA
-from stead.project.agent.projects import ROOT, ensure_project_dir
-from stead.project.agent_protocol.operations import ListDataFiles
+from hart.runtime.local_files import NON_DATA_ENTRIES, WORK_DIR_NAME
+from stead.hosts.agent.root import ROOT
 from steadlib.errors import ConflictError
 from steadlib.files import fsync_dir, make_dirs, walk
 from steadlib.linux.account import Account
 
 SCRATCH_ROOT: Final = ROOT.path / "scratch"
-# The working directory created inside a data directory that is on a separate disk.
-WORK_DIR_NAME: Final = ".stead"
-LISTED_FILES_MAX: Final = 100
-NON_DATA_ENTRIES: Final = (WORK_DIR_NAME, "lost+found")
 
 
 class DataDirectory(Struct, frozen=True, kw_only=True):
@@ -46,18 +39,19 @@ class DataDirectory(Struct, frozen=True, kw_only=True):
     replaced_data_dir: Path
 
     @classmethod
-    def locate(cls, project: str, name: str) -> DataDirectory:
-        """Return the data directory of the service `name`, which belongs to `project`.
+    def locate(cls, private_dir: Path, name: str) -> DataDirectory:
+        """Return the data directory of the service `name`.
 
-        The working directories are placed inside it if it is on a separate mount.
+        Replaced data goes to `private_dir`. If the data is on a separate mount, the working
+        directories are placed inside the data directory instead.
         """
         path = (ROOT.service(name) / "data").resolve()
-        if can_rename(SCRATCH_ROOT, path) and can_rename(ensure_project_dir(project), path):
+        if can_rename(SCRATCH_ROOT, path) and can_rename(private_dir, path):
             return cls(
                 name=name,
                 path=path,
                 scratch=SCRATCH_ROOT / name,
-                replaced_data_dir=ensure_project_dir(project),
+                replaced_data_dir=private_dir,
             )
         return cls(
             name=name,
@@ -123,17 +117,6 @@ class DataDirectory(Struct, frozen=True, kw_only=True):
                         "is a mount point, so a restore cannot replace it",
                         next="unmount it during the restore",
                     )
-
-
-def list_data_files(request: ListDataFiles) -> list[str]:
-    """List up to `LISTED_FILES_MAX` files in an application's data directory and layers."""
-    names = (
-        name
-        for name in DataDirectory.locate(request.service, request.service).list_files()
-        if not NOT_DATA.match(name)
-    )
-    unsaved = map(ascii, ImageStore(ROOT.service(request.service)).list_data())
-    return list(islice(chain(names, unsaved), LISTED_FILES_MAX))
 
 
 def can_rename(source: Path, target: Path) -> bool:
@@ -225,6 +208,3 @@ def move_entries(source: Path, target: Path) -> None:
             entry.rename(target / entry.name)
     fsync_dir(source)
     fsync_dir(target)
-
-
-OPERATIONS = (list_data_files,)

@@ -1,4 +1,4 @@
-"""Track the state of a project's backups and decide when to warn about them."""
+"""Track the state of a data set's backups and decide when to warn about them."""
 
 from __future__ import annotations
 
@@ -12,8 +12,9 @@ from steadlib.cli.duration import describe_duration
 from steadlib.limits import CLOCK_SKEW_S
 from steadlib.messages import from_plain
 from steadlib.schedules.schedule import Schedule, due_after
-from supervisor.features.projects.log_state import LogState
+from supervisor.model.backups.log_state import LogState
 
+STATE_FILE: Final = "backup.json"
 DAY_S: Final = 86_400.0
 # A backup is overdue after one more interval of its schedule, but within these limits.
 BACKUP_GRACE_MIN_S: Final = 240.0
@@ -32,7 +33,7 @@ REPAIR_ADVICE: Final = (
 
 
 class BackupState(Struct, frozen=True, kw_only=True):
-    """The state of a project's backups.
+    """The state of a data set's backups.
 
     Times are Unix times, and 0 means never. `place` is the backup destination, and `since` is when
     it was chosen. `saved` and `tested` are the times of the last backup and the last passed restore
@@ -72,6 +73,13 @@ class BackupState(Struct, frozen=True, kw_only=True):
         state = from_plain(value, cls, thing="the backup state")
         # Older versions do not record `dumped`, because all of their backups have a dump.
         return replace(state, dumped=state.dumped or state.saved)
+
+    def for_new_place(self, place: str, now_s: float) -> BackupState:
+        """Return a new state, because the earlier backups are not at the new location.
+
+        The numbers continue, because a project's copy host merges the backups of both locations.
+        """
+        return BackupState(place=place, since=now_s, sequence=self.sequence)
 
     def needs_first_backup(self, generation: int) -> bool:
         """Return whether a generation has no backup, or the first test was interrupted."""

@@ -4,10 +4,10 @@ from __future__ import annotations
 
 from msgspec.structs import replace
 
-from stead.project.agent.backup_and_restore.log_archive.host import ArchiveHost
-from stead.project.agent.backup_and_restore.log_archive.replay import replay
-from stead.project.agent.programs import ProgramRunner
-from stead.project.backups.log_catalog import choose_recovery
+from stead.hosts.backups.log_archive.host import ArchiveHost
+from stead.hosts.backups.log_archive.replay import replay
+from stead.hosts.backups.log_catalog import choose_recovery
+from stead.hosts.backups.programs import ProgramRunner
 from steadlib.errors import NotFoundError, ServiceError, UnavailableError
 
 

@@ -14,7 +14,7 @@ from typing import Final
 
 from msgspec import Struct
 
-from supervisor.features.projects.backup_state import DAY_S
+from supervisor.model.backups.backup_state import DAY_S
 
 LOG_SUFFIX: Final = ".log"  # The archive's repository is next to that of the backups.
 RETENTION_S: Final = 7 * DAY_S

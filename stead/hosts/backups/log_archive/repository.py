@@ -20,14 +20,14 @@ from typing import IO, Final
 import msgspec
 from msgspec import Struct
 
-from stead.project.agent.backup_and_restore.backups import open_repository
-from stead.project.agent.backup_and_restore.restic import (
+from stead.hosts.backups.data_set import DataSet
+from stead.hosts.backups.log_catalog import LOG_SUFFIX, LogEntry
+from stead.hosts.backups.programs import DiskGuard
+from stead.hosts.backups.restic import (
     QUERY_TIMEOUT_S,
     Repository,
     read_json_lines,
 )
-from stead.project.agent.programs import DiskGuard
-from stead.project.backups.log_catalog import LOG_SUFFIX, LogEntry
 from steadlib.cli.console import warn
 from steadlib.errors import NotFoundError, UnavailableError
 from steadlib.limits import GIB
@@ -143,9 +143,7 @@ def format_tags(entry: LogEntry) -> str:
     return "--tag=" + ",".join(f"{name}={value}" for name, value in fields.items() if value != "")
 
 
-def open_log_repository(service: str, place: str, key: str = "") -> LogRepository:
-    """Return the log archive at a backup location. The key defaults to that of this host."""
-    backups = open_repository(service, place)
-    return LogRepository(
-        replace(backups, address=backups.address + LOG_SUFFIX, password=key or backups.password)
-    )
+def open_log_repository(data: DataSet, place: str) -> LogRepository:
+    """Return a data set's log archive at a backup location."""
+    backups = data.open_repository(place)
+    return LogRepository(replace(backups, address=backups.address + LOG_SUFFIX))

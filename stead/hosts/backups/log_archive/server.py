@@ -12,9 +12,9 @@ import tempfile
 from pathlib import Path
 from typing import Final
 
-from stead.project.agent.database_backups.postgresql import CONNECTION_ENV, DATA_SUBDIRECTORY, PSQL
-from stead.project.agent.programs import ProgramRunner
-from stead.project.backups.log_rules import Mark, Reading, ServerAddress, compute_allowance
+from stead.hosts.backups.database_backups.postgresql import CONNECTION_ENV, DATA_SUBDIRECTORY, PSQL
+from stead.hosts.backups.log_rules import Mark, Reading, ServerAddress, compute_allowance
+from stead.hosts.backups.programs import ProgramRunner
 from steadlib.limits import MIB
 
 QUERY_TIMEOUT_S: Final = 10.0

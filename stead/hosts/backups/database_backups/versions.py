@@ -15,8 +15,8 @@ from hart.runtime.database_data import (
     get_major_version,
     read_redis_version,
 )
-from stead.project.agent.database_backups import postgresql, redis
-from stead.project.agent.programs import ProgramRunner
+from stead.hosts.backups.database_backups import postgresql, redis
+from stead.hosts.backups.programs import ProgramRunner
 
 DUMPED_VERSION: Final = re.compile(r"Dumped from database version: (\d+)")
 

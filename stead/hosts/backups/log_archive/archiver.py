@@ -19,25 +19,25 @@ import msgspec
 from msgspec import Struct
 from msgspec.structs import replace
 
-from stead.project.agent.backup_and_restore.log_archive import server, transfers
-from stead.project.agent.backup_and_restore.log_archive.host import ArchiveHost
-from stead.project.agent.backup_and_restore.log_archive.repository import LogRepository
-from stead.project.agent.backup_and_restore.log_archive.transfers import Transfer
-from stead.project.agent.programs import compute_reserve
-from stead.project.backups.backup_location import DEFAULT_LOCATION
-from stead.project.backups.log_catalog import LogEntry, choose_expired, list_recoveries
-from stead.project.backups.log_rules import (
+from stead.hosts.backups.backup_location import DEFAULT_LOCATION
+from stead.hosts.backups.log_archive import server, transfers
+from stead.hosts.backups.log_archive.host import ArchiveHost
+from stead.hosts.backups.log_archive.repository import LogRepository
+from stead.hosts.backups.log_archive.transfers import Transfer
+from stead.hosts.backups.log_catalog import LogEntry, choose_expired, list_recoveries
+from stead.hosts.backups.log_rules import (
     RECEIVER_FAILURES_MAX,
     Chain,
     Mark,
     ServerAddress,
     is_too_large,
 )
+from stead.hosts.backups.programs import compute_reserve
 from steadlib.cli.console import say, warn
 from steadlib.errors import ServiceError, SteadError, StorageError, UnavailableError, with_next
 from steadlib.files import walk, write_atomic
 from supervisor.base import clock
-from supervisor.features.projects.log_state import LOG_STATE_FILE, LogState
+from supervisor.model.backups.log_state import LOG_STATE_FILE, LogState
 
 POLL_S: Final = 1.0
 CONNECT_S: Final = 15.0
@@ -278,13 +278,6 @@ class Archiver:
         with suppress(SteadError, OSError):  # An outdated state is reported too.
             content = msgspec.json.encode(self._state)
             write_atomic(self._host.directory / LOG_STATE_FILE, content, mode=0o600)
-
-
-def archive_log(
-    service: str, find_server: Callable[[], ServerAddress | None], stop: threading.Event
-) -> None:
-    """Archive the log of a project's server until `stop` is set."""
-    Archiver(ArchiveHost(service), find_server).run(stop)
 
 
 def remove_expired(

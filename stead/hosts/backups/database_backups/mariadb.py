@@ -16,8 +16,8 @@ from collections.abc import Collection
 from pathlib import Path
 from typing import Final
 
-from stead.project.agent.database_backups.contents import find_differences, summarize_mariadb
-from stead.project.agent.programs import ProgramRunner
+from stead.hosts.backups.database_backups.contents import find_differences, summarize_mariadb
+from stead.hosts.backups.programs import ProgramRunner
 
 DATA_SUBDIRECTORY: Final = "tables"  # MariaDB's data directory, relative to that of the service.
 SYSTEM_DATABASES: Final = ("information_schema", "performance_schema", "mysql", "sys")

@@ -1,9 +1,9 @@
-"""Locate the database servers included in a project's backups and run their programs."""
+"""Locate the database servers included in backups and run their programs."""
 
 from __future__ import annotations
 
 import os
-from collections.abc import Callable, Collection, Iterator
+from collections.abc import Callable, Collection, Iterator, Mapping
 from contextlib import ExitStack, contextmanager
 from pathlib import Path
 from typing import Final, Protocol
@@ -13,9 +13,9 @@ from hart.image.settings import read_image_settings
 from hart.installed.pins import ident_of, read_table
 from hart.installed.tree import InstalledPackage, InstalledTree
 from stead.hosts.agent.control import send
-from stead.project.agent.database_backups import mariadb, postgresql, redis
-from stead.project.agent.programs import DiskGuard, ProgramRunner
-from stead.project.agent.projects import ROOT
+from stead.hosts.agent.root import ROOT
+from stead.hosts.backups.database_backups import mariadb, postgresql, redis
+from stead.hosts.backups.programs import DiskGuard, ProgramRunner
 from steadlib.linux.account import Account, can_switch_user, clean_environment
 from steadlib.linux.service_user import create_service_user, resolve_service_account
 from supervisor.model.messages.service import StartService, StopService
@@ -100,12 +100,12 @@ def create_program_runner(
 
 
 @contextmanager
-def start_servers(service: str) -> Iterator[None]:
-    """Start any stopped SQL servers for the duration of the block.
+def start_servers(servers: Mapping[str, str]) -> Iterator[None]:
+    """Start any stopped SQL servers for the duration of the block. `servers` is by kind.
 
     The servers may be stopped because users run `stead down` before the final backup of a host.
     """
-    names = {f"{service}-postgresql", f"{service}-mariadb"}
+    names = {name for kind, name in servers.items() if kind != "redis"}
     with ExitStack() as stack:
         for row in send(GetStatus()):
             if row.service in names and row.desired == "down":

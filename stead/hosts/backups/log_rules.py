@@ -11,7 +11,7 @@ from msgspec import Struct
 from msgspec.structs import replace
 
 from steadlib.limits import GIB, MIB
-from supervisor.features.projects.backup_state import DAY_S
+from supervisor.model.backups.backup_state import DAY_S
 
 SEGMENT_SIZE: Final = 16 * MIB
 DISK_SHARE: Final = 0.2

@@ -14,14 +14,14 @@ from typing import Final
 
 from msgspec import Struct, field
 
-from stead.project.agent.backup_and_restore.log_archive.repository import BASE_FILE, LogRepository
-from stead.project.agent.backup_and_restore.restic import list_label_options
-from stead.project.agent.data_directory import chown_tree
-from stead.project.agent.database_backups import postgresql
-from stead.project.agent.database_backups.postgresql import DATA_SUBDIRECTORY, PSQL, SETTINGS_FILE
-from stead.project.agent.programs import ProgramRunner
-from stead.project.backups.log_catalog import Recovery
-from stead.project.backups.log_rules import SEGMENT_SIZE
+from stead.hosts.backups.data_directory import chown_tree
+from stead.hosts.backups.database_backups import postgresql
+from stead.hosts.backups.database_backups.postgresql import DATA_SUBDIRECTORY, PSQL, SETTINGS_FILE
+from stead.hosts.backups.log_archive.repository import BASE_FILE, LogRepository
+from stead.hosts.backups.log_catalog import Recovery
+from stead.hosts.backups.log_rules import SEGMENT_SIZE
+from stead.hosts.backups.programs import ProgramRunner
+from stead.hosts.backups.restic import list_label_options
 from steadlib.errors import ServiceError
 from steadlib.files import read_optional
 from steadlib.listing import summarize_names

@@ -17,12 +17,12 @@ from datetime import datetime
 from pathlib import Path
 from typing import Any, Final
 
-from stead.project.agent.programs import DiskGuard, run_guarded
-from stead.project.backups.backup_catalog import Snapshot, sort_snapshots
+from stead.hosts.backups.backup_catalog import Snapshot, sort_snapshots
+from stead.hosts.backups.programs import DiskGuard, run_guarded
 from steadlib.errors import DeniedError, NotFoundError, SteadError, StorageError, UnavailableError
 from steadlib.linux.program import ProgramResult
 from supervisor.base import clock
-from supervisor.features.projects.backup_state import REPAIR_ADVICE
+from supervisor.model.backups.backup_state import REPAIR_ADVICE
 
 EXIT_INCOMPLETE: Final = 3
 EXIT_NO_REPOSITORY: Final = 10  # Added in restic 0.17.

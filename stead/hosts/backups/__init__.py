@@ -1,0 +1,1 @@
+"""The backups, restore tests and log archives of both projects and fleets."""

@@ -1,0 +1,24 @@
+"""The agent operation that lists the files in which a project's application has stored data."""
+
+from itertools import chain, islice
+from typing import Final
+
+from hart.image.store import ImageStore
+from hart.runtime.local_files import NOT_DATA
+from stead.hosts.agent.root import ROOT
+from stead.hosts.backups.data_directory import DataDirectory
+from stead.project.agent.projects import ensure_project_dir
+from stead.project.agent_protocol.operations import ListDataFiles
+
+LISTED_FILES_MAX: Final = 100
+
+
+def list_data_files(request: ListDataFiles) -> list[str]:
+    """List up to `LISTED_FILES_MAX` files in an application's data directory and layers."""
+    data = DataDirectory.locate(ensure_project_dir(request.service), request.service)
+    names = (name for name in data.list_files() if not NOT_DATA.match(name))
+    unsaved = map(ascii, ImageStore(ROOT.service(request.service)).list_data())
+    return list(islice(chain(names, unsaved), LISTED_FILES_MAX))
+
+
+OPERATIONS = (list_data_files,)
