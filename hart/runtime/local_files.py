@@ -2,8 +2,10 @@
 
 from __future__ import annotations
 
+import os
 import re
 from collections.abc import Collection, Iterable, Sequence
+from pathlib import Path
 from typing import Final
 
 from hart.image.settings import read_image_settings
@@ -22,6 +24,15 @@ NOT_DATA: Final = re.compile(r"\.(?:first|cache|npm)/|\.\w+_history$|\.volumes$"
 # The working directory of a restore, inside a data directory that is on a separate disk.
 WORK_DIR_NAME: Final = ".stead"
 NON_DATA_ENTRIES: Final = (WORK_DIR_NAME, "lost+found")
+
+
+def is_data_dir_empty(directory: Path) -> bool:
+    """Return whether a data directory is empty or missing. An unreadable one is neither."""
+    try:
+        with os.scandir(directory) as entries:
+            return all(entry.name in NON_DATA_ENTRIES for entry in entries)
+    except OSError as error:
+        return isinstance(error, FileNotFoundError)
 
 
 def find_data_paths(templates: Iterable[str]) -> list[str]:

@@ -18,6 +18,7 @@ from supervisor.model.groups.census import Census
 from supervisor.model.secrets.reader import Secrets
 from supervisor.model.spec.spec import ServiceGroup
 from supervisor.ring.remote_commands.control import RemoteControl
+from supervisor.service.data.guard import DataGuard
 from supervisor.service.host import HostResources
 from supervisor.service.lifecycle_hooks.running_init_hooks import InitHookRegistry
 from supervisor.service.protection import BaseFirewall, BaseTunnel
@@ -42,6 +43,7 @@ class Host(HostResources):
     lifecycle: InstanceLifecycle  # Follows the lifecycle of the cloud instance.
     rollout_driver: RolloutDriver  # Carries out this host's part in rollouts.
     remote: RemoteControl  # Sends and receives commands between hosts.
+    data_guard: DataGuard = field(default_factory=DataGuard)  # A feature may replace it.
     parts: HostParts = field(default_factory=HostParts)  # The background components.
     # The errors of unreadable spec files, by service name.
     spec_errors: dict[str, str] = field(default_factory=dict)

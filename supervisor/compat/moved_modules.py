@@ -218,6 +218,7 @@ supervisor.commands.fleet -> supervisor.features.metrics: figures=handlers
 supervisor.control -> supervisor.base.control: client conversation names not_running
     request=messages server
 supervisor.data -> supervisor.service.data: foreign_data notices
+supervisor.features.projects -> supervisor.model.backups: backup_state log_state
 supervisor.figures -> supervisor.features.metrics: counters sampler store
 supervisor.figures -> supervisor.features.metrics.core: graph recent_answers=recent_responses rows
     samples series spans
@@ -285,7 +286,8 @@ supervisor.model.messages -> supervisor.features.certificates: certificate=messa
 supervisor.model.messages -> supervisor.features.doctor.capabilities: capabilities=messages
 supervisor.model.messages -> supervisor.features.incidents: monitoring=messages
 supervisor.model.messages -> supervisor.features.restore: restore=messages
-supervisor.model.projects -> supervisor.features.projects: backup_state checks copies log_state
+supervisor.model.projects -> supervisor.model.backups: backup_state log_state
+supervisor.model.projects -> supervisor.features.projects: checks copies
     messages record services
 supervisor.model.render -> supervisor.compat: other_version
 supervisor.model.render -> supervisor.model.template_rendering: config_fallback config_state
@@ -348,7 +350,8 @@ supervisor.project -> stead.hosts: connection consent=confirmation protocol ssh 
 supervisor.project -> stead.project: commit hosts places=local_state up wishes=desired_state
 supervisor.project -> stead.project.backups: backup_place=backup_location
 supervisor.project -> stead.project.configuration: folder=project_directory project_file variables
-supervisor.project -> supervisor.features.projects: backup_state record
+supervisor.project -> supervisor.features.projects: record
+supervisor.project -> supervisor.model.backups: backup_state
 supervisor.project.agent -> stead.hosts.agent: channel commands system
 supervisor.project.agent -> stead.project.agent: databases main projects
 supervisor.project.agent -> stead.project.agent.backup_and_restore: backups restic

@@ -32,6 +32,7 @@ if TYPE_CHECKING:
     from supervisor.model.storage.spec_store import SpecDir
     from supervisor.model.timeline.core.own_entries import OwnEntries
     from supervisor.ring.member import Ring
+    from supervisor.service.data.guard import DataGuard
     from supervisor.service.depot.depot_access import Depots
     from supervisor.service.instance import Service
     from supervisor.service.lifecycle_hooks.running_init_hooks import InitHookRegistry
@@ -145,6 +146,7 @@ class HostPort(Protocol):
     ring: Ring
     firewall: BaseFirewall
     tunnel: BaseTunnel
+    data_guard: DataGuard
 
     @property
     def root(self) -> Root: ...

@@ -40,12 +40,14 @@ from supervisor.model.spec.spec import Topology
 from supervisor.model.template_rendering.core.binds import NotFedError
 from supervisor.model.template_rendering.release import (
     PreparedRelease,
+    Rendering,
     compute_cache_key,
     prepare_release,
 )
 from supervisor.model.template_rendering.secret_values import SecretsUnreadError
 from supervisor.ring import permits
 from supervisor.service.data.database_releases import find_release_for_data
+from supervisor.service.data.guard import DataObstacle
 from supervisor.service.data.image import plan_start
 from supervisor.service.depot.release_check import check_release
 from supervisor.service.part import ServicePart
@@ -78,6 +80,8 @@ class Preparation(ServicePart):
         self._is_changing_files = False
         self.awaits_data = False  # Whether this is an empty member of a group that has a founder.
         self._was_data_unavailable = False
+        # Why the data must not be used. While this is set, the directory may be replaced.
+        self.data_obstacle: DataObstacle | None = None
         self._was_unpermitted = False  # Whether the last attempt has lacked a permit.
         # The task that installs the release for a changed spec.
         self._fetch_task: asyncio.Task[None] | None = None
@@ -188,6 +192,7 @@ class Preparation(ServicePart):
             self._require_leader_and_data(prepared)  # The leader may have changed meanwhile.
             rendering = service.configuration.render(prepared, waiting=True)
         await self._create_directories(package, prepared)
+        await self._require_own_data(prepared, rendering)
         if image is not None:
             await self._prepare_image(prepared, image)
         await service.role.before_start(prepared.account)
@@ -280,7 +285,7 @@ class Preparation(ServicePart):
     @property
     def is_changing_files(self) -> bool:
         """Whether the workers and jobs must stop, because their files move or get a new owner."""
-        return self._is_changing_files
+        return self._is_changing_files or self.data_obstacle is not None
 
     @asynccontextmanager
     async def _pause_workers(self, *, is_needed: bool = True) -> AsyncIterator[None]:
@@ -367,6 +372,18 @@ class Preparation(ServicePart):
                 next=f"stead lease status {group}",
             )
         self.awaits_data = False
+
+    async def _require_own_data(self, prepared: PreparedRelease, rendering: Rendering) -> None:
+        """Stop all processes and raise NotYetError, unless the host has the service's data."""
+        service = self._service
+        obstacle = service.host.data_guard.admit(service, prepared, rendering.context["cfg"])
+        self.data_obstacle = obstacle
+        if obstacle is None:
+            return
+        service.queue_rerender()  # This stops the workers and jobs.
+        if service.overlap.has_old_instance:
+            await service.overlap.stop_old_instance()
+        raise NotYetError(f"service {service.name}", obstacle.reason, next=obstacle.next_step)
 
     def retry_if_data_is_available(self) -> None:
         leases, group = self._service.host.leases, self._service.spec.service_group

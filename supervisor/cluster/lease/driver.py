@@ -18,7 +18,6 @@ writes) and determines each group's leader.
 from __future__ import annotations
 
 import asyncio
-import os
 from contextlib import suppress
 from copy import copy
 from functools import partial
@@ -26,6 +25,7 @@ from pathlib import Path
 from random import Random
 from typing import TYPE_CHECKING, Final
 
+from hart.runtime.local_files import is_data_dir_empty
 from steadlib.errors import InputError, SteadError
 from steadlib.files import make_dirs, read_optional, write_atomic
 from steadlib.wire import decode, encode
@@ -279,11 +279,7 @@ class Leases(HostPart):
             return False
         if service is not None and service.host.init_hooks.has_unclaimed(group.service):
             return False
-        try:
-            with os.scandir(self.host.root.service(group.service) / "data") as entries:
-                return all(entry.name == "lost+found" for entry in entries)
-        except OSError as error:
-            return isinstance(error, FileNotFoundError)
+        return is_data_dir_empty(self.host.root.service(group.service) / "data")
 
     def is_founder(self, group: ServiceGroup) -> bool:
         """Return whether this host leads a group in which no other host has data."""

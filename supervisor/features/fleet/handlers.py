@@ -33,6 +33,8 @@ from supervisor.features.fleet.core.group_status import (
     summarize_problems,
 )
 from supervisor.features.fleet.core.outcome import Finding, Kind
+from supervisor.features.fleet.data import handlers as data_handlers  # noqa: F401
+from supervisor.features.fleet.data.keeper import DataKeeper
 from supervisor.features.fleet.fleet_view import FleetView, read_replaceable
 from supervisor.features.fleet.messages import (
     AwaitFleet,
@@ -62,6 +64,7 @@ def build_state(host: Host, say: ProgressCallback = ignore) -> FleetState:
         format=FORMAT,
         findings=drift.list_group_findings(view),
         open_changes=view.list_open_changes(),
+        data=host.parts[DataKeeper].list_statuses(),
     )
 
 
@@ -105,6 +108,8 @@ async def build_status(view: FleetView, problems: Sequence[Finding]) -> FleetSta
     ]
     findings += await depot_checks.list_findings(view)
     findings += summarize_problems(problems)
+    data = host.parts[DataKeeper].list_statuses()
+    findings += [Finding(Kind.NOTICE, item.problem, item.service) for item in data if item.problem]
     groups = [
         build_group_status(name, declaration, hosts, census, findings)
         for name in sorted(declaration.services)
@@ -117,6 +122,7 @@ async def build_status(view: FleetView, problems: Sequence[Finding]) -> FleetSta
         undeclared=sorted(group for group in others if census.serving_members(group)),
         history=view.list_history(),
         drift=describe_other_drift(declaration, hosts, findings),
+        data=data,
     )
 
 

@@ -12,6 +12,7 @@ from supervisor.features.fleet.checker import Checker
 from supervisor.features.fleet.converger import Converger
 from supervisor.features.fleet.core.depot_access import list_member_ports
 from supervisor.features.fleet.core.document import read_document
+from supervisor.features.fleet.data.keeper import DataKeeper
 from supervisor.features.fleet.electors import FleetElectors
 from supervisor.features.fleet.publisher import Publisher
 from supervisor.features.fleet.secrets.follower import ReaderFollower
@@ -24,7 +25,9 @@ class Hooks(FeatureHooks):
         host.lifecycle.use_roles(converger)
         host.rollouts.use_declared(converger.declared)
         host.firewall.reserve_for_members(partial(read_member_ports, host))
+        keeper = host.data_guard = DataKeeper(host)
         yield converger
+        yield keeper
         yield FleetElectors(host)
         yield ChangeDriver(host, converger.memory)
         yield Publisher()

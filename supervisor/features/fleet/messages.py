@@ -5,6 +5,7 @@ from typing import Final
 from msgspec import Struct
 
 from supervisor.base.control.messages import Duration, OperatorRole, Request
+from supervisor.features.fleet.core.data_reports import DataStatus
 from supervisor.features.fleet.core.declaration import Declaration
 from supervisor.features.fleet.core.outcome import Finding
 from supervisor.features.fleet.core.selection import OpenChange
@@ -40,6 +41,7 @@ class FleetState(Struct, kw_only=True):
     format: int = 1  # The newest format of the fleet's document that the responding host writes.
     findings: list[Finding] = []  # How groups and changes differ from the declaration.
     open_changes: list[OpenChange] = []
+    data: list[DataStatus] = []
 
 
 class GetFleet(Request[FleetState], tag="fleet state"):
@@ -97,6 +99,7 @@ class FleetStatus(Struct, kw_only=True):
     undeclared: list[str]  # The groups that run although the file does not declare them.
     history: list[FleetRevision]
     drift: list[str] = []  # The differences that belong to no declared service.
+    data: list[DataStatus] = []
 
 
 class GetFleetStatus(Request[FleetStatus], tag="fleet status"):

@@ -192,6 +192,10 @@ class ServiceDriver:
         ):
             self._was_awaiting_step = False
             service.preparation.retry()
+        if (obstacle := service.preparation.data_obstacle) is not None and spec.should_run:
+            if obstacle.needs_operator:
+                return build_blocked(obstacle.reason, obstacle.next_step)
+            return build_pending(obstacle.reason)
         if spec.should_run and not spec.is_job:
             outcome = StartWatch(self._host, self._name).observe()
             if outcome.state is not ChangeState.APPLIED:

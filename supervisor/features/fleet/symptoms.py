@@ -1,4 +1,6 @@
-"""Report the declared services that this host cannot load, as symptoms that open incidents.
+"""Report the declared services that this host cannot load, and problems with their data.
+
+Each *symptom* opens an incident once it has lasted.
 
 No other check knows of a service that is not loaded. One counts if its installation has failed or
 is blocked, or if the host cannot follow the declaration at all. The converger, which loads the
@@ -7,13 +9,18 @@ services of this host's roles, has both in its report.
 
 from __future__ import annotations
 
+from collections.abc import Iterator
+
 from steadlib.errors import InputError
 from supervisor.api.host import Host
+from supervisor.base import clock
 from supervisor.features.fleet.converger import Converger
 from supervisor.features.fleet.core.document import read_document
 from supervisor.features.fleet.core.state import Convergence
-from supervisor.features.symptoms.core.incidents import Symptom
+from supervisor.features.fleet.data.keeper import DataKeeper
+from supervisor.features.symptoms.core.incidents import HOST_PROBLEM_DELAY_S, IncidentKind, Symptom
 from supervisor.features.symptoms.symptom_watch import SymptomSource, build_join_symptom
+from supervisor.model.groups.census import ServiceFailure
 
 
 class FleetSymptoms(SymptomSource):
@@ -23,6 +30,32 @@ class FleetSymptoms(SymptomSource):
         self._host, self._converger = host, converger
 
     async def list_symptoms(self) -> list[Symptom]:
+        return [*self._list_unloaded(), *self._list_data_problems()]
+
+    def _list_data_problems(self) -> Iterator[Symptom]:
+        """Yield the services of this host that lack their data, or a recent backup."""
+        host, keeper = self._host, self._host.parts[DataKeeper]
+        backed_up = keeper.read_declaration().backups.services
+        for name, service in host.services.items():
+            group, obstacle = service.spec.service_group, service.preparation.data_obstacle
+            if obstacle is not None and obstacle.needs_operator and service.spec.should_run:
+                reason = f"{name} {obstacle.reason}"
+                yield build_join_symptom(host.sys.hostname, group, reason, obstacle.next_step)
+            status = keeper.build_status(name) if name in backed_up else None
+            if (
+                status is not None
+                and status.problem
+                and status.backup_host in ("", host.sys.member_id)
+            ):
+                yield Symptom(
+                    kind=IncidentKind.BACKUP,
+                    group=str(group),
+                    failure=ServiceFailure(reason=status.problem, since=round(clock.wall())),
+                    next_step=f"stead backup --service {name}",
+                    report_after_s=HOST_PROBLEM_DELAY_S,
+                )
+
+    def _list_unloaded(self) -> list[Symptom]:
         host, report = self._host, self._converger.report
         if not report.problem and report.services.keys() <= host.services.keys():
             return []

@@ -36,7 +36,7 @@ from supervisor.features.symptoms.core.incidents import IncidentKind, Symptom, i
 from supervisor.features.symptoms.waits import describe_service_wait, redact_reason
 from supervisor.gossip.messages import MemberHealth
 from supervisor.holder import sock_diag
-from supervisor.model.backups.backup_state import BackupState
+from supervisor.model.backups.backup_state import STATE_FILE, BackupState
 from supervisor.model.groups.census import ServiceFailure
 from supervisor.model.groups.jobs import all_jobs, read_host_jobs
 from supervisor.model.lifecycle.events import ServiceState
@@ -89,7 +89,7 @@ def read_projects(directory: Path) -> list[StoredProject]:
     for path in sorted(directory.glob("*/record.json")):
         backup = BackupState()
         with suppress(OSError, ValueError, FormatError):
-            backup = BackupState.from_wire(json.loads(path.with_name("backup.json").read_bytes()))
+            backup = BackupState.from_wire(json.loads(path.with_name(STATE_FILE).read_bytes()))
         with suppress(OSError, ValueError, FormatError):
             record = Record.from_wire(json.loads(path.read_bytes()))
             projects.append((path.parent.name, record, backup))

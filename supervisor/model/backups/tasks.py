@@ -1,1 +1,202 @@
-ROOT_VARIABLE = "STEAD_AGENT_ROOT"
+"""The tasks that a supervisor gives to a worker process for one service's data, and their results.
+
+The worker is `stead.fleet.data.worker`. It reads one task from stdin, reports its progress on
+stderr, and writes an `Outcome` to stdout. It exits when stdin is closed.
+
+Data is first *staged*, which builds and verifies it next to the live data, and then *switched* in
+by renaming. A *generation* is the number of the data that a restore or a move has begun.
+"""
+
+from __future__ import annotations
+
+from pathlib import Path
+from typing import Any, Final, Generic, TypeVar, get_args
+
+from msgspec import Struct
+
+from hart.root import Root
+from steadlib.messages import from_plain
+
+Result_co = TypeVar("Result_co", covariant=True)
+WORKER_MODULE: Final = "stead.fleet.data.worker"
+ROOT_VARIABLE: Final = "STEAD_AGENT_ROOT"
+
+
+def get_private_dir(root: Root, service: str) -> Path:
+    """Return the directory with a service's backup key, its backup state and its replaced data."""
+    return root.path / "service-data" / service
+
+
+class Location(Struct, frozen=True, kw_only=True):
+    """A fleet's backup location, one service's key, and the JSON text that grants access."""
+
+    place: str
+    key: str
+    access: str
+
+
+class ServerLogin(Struct, frozen=True, kw_only=True):
+    """How to stream PostgreSQL's log. Without a password, the archiver creates its own login."""
+
+    host: str
+    port: int
+    password: str
+
+
+class SavedGroup(Struct, frozen=True, kw_only=True):
+    """What the ring stores for a group, apart from what its file declares. Bytes are in Base64."""
+
+    secrets: dict[str, str] = {}
+    files: dict[str, str] = {}
+    documents: dict[str, str] = {}  # By their keys below `group/GROUP/`.
+    release: str = ""
+
+
+class Task(Struct, Generic[Result_co], frozen=True, kw_only=True, tag_field="task", tag=True):
+    service: str
+    kind: str = ""  # The kind of database server, such as "redis", or "" for plain files.
+    location: Location | None = None
+
+    @classmethod
+    def read_result(cls, value: object) -> Result_co:
+        bases: Any = cls.__orig_bases__  # type: ignore[attr-defined]
+        result_type: type[Result_co] = get_args(bases[0])[0]
+        return from_plain(value, result_type, thing=f"the result of {cls.__name__}")
+
+
+class Outcome(Struct, frozen=True, kw_only=True):
+    result: Any = None
+    error: dict[str, Any] | None = None
+
+
+# --- Backups
+
+
+class BackUp(Task[None], frozen=True, kw_only=True):
+    """Create a backup. The times are the group's, whose last backup another host may have made."""
+
+    generation: int
+    group: SavedGroup
+    is_scheduled: bool
+    test: bool = False
+    saved: float = 0.0
+    saved_generation: int = 0
+    tested: float = 0.0
+    dumped: float = 0.0
+    login: ServerLogin | None = None
+
+
+class ArchiveLog(Task[None], frozen=True, kw_only=True):
+    """Archive PostgreSQL's log until stdin is closed."""
+
+    generation: int
+    login: ServerLogin
+
+
+class BackupRow(Struct, frozen=True, kw_only=True):
+    id: str
+    at: float
+    host: str
+    generation: int
+    complete: bool
+    test_passed: bool | None
+    needs_log: bool
+
+
+class Catalog(Struct, frozen=True, kw_only=True):
+    backups: list[BackupRow] = []
+    log_ranges: list[tuple[float, float]] = []  # The periods in which any moment can be restored.
+
+
+class ListBackups(Task[Catalog], frozen=True, kw_only=True):
+    pass
+
+
+class ReadSavedGroup(Task[SavedGroup | None], frozen=True, kw_only=True):
+    """Return what the newest backup has of the group, or None if there is no backup."""
+
+
+# --- Restores
+
+
+class RestorePoint(Struct, frozen=True, kw_only=True):
+    """The data that a restore has chosen.
+
+    Attributes:
+        backup_id: Empty if the data comes only from PostgreSQL's log.
+        at: The moment to which the data returns.
+        has_data: False if the backup has only settings.
+        newest_generation: The highest generation at the location.
+    """
+
+    backup_id: str
+    at: float
+    is_from_log: bool = False
+    has_data: bool = True
+    newest_generation: int = 0
+    notes: list[str] = []
+
+
+class Stage(Task[RestorePoint | None], frozen=True, kw_only=True):
+    """Stage a backup, or return None if the location has none. An infinite `at` is the latest."""
+
+    backup_id: str = ""
+    at: float | None = None
+    allows_differences: bool = False
+    dry_run: bool = False
+    login: ServerLogin | None = None  # With this, the running server's last commits are saved too.
+
+
+class Switch(Task[str], frozen=True, kw_only=True):
+    """Replace the data with the staged data, or with nothing. Return where the former data is."""
+
+    generation: int
+    has_staged_data: bool
+
+
+# --- Moves
+
+
+class TakenCopy(Struct, frozen=True, kw_only=True):
+    id: str
+    path: str  # The data directory on the host that has taken the copy.
+    free_port: int
+
+
+class TakeCopy(Task[TakenCopy], frozen=True, kw_only=True):
+    """Add the data directory to a temporary repository. A first copy creates that anew."""
+
+    key: str
+    is_first: bool
+
+
+class ServeCopies(Task[None], frozen=True, kw_only=True):
+    """Serve the temporary repository to one host until stdin is closed, and then delete it."""
+
+    key: str
+    ip: str
+    port: int
+    client_ip: str
+
+
+class FetchCopy(Task[None], frozen=True, kw_only=True):
+    """Make the staged data equal to another host's copy, transferring only what differs."""
+
+    key: str
+    ip: str
+    port: int
+    copy_id: str
+    path: str
+
+
+AnyTask = (
+    BackUp
+    | ArchiveLog
+    | ListBackups
+    | ReadSavedGroup
+    | Stage
+    | Switch
+    | TakeCopy
+    | ServeCopies
+    | FetchCopy
+)

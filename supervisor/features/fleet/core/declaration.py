@@ -88,6 +88,31 @@ class Protection(Struct, frozen=True, kw_only=True, omit_defaults=True):
     private_network: bool = False  # Whether traffic between hosts must take the tunnel.
 
 
+class DeclaredData(Struct, frozen=True, kw_only=True, omit_defaults=True):
+    """What the file says about a service's data. core/data_states.py has the rules."""
+
+    is_disposable: bool = False
+    is_separate: bool = False
+    source: str = ""  # The removed service whose data it takes over.
+
+
+class DeclaredBackups(Struct, frozen=True, kw_only=True, omit_defaults=True):
+    """Where and when a fleet is backed up.
+
+    Attributes:
+        place: The directory of the fleet at the backup location. Empty disables backups.
+        schedule: A cron expression. Empty means hourly.
+        key_name, access_name: The names of each service's two secrets. They change with the values.
+        services: The services that are backed up.
+    """
+
+    place: str = ""
+    schedule: str = ""
+    key_name: str = ""
+    access_name: str = ""
+    services: tuple[str, ...] = ()
+
+
 class Declaration(Struct, frozen=True, kw_only=True, omit_defaults=True):
     """The part of a fleet file that has no other document in the ring."""
 
@@ -103,6 +128,8 @@ class Declaration(Struct, frozen=True, kw_only=True, omit_defaults=True):
     users: tuple[str, ...] = ()
     protection: Protection = Protection()
     sites: dict[str, DeclaredSite] = {}  # By service.
+    data: dict[str, DeclaredData] = {}  # By service.
+    backups: DeclaredBackups = DeclaredBackups()
     certificates: str = ""  # The certificate authority, if the file names one.
     needs: dict[str, PackageNeeds] = {}  # By service. Only `stead apply` reads these two.
     choices: dict[str, ServiceChoices] = {}

@@ -6,9 +6,10 @@ from typing import Final
 from hart.keys.cache import parse_key
 from steadlib.errors import ConfigError, FormatError, LimitError
 from steadlib.limits import LEASE_ELECTORS_MAX, SERVICES_MAX
+from steadlib.schedules import schedule
 from supervisor.features.fleet.core.declaration import Declaration
 from supervisor.model.lifecycle.order import describe_cycle, find_dependency_cycle
-from supervisor.model.spec.spec import ServiceGroup, ServiceSpec
+from supervisor.model.spec.spec import ServiceGroup, ServiceSpec, validate_service_name
 from supervisor.model.spec.update_policy import validate_policy
 
 SUBJECT: Final = "the fleet's declaration"
@@ -23,6 +24,7 @@ def validate(declaration: Declaration) -> None:
     _validate_services(declaration)
     _validate_hosts(declaration)
     _validate_electors(declaration)
+    _validate_data(declaration)
     for user in declaration.users:
         if not USER_NAME.fullmatch(user):
             raise FormatError(f"user {user!r}", "is not a valid user name")
@@ -55,6 +57,14 @@ def _validate_hosts(declaration: Declaration) -> None:
             raise ConfigError(f"host {name}", f"is the same member as {other}", next="list it once")
     if not all(map(MEMBER_ID.fullmatch, declaration.former_hosts)):
         raise FormatError("a former host", "has an invalid member ID")
+
+
+def _validate_data(declaration: Declaration) -> None:
+    for data in declaration.data.values():
+        if data.source:
+            validate_service_name(data.source)
+    if declaration.backups.schedule:
+        schedule.read({"cron": declaration.backups.schedule}, SUBJECT)
 
 
 def _validate_electors(declaration: Declaration) -> None:

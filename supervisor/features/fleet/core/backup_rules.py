@@ -1,0 +1,83 @@
+"""Decide which host backs up a fleet's service, when it does, and what is wrong with the backups.
+
+- The *responsible* host is the group's leader, or else the serving member with the lowest ID. A
+  group is therefore backed up once.
+- A backup is due on the schedule, and as soon as the last one lacks the current generation of the
+  data, a secret or the running release.
+"""
+
+from __future__ import annotations
+
+import zlib
+from collections.abc import Collection, Iterable
+from typing import Final
+
+from msgspec.structs import replace
+
+from steadlib.schedules.schedule import CRON_SHORTCUTS, Schedule, due_after
+from supervisor.features.fleet.core.data_reports import BackupReport
+from supervisor.features.fleet.core.declaration import DeclaredBackups
+from supervisor.model.backups.backup_state import BackupState, is_in_future
+
+# A service's key and the access to the location are secrets of a group that has no members.
+KEYS_SERVICE: Final = "stead-backup"
+
+
+def get_key_group(service: str) -> str:
+    return f"{KEYS_SERVICE}.{service}"
+
+
+def is_key_group(group: str) -> bool:
+    return group.partition(".")[0] == KEYS_SERVICE
+
+
+def choose_schedule(backups: DeclaredBackups, service: str) -> Schedule:
+    """Return the declared schedule, or an hourly one whose minute spreads the services' load."""
+    cron = backups.schedule.strip() or f"{zlib.crc32(service.encode()) % 60} * * * *"
+    return Schedule(cron=CRON_SHORTCUTS.get(cron, cron))
+
+
+def choose_responsible(serving_ids: Collection[str], leader_id: str | None) -> str:
+    """Return the responsible member, or "". `leader_id` is None if the group has no elections."""
+    if leader_id is None:
+        return min(serving_ids, default="")
+    return leader_id if leader_id in serving_ids else ""
+
+
+def inherit(own: BackupReport, others: Iterable[BackupReport]) -> BackupReport:
+    """Continue the history of the host that has made the group's last backup."""
+    same_place = (other for other in others if other.state.place == own.state.place)
+    last = max(same_place, key=lambda other: other.state.saved, default=own)
+    if last.state.saved <= own.state.saved:
+        return own
+    state = replace(
+        own.state,
+        saved=last.state.saved,
+        generation=last.state.generation,
+        tested=last.state.tested,
+        dumped=last.state.dumped,
+    )
+    return replace(own, state=state, settings_digest=last.settings_digest)
+
+
+def find_due_time(
+    report: BackupReport, schedule: Schedule, generation: int, settings_digest: str, now_s: float
+) -> float:
+    """Return the Unix time of the next backup."""
+    state = report.state
+    is_behind = (state.generation, report.settings_digest) != (generation, settings_digest)
+    if is_behind or not state.saved or is_in_future(state.saved, now_s):
+        return now_s
+    return due_after(schedule, state.saved)
+
+
+def summarize_state(state: BackupState) -> BackupState:
+    """Return the part of a state that other hosts need, which fits into a fact."""
+    last_test = dict([*state.tests.items()][-1:])
+    return replace(state, tests=last_test, expired=(), notes=(), problem=state.problem[:600])
+
+
+def describe_problem(report: BackupReport, schedule: Schedule, now_s: float) -> str:
+    if warning := report.state.get_warning(schedule, now_s):
+        return warning
+    return f"PostgreSQL's log is not archived: {report.log_problem}" if report.log_problem else ""

@@ -1,0 +1,123 @@
+"""What hosts remember and publish about the data of each service.
+
+A *generation* is one line of a service's data. The first has the number 0, and each restore, move
+or accepted empty start begins a later one. A host *holds* the generation of its data directory.
+
+Every host of a fleet stores and publishes the latest generation that it *knows*, also of services
+that it does not run. The ring therefore remembers that a service had data after its hosts are lost.
+"""
+
+from __future__ import annotations
+
+from typing import Annotated, Final
+
+from msgspec import Meta, Struct
+
+from supervisor.model.backups.backup_state import BackupState
+
+FACT_PREFIX: Final = "data/"
+Number = Annotated[int, Meta(ge=0, le=2**40)]
+Text = Annotated[str, Meta(max_length=1000)]
+
+
+class Generation(Struct, frozen=True, order=True, omit_defaults=True):
+    """A generation. A later one compares as greater.
+
+    Attributes:
+        number: The Unix time of its start, unless a clock was wrong.
+        token: The name of the staged copy with which it began.
+        origin: How it began, and which writes were lost by that.
+    """
+
+    number: Number = 0
+    token: Text = ""
+    origin: Text = ""
+
+
+FIRST_GENERATION: Final = Generation()
+
+
+def choose_next_number(known: Generation | None, stored_number: int, now_s: float) -> int:
+    """Return a number above those that the ring and the backup location know."""
+    return max(int(now_s), stored_number + 1, (known or FIRST_GENERATION).number + 1)
+
+
+class CopyRequest(Struct, frozen=True, kw_only=True):
+    """A host's request for the data of `service` on the member `source`, to be sent to `ip`."""
+
+    source: str
+    service: str  # After a rename, this is the former name.
+    ip: str
+
+
+class CopyOffer(Struct, frozen=True, kw_only=True):
+    """A copy that the member `target` can fetch. Only that member can decrypt its key."""
+
+    target: str
+    ip: str
+    port: int
+    sealed_key: bytes
+    copy_id: str
+    path: str
+
+
+class BackupReport(Struct, frozen=True, kw_only=True, omit_defaults=True):
+    """The state of a service's backups, from the host that makes them or has last made one."""
+
+    state: BackupState
+    is_responsible: bool = False
+    settings_digest: str = ""  # This identifies the secrets and the release in the last backup.
+    log_problem: str = ""
+
+
+class DataReport(Struct, frozen=True, kw_only=True, omit_defaults=True):
+    """One host's fact about one service. `staged` is the token of its verified, staged copy."""
+
+    known: Generation | None = None
+    holds_known: bool = False
+    staged: str = ""
+    request: CopyRequest | None = None
+    offer: CopyOffer | None = None
+    offer_problem: str = ""
+    backup: BackupReport | None = None
+
+
+class LocalData(Struct, frozen=True, kw_only=True, omit_defaults=True):
+    """What a host stores about one service.
+
+    Attributes:
+        known: The latest generation, or None if the service has never had data.
+        held: The generation of the data directory, if the service has started with it here.
+        inode: The data directory's inode at that time. Another one means another directory.
+        staged: The token of the staged copy, once that is complete.
+        has_begun_move: Whether a reachable host had newer data than any backup has.
+        is_accepted: Whether an operator has allowed an empty start, which has yet to succeed.
+    """
+
+    known: Generation | None = None
+    held: Generation | None = None
+    inode: int = 0
+    staged: str = ""
+    has_begun_move: bool = False
+    is_accepted: bool = False
+    settings_digest: str = ""
+
+
+class DataStatus(Struct, frozen=True, kw_only=True):
+    """The data and the backups of one service, as commands show them. Times are Unix times.
+
+    Attributes:
+        holders: The IDs of the members that have the current data.
+        backup_host: The ID of the member that makes the backups, if it is reachable.
+        problem: Why the backups cannot be relied on, or "".
+    """
+
+    service: str
+    has_data: bool
+    generation: int = 0
+    origin: str = ""
+    holders: list[str] = []
+    backup_host: str = ""
+    saved: float = 0.0
+    tested: float = 0.0
+    problem: str = ""

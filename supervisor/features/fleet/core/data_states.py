@@ -1,0 +1,164 @@
+"""Decide whether a service may start with the data that its host has, and else how it gets data.
+
+A service that had data never starts empty, or with outdated data, unless an operator accepts that.
+A new instance gets the data from a live member if there is one, and otherwise from a backup.
+
+- A *generation* is one line of the data. Each restore or move begins a later one.
+- A *holder* is another host that has the latest generation.
+- Data is *staged* next to the data directory, and then *switched* in. Replaced data is kept.
+- A group's data is *replicated* if its members copy it from their leader by themselves. The
+  *founder* is a leader all of whose fellow members are empty.
+- It is *separate* if each instance has its own, so that no instance's data outdates another's.
+"""
+
+from __future__ import annotations
+
+from enum import Enum, auto
+from typing import Final
+
+from msgspec import Struct
+
+from supervisor.features.fleet.core.data_reports import Generation
+
+SQL_SERVERS: Final = ("postgresql", "mariadb")
+
+
+class Holder(Struct, frozen=True, kw_only=True):
+    member_id: str
+    name: str
+    is_reachable: bool = True
+    is_assigned: bool = True  # Whether it is meant to run the service.
+    is_listed: bool = True  # Whether the file lists it. It is then expected to return.
+
+
+class Leader(Enum):
+    FOUNDER = auto()  # This host leads, and no other member has data.
+    THIS_HOST = auto()
+    HOLDER = auto()
+    OTHER = auto()  # There is no leader, or it has not reported the latest generation.
+
+
+class Situation(Struct, frozen=True, kw_only=True):
+    # The service:
+    kind: str = ""  # The kind of database server, or "" for plain files.
+    is_replicated: bool = False
+    has_several_hosts: bool = False  # Whether the file allows more than one instance.
+    declares_separate_data: bool = False
+    has_backups: bool = False  # Whether the file has a backup location for it.
+    restores_itself: bool = False  # Whether its configuration names a backup for its own hooks.
+    # The ring:
+    known: Generation | None = None  # None if the service has never had data.
+    holders: tuple[Holder, ...] = ()
+    leader: Leader = Leader.OTHER
+    has_serving_peer: bool = False
+    # This host:
+    is_assigned: bool = True
+    is_running: bool = False
+    is_empty: bool = True
+    held: Generation | None = None
+    has_same_directory: bool = False  # Whether the service has last run in this very directory.
+    staged: str = ""
+    has_begun_move: bool = False
+    has_found_no_backup: bool = False
+    is_accepted: bool = False  # Whether an operator has allowed an empty start.
+
+    @property
+    def is_separate(self) -> bool:
+        return self.has_several_hosts and not self.is_replicated
+
+    @property
+    def reachable_holders(self) -> list[Holder]:
+        return [holder for holder in self.holders if holder.is_reachable]
+
+    @property
+    def source(self) -> Holder | None:
+        """The holder that is giving the service up, and from which the data can therefore move."""
+        return next((item for item in self.reachable_holders if not item.is_assigned), None)
+
+
+class Verdict(Enum):
+    START = auto()
+    SWITCH = auto()  # The staged copy is the latest generation.
+    SET_ASIDE = auto()  # Empty the directory, so that the member copies its leader's data.
+    AWAIT_LEADER = auto()
+    FETCH = auto()  # Move the data from `source`.
+    RESTORE = auto()  # Restore the newest backup, if there is one.
+    HELD_ELSEWHERE = auto()  # A holder keeps the data, or may return with it.
+    LOST = auto()
+    SUPERSEDED = auto()  # The data has moved on, and this host is losing the service.
+
+
+def decide(seen: Situation) -> Verdict:
+    known = seen.known
+    if known is not None and seen.staged and seen.staged == known.token and seen.held != known:
+        return Verdict.SWITCH
+    if seen.is_accepted and seen.held == known:
+        return Verdict.START
+    if seen.is_replicated:
+        return _decide_for_replica(seen)
+    if not is_outdated(seen) and not _lacks_data(seen):
+        return Verdict.START
+    if not seen.is_assigned:
+        return Verdict.SUPERSEDED
+    if known is None:
+        return _decide_for_first_start(seen)
+    if seen.is_separate and seen.reachable_holders and _may_begin_empty(seen):
+        return Verdict.START
+    return Verdict.FETCH if seen.source is not None else _decide_without_source(seen)
+
+
+def is_outdated(seen: Situation) -> bool:
+    """Return whether the directory has data that a later generation has replaced."""
+    if seen.is_empty or seen.known is None or seen.is_separate:
+        return False
+    if seen.held is not None:
+        return seen.held < seen.known
+    # Data without a record predates the records, or has been put there by an operator.
+    if seen.known.number:
+        return bool(seen.reachable_holders)
+    return not seen.is_running and not seen.is_replicated and seen.source is not None
+
+
+def _lacks_data(seen: Situation) -> bool:
+    if not seen.is_empty or seen.is_running:
+        return False
+    # Only a SQL server's directory cannot be empty after the server has run in it.
+    is_current = seen.held is not None and seen.known in (None, seen.held)
+    may_be_empty = seen.kind not in SQL_SERVERS or seen.known is None
+    return not (is_current and seen.has_same_directory and may_be_empty)
+
+
+def _may_begin_empty(seen: Situation) -> bool:
+    """Return whether a further instance is harmless. Clients would take an empty SQL server."""
+    return seen.kind not in SQL_SERVERS or seen.declares_separate_data
+
+
+def _decide_for_replica(seen: Situation) -> Verdict:
+    if is_outdated(seen):
+        return Verdict.SET_ASIDE
+    if seen.is_running:
+        return Verdict.START
+    if seen.is_empty and seen.leader is Leader.FOUNDER:
+        return _decide_for_first_start(seen) if seen.known is None else _decide_without_source(seen)
+    # A follower would replace its data with that of a leader that has yet to learn of a restore.
+    has_been_replaced = seen.known is not None and seen.known.number > 0
+    if has_been_replaced and seen.leader is Leader.OTHER:
+        return Verdict.AWAIT_LEADER
+    return Verdict.START
+
+
+def _decide_for_first_start(seen: Situation) -> Verdict:
+    """Look for a backup, because the ring may be new after the loss of all hosts."""
+    is_new = not seen.has_backups or seen.has_found_no_backup or seen.has_serving_peer
+    return Verdict.START if is_new or seen.restores_itself else Verdict.RESTORE
+
+
+def _decide_without_source(seen: Situation) -> Verdict:
+    if any(holder.is_reachable or holder.is_listed for holder in seen.holders):
+        return Verdict.HELD_ELSEWHERE
+    if seen.restores_itself and seen.is_empty:
+        return Verdict.START
+    # The source of an interrupted move may only be rebooting.
+    if seen.has_begun_move or not seen.has_backups or seen.has_found_no_backup:
+        return Verdict.LOST
+    return Verdict.RESTORE

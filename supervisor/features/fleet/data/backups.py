@@ -1,0 +1,245 @@
+"""Back up one service of this host, and archive its log if it is PostgreSQL.
+
+core/backup_rules.py decides which host is *responsible* for a group's backups, and when one is due.
+A backup has the service's data, its group's secrets and uploaded files, and its packages.
+"""
+
+from __future__ import annotations
+
+import json
+from base64 import b64encode
+from collections.abc import Callable, Mapping
+from contextlib import suppress
+from functools import partial
+from math import inf
+from typing import Any, Final
+
+from msgspec.structs import replace
+
+from steadlib.errors import InputError, SteadError, UnavailableError
+from steadlib.wire import encode
+from supervisor.api.host import Host
+from supervisor.base import clock
+from supervisor.base.control.client import ProgressCallback, ignore
+from supervisor.features.fleet.core import backup_rules
+from supervisor.features.fleet.core.data_reports import FIRST_GENERATION, BackupReport
+from supervisor.features.fleet.core.declaration import DeclaredBackups
+from supervisor.features.fleet.data.observer import get_kind
+from supervisor.features.fleet.data.ring_view import RingView
+from supervisor.features.fleet.data.worker import Activity, run_task
+from supervisor.gossip.records.digest import hash16
+from supervisor.model.backups.backup_state import STATE_FILE, BackupState
+from supervisor.model.backups.log_state import LAG_MAX_S, LOG_STATE_FILE, LogState
+from supervisor.model.backups.tasks import (
+    ArchiveLog,
+    BackUp,
+    Location,
+    SavedGroup,
+    ServerLogin,
+    get_private_dir,
+)
+from supervisor.model.secrets import sealed
+from supervisor.model.spec.spec import Topology
+from supervisor.service.instance import Service
+
+BACKUP_RETRY_S: Final = (15.0, 3600.0)
+ARCHIVER_RETRY_S: Final = (2.0, 60.0)
+# A release or a secret is saved once it has lasted this long, so a rollout causes one backup.
+SETTLE_S: Final = 5.0
+SAVED_DOCUMENTS: Final = ("certificates", "certificate/")
+ANY_ADDRESSES: Final = ("*", "0.0.0.0", "::")  # noqa: S104
+
+
+def read_location(host: Host, backups: DeclaredBackups, service: str) -> Location:
+    """Return a service's access to its backups, or raise the error of reading its secrets."""
+    read = partial(sealed.read, host.records, host.ring.identity.key)
+    group = backup_rules.get_key_group(service)
+    try:
+        key, access = read(f"{group}/{backups.key_name}"), read(f"{group}/{backups.access_name}")
+    except SteadError as error:
+        cause = f"cannot be read on {host.sys.hostname}"
+        advice = "list the host in the fleet file, and apply the file again"
+        raise UnavailableError(f"the backup key of {service}", cause, next=advice) from error
+    return Location(place=backups.place, key=key, access=access)
+
+
+def find_login(service: Service) -> ServerLogin | None:
+    """Return the login for streaming the log, if the service is a running PostgreSQL server."""
+    prepared, rendering = service.run.prepared, service.run.rendering
+    if prepared is None or rendering is None or get_kind(prepared) != "postgresql":
+        return None
+    config: Mapping[str, Any] = rendering.context["cfg"]
+    address = str(config.get("listen", "*")).split(",")[0].strip()
+    return ServerLogin(
+        host="127.0.0.1" if address in ANY_ADDRESSES else address,
+        port=int(config["port"]),
+        password=str(config.get("replication_password", "")),
+    )
+
+
+def find_responsible(host: Host, service: Service) -> str:
+    group, leader_id = service.spec.service_group, None
+    if service.spec.is_job:  # A job does not serve.
+        others = (item for item in host.census.inactive.get(str(group), ()) if item.is_reachable)
+        return min([host.sys.member_id, *(member.sys.member_id for member in others)])
+    if service.spec.topology is Topology.LEADER:
+        leader_id, _ = host.leases.leader(group) or ("", 0)
+    serving = [member.sys.member_id for member in host.census.serving_members(group)]
+    return backup_rules.choose_responsible(serving, leader_id)
+
+
+class ServiceBackups:
+    def __init__(self, host: Host, name: str, wake: Callable[[], None]) -> None:
+        self._host, self._name = host, name
+        self._directory = get_private_dir(host.root, name)
+        self._backup = Activity(host, name, wake, BACKUP_RETRY_S)
+        self._archiver = Activity(host, name, wake, ARCHIVER_RETRY_S)
+        self._responsible_since = 0.0  # A Unix time, or 0.
+        self._digest, self._digest_since = "", 0.0
+        self._manual_runs = 0
+        self.report: BackupReport | None = None
+
+    def stop(self) -> None:
+        self._backup.cancel()
+        self._archiver.cancel()
+
+    def step(self, view: RingView, service: Service | None, *, has_usable_data: bool) -> float:
+        """Start or stop the work, and return the monotonic time of the next step."""
+        backups = view.declaration.backups
+        if service is None or self._name not in backups.services:
+            self.stop()
+            self.report = None
+            return inf
+        is_responsible = has_usable_data and find_responsible(self._host, service) == view.own_id
+        if not is_responsible:
+            self.stop()
+        self._responsible_since = (self._responsible_since or clock.wall()) if is_responsible else 0
+        self.report = self._build_report(view, service)
+        if not is_responsible:
+            return inf
+        generation = (view.records.get(self._name).held or FIRST_GENERATION).number
+        if login := find_login(service):
+            work = partial(self._archive, backups, generation, login)
+            self._archiver.ensure((backups.place, backups.access_name, generation, login), work)
+        due_at = self._find_due_time(view, service, generation)
+        if clock.now() >= due_at and not self._manual_runs:
+            work = partial(self._back_up, view, service, is_scheduled=True)
+            self._backup.ensure((backups, generation), work)
+        times = (max(due_at, self._backup.retry_at), self._archiver.retry_at)
+        return min((time for time in times if time > clock.now()), default=inf)
+
+    async def back_up_now(
+        self, view: RingView, service: Service, say: ProgressCallback, *, test: bool
+    ) -> None:
+        self._manual_runs += 1
+        try:
+            await self._backup.wait()
+            await self._back_up(view, service, say, is_scheduled=False, test=test)
+            self._backup.cancel()  # Forget an earlier failure.
+        finally:
+            self._manual_runs -= 1
+
+    def _find_due_time(self, view: RingView, service: Service, generation: int) -> float:
+        assert self.report is not None
+        if (digest := self._compute_digest(service)) != self._digest:
+            self._digest, self._digest_since = digest, clock.now()
+        schedule = backup_rules.choose_schedule(view.declaration.backups, self._name)
+        now_s = clock.wall()
+        due_s = backup_rules.find_due_time(self.report, schedule, generation, digest, now_s)
+        if self._backup.problem:
+            due_s = now_s
+        return max(clock.now() + (due_s - now_s), self._digest_since + SETTLE_S)
+
+    def _build_report(self, view: RingView, service: Service) -> BackupReport:
+        place, state = view.declaration.backups.place, BackupState()
+        with suppress(OSError, ValueError, InputError):
+            state = BackupState.from_wire(json.loads((self._directory / STATE_FILE).read_bytes()))
+        if state.place != place:
+            since_s = self.report.state.since if self.report else round(clock.wall())
+            state = state.for_new_place(place, since_s)
+        if not (self._backup.is_running or self._manual_runs):
+            state = replace(state, running_since=0.0)  # The worker may have been killed.
+        state = replace(state, problem=state.problem or self._backup.problem)
+        own = BackupReport(
+            state=backup_rules.summarize_state(state),
+            is_responsible=bool(self._responsible_since),
+            settings_digest=view.records.get(self._name).settings_digest,
+            log_problem=self._describe_log_problem() if find_login(service) else "",
+        )
+        others = (report.backup for report in view.read_reports(self._name).values())
+        return backup_rules.inherit(own, filter(None, others)) if own.is_responsible else own
+
+    def _describe_log_problem(self) -> str:
+        now_s, state = clock.wall(), LogState()
+        if not self._responsible_since or now_s - self._responsible_since < LAG_MAX_S:
+            return ""
+        with suppress(OSError, ValueError, InputError):
+            state = LogState.from_wire(json.loads((self._directory / LOG_STATE_FILE).read_bytes()))
+        if state.is_current(now_s) or (state.is_saving_base and not state.problem):
+            return ""
+        return (self._archiver.problem or state.problem or "the archive is behind")[:600]
+
+    def _list_document_keys(self, service: Service) -> list[str]:
+        prefix = f"group/{service.spec.service_group}/"
+        saved = (*SAVED_DOCUMENTS, "secret/", "file/")
+        keys = self._host.records.document_keys(prefix)
+        return [key for key in keys if key.removeprefix(prefix).startswith(saved)]
+
+    def _compute_digest(self, service: Service) -> str:
+        records = filter(None, map(self._host.records.get, self._list_document_keys(service)))
+        versions = [[record.key, record.version.major] for record in records]
+        return hash16(encode([str(service.release), versions])).hex()[:16]
+
+    def _collect_group(self, service: Service) -> SavedGroup:
+        host, group = self._host, service.spec.service_group
+        secrets, documents = {}, {}
+        for name in sealed.list_secret_names(host.records, str(group)):
+            with suppress(SteadError):  # It is deleted, or is meant for other hosts.
+                secrets[name] = sealed.read(host.records, host.ring.identity.key, f"{group}/{name}")
+        for record in filter(None, map(host.records.get, self._list_document_keys(service))):
+            name = record.key.removeprefix(f"group/{group}/")
+            if name.startswith(SAVED_DOCUMENTS) and record.body is not None:
+                documents[name] = b64encode(record.body).decode()
+        files = {
+            file.name: b64encode(file.data).decode() for file in host.group_files.files(group)[0]
+        }
+        release = str(service.release or "")
+        return SavedGroup(secrets=secrets, files=files, documents=documents, release=release)
+
+    async def _back_up(
+        self,
+        view: RingView,
+        service: Service,
+        say: ProgressCallback = ignore,
+        *,
+        is_scheduled: bool,
+        test: bool = False,
+    ) -> None:
+        state, digest = self._build_report(view, service).state, self._compute_digest(service)
+        task = BackUp(
+            service=self._name,
+            kind=get_kind(service.run.prepared) if service.run.prepared else "",
+            location=read_location(self._host, view.declaration.backups, self._name),
+            generation=(view.records.get(self._name).held or FIRST_GENERATION).number,
+            group=self._collect_group(service),
+            is_scheduled=is_scheduled,
+            test=test,
+            saved=state.saved,
+            saved_generation=state.generation,
+            tested=state.tested,
+            dumped=state.dumped,
+            login=find_login(service),
+        )
+        await run_task(self._host, task, say)
+        view.records.save(self._name, settings_digest=digest)
+
+    async def _archive(self, backups: DeclaredBackups, generation: int, login: ServerLogin) -> None:
+        task = ArchiveLog(
+            service=self._name,
+            kind="postgresql",
+            location=read_location(self._host, backups, self._name),
+            generation=generation,
+            login=login,
+        )
+        await run_task(self._host, task)
+        raise UnavailableError("the archiver", "was stopped")

@@ -1,0 +1,140 @@
+"""Handle the requests that back up and restore a service's data, or accept it as it is."""
+
+from __future__ import annotations
+
+from functools import partial
+from math import inf
+
+from steadlib.errors import ConflictError, NotFoundError
+from steadlib.listing import summarize_names
+from supervisor.api.commands.configuration.config import format_author
+from supervisor.api.commands.handlers import handler
+from supervisor.api.commands.services.svc_lookup import build_unknown_service_error
+from supervisor.api.host import Host
+from supervisor.api.waiter import wait_for_change
+from supervisor.base.control.client import ProgressCallback
+from supervisor.features.fleet.core.data_reports import DataStatus
+from supervisor.features.fleet.data.backups import find_responsible, read_location
+from supervisor.features.fleet.data.keeper import DataKeeper
+from supervisor.features.fleet.data.messages import (
+    AcceptData,
+    BackUpService,
+    ListServiceBackups,
+    ReadBackupAccess,
+    ReadBackupSettings,
+    RestoreService,
+)
+from supervisor.features.fleet.data.ring_view import RingView
+from supervisor.features.fleet.data.worker import run_task
+from supervisor.model.backups.tasks import (
+    Catalog,
+    ListBackups,
+    ReadSavedGroup,
+    RestorePoint,
+    SavedGroup,
+    Stage,
+)
+from supervisor.model.groups.change_outcome import ChangeOutcome, ChangeState
+from supervisor.model.spec.spec import validate_service_name
+from supervisor.service.instance import Service
+
+
+def require_service(host: Host, name: str) -> Service:
+    if (service := host.services.get(name)) is None:
+        raise build_unknown_service_error(host, name)
+    return service
+
+
+def require_backups(host: Host, name: str) -> RingView:
+    view = host.parts[DataKeeper].read_view(name)
+    if name not in view.declaration.backups.services:
+        advice = "set backup-to in the fleet file's [fleet] table, and apply the file"
+        raise NotFoundError(f"service {name}", "is not backed up", next=advice)
+    return view
+
+
+@handler()
+async def back_up(host: Host, request: BackUpService, say: ProgressCallback) -> DataStatus:
+    keeper, name = host.parts[DataKeeper], request.service
+    view, service = require_backups(host, name), require_service(host, name)
+    if find_responsible(host, service) != view.own_id:
+        cause = f"is not backed up by {host.sys.hostname}, which does not serve or does not lead"
+        raise ConflictError(name, cause, next="stead fleet status")
+    try:
+        await keeper.find(name).backups.back_up_now(view, service, say, test=request.test)
+    finally:
+        keeper.step()
+    return keeper.build_status(name)
+
+
+@handler()
+async def list_backups(host: Host, request: ListServiceBackups, _: ProgressCallback) -> Catalog:
+    view = require_backups(host, request.service)
+    location = read_location(host, view.declaration.backups, request.service)
+    return await run_task(host, ListBackups(service=request.service, location=location))
+
+
+@handler()
+async def restore(host: Host, request: RestoreService, say: ProgressCallback) -> RestorePoint:
+    keeper, name = host.parts[DataKeeper], request.service
+    require_backups(host, name)
+    wish = Stage(
+        service=name,
+        backup_id=request.backup_id,
+        at=inf if request.is_latest else request.at,
+        allows_differences=request.allows_differences,
+        dry_run=request.dry_run,
+    )
+    point = await keeper.find(name).restore(wish, say)
+    if not request.dry_run:
+        host.journal.write("service", name, "restore requested", by=format_author(host, request))
+        keeper.step()
+        if request.wait_s:
+            await wait_for_change(host, partial(observe_restore, host, name), request.wait_s, say)
+    return point
+
+
+def observe_restore(host: Host, name: str) -> ChangeOutcome:
+    """Return whether every reachable member serves with the latest generation of the data."""
+    keeper, service, subject = host.parts[DataKeeper], host.services.get(name), f"service {name}"
+    view, holders = keeper.read_view(name), keeper.build_status(name).holders
+    obstacle = service.preparation.data_obstacle if service is not None else None
+    if obstacle is not None:
+        state = ChangeState.FAILED if obstacle.needs_operator else ChangeState.PENDING
+        return ChangeOutcome(state, subject, obstacle.reason, obstacle.next_step)
+    must_serve = service is not None and service.spec.should_run and not service.spec.is_job
+    members = host.census.reachable_members(view.group) if must_serve else ()
+    waiting = {
+        member.sys.hostname
+        for member in members
+        if not (member.serving and member.sys.member_id in holders)
+    }
+    if view.own_id not in holders or (must_serve and service and not service.serving):
+        waiting.add(host.sys.hostname)
+    if not waiting:
+        return ChangeOutcome(ChangeState.APPLIED, subject)
+    reason = f"is starting with the restored data on {summarize_names(sorted(waiting))}"
+    return ChangeOutcome(ChangeState.PENDING, subject, reason, "stead fleet status")
+
+
+@handler()
+async def accept_data(host: Host, request: AcceptData, _: ProgressCallback) -> str:
+    keeper, service = host.parts[DataKeeper], require_service(host, request.service)
+    origin = keeper.find(keeper.find_name(service) or service.name).accept()
+    author = format_author(host, request)
+    host.journal.write("service", service.name, f"the data was {origin}", by=author)
+    return origin
+
+
+@handler()
+async def read_access(host: Host, request: ReadBackupAccess, _: ProgressCallback) -> str:
+    view = require_backups(host, request.service)
+    return read_location(host, view.declaration.backups, request.service).access
+
+
+@handler()
+async def read_settings(
+    host: Host, request: ReadBackupSettings, _: ProgressCallback
+) -> SavedGroup | None:
+    name = validate_service_name(request.service)
+    return await run_task(host, ReadSavedGroup(service=name, location=request.location))

@@ -1,0 +1,164 @@
+"""Look after the data of all services, and publish what this host knows about it.
+
+The keeper follows every service of the fleet's declaration, also those of other hosts, and those
+whose data this host still has. In an Auto Scaling group, which replaces hosts unasked, it also
+follows the services that no file declares. service_data.py handles each of them.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from contextlib import suppress
+from functools import partial
+from math import inf
+from typing import Any
+
+from steadlib.errors import InputError
+from supervisor.api.host import Host
+from supervisor.base import clock
+from supervisor.base.condition import ChangeWatch
+from supervisor.base.part import HostPart
+from supervisor.features.fleet.core import backup_rules
+from supervisor.features.fleet.core.data_reports import FACT_PREFIX, DataReport, DataStatus
+from supervisor.features.fleet.core.declaration import Declaration
+from supervisor.features.fleet.core.document import pack, read_document
+from supervisor.features.fleet.data.records import DataRecords
+from supervisor.features.fleet.data.ring_view import RingView
+from supervisor.features.fleet.data.service_data import ServiceData
+from supervisor.model.template_rendering.release import PreparedRelease
+from supervisor.service.data.guard import DataGuard, DataObstacle
+from supervisor.service.error_isolation import LoopErrorBoundary
+from supervisor.service.instance import Service
+
+
+class DataKeeper(HostPart, DataGuard):
+    name = "service data"
+
+    def __init__(self, host: Host) -> None:
+        self._host = host
+        self._records = DataRecords(host)
+        self._services: dict[str, ServiceData] = {}
+        self._declaration = Declaration()
+        self._facts: dict[str, bytes] = {}
+        self._error_boundary = LoopErrorBoundary(host, "keeping the services' data")
+        for name in self._records.local:  # The first facts must not withdraw these reports.
+            self._update_report(name, self.find(name).build_report(self.read_view(name)))
+
+    def facts(self) -> Mapping[str, bytes]:
+        return self._facts
+
+    def read_declaration(self) -> Declaration:
+        with suppress(InputError):  # The converger reports an unreadable one.
+            self._declaration = read_document(self._host.records).content.declaration
+        return self._declaration
+
+    def read_view(self, name: str) -> RingView:
+        return RingView(self._host, self._records, self.read_declaration(), name)
+
+    def find(self, name: str) -> ServiceData:
+        if name not in self._services:
+            wake = self._host.sync.notify_services_soon
+            self._services[name] = ServiceData(
+                self._host, name, partial(self.read_view, name), wake
+            )
+        return self._services[name]
+
+    def find_name(self, service: Service) -> str | None:
+        """Return the name under which a service is followed, or None if it is not."""
+        if service.name != service.spec.name or service.spec.run_once:
+            return None  # An additional process stops and starts with its service.
+        is_held = self._records.get(service.name).held is not None
+        if is_held or service.name in self.read_declaration().services:
+            return service.name
+        return str(service.spec.service_group) if self._host.settings.auto_scaling else None
+
+    def admit(
+        self, service: Service, prepared: PreparedRelease, config: Mapping[str, Any]
+    ) -> DataObstacle | None:
+        name = self.find_name(service)
+        return None if name is None else self.find(name).admit(prepared, config)
+
+    async def run(self) -> None:
+        host = self._host
+        changes = ChangeWatch(host.sync.services_notified)
+        while not host.shutdown_reason:
+            changes.consume_if_due()
+            await changes.wait_until_due(self.step())
+
+    async def close(self) -> None:
+        for data in self._services.values():
+            data.close()
+
+    def _list_names(self) -> set[str]:
+        declaration = self.read_declaration()
+        names = {name for name, data in self._records.local.items() if data.held is not None}
+        names.update(filter(None, map(self.find_name, self._host.services.values())))
+        names.update(data.source for data in declaration.data.values() if data.source)
+        return names.union(declaration.services)
+
+    def step(self) -> float:
+        """Act once for each service, and return the monotonic time of the next step."""
+        host, names, due_at = self._host, self._list_names(), inf
+        facts = dict(self._facts)
+        for name in self._services.keys() - names:
+            self._services.pop(name).close()
+            self._update_report(name, DataReport())
+            if self._declaration.services:  # A service that has left the file may return anew.
+                self._records.save(name, known=None, staged="", has_begun_move=False)
+        for name in sorted(names):
+            with self._error_boundary.guard(name):
+                due_at = min(due_at, self.find(name).step(self.read_view(name)))
+            self._update_report(name, self.find(name).build_report(self.read_view(name)))
+        if facts != self._facts:
+            host.ring.publish()
+            host.sync.notify_services_soon()  # After a rename, this host reads its own reports.
+            host.changed.notify_all()
+        return due_at
+
+    def _update_report(self, name: str, report: DataReport) -> None:
+        reports = self._records.own_reports
+        if report == DataReport():
+            reports.pop(name, None)
+            self._facts.pop(FACT_PREFIX + name, None)
+        elif report != reports.get(name):
+            reports[name] = report
+            self._facts[FACT_PREFIX + name] = pack(report)
+
+    def list_statuses(self) -> list[DataStatus]:
+        """Describe the declared services that have data or are backed up."""
+        declaration = self.read_declaration()
+        statuses = (self.build_status(name) for name in sorted(declaration.services))
+        backed_up = declaration.backups.services
+        return [status for status in statuses if status.has_data or status.service in backed_up]
+
+    def build_status(self, name: str) -> DataStatus:
+        view = self.read_view(name)
+        known, backups = view.known, view.declaration.backups
+        reports = dict(view.read_reports(name))
+        reports[view.own_id] = self._records.own_reports.get(name, DataReport())
+        states = {
+            member_id: report.backup
+            for member_id, report in reports.items()
+            if report.backup is not None and report.backup.state.place == backups.place
+        }
+        active = (key for key in states if states[key].is_responsible and view.is_reachable(key))
+        backup_host = min(active, default="")
+        last = states.get(backup_host)
+        last = last or max(states.values(), key=lambda item: item.state.saved, default=None)
+        problem = ""
+        if last is not None and name in backups.services:
+            schedule = backup_rules.choose_schedule(backups, name)
+            problem = backup_rules.describe_problem(last, schedule, clock.wall())
+        return DataStatus(
+            service=name,
+            has_data=known is not None and not view.settings.is_disposable,
+            generation=known.number if known else 0,
+            origin=known.origin if known else "",
+            holders=[
+                key for key, item in reports.items() if item.holds_known and item.known == known
+            ],
+            backup_host=backup_host,
+            saved=last.state.saved if last else 0.0,
+            tested=last.state.tested if last else 0.0,
+            problem=problem,
+        )

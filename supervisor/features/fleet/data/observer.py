@@ -1,0 +1,94 @@
+"""Observe one service's data on this host, for the rules in core/data_states.py."""
+
+from __future__ import annotations
+
+import os
+from collections.abc import Mapping
+from pathlib import Path
+from typing import Any
+
+from hart.runtime.backing_services import BACKING_SERVICES
+from hart.runtime.local_files import NON_DATA_ENTRIES, NOT_DATA, is_data_dir_empty
+from supervisor.features.fleet.core.data_states import Leader, Situation
+from supervisor.features.fleet.data.ring_view import RingView
+from supervisor.model.lifecycle.events import UP_STATES, ServiceState
+from supervisor.model.spec.spec import Topology
+from supervisor.model.template_rendering.release import PreparedRelease
+from supervisor.service.instance import Service
+
+
+def get_kind(prepared: PreparedRelease) -> str:
+    """Return the kind of database server, or "". Habitat's packages store their data otherwise."""
+    metadata = prepared.package.metadata
+    is_server = metadata.ident.name in BACKING_SERVICES and metadata.strict_templates
+    return metadata.ident.name if is_server else ""
+
+
+def get_data_dir(service: Service) -> Path:
+    return service.host.root.service(service.name) / "data"
+
+
+def read_inode(service: Service) -> int:
+    try:
+        return get_data_dir(service).stat().st_ino
+    except OSError:
+        return 0
+
+
+def has_data(service: Service, prepared: PreparedRelease) -> bool:
+    """Return whether a service that has started has anything to lose."""
+    if kind := get_kind(prepared):
+        is_cache = kind == "redis" and not (service.run.cfg or {}).get("save")
+        return service.machine.state is ServiceState.READY and not is_cache
+    directory = get_data_dir(service)
+    for parent, children, names in os.walk(directory):
+        children[:] = set(children).difference(NON_DATA_ENTRIES)
+        paths = (str(Path(parent, name).relative_to(directory)) for name in names)
+        if any(not NOT_DATA.match(path) for path in paths):
+            return True
+    return False
+
+
+def observe(
+    view: RingView,
+    service: Service,
+    prepared: PreparedRelease,
+    config: Mapping[str, Any],
+    *,
+    has_found_no_backup: bool,
+) -> Situation:
+    local, kind = view.records.get(view.name), get_kind(prepared)
+    has_leader = service.spec.topology is Topology.LEADER
+    serving = view.host.census.serving_members(view.group)
+    own_backups = config.get("backup") if kind == "postgresql" else None
+    return Situation(
+        kind=kind,
+        is_replicated=has_leader and prepared.templates.uses_founder,
+        has_several_hosts=view.has_several_hosts,
+        declares_separate_data=view.settings.is_separate,
+        has_backups=view.name in view.declaration.backups.services,
+        restores_itself=isinstance(own_backups, Mapping) and bool(own_backups.get("restore")),
+        known=view.known,
+        holders=view.list_holders(),
+        leader=_observe_leader(view, service) if has_leader else Leader.OTHER,
+        has_serving_peer=any(member.sys.member_id != view.own_id for member in serving),
+        is_assigned=view.is_assigned(view.own_id),
+        is_running=service.machine.state in UP_STATES,
+        is_empty=is_data_dir_empty(get_data_dir(service)),
+        held=local.held,
+        has_same_directory=local.inode == read_inode(service),
+        staged=local.staged,
+        has_begun_move=local.has_begun_move,
+        has_found_no_backup=has_found_no_backup,
+        is_accepted=local.is_accepted,
+    )
+
+
+def _observe_leader(view: RingView, service: Service) -> Leader:
+    leases, group = view.host.leases, service.spec.service_group
+    if leases.token(group) is not None:
+        return Leader.FOUNDER if leases.is_founder(group) else Leader.THIS_HOST
+    leader = leases.leader(group)
+    report = view.read_reports(view.name).get(leader[0]) if leader is not None else None
+    is_holder = report is not None and report.holds_known and report.known == view.known
+    return Leader.HOLDER if is_holder else Leader.OTHER

@@ -1,0 +1,69 @@
+"""Tell the operator why a service waits for its data, and what a restore has lost."""
+
+from __future__ import annotations
+
+from typing import assert_never
+
+from steadlib.listing import summarize_names
+from supervisor.base import clock
+from supervisor.features.fleet.core.data_states import Situation, Verdict
+from supervisor.model.backups.tasks import RestorePoint
+from supervisor.service.data.guard import DataObstacle
+
+
+def describe_restore(point: RestorePoint) -> str:
+    source = "PostgreSQL's log" if point.is_from_log else f"backup {point.backup_id}"
+    moment = clock.format_timestamp(point.at)
+    return f"restored from {source} as of {moment}; any later writes are lost"
+
+
+def describe_obstacle(
+    verdict: Verdict, seen: Situation, problem: str, service: str, hostname: str
+) -> DataObstacle | None:
+    """Return the obstacle of a verdict. `problem` is the last error of the work that it needs."""
+    contents = "empty" if seen.is_empty else "with this host's outdated copy"
+    accept = f"to start {contents}: stead --on {hostname} svc accept-data {service}"
+    holders = summarize_names([holder.name for holder in seen.holders])
+    match verdict:
+        case Verdict.START:
+            return None
+        case Verdict.SWITCH | Verdict.SET_ASIDE:
+            return _describe_work("is switching to other data", problem, f"stead why {service}")
+        case Verdict.FETCH:
+            advice = f"fix that, or give the role back to {holders}"
+            return _describe_work(f"is copying its data from {holders}", problem, advice)
+        case Verdict.RESTORE:
+            work = "is restoring its newest backup" if seen.known else "is looking for a backup"
+            advice = (
+                f"fix that, or choose a backup with stead restore --service {service}; {accept}"
+            )
+            return _describe_work(work, problem, advice)
+        case Verdict.AWAIT_LEADER:
+            return DataObstacle("is waiting for a leader that has the restored data")
+        case Verdict.SUPERSEDED:
+            return DataObstacle("is stopped, because its data has moved on", accept)
+        case Verdict.HELD_ELSEWHERE:
+            advice = "start that host, or remove it from the file if it is lost"
+            if seen.reachable_holders:
+                advice = 'give the role to only one host, or replicate with topology = "leader"'
+            reason = f"does not start without its data, which is on {holders}"
+            return DataObstacle(reason, f"{advice}; {accept}", needs_operator=True)
+        case Verdict.LOST:
+            return _describe_loss(seen, service, accept)
+        case _:
+            assert_never(verdict)
+
+
+def _describe_work(work: str, problem: str, advice: str) -> DataObstacle:
+    if problem:
+        return DataObstacle(f"{work}, which fails: {problem}", advice, needs_operator=True)
+    return DataObstacle(work)
+
+
+def _describe_loss(seen: Situation, service: str, accept: str) -> DataObstacle:
+    reason = "has had data, but no reachable host has it and there is no backup"
+    advice = f"start its former host; {accept}"
+    if seen.has_begun_move and seen.has_backups:
+        reason = "has lost contact with the host from which it was copying its data"
+        advice = f"start that host, or run stead restore --service {service} --at latest"
+    return DataObstacle(reason, advice, needs_operator=True)

@@ -1,0 +1,372 @@
+"""Give one service of this host its data, and keep it from running with any other.
+
+core/data_states.py returns a *verdict*, and this module carries it out:
+
+- Data is *staged* beside the data directory, from a backup or from another host.
+- It then becomes the latest *generation*, which is one write to a host's disk. Before that write, a
+  failure has changed nothing. After it, every host completes its part by itself.
+- The host stops the service, and *switches* to the staged data. The replaced data is kept.
+"""
+
+from __future__ import annotations
+
+import secrets
+from collections.abc import Callable, Mapping
+from functools import partial
+from math import inf
+from typing import Any, Final, assert_never
+
+from msgspec.structs import replace
+
+from steadlib.errors import ConflictError, NotFoundError
+from supervisor.api.host import Host
+from supervisor.base import clock
+from supervisor.base.control.client import ProgressCallback, ignore
+from supervisor.features.fleet.core.data_reports import (
+    FIRST_GENERATION,
+    CopyOffer,
+    CopyRequest,
+    DataReport,
+    Generation,
+    choose_next_number,
+)
+from supervisor.features.fleet.core.data_states import SQL_SERVERS, Situation, Verdict, decide
+from supervisor.features.fleet.data import observer
+from supervisor.features.fleet.data.backups import ServiceBackups, find_login, read_location
+from supervisor.features.fleet.data.handover import Handover
+from supervisor.features.fleet.data.obstacles import describe_obstacle, describe_restore
+from supervisor.features.fleet.data.ring_view import RingView, Target
+from supervisor.features.fleet.data.worker import Activity, run_task
+from supervisor.model.backups.tasks import FetchCopy, RestorePoint, Stage, Switch
+from supervisor.model.lifecycle.events import Event, ServiceState
+from supervisor.model.template_rendering.release import PreparedRelease
+from supervisor.service.data.guard import DataObstacle
+from supervisor.service.instance import Service
+
+TRANSFER_RETRY_S: Final = (2.0, 300.0)
+HANDOVER_RETRY_S: Final = (15.0, 3600.0)  # Each attempt may stop the service.
+POLL_S: Final = 0.1  # The interval between steps while a service is stopping.
+WAIT_POLL_S: Final = 1.0
+STOP_AGAIN_S: Final = 5.0
+
+
+class ServiceData:
+    """The data of the service `name`, which need not be loaded on this host."""
+
+    def __init__(
+        self, host: Host, name: str, read_view: Callable[[], RingView], wake: Callable[[], None]
+    ) -> None:
+        self._host, self._name, self._read_view, self._wake = host, name, read_view, wake
+        self._service_name = name.partition(".")[0]
+        self.backups = ServiceBackups(host, name, wake)
+        self._transfer = Activity(host, self._service_name, wake, TRANSFER_RETRY_S)
+        self._handing_over = Activity(host, self._service_name, wake, HANDOVER_RETRY_S)
+        self._handover: Handover | None = None
+        self._request: CopyRequest | None = None
+        self._starting: tuple[PreparedRelease, Mapping[str, Any]] | None = None
+        self._has_found_no_backup = False
+        self._is_restoring = False  # Whether an operator's restore is using the staging area.
+        self._stop_requested_at = -inf
+
+    @property
+    def service(self) -> Service | None:
+        return self._host.services.get(self._service_name)
+
+    def close(self) -> None:
+        self.backups.stop()
+        self._transfer.cancel()
+        self._handing_over.cancel()
+
+    def build_report(self, view: RingView) -> DataReport:
+        local = view.records.get(self._name)
+        return DataReport(
+            known=local.known,
+            holds_known=local.known is not None and local.held == local.known,
+            staged=local.staged,
+            request=self._request,
+            offer=self._handover.offer if self._handover else None,
+            offer_problem=self._handing_over.problem,
+            backup=self.backups.report,
+        )
+
+    # --- Decisions
+
+    def admit(self, prepared: PreparedRelease, config: Mapping[str, Any]) -> DataObstacle | None:
+        """Return why the service must not start now, or None."""
+        self._starting, view = (prepared, config), self._read_view()
+        self._wake()
+        if (seen := self._observe(view)) is None:
+            return None
+        obstacle = self._find_obstacle(view, seen)
+        if obstacle is None:
+            self._adopt(view, seen)
+        return obstacle
+
+    def step(self, view: RingView) -> float:
+        """Act once, and return the monotonic time of the next step."""
+        local, service = view.records.get(self._name), self.service
+        if view.known != local.known:
+            view.records.save(self._name, known=view.known)
+        self._step_handover(view)
+        seen, due_at = self._observe(view), inf
+        if service is None or seen is None:
+            self._transfer.cancel()
+            self._request = None
+            if service is not None and service.preparation.data_obstacle is not None:
+                service.preparation.retry()
+        else:
+            due_at = self._step_service(view, service, seen)
+        is_usable = seen is None or self._find_obstacle(view, seen) is None
+        backup_at = self.backups.step(view, service, has_usable_data=is_usable)
+        retries = (self._transfer.retry_at, self._handing_over.retry_at)
+        return min(due_at, backup_at, *(time for time in retries if time > clock.now()))
+
+    def _get_release(self) -> tuple[PreparedRelease, Mapping[str, Any]] | None:
+        if (service := self.service) is None:
+            return None
+        run = service.run
+        is_held = service.preparation.data_obstacle is not None
+        if run.prepared is None or run.rendering is None or is_held:
+            return self._starting
+        return run.prepared, run.rendering.context["cfg"]
+
+    def _observe(self, view: RingView) -> Situation | None:
+        """Return the situation, or None if there is no service whose data needs protection."""
+        service, release = self.service, self._get_release()
+        if service is None or release is None or view.settings.is_disposable:
+            return None
+        seen = observer.observe(
+            view, service, *release, has_found_no_backup=self._has_found_no_backup
+        )
+        # Without a fleet file, nothing could say that other kinds of data are disposable.
+        return seen if "." not in self._name or seen.kind in SQL_SERVERS else None
+
+    def _find_obstacle(self, view: RingView, seen: Situation) -> DataObstacle | None:
+        if self._handover is not None and self._handover.is_paused:
+            return DataObstacle(f"is paused while its data moves to {self._handover.target_name}")
+        problem = self._transfer.problem
+        if seen.source is not None and (report := self._read_source_report(view)) is not None:
+            problem = problem or report.offer_problem
+        return describe_obstacle(
+            decide(seen), seen, problem, self._service_name, view.host.sys.hostname
+        )
+
+    def _adopt(self, view: RingView, seen: Situation) -> None:
+        """Record that the data directory belongs to the latest generation from now on."""
+        assert self.service is not None
+        changes = {"held": seen.known or FIRST_GENERATION, "known": seen.known}
+        inode = observer.read_inode(self.service)
+        view.records.save(self._name, inode=inode, has_begun_move=False, **changes)
+
+    def _step_service(self, view: RingView, service: Service, seen: Situation) -> float:
+        obstacle, preparation = self._find_obstacle(view, seen), service.preparation
+        if preparation.data_obstacle not in (None, obstacle):
+            preparation.retry()
+        if not self._is_restoring:
+            self._carry_out(view, service, seen)
+        if obstacle is None:
+            if seen.is_running or service.spec.is_job:
+                self._note_data(view, service, seen)
+            return inf
+        if self._is_stopped():
+            return clock.now() + WAIT_POLL_S
+        is_starting = service.machine.state is ServiceState.WAITING and seen.is_empty
+        if not is_starting and clock.now() >= self._stop_requested_at + STOP_AGAIN_S:
+            self._stop_requested_at = clock.now()
+            service.send(Event.RESTART, f"the service {obstacle.reason}")
+        return clock.now() + (WAIT_POLL_S if is_starting else POLL_S)
+
+    def _note_data(self, view: RingView, service: Service, seen: Situation) -> None:
+        release = self._get_release()
+        if seen.known is None and release is not None and observer.has_data(service, release[0]):
+            seen = replace(seen, known=FIRST_GENERATION)
+        # A running service keeps the generation and the directory with which it was admitted.
+        if seen.held is None or seen.is_separate:
+            self._adopt(view, seen)
+        is_accepted = seen.is_accepted and service.machine.state is not ServiceState.READY
+        view.records.save(self._name, known=seen.known, is_accepted=is_accepted)
+
+    def _is_stopped(self) -> bool:
+        """Return whether no process uses the data, and none can start without being admitted."""
+        if (service := self.service) is None:
+            return True
+        state, is_held = service.machine.state, service.preparation.data_obstacle is not None
+        is_idle = state is ServiceState.DOWN or (state is ServiceState.WAITING and is_held)
+        return is_idle and service.are_extra_processes_down and not service.overlap.has_old_instance
+
+    def _carry_out(self, view: RingView, service: Service, seen: Situation) -> None:
+        verdict, is_held = decide(seen), service.preparation.data_obstacle is not None
+        if verdict is not Verdict.FETCH or not is_held:
+            self._request = None
+        match verdict:
+            case Verdict.SWITCH | Verdict.SET_ASIDE:
+                if self._is_stopped():
+                    self._transfer.ensure(seen.known, partial(self._switch, view, seen, verdict))
+            case Verdict.FETCH:
+                if is_held:  # Only a service that is ready to start may stop its predecessor.
+                    self._step_fetch(view, seen)
+            case Verdict.RESTORE:
+                if is_held:
+                    inputs = (verdict, view.declaration.backups)
+                    self._transfer.ensure(inputs, partial(self._restore_newest, view, seen))
+            case (
+                Verdict.START
+                | Verdict.AWAIT_LEADER
+                | Verdict.HELD_ELSEWHERE
+                | Verdict.LOST
+                | Verdict.SUPERSEDED
+            ):
+                self._transfer.cancel()
+            case _:
+                assert_never(verdict)
+
+    async def _switch(self, view: RingView, seen: Situation, verdict: Verdict) -> None:
+        assert seen.known is not None
+        is_staged = verdict is Verdict.SWITCH
+        task = Switch(
+            service=self._service_name,
+            kind=seen.kind,
+            generation=seen.known.number,
+            has_staged_data=is_staged,
+        )
+        former = await run_task(self._host, task)
+        inode = observer.read_inode(self.service) if self.service else 0
+        view.records.save(
+            self._name, held=seen.known if is_staged else None, staged="", inode=inode
+        )
+        kept = f"; its former data is in {former}" if former else ""
+        message = f"the data was {seen.known.origin}{kept}"
+        self._host.journal.write("service", self._service_name, message, level="warning")
+
+    # --- Restores
+
+    def _build_stage(self, view: RingView, kind: str) -> Stage:
+        location = read_location(self._host, view.declaration.backups, self._name)
+        return Stage(service=self._name, kind=kind, location=location)
+
+    async def _stage(
+        self, view: RingView, task: Stage, say: ProgressCallback
+    ) -> RestorePoint | None:
+        if not task.dry_run:
+            view.records.save(self._name, staged="")
+        return await run_task(self._host, task, say)
+
+    def _begin_generation(self, point: RestorePoint) -> None:
+        view = self._read_view()
+        number = choose_next_number(view.known, point.newest_generation, clock.wall())
+        generation = Generation(number, secrets.token_hex(8), describe_restore(point))
+        view.records.save(self._name, known=generation, staged=generation.token)
+        self._wake()
+
+    async def _restore_newest(self, view: RingView, seen: Situation) -> None:
+        point = await self._stage(view, replace(self._build_stage(view, seen.kind), at=inf), ignore)
+        is_stateless = point is not None and not (point.has_data or point.newest_generation)
+        if point is None or (is_stateless and seen.known is None):
+            self._has_found_no_backup = True
+        else:
+            self._begin_generation(point)
+
+    async def restore(self, wish: Stage, say: ProgressCallback) -> RestorePoint:
+        """Restore what an operator has chosen. The switch follows in the background."""
+        view, service = self._read_view(), self.service
+        seen = self._observe(view)
+        if service is None or seen is None:
+            cause = f"has not been started on {self._host.sys.hostname}"
+            raise NotFoundError(f"service {self._name}", cause, next="stead fleet status")
+        if self._is_restoring or decide(seen) is Verdict.SWITCH:
+            raise ConflictError(self._name, "is already being restored", next="stead fleet status")
+        task = self._build_stage(view, seen.kind)
+        login = find_login(service) if seen.is_running else None
+        task = replace(wish, kind=task.kind, location=task.location, login=login)
+        self._is_restoring = not wish.dry_run
+        try:
+            if not wish.dry_run:
+                self._request = None
+                self._transfer.cancel()
+                await self._transfer.wait()
+            point = await self._stage(view, task, say)
+            if point is None:
+                raise NotFoundError(self._name, "has no backup", next="stead backup --list")
+            if not wish.dry_run:
+                self._begin_generation(point)
+            return point
+        finally:
+            self._is_restoring = False
+
+    def accept(self) -> str:
+        """Let the service start with what its data directory has, and describe that."""
+        view = self._read_view()
+        seen, report = self._observe(view), self.backups.report
+        stored_number = report.state.newer_generation if report else 0
+        is_outdated = seen is not None and stored_number > (seen.held or FIRST_GENERATION).number
+        obstacle = self._find_obstacle(view, seen) if seen is not None else None
+        if seen is None or not (is_outdated or (obstacle is not None and obstacle.needs_operator)):
+            cause = f"is not waiting for a decision about its data on {self._host.sys.hostname}"
+            raise ConflictError(self._service_name, cause, next=f"stead why {self._service_name}")
+        contents = "an empty directory" if seen.is_empty else "the data that it had"
+        origin = f"begun anew on {self._host.sys.hostname} with {contents}, as an operator chose"
+        generation = seen.known
+        # A new generation would stop the instances that keep the present one.
+        if not any(holder.is_assigned for holder in seen.reachable_holders):
+            number = choose_next_number(seen.known, stored_number, clock.wall())
+            generation = Generation(number, secrets.token_hex(8), origin)
+        self._adopt(view, replace(seen, known=generation))
+        view.records.save(self._name, is_accepted=True)
+        self._wake()
+        return origin
+
+    # --- Moves
+
+    def _read_source_report(self, view: RingView) -> DataReport | None:
+        if (request := self._request) is None:
+            return None
+        return view.read_report(request.source, request.service)
+
+    def _step_fetch(self, view: RingView, seen: Situation) -> None:
+        assert seen.source is not None
+        source_id = seen.source.member_id
+        name = [name for member_id, name in view.iter_holdings() if member_id == source_id][-1]
+        self._request = CopyRequest(source=source_id, service=name, ip=view.get_address())
+        view.records.save(self._name, has_begun_move=True)
+        report = self._read_source_report(view)
+        offer = report.offer if report is not None else None
+        if offer is None or offer.target != view.own_id:
+            self._transfer.cancel()
+        elif offer.copy_id != seen.staged:
+            self._transfer.ensure(offer, partial(self._fetch, view, offer))
+
+    async def _fetch(self, view: RingView, offer: CopyOffer) -> None:
+        view.records.save(self._name, staged="")
+        task = FetchCopy(
+            service=self._name,
+            key=self._host.ring.identity.key.unseal(offer.sealed_key).decode(),
+            ip=offer.ip,
+            port=offer.port,
+            copy_id=offer.copy_id,
+            path=offer.path,
+        )
+        await run_task(self._host, task)
+        view.records.save(self._name, staged=offer.copy_id)
+
+    def _step_handover(self, view: RingView) -> None:
+        local = view.records.get(self._name)
+        is_source = local.known is not None and local.held == local.known
+        target = view.find_target() if is_source and not view.is_assigned(view.own_id) else None
+        if target is None:
+            self._handing_over.cancel()
+        else:
+            self._handing_over.ensure(target, partial(self._hand_over, view, target))
+
+    async def _hand_over(self, view: RingView, target: Target) -> None:
+        def read_report() -> DataReport:
+            return self._read_view().read_report(target.member_id, target.service) or DataReport()
+
+        self._handover = Handover(
+            self._host,
+            view.records,
+            target,
+            read_report=read_report,
+            is_stopped=self._is_stopped,
+            wake=self._wake,
+        )
+        await self._handover.run(view.get_address())

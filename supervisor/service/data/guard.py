@@ -1,0 +1,30 @@
+"""The interface through which a feature keeps a service from running with the wrong data."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from typing import TYPE_CHECKING, Any
+
+from msgspec import Struct
+
+if TYPE_CHECKING:
+    from supervisor.model.template_rendering.release import PreparedRelease
+    from supervisor.service.instance import Service
+
+
+class DataObstacle(Struct, frozen=True):
+    """Why a service must not start. `reason` follows the service's name in a sentence."""
+
+    reason: str
+    next_step: str = ""
+    needs_operator: bool = False
+
+
+class DataGuard:
+    """A guard that lets every service start."""
+
+    def admit(
+        self, service: Service, prepared: PreparedRelease, config: Mapping[str, Any]
+    ) -> DataObstacle | None:
+        """Return None if the service may start now. Otherwise, retry its start when that changes."""
+        return None
