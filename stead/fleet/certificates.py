@@ -94,6 +94,8 @@ def plan_certificates(inputs: Inputs, listing: CertificateList) -> CertificatePl
         sharings=tuple(_plan_sharings(inputs)),
     )
     authority = fleet.certificates or DEFAULT_AUTHORITY
+    # The ring's account at its CA is a secret. It counts as absent if it, or the secret with the
+    # DNS provider's settings, is lost.
     account = secrets.get(ACCOUNT_SECRET) if listing.authority else None
     if {ACCOUNT_SECRET, DNS_SECRET}.intersection(lost_keys):
         account = None
@@ -118,6 +120,8 @@ def plan_certificates(inputs: Inputs, listing: CertificateList) -> CertificatePl
             "change" if account else "add",
             "certificate authority",
             reason,
+            # The operator must confirm a CA that browsers do not trust, or one that affects the
+            # domains of services outside the file.
             is_removal=bool(renewed)
             and (authority in UNTRUSTED_AUTHORITIES or bool(affected.of_other_services)),
         ),
@@ -128,6 +132,7 @@ def plan_certificates(inputs: Inputs, listing: CertificateList) -> CertificatePl
             readers=() if account else state.to_recipients(readers),
             renew=renewed,
         ),
+        # Without that member's control socket, the responding host gets the request.
         contact=contact if contact in inputs.sockets else state.facts.member_id,
     )
 

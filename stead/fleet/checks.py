@@ -1,4 +1,8 @@
-"""Check a fleet file against the ring and the packages, before anything is published."""
+"""Check a fleet file against the ring and the packages, before anything is published.
+
+A *verdict* is a host's report on one group of the file, such as the ports that its package would
+use. The declaration in `state` is the ring's present one, and `declaration` is the new one.
+"""
 
 from __future__ import annotations
 
@@ -40,6 +44,7 @@ def check_references(fleet: FleetFile, state: RingState) -> None:
     specs = {str(spec.service_group): spec for spec in fleet.desired.services.values()}
     running = {name for name, group in state.facts.groups.items() if group.members}
     managed = place_services(state.fleet.declaration, state)
+    # A group outside the file remains only if it has a member that the fleet does not manage.
     groups = specs.keys() | {
         name
         for name in running
@@ -202,6 +207,7 @@ def find_listener(verdict: GroupVerdict) -> tuple[str, set[int]]:
     """Return the address on which a service listens ("" if it may be any), and its ports."""
     config = verdict.default_addresses | loads(verdict.config, thing="configuration")
     ports = set(verdict.ports)
+    # The package could not be read, so the usual key stands in for its exported ports.
     if verdict.unchecked_reason and (port := parse_port(config.get("port"))):
         ports.add(port)
     for key in ADDRESS_KEYS:

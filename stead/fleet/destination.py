@@ -1,8 +1,9 @@
 """Read the selected fleet, and decide how a command reaches its hosts.
 
 - If the file lists hosts as USER@HOST, the command uses SSH.
-- If its only host is `localhost`, the command runs the fleet on this machine. The exception is a
-  production fleet without plans, if a supervisor is installed here or a variable names one.
+- If its only host is `localhost`, the command runs the fleet on this machine. But in the
+  production environment of a file without plans, `localhost` may be a member of an existing ring.
+  The command then asks the supervisor that is installed here or that a variable names, if any.
 - Otherwise the hosts are members of an existing ring, and the command asks one supervisor.
 
 A *selector* is the value of `--env`, which names a fleet file, an environment or both.
@@ -48,7 +49,6 @@ def choose_destination(fleet: FleetFile) -> Destination:
         return Destination.SSH_HOSTS
     if list(fleet.hosts) != [LOCAL_HOST]:
         return Destination.SUPERVISOR
-    # A file without plans and environments may mean a ring's member that has this name.
     may_name_member = not fleet.plans and fleet.environment == PRODUCTION
     if may_name_member and has_ambient_supervisor():
         return Destination.SUPERVISOR

@@ -131,7 +131,7 @@ def choose_electors(
     if state.list_role_keys(service.electors):
         return choose_among_instances(group, state.list_instances(service.electors), state)
     if state.get_group(group).electors:
-        return Choice()
+        return Choice()  # The group has an electorate, so the user needs no advice.
     return Choice(notes=(f"{group} has no listed electors: stead lease electorate {group} HOST…",))
 
 
@@ -160,6 +160,7 @@ def choose_instances(current: set[str], instances: set[str], state: RingState) -
     # A smaller electorate would not grow again when Auto Scaling replaces the missing instance.
     if len(ranked) < min(len(current), INSTANCE_ELECTORS):
         return current
+    # An even number tolerates no more failures than the odd number below it.
     return set(ranked if len(ranked) % 2 else ranked[:-1])
 
 

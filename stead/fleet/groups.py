@@ -119,6 +119,7 @@ def _find_edit(
 
 
 def _choose_text(state: RingState, name: str, verdict: GroupVerdict) -> str:
+    """Return the stored text if it has the same values, so that it need not be sent again."""
     stored = state.get_group(name).config
     return stored if stored and is_same_config(stored, verdict.config) else verdict.config
 
@@ -135,6 +136,7 @@ def _plan_retries(state: RingState, selection: Selection, *, retry: bool) -> Ite
 def _list_remaining_findings(
     state: RingState, edits: Mapping[str, GroupEdit], selection: Selection
 ) -> list[Finding]:
+    """Return the ring's findings, except those that this apply resolves."""
     resolved = set(state.fleet.declaration.list_groups()) - edits.keys()
     for name, treatment in selection.treatments.items():
         if treatment is Treatment.CHANGE or edits[name].is_edited:
@@ -142,6 +144,7 @@ def _list_remaining_findings(
     for change in state.fleet.open_changes:
         if change.id in selection.taken_over:
             resolved.update(change.groups, change.removals)
+    # In a finding about a group or a service, the field `host` has that name.
     return [finding for finding in state.fleet.findings if finding.host not in resolved]
 
 
@@ -205,6 +208,8 @@ class GroupPlanner:
         old_scope = self._state.fleet.declaration.config_scopes.get(group)
         new_scope = self._declaration.config_scopes.get(group)
         has_table = new_scope is not None and new_scope.has_table
+        # `has_table` says whether the file has a [config] table for the group. It is None if Stead
+        # 0.4.0 has applied the file, because that version did not record it.
         return old_scope is not None and old_scope.has_table is None and not has_table
 
     def _plan_spec(self, group: str) -> Iterator[Step]:

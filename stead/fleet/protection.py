@@ -27,6 +27,8 @@ def choose_protection(fleet: FleetFile, state: RingState | None) -> Protection:
     private_network = fleet.private_network
     if private_network is None:
         has_network = state is not None and state.fleet.declaration.protection.private_network
+        # A fleet that cannot have a tunnel may still isolate. One that has had a tunnel gets the
+        # error below, and does not lose its encryption silently.
         private_network = isolate and (is_default or has_network or has_only_ssh_hosts)
     if private_network and not has_only_ssh_hosts:
         raise FormatError(

@@ -105,7 +105,10 @@ def _require_same_hosts(
 
 
 def _align_secrets(ring: Ring, fleet: FleetFile, state: RingState) -> None:
-    """Record which keys of a secret have the same value, although they were stored separately."""
+    """Record which keys of a secret have the same value, although they were stored separately.
+
+    Such keys get the same *stamp*, the time at which a value was set, by which plans compare them.
+    """
     for secret in fleet.secrets.values():
         stored = {key: state.get_group(key.group).secrets.get(key.key) for key in secret.keys}
         (source, original), *others = stored.items()

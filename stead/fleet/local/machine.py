@@ -168,7 +168,7 @@ class LocalMachine:
 
     def stop_orphans(self) -> bool:
         """Stop the servers whose directory was deleted, and return whether there were any."""
-        deleted = f"{self.directory.resolve()} (deleted)"
+        deleted = f"{self.directory.resolve()} (deleted)"  # This is how /proc shows it.
         pids = procfs.find_live_processes(partial(is_server_in, deleted))
         if pids:
             say(f"stopping the fleet whose state was deleted from {self.directory}")
@@ -194,7 +194,7 @@ class LocalMachine:
 class LocalDepot:
     """The depot of a fleet on this machine."""
 
-    authority = ""
+    authority = ""  # It serves plain HTTP on loopback, so it has no CA certificate.
 
     def __init__(self, machine: LocalMachine) -> None:
         self._machine = machine

@@ -84,6 +84,7 @@ def plan_former_readers(
     if not removed:
         return Planned(notes=tuple(notes))
     reader = find_reader_of_all(inputs, access.facts.secrets)
+    # An unlocked ring changes readers only through a reader's control socket.
     can_use_reader = state.facts.is_locked or reader in inputs.sockets
     keys = [
         key

@@ -80,6 +80,7 @@ def list_managed_readers(inputs: Inputs, access: GroupAccess) -> set[str]:
     readers = {reader for secret in facts.secrets.values() for reader in secret.readers}
     admitted = {reader for secret in facts.secrets.values() for reader in secret.admitted}
     instances = {reader for reader in admitted if reader in state.members}
+    # The header marks the rules that `stead apply` has written. Others are an operator's.
     has_own_rules = facts.rules.startswith(RULES_HEADER)
     if state.facts.has_role_key:
         # A reader that is neither a member nor a former instance is a role's key.
@@ -88,11 +89,13 @@ def list_managed_readers(inputs: Inputs, access: GroupAccess) -> set[str]:
         return keys if has_foreign_rules else keys | instances
     if access.rules:
         return instances - {facts.rules_author}
+    # In an unlocked ring, the file leaves the rules alone if it declares no secret of the group.
     manages_rules = bool(access.declared_keys) or state.facts.is_locked
     return instances if has_own_rules and manages_rules else set()
 
 
 def plan_returning_instances(inputs: Inputs, access: GroupAccess) -> Planned[AllowInstances]:
+    """Plan to admit the instances that were removed as readers, and whose role has access again."""
     state = inputs.state
     returning = sorted(list_entitled_instances(inputs, access).intersection(access.facts.excluded))
     # Without a change of the rules, a removed instance may have been removed by an operator.

@@ -60,6 +60,7 @@ def find_reader_of_all(inputs: Inputs, secrets: Mapping[str, SecretFacts]) -> st
 
 
 def _follows_roles(access: GroupAccess, key: str, secret: SecretFacts) -> bool:
+    # In a locked ring, the readers of this secret may run the group.
     if key == PERMIT_SECRET and not access.declared_keys and not access.role_keys:
         return False  # Listed hosts get their permits from the declaration.
     return not secret.is_restricted
@@ -83,6 +84,7 @@ def _report_unreadable(
         cause = "cannot change, because no host that reads the secrets is reachable"
         obstacle = UnavailableError(f"readers of {group}", cause, next=advice)
         return Planned(obstacles=(obstacle,))
+    # No configuration refers to a certificate, but the reverse proxy needs it all the same.
     needed = [
         key for key, secret in secrets.items() if secret.is_used or is_certificate_secret(key)
     ]

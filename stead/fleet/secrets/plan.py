@@ -53,9 +53,9 @@ class SecretPlan(Struct, frozen=True, kw_only=True):
     """The actions for a file's secrets, by the time at which they run."""
 
     inputs: Inputs
-    unused_values: tuple[StoreValue, ...]
+    unused_values: tuple[StoreValue, ...]  # Phase 1 above, like the consents for `new_hosts`.
     new_hosts: tuple[AddHosts, ...]
-    follow_ups: tuple[FollowUp, ...]
+    follow_ups: tuple[FollowUp, ...]  # Phase 2.
     rotations: tuple[RotateSecret, ...]
     removals: tuple[Removal, ...]
     obstacles: tuple[SteadError, ...]  # The reasons why the file cannot be applied.
@@ -89,6 +89,8 @@ def plan_secrets(inputs: Inputs) -> SecretPlan:
     key_obstacles = instance_readers.check_role_keys(inputs, access)
     rotations = combine(rotation.plan_rotation(inputs, name) for name in inputs.rotated_secrets)
     value_planner = ValuePlanner(inputs, access)
+    # In a locked ring, an AWS instance's permit is its access to a generated secret of the group,
+    # so these permits are stored like the file's own secrets.
     values = value_planner.plan(
         inputs.fleet.secrets | instance_readers.list_permits(inputs, access)
     )
@@ -121,8 +123,9 @@ def plan_secrets(inputs: Inputs) -> SecretPlan:
 def _list_replaced_keys(
     inputs: Inputs, value_planner: ValuePlanner, stores: Iterable[StoreValue]
 ) -> dict[str, frozenset[str]]:
-    """Return the keys of each group whose present readers do not matter, as they get a value."""
+    """Return the keys of each group that get a new value, and with it the right readers."""
     keys = [destination.key for store in stores for destination in store.destinations]
+    # A key `is_lost` if no remaining host can read it. Only a rotation can give it new readers.
     for name in inputs.rotated_secrets:
         keys += [key for key in inputs.fleet.secrets[name].keys if value_planner.is_lost(name, key)]
     by_group: dict[str, set[str]] = {group: set() for group in inputs.fleet.reader_roles}
@@ -135,6 +138,7 @@ def _plan_aws_access(
     inputs: Inputs, access: GroupAccess, *, has_new_values: bool
 ) -> Planned[FollowUp]:
     parts: list[Planned[FollowUp]] = [
+        # A returning instance was removed as a reader, and its role has access again.
         instance_readers.plan_returning_instances(inputs, access),
         reader_rules.plan_rules(inputs, access, has_new_values=has_new_values),
     ]
@@ -162,12 +166,14 @@ def _explain_removals(
     removed_hosts = [action for action in removals if isinstance(action, RemoveHosts)]
     notes = list(former_readers.advise_rotation(inputs, removed_hosts))
 
-    def needs_command(action: Removal) -> bool:
+    # Hosts cannot remove readers in a locked ring, which requires an operator's signature, or for
+    # AWS roles, whose rules and keys are not in the declaration.
+    def is_left_to_command(action: Removal) -> bool:
         if inputs.state.facts.is_locked or isinstance(action, RemoveInstances | DeleteRules):
             return True
         return isinstance(action, RemoveHosts) and bool(access[action.group].aws_roles)
 
-    if any(map(needs_command, removals)):
+    if any(map(is_left_to_command, removals)):
         notes.append("removed readers keep their access until stead apply sees the hosts converge")
     return notes
 
@@ -175,6 +181,8 @@ def _explain_removals(
 def _plan_end_of_alerts(inputs: Inputs) -> Planned[StopAlerts]:
     secrets = inputs.state.get_group(SECRETS_GROUP).secrets
     webhook = secrets.get(URL_SECRET_NAME)
+    # A stamp is the time at which a value was set. A webhook with another stamp than the one that
+    # the file has withdrawn was stored by an operator since, and stays.
     stamp = inputs.declaration.withdrawn_webhook_stamp
     if not stamp or webhook is None or webhook.stamp != stamp:
         return Planned()

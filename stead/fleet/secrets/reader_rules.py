@@ -93,6 +93,7 @@ def _are_current(inputs: Inputs, access: GroupAccess, *, has_new_values: bool) -
     author = access.facts.rules_author
     if access.facts.rules != access.rules:
         return False
+    # A new value goes to the keeper, and the rules of another author would not cover it.
     if has_new_values and author != access.keeper:
         return False
     common_readers = _list_common_readers(access)

@@ -80,6 +80,8 @@ def _check_former_keys(inputs: Inputs, name: str) -> tuple[ConflictError, ...]:
     state, keys = inputs.state, inputs.fleet.secrets[name].keys
     stamps = {facts.stamp for key in keys if (facts := inputs.find_secret(key))}
     declared = {*state.fleet.declaration.secret_names, *inputs.declaration.secret_names}
+    # An undeclared key with the same stamp has the same value. `file_keys` are the keys that a
+    # fleet file has set in the configuration that the group runs.
     missed = [
         f"{group}:{key}"
         for group, facts in sorted(state.facts.groups.items())
@@ -126,6 +128,8 @@ def list_next_readers(inputs: Inputs, access: GroupAccess, key: SecretKey) -> fr
         return access.list_first_readers()
     readers = describe_readers(inputs, access)
     departures = rules.judge_departures(readers, declaration, state.members)
+    # Excluded readers are recorded as removed. Leaving ones have lost the group's roles, and
+    # managed ones owe their access to an AWS role's key or rules.
     dropped = set(access.facts.excluded)
     for member_id in rules.list_leaving(readers, declaration):
         if departures.get(member_id) is not Departure.RUNS_BY_HAND:
@@ -134,6 +138,8 @@ def list_next_readers(inputs: Inputs, access: GroupAccess, key: SecretKey) -> fr
     # A forgotten instance is admitted again if it returns and its role still has access.
     dropped.update(reader for reader in secret.admitted if reader not in state.members)
     kept = {reader for reader in secret.readers if reader not in dropped}
+    # A keeper passes values on to AWS instances, by rules that apply only while their author is a
+    # reader.
     if access.keeper and access.facts.rules_author in secret.readers:
         kept.add(access.facts.rules_author)
     instances = access.instances.difference(access.facts.excluded)

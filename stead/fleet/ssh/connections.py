@@ -58,6 +58,7 @@ class Connections(ExitStack):
         self._sessions: dict[str, Ssh] = {}
         self._agents: dict[str, HostConnection] = {}
         self._locks = {entry: threading.RLock() for entry in self.logins}
+        # Only one login at a time may prompt on the terminal.
         self._prompt_lock = threading.Lock()
         self.former_logins: dict[str, Login] = {}  # The hosts that are no longer in the file.
         self.former_members: dict[str, str] = {}  # The entries of some of them, by member ID.
@@ -118,7 +119,7 @@ class Connections(ExitStack):
     def open_member(self, entry: str) -> HostConnection:
         """Return a host's agent, after checking that its supervisor is in the fleet's ring."""
         host = self.open_agent(entry)
-        if host.member_id:
+        if host.member_id:  # An earlier call has identified the host.
             return host
         try:
             ring = host.refresh_ring_status().ring
@@ -224,6 +225,7 @@ class Connections(ExitStack):
         operation = Forward(str(fields.pop("command")), fields, with_parts=on_part is not ignore)
         decode = partial(decode_map, subject="reply")
         host = self.open_member(self.find_entry(target))
+        # A reinstalled host has the same login, but is a new member.
         if MEMBER_ID.fullmatch(target) and target != host.member_id:
             cause = f"is no longer the member {target}"
             raise ConflictError(host.label, cause, next="wait a minute, and apply the file again")
@@ -238,5 +240,6 @@ class Connections(ExitStack):
         except SteadError as error:
             if is_for_ring:  # The error concerns the ring, not the contact.
                 error.thing = error.thing.removeprefix(f"{host.label}: ")
+            # The suggested command is relayed too, so it needs no `ssh HOST sudo` before it.
             error.next = error.next.removeprefix(host.ssh.login.sudo_prefix)
             raise

@@ -1,4 +1,8 @@
-"""Find the database that a fleet's service binds, its host, and the services that use it."""
+"""Find the database that a fleet's service binds, its host, and the services that use it.
+
+A bind's name, such as `postgres`, is the *kind* of its server. An *entry* names a host in [hosts],
+and the *contact* is the host that receives the requests for the whole ring.
+"""
 
 from __future__ import annotations
 
@@ -95,6 +99,7 @@ class FleetDatabases:
                 host = self._open_host(member.member_id)
                 host.refresh_services()
                 instances += [Instance(host, name) for name in names if name in host.services]
+        # Their running jobs must finish first.
         job_scope = {instance.host: services for instance in instances}
         resume = " && ".join(f"stead --on all svc start {name}" for name in services)
         return Application(", ".join(services), instances, job_scope, resume)

@@ -1,4 +1,7 @@
-"""Agent operations that run a fleet's depot with systemd, and grant access to it."""
+"""Agent operations that run a fleet's depot with systemd, and grant access to it.
+
+The *agent* is the process that `stead apply` starts as root on the depot's host.
+"""
 
 from __future__ import annotations
 
@@ -68,6 +71,7 @@ def start_depot(request: StartDepot, channel: Channel) -> DepotAddress:
         asyncio.run(own_depot.add_keys(open_own_client(), request.origin_keys))
     host = f"[{request.address}]" if is_ipv6 else request.address
     url = f"https://{host}:{DEPOT_PORT}"
+    # The supervisor needs this token to report the running releases to the depot.
     if not asyncio.run(is_accepted(read_report_token(ROOT, url))):
         write_report_token(ROOT, url, create_token("read", "10y"))
     return DepotAddress(url, read_authority(TLS_FILE))

@@ -3,6 +3,11 @@
 `prepare` runs before the revision is published. It connects new hosts, adds new groups and moves
 the traffic, so that a new service has its final address from its first start. `finish` runs once
 the hosts follow the revision, and removes what no service uses any more. Both can be repeated.
+
+A network's *peers* are the hosts that have links to each other. A peer becomes a *user* once its
+links are tested, and then reaches the network's groups through the tunnel. The *contact* is the
+host that receives this command's requests, and *receivers* must get a new configuration before the
+command goes on.
 """
 
 from __future__ import annotations
@@ -138,6 +143,7 @@ class SshNetwork:
         serving = [state.get_group(group).serving for group in sorted(self._plan.groups)]
         if any(member in joining for members in serving for member in members):
             say("moving traffic into the private network")
+        # A part of each group moves first, so that the rest serves while that part restarts.
         if first := network_plan.choose_first_movers(joining, serving):
             self._move(users | first, self._entries)
         self._move(users.union(joining), self._entries)
@@ -193,6 +199,8 @@ class SshNetwork:
             remaining = network_rules.with_users(
                 remaining, FLEET_NETWORK, users, sorted(plan.groups)
             )
+        # Leaving hosts are peers that the file no longer needs. Idle ones run a tunnel without a
+        # network.
         unused = plan.leaving | plan.idle
         writer = self._build_writer(unused)
         writer.write(config, remaining)
@@ -203,6 +211,7 @@ class SshNetwork:
             try:
                 host = self._connections.open_member(entries[member_id])
                 host.refresh_services()
+                # A reinstalled host has the same login, but is another member.
                 if host.member_id == member_id:
                     tunnels.unload_unused([host], remaining)
             except SteadError as error:

@@ -3,6 +3,10 @@
 The network is called `FLEET_NETWORK`. Its peers and users are the listed hosts, and its groups are
 those of the declared services. A host that cannot be set up keeps its place, if it has one. Hosts
 are identified by their member IDs.
+
+*Peers* have links to each other. A peer becomes a *user* once its links are tested, and then
+reaches the groups through the tunnel. The *contact* is the host that receives the command's
+requests.
 """
 
 from __future__ import annotations
@@ -86,6 +90,7 @@ def plan_network(
         return NetworkPlan(
             is_turned_off=bool(network.peers),
             leaving=frozenset(network.peers),
+            # Without an address range, Stead has never set up a network with this service.
             idle=frozenset(idle if config.range else ()),
         )
     groups = frozenset(str(item.parse().service_group) for item in declaration.services.values())
@@ -167,4 +172,5 @@ def is_moving(row: ServiceRow, member_id: str, config: NetworkConfig) -> bool:
     has_tunnel_address = host is not None and row.address == host.address
     if has_tunnel_address != bool(get_tunnel_address(config, row.group or "", member_id)):
         return True
+    # `earlier` and `next` are the old and the new instance during an overlap.
     return not row.ready or bool(row.awaits_restart or row.earlier or row.next)

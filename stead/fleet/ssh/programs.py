@@ -1,4 +1,8 @@
-"""Give a fleet's SSH hosts the reverse proxy, the tunnel and `nft`, and upgrade the first two."""
+"""Give a fleet's SSH hosts the reverse proxy, the tunnel and `nft`, and upgrade the first two.
+
+These programs come with Stead, not from a depot. A *survey* is what a script has found on a host,
+which is named by its *entry* in [hosts]. Releases are timestamps, so they compare as strings.
+"""
 
 from __future__ import annotations
 
@@ -130,6 +134,7 @@ class HostPrograms:
         if state is None or not set(group.hosts).issubset(connections.usable):
             return  # The rollout would wait for a host that lacks the release.
         idents = {self._find_newest(PROXY, entry) for entry in group.hosts}
+        # A rollout has one release, so all hosts must have installed the same one.
         if len(idents) != 1 or (ident := idents.pop()) is None:
             return
         if outdated := self._list_outdated(group, ident.rpartition("/")[2]):

@@ -67,6 +67,7 @@ def check_membership(ring: str, surveys: Mapping[str, HostSurvey]) -> None:
         if not survey.ring_keys and (survey.runs_supervisor or survey.system.services):
             raise ConflictError(host, f"has a supervisor outside the ring {ring}", next=advice)
     for host, keys in members.items():
+        # Hosts that share no revision of the ring key have never been in one ring.
         if strangers := [other for other in members if keys.isdisjoint(members[other])]:
             raise ConflictError(
                 f"{host} and {strangers[0]}",

@@ -2,6 +2,9 @@
 
 Every step can be repeated, and nothing is stored on the operator's machine. A host on which a step
 fails is left out of the later steps.
+
+A *survey* is what a script has found on a host, which is named by its *entry* in [hosts]. A host is
+*usable* until a step fails on it. The *contact* receives the requests for the whole ring.
 """
 
 from __future__ import annotations
@@ -153,6 +156,7 @@ class Setup:
         return [entry for entry in self.connections.usable if self.surveys[entry].ring_keys]
 
     def _refuse_second_ring(self, entries: list[str]) -> None:
+        """Raise an error if one of these hosts cannot be asked, and may have the ring's state."""
         known_new = {entry for entry, survey in self.surveys.items() if not survey.ring_keys}
         unknown = set(entries) - known_new - set(self._require_usable())
         rules.refuse_second_ring(self.fleet.name, sorted(unknown))
@@ -178,6 +182,7 @@ class Setup:
         if not new_hosts:
             return
         if holders:
+            # Key names end with their revision, so this host has the newest key.
             source = max(holders, key=lambda entry: max(self.surveys[entry].ring_keys))
         else:
             source = new_hosts.pop(0)

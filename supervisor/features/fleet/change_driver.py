@@ -2,6 +2,7 @@
 
 A *change* applies one edit of the file, with a *step*, a rollout, for each affected group. A *move*
 is one write for a step: to begin it, to record its result, or to cancel or undo it after a failure.
+The move WATCH only lets a running rollout skip the retired hosts that are unreachable.
 
 Every host of a group may make its moves, so a change continues without the host that published it.
 The hosts try in the order of their IDs. If two write at once, the ring keeps one of two rollouts
@@ -81,6 +82,7 @@ class ChangeDriver(HostPart):
         except InputError:
             return None
         content = document.content
+        # The ancestry identifies a revision. The host must have processed this one before it acts.
         is_followed = content.ancestry == self._memory.current.ancestry
         if not content.changes or not is_followed or self._host.ring.departure_reason:
             return None
@@ -151,6 +153,7 @@ class ChangeDriver(HostPart):
                 hint = "revert the edit" if change.has_failed else "apply the file again"
                 obstacle = build_blocked(reason, hint)
             except SteadError as error:
+                # A stale write means that another host was faster, which is no obstacle.
                 if not (isinstance(error, ConflictError) and "stale" in error.data):
                     obstacle = build_blocked(str(error), error.next)
             if obstacle is not None:
@@ -171,6 +174,7 @@ class ChangeDriver(HostPart):
             return self._find_starting_successors(view, progress)
         if move not in (Move.BEGIN, Move.RETURN):
             return None
+        # This host ignores a stored rollout that is older than the state that it runs.
         if reason := host.rollouts.describe_outdated(group):
             return build_blocked(reason, f"stead rollout status {group}")
         if host.rollouts.must_queue_requests(group):
@@ -187,6 +191,7 @@ class ChangeDriver(HostPart):
         """Keep waiting for a lost host until the new ones serve, so that capacity is kept."""
         group = ServiceGroup.parse(progress.step.group)
         rollout = self._host.rollouts.get_rollout(group)
+        # The roster lists the members that the rollout updates.
         roster = {entry.id.hex() for entry in rollout.roster} if rollout is not None else set()
         starting = [
             member.name
@@ -209,6 +214,7 @@ class ChangeDriver(HostPart):
         late = [member.name for member in members if member.is_reachable and not member.is_current]
         if late:
             return build_pending(f"waiting for {summarize_names(late)} to follow the revision")
+        # New hosts of a running group get JOIN_S to become members, so the rollout includes them.
         joining = [
             member.name
             for member in view.list_assigned(group.service)

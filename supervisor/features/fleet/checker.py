@@ -76,6 +76,7 @@ class Checker(HostPart):
             await notifications.wait_until_due()
             notifications.consume_if_due()
             keys = changes.read_changed_keys(host.records.changes)
+            # None means that any record may have changed.
             if keys is not None and not any(key.endswith(ROUND_FACT) for key in keys):
                 continue
             rounds = self._list_rounds()

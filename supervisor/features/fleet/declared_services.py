@@ -92,10 +92,13 @@ class DeclaredServices(DeclaredSpecs):
         self, managed: Managed, group: ServiceGroup, state: RolloutTarget
     ) -> Switch | None:
         states, spec = self._read_states(), managed.spec
+        # If only the state's spec is unknown, the service keeps its own. Without the state's
+        # configuration, it cannot switch yet.
         if (resolved := states.resolve(group, state)) is not None:
             spec, state = resolved.spec, resolved.state
         elif states.find_config(group, state) is None:
             return None
+        # A locked ring must vouch for a spec, unless the service has it or has just had it.
         is_own = spec == managed.spec or hash_text(spec) == managed.former_spec_hash
         if not is_own and not states.may_run_spec(group, spec):
             return None
@@ -146,6 +149,7 @@ class DeclaredServices(DeclaredSpecs):
             return super().switch(service, group, state, reason)
         if (switch := self._find_switch(managed, group, state)) is None:
             return False
+        # `is_starting` makes this host watch a start that no rollout checks.
         is_watched = self._host.rollout_driver.get_role(group) is RolloutRole.SWITCHING
         is_starting = managed.is_starting or not (is_watched or service.serving)
         is_starting |= not parse_spec(switch.spec).should_run  # The stop is watched like a start.
@@ -168,6 +172,7 @@ class DeclaredServices(DeclaredSpecs):
             return False
         release = Ident.parse_full(switch.release) if switch.release is not None else None
         choice = service.records.current.choice
+        # `choice` is the stored release. It has a `fallback_release` while it is on trial.
         if choice is not None and choice.release == release and choice.fallback_release is None:
             release = None  # This keeps the quarantine of a release that has failed on this host.
         service.switch_for_rollout(release, switch.config, switch.config_hash, reason)
@@ -189,12 +194,14 @@ class DeclaredServices(DeclaredSpecs):
             raise NotYetError(subject, f"cannot complete its update: {error}") from None
         if not is_switched:
             raise NotYetError(subject, "is waiting for its update to be saved")
+        # Without a `choice` of release, this is the first start, which needs the group's state.
         if service.records.current.choice is None and self._find_managed(service) is not None:
             state = self._host.rollouts.get_desired_state(group)
             if self._is_awaiting_step(group) or self.find_spec(service, group, state) is None:
                 raise NotYetError(subject, f"is waiting for the configuration of {group}")
 
     def find_destination(self, service: Service) -> ServiceGroup | None:
+        """Return the group into which a service must move, once that group's rollout has begun."""
         declared = self._read_document().content.declaration.services.get(service.name)
         group = declared.parse().service_group if declared is not None else None
         if group is None or group == service.spec.service_group or not self._find_managed(service):
@@ -204,6 +211,7 @@ class DeclaredServices(DeclaredSpecs):
         return group if is_move and not states.is_awaiting_move(group) else None
 
     def list_arriving(self, group: ServiceGroup) -> list[GroupMember]:
+        """Return the members of the former group of a service that is moving into this one."""
         content = self._read_document().content
         move = content.moves.get(str(group))
         if move is None or content.declaration.find_service(str(group)) is None:
@@ -212,11 +220,13 @@ class DeclaredServices(DeclaredSpecs):
         return [member for member in members if self._is_managed_on(member)]
 
     def list_leaving(self, group: ServiceGroup) -> frozenset[str]:
+        """Return the IDs of the members that are losing the service, which rollouts leave out."""
         content = self._read_document().content
         service = content.declaration.find_service(str(group))
         if service is None or self._is_held(content, group.service):
             return frozenset()
         members = [*self._host.census.members(group), *self.list_arriving(group)]
+        # A host has the roles that the file pins to it, and those that it claims with `--role`.
         pinned = {host.member_id: host.roles for host in content.declaration.hosts.values()}
         return frozenset(
             member.sys.member_id
@@ -236,6 +246,7 @@ class DeclaredServices(DeclaredSpecs):
         for step in (step for change in changes for step in change.steps):
             group = ServiceGroup.parse(step.group)
             rollout = self._host.rollouts.get_rollout(group)
+            # The settled mark includes the result of the rollout, if that has ended.
             mark = rollout.settled_mark if rollout is not None else None
             if rollout is None or mark is None or mark.step_id != step.id:
                 continue

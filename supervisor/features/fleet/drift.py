@@ -94,6 +94,8 @@ def list_group_findings(view: FleetView) -> list[Finding]:
 
 
 def _examine_group(view: FleetView, group: str) -> Iterator[Finding]:
+    # A group is UNDONE if it was rolled back from the declared state, and DRIFTED if it differs for
+    # another reason.
     comparison, found = view.compare(group), view.find_step(group)
     version = view.declaration.config_versions.get(group, 0)
     is_about_config = comparison.has_other_config and not comparison.has_other_spec
@@ -105,6 +107,7 @@ def _examine_group(view: FleetView, group: str) -> Iterator[Finding]:
     elif comparison.standing is Standing.UNDONE:
         if found is not None and found[0].has_failed:
             text = _describe_failed_step(*found)
+        # Only hosts with Stead 0.4.0 publish rejections, when they undo a spec.
         elif reason := view.states.rejections.get(group.partition(".")[0]):
             text = f"rolled back: {reason}"
         else:
@@ -117,6 +120,7 @@ def _describe_failed_step(change: ChangeProgress, progress: StepProgress) -> str
     if cause.startswith(f"{progress.step.group} "):
         return f"rolled back: {progress.reason}"
     culprit = cause.partition(" ")[0]
+    # A step `is_ahead` if an unfinished earlier change had already changed the group.
     has_begun = progress.state is not StepState.WAITING or progress.step.is_ahead
     outcome_text = "rolled back" if has_begun else "not changed"
     return f"{outcome_text}, because {culprit} has failed"
@@ -161,6 +165,11 @@ def _describe_return(view: FleetView, progress: StepProgress) -> str:
 def _examine_move(
     view: FleetView, change: ChangeProgress, progress: StepProgress, move: Move
 ) -> Iterator[Finding]:
+    """Yield the finding for a step that is due.
+
+    The move is to BEGIN its rollout, to WATCH the running one, or to CONFIRM the start of a group
+    that no rollout checks.
+    """
     group = progress.step.group
     rollout = view.host.rollouts.get_rollout(ServiceGroup.parse(group))
     if move is Move.WATCH and rollout is not None:
@@ -171,6 +180,7 @@ def _examine_move(
         return
     statuses = view.list_start_statuses(group)
     verdict = judge_start(statuses)
+    # A failed start causes a rollback only if there is something to undo or to hold back.
     has_other_parts = len(change.steps) > 1 or bool(change.change.retained_services)
     may_undo = (has_other_parts or progress.step.may_return) and not change.has_failed
     if move is Move.CONFIRM and verdict.start is Start.FAILING and may_undo:

@@ -3,8 +3,8 @@
 This module reads the ring and writes the electorates. core/electors.py makes the decisions.
 
 - No command needs to be running, and no particular host. The group's leader, its present and
-  declared electors, and the hosts of its service can all write. In a locked ring, only those with
-  a permit for the group can, so the electors need not run the service.
+  declared electors, and the hosts of its service can all write. A locked ring also requires a
+  permit for the group. An elector that does not run the service has none, so the others write.
 - The writers take turns, so that they do not write at the same time. The leader writes at once.
   Each further host waits TURN_S longer for the same decision, and so acts only if the earlier ones
   cannot, as when they run an older version of Stead.
@@ -85,8 +85,10 @@ class FleetElectors(HostPart):
         if not electors.differs(declared, host.leases.list_elector_ids(group)):
             return
         electorate = read_electorate(host, group, declared)
+        # The file's electors are *suspended*, or not followed, after a manual change or the loss of
+        # an elector or the electorate. That can last, so it must not cost a pass over all hosts.
         if electors.explain_suspension(declared, electorate):
-            return  # This can last, so it must not cost a pass over all hosts.
+            return
         ring = build_ring_view(FleetView(host, document), group, electorate)
         decision = electors.decide(declared, electorate, ring)
         if decision is None or own_id not in ring.writers:
@@ -147,6 +149,7 @@ def read_electorate(host: Host, group: ServiceGroup, declared: DeclaredElectors)
     if electorate is None or document is None:
         return ElectorateState(departing=departing)
     # A document's lineage lists the earlier writes that it builds on, but only those of operators.
+    # `seen` has their versions. Nothing is known up to the version `horizon`, so that counts too.
     lineage = document.inherited_lineage
     leader = host.leases.leader(group)
     return ElectorateState(
@@ -170,6 +173,8 @@ def build_ring_view(view: FleetView, group: ServiceGroup, electorate: Electorate
     host, declaration, hosts = view.host, view.declaration, view.hosts
     reachable = [peer for peer in hosts if peer.is_reachable]
     candidates = {*electorate.members, *declaration.electors[str(group)].members}
+    # These hosts have lost the service's role, but have yet to unload it. They stay electors until
+    # then, because only an elector can hand its lease over.
     unloading = set()
     for peer in reachable:
         status = peer.services.get(group.service)
@@ -180,13 +185,15 @@ def build_ring_view(view: FleetView, group: ServiceGroup, electorate: Electorate
     reachable_ids = frozenset(peer.member_id for peer in reachable)
     writers = [member for member in candidates & reachable_ids if may_write(host, group, member)]
     return RingView(
+        # Majorities are counted among these, so a lost host that has left the file is omitted.
         names={
             peer.member_id: peer.name
             for peer in hosts
             if peer.is_reachable or peer.member_id not in declaration.former_hosts
         },
         reachable=reachable_ids,
-        # A host that cannot follow a declaration creates no electorate from another one.
+        # The informed hosts cannot create a rival electorate from another revision, because they
+        # follow this one or can follow none.
         informed=frozenset(
             peer.member_id
             for peer in reachable

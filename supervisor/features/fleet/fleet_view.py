@@ -110,6 +110,7 @@ class FleetView:
         """Return how far each reachable host has come with a group's desired state, by name."""
         parsed = ServiceGroup.parse(group)
         if self.declaration.find_service(group) is None:
+            # The file only configures this group, so no host reports on it, and its members count.
             members = self.host.census.reachable_members(parsed)
             return {member.sys.hostname: CONVERGED for member in members}
         return {
@@ -205,10 +206,11 @@ class FleetView:
             rollout.id == step.id
             or (rollout.target == rollout.base and version == step.config.version)
         )
+        # A step `is_ahead` if an unfinished earlier change had already moved the group.
         if progress.state is StepState.FAILED and not (is_own_rollout or step.is_ahead):
             has_left_base = False  # An operator has changed the group since the failure.
         is_undone = version == step.base_config.version != step.config.version
-        if progress.state is StepState.DONE and is_undone:
+        if progress.state is StepState.DONE and is_undone:  # The other groups must return too.
             progress = replace(progress, state=StepState.FAILED, reason="was rolled back by hand")
         return replace(progress, has_hosts=self.has_hosts(step.group), has_left_base=has_left_base)
 
@@ -216,6 +218,7 @@ class FleetView:
         """Return whether a running group was configured by hand after a step was published."""
         group = ServiceGroup.parse(step.group)
         current = self.states.get_current_config(group)
+        # `newest_version` dates from the step's publication, and an apply sets `is_declared`.
         is_manual = current.version > step.newest_version and not current.is_declared
         return is_manual and bool(self.list_members(group))
 
@@ -264,6 +267,7 @@ class FleetView:
             ),
             removals=tuple(progress.change.list_removals()),
             has_failed=progress.has_failed,
+            # In a locked ring, a step needs its approval, the operator's advance signature.
             is_expired=not progress.has_failed
             and any(
                 self.is_overtaken(step) or not is_approval_usable(self.host, step)
@@ -311,6 +315,7 @@ class FleetView:
             current_spec=self._find_current_spec(group.service),
             current_config=self.states.get_current_config(group),
             earlier_configs=[item for item in configs.list_stored(group) if item.version < version],
+            # An addition, which starts a new group, goes on even if its change has failed.
             is_changing=is_unfinished and (is_addition or not has_failed),
             is_in_failed_change=has_failed,
             is_returning=has_failed and step is not None and step.is_unsettled,

@@ -3,6 +3,10 @@
 core/releases.py lists the possible releases, and the first one that accepts the group's spec and
 configuration is chosen. If a release's package cannot be read, it is chosen unvalidated, and the
 group's hosts validate it before they switch. No package is installed, and no key becomes trusted.
+
+A *draft* is a group as the file would leave it, and a *verdict* is the result of its check. Its
+*scope* is the set of configuration keys that the file owns. A *step* is the rollout that applies
+it.
 """
 
 from __future__ import annotations
@@ -94,6 +98,7 @@ class GroupCheck:
         scope = draft.scope or record.scope
         wanted = WantedGroup(name=name, spec=draft.spec or None, config=verdict.config, scope=scope)
         edit = compare_edit(view, wanted)
+        # A group that was rolled back from these very settings is held until the operator retries.
         is_held = edit.standing is Standing.UNDONE and not edit.is_edited
         keeps_release = verdict.release in (None, str(self._current.release))
         is_only_config = keeps_release and is_same_spec(self._current.spec, wanted.spec)
@@ -141,6 +146,8 @@ class GroupCheck:
             try:
                 metadata = await self._read_package(ident)
             except SteadError as error:
+                # An unreadable package is chosen unvalidated, unless that would hide the rejection
+                # by a better candidate, or it is a missing one that a later candidate can replace.
                 is_optional = ident not in (self._current.release, candidates[-1])
                 if errors or (is_optional and isinstance(error, NotFoundError)):
                     continue
@@ -163,6 +170,7 @@ class GroupCheck:
         if is_bundled(candidate) and not candidate.is_full:
             return None  # No depot has it, and each host has its own release.
         spec = self._spec
+        # The operator delegates the choice to the channel unless each release needs approval.
         is_delegated = spec is not None and follows_channel(spec) and not spec.policy.approve
         if self._host.records.is_locked and not is_delegated:
             return str(release)
@@ -218,6 +226,7 @@ class GroupCheck:
         if self._request.depot_authority:
             depots = depots.with_declared(self._request.depot_url, self._request.depot_authority)
         with TemporaryDirectory(prefix="stead-check-") as directory:
+            # A temporary cache verifies the package, so this host does not trust the file's keys.
             keys = KeyCache(Path(directory, "keys"))
             for entry in depots.keys.list():
                 if entry.kind is KeyKind.SIGNING_PUBLIC:

@@ -36,9 +36,8 @@ from supervisor.model.groups.config import NO_REVISION, ConfigDocument
 from supervisor.model.spec.spec import ServiceGroup
 
 NO_CONFIG = ConfigDocument(NO_REVISION, "")
-OUTSIDE = RolloutTarget(
-    None, NO_REVISION
-)  # The state of a group that its service has yet to enter.
+# The state of a group that its service has yet to enter. NO_REVISION means no configuration.
+OUTSIDE = RolloutTarget(None, NO_REVISION)
 
 
 class ServiceState(Struct, frozen=True):
@@ -92,6 +91,7 @@ class GroupStates:
             return None
         if config.spec or not config.spec_hash:
             return config.spec or self.find_base_spec(group)
+        # An older host has copied this version with only the hash of its spec.
         originals = (item for item in self._host.group_configs.list_all(group) if item.spec)
         return next((item.spec for item in originals if item.spec_hash == config.spec_hash), None)
 
@@ -101,6 +101,7 @@ class GroupStates:
         if (base_spec := self._content.base_specs.get(str(group))) is not None:
             return base_spec
         if name in self.rejections and self._document.spec_changes is not None:
+            # Hosts with Stead 0.4.0 have undone the declared spec, and run the last good one.
             return self._document.spec_changes[name].fallback
         declared_spec = self._find_declared_spec(name)
         is_in_group = declared_spec and parse_spec(declared_spec).service_group == group
@@ -159,6 +160,7 @@ class GroupStates:
         former_group = parse_spec(spec).service_group
         if former_group == group:
             return ServiceState(group, state, spec)
+        # The service has yet to move, so it has the configuration of its former group.
         former = self._host.rollouts.get_desired_state(former_group)
         state = RolloutTarget(state.release or former.release, former.config, former.config_hash)
         return ServiceState(former_group, state, spec)
@@ -217,7 +219,7 @@ class GroupStates:
                 release=state.release, spec=self.find_spec(present, state), config=config.text
             )
             for index, state in enumerate(states)
-            if state not in states[max(0, index - 1) : index]
+            if state not in states[max(0, index - 1) : index]  # Skip a repeated state.
             and (config := self.find_config(present, state)) is not None
         ]
         config = self.get_current_config(group)

@@ -39,6 +39,7 @@ HOSTS_PER_PERMIT: Final = 16  # Each host publishes its whole permit in a fact.
 
 def list_entitled(host: Host, declaration: Declaration) -> dict[str, set[bytes]]:
     """Return the public keys of the pinned hosts by group. A claimed role does not count."""
+    # The permit tables supply the keys of hosts that are missing from the list of members.
     keys = {
         member_id(key).hex(): key
         for group in list_recorded_groups(host.records)
@@ -65,6 +66,7 @@ def _iter_intents(
     entitled = list_entitled(host, declaration)
     entitled |= {former: entitled[group] for group, former in former_groups.items()}
     for group, keys in sorted(entitled.items()):
+        # A claim here is the text by which a permit names a host's public key.
         claims = tuple(sorted(map(claim_key, keys)))
         for start in range(0, len(claims), HOSTS_PER_PERMIT):
             yield Intent(PERMIT_PREFIX + group, allowed=claims[start : start + HOSTS_PER_PERMIT])
@@ -89,6 +91,7 @@ def sign(
 async def record(host: Host, declaration: Declaration, before: Declaration) -> None:
     """Store in the groups' tables who may run them, and whether they follow their channels."""
     entitled, formerly = list_entitled(host, declaration), list_entitled(host, before)
+    # A group is delegated if its hosts may roll out its channel's releases without a signature.
     delegations = {}
     for service in declaration.services.values():
         spec = service.parse()

@@ -87,6 +87,7 @@ class Publication:
             return False
         if any(edit.is_edited for edit in self._edits.values()):
             return False
+        # A document of Stead 0.4.0 stays until the file changes, so that old hosts can follow it.
         if view.document.format < FORMAT:
             return has_same_first_fields(declaration, view.declaration)
         return _select_file_fields(declaration) == _select_file_fields(view.declaration)
@@ -111,6 +112,7 @@ class Publication:
                 hash16(content.id, name.encode())[:STEP_ID_BYTES].hex(),
                 configs[name],
                 releases[name],
+                # A step without hosts gets a change of its own, because it may begin much later.
                 has_hosts=preparation.is_move or next_view.has_hosts(name),
             )
             for name, preparation in preparations.items()
@@ -140,6 +142,7 @@ class Publication:
         return ConfigId(version, declaration.config_hashes.get(name, ""))
 
     def _sign(self, draft: StepDraft) -> StepDraft:
+        """Add the operator's advance signature, which a locked ring requires for the rollouts."""
         host = self._view.host
         if not host.records.is_locked:
             return draft
@@ -207,7 +210,11 @@ class Publication:
         return dict(sorted(moves.items()))
 
     def _list_spec_hashes(self, name: str) -> tuple[str, ...]:
-        """Return the specs to which a group may return: the last declared one, and its bases."""
+        """Return the specs to which a group may return: the last declared one, and its bases.
+
+        In a locked ring, hosts run only specs that the fleet's document vouches for. An operator
+        with fewer rights can write a configuration, so only specs that were vouched for are kept.
+        """
         view, group = self._view, ServiceGroup.parse(name)
         versions = [view.states.get_good_state(group).config_id]
         if (found := view.find_step(name)) is not None:
@@ -231,6 +238,7 @@ class Publication:
             for draft in drafts
             if not is_new_service(view, self._groups[draft.step.group])
         )
+        # A rejection means that hosts with Stead 0.4.0 have undone the declared spec.
         groups.update(name for name in self._groups if name.partition(".")[0] in states.rejections)
         for name in groups - specs.keys():
             group, wanted = ServiceGroup.parse(name), self._groups.get(name)

@@ -116,6 +116,7 @@ async def publish(view: FleetView, request: PublishFleet) -> int:
     host, parent = view.host, view.document
     if request.groups is None:
         groups = first_client.read_groups(view, request.declaration)
+        # That client has stored the configurations itself, but these groups still need a step.
         forced = first_client.list_reconfigured(view, request.declaration)
     else:
         groups, forced = read_groups(view, request), []
@@ -179,12 +180,14 @@ async def begin_steps_without_hosts(host: Host) -> None:
 
 
 def read_groups(view: FleetView, request: PublishFleet) -> dict[str, WantedGroup]:
+    """Return the wanted groups, each with its staged configuration or else its current one."""
     declaration, requests, groups = request.declaration, request.groups or {}, {}
     for name in declaration.list_groups():
         current = view.read_record(name).current_config
         text: str | None = current.values_text
         if name in requests and requests[name].config_hash != hash_text(current.values_text):
             text = view.host.parts[Publisher].find_staged(requests[name].config_hash)
+        # The client stages only texts that the ring lacks, so the ring's has probably changed.
         if text is None:
             raise build_conflict_error(ServiceGroup.parse(name), current.version)
         service = declaration.find_service(name)
@@ -224,6 +227,7 @@ def require_planned_state(view: FleetView, request: PublishFleet, publication: P
 def choose_revision(view: FleetView, declaration: Declaration) -> int:
     """Return a number above every revision that this host or one of the groups has followed."""
     host = view.host
+    # After the ring was restored, this host's memory or a mark may know of a later revision.
     revisions = [view.document.revision, host.parts[Converger].memory.current.revision]
     for name in declaration.list_groups():
         rollout = host.rollouts.get_rollout(ServiceGroup.parse(name))

@@ -39,6 +39,7 @@ class ReleaseSettings:
         if self.schema is None:
             return []
         merged = merge(self.defaults, config)
+        # The `[web]` table has routes for the reverse proxy, unless the package defines that key.
         if has_web_table(merged) and WEB_KEY not in {*self.schema.keys(), *self.defaults}:
             merged = without_web_table(merged)
         return self.schema.check(self.convert(merged))

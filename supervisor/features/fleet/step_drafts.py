@@ -110,6 +110,7 @@ class StepPreparation:
             states.find_config(group, states.get_good_state(group)),
         ]
         newest = self._host.group_configs.current(group)
+        # `is_declared` means that an apply has stored the version, perhaps an interrupted one.
         if newest is not None and newest.is_declared:
             known.append(newest)
         return next((item for item in known if item and self._has_wanted_settings(item)), None)
@@ -133,6 +134,7 @@ class StepPreparation:
         """`release` is the one against which the configuration was validated."""
         is_addition, good_release = self._is_addition(), self._find_good_release()
         rollout = self._host.rollouts.get_rollout(self._group)
+        # A step without a release keeps the group's, which is safe only if that is not changing.
         is_at_rest = (rollout is None or not rollout.open) and not self._inherits_base()
         keeps_release = is_at_rest and not is_addition and release == str(good_release)
         step = GroupStep(
@@ -168,6 +170,7 @@ class StepPreparation:
         if found is None or found[0].is_done:
             return False
         progress = found[1]
+        # A step `is_unsettled` while its rollout or its return is running or still to come.
         is_moved = progress.has_left_base and progress.step.may_return
         return progress.must_return or (is_moved and progress.is_unsettled)
 
@@ -175,11 +178,12 @@ class StepPreparation:
         return self._earlier is not None and self._earlier.step.is_move
 
     def _is_addition(self) -> bool:
+        """Return whether the step starts a group that did not run, which is never undone."""
         wanted, current, earlier = self._wanted, self._current_spec, self._earlier
         if wanted.spec is None:
             return False
         if earlier is not None and earlier.step.is_addition and earlier.state is not StepState.DONE:
-            return True
+            return True  # The group has yet to start successfully.
         if current is None:
             return is_new_service(self._view, wanted)
         return parse_spec(wanted.spec).should_run and not current.should_run and not self.is_move

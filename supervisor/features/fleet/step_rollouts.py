@@ -5,11 +5,13 @@ file, to the edited ones. The version of the configuration includes the spec. Ea
 ordinary rollout of the group, with a *mark* that records the step's state. The group's *good*
 release is the one that it runs, or would return to if its open rollout failed.
 
-- A group with members gets an open rollout, to which freezes, windows and all checks apply.
+- A group with members gets an open rollout, to which freezes, windows and all checks apply. The
+  step is RUNNING until that rollout ends, and then DONE or FAILED.
 - If a group has no members, or will only have stopped ones, there is nothing to check. The step's
-  state then becomes the desired one at once, in a rollout that is already finished.
-- A return is a forward rollout to the step's base. If the old release no longer starts, that
-  rollout is rolled back like any other, so the group keeps serving with the new one.
+  target becomes the desired state at once, in a rollout that is already finished. The step is
+  STARTING until a host sees how the start went, and records DONE or FAILED.
+- A return is a forward rollout to the step's base (RETURNING, then RETURNED). If the old release
+  no longer starts, that rollout is rolled back like any other, and the group STAYS on the new one.
 
 A member takes a *turn* to restart. An *addition* is a step that starts a group which did not run. A
 step is *ahead* if an unfinished earlier edit had already taken the group from its base. Version 0
@@ -73,6 +75,7 @@ class StepRollouts:
             await self._write(finished)
             return
         if previous is not None and self._host.rollouts.get_active_target(self._group) == target:
+            # An open rollout already has this target, so the step adopts it.
             mark = self._build_mark(StepState.RUNNING)
             await self._write(replace(previous, mark=mark, policy=self._choose_policy(spec)))
             return
@@ -81,7 +84,8 @@ class StepRollouts:
         rollout = self._build_open(
             target, RolloutTarget(good_release, *base_config), spec, StepState.RUNNING, step.id
         )
-        if rollout.target == rollout.base:  # This can only revert an unfinished rollout.
+        if rollout.target == rollout.base:
+            # This can only revert an unfinished rollout. `urgent` ignores freezes and windows.
             rollout = replace(rollout, urgent=True)
         elif rollout.policy.approve and rollout.target.release != rollout.base.release:
             reason = f"{release} requires manual approval: stead rollout resume {self._group}"
@@ -100,14 +104,19 @@ class StepRollouts:
             active = host.rollouts.get_active_target(self._group)
             release = (active.release if active is not None else None) or good
             current = self._view.states.get_current_config(self._group)
-            is_foreign = current.is_declared and current.id not in (step.base_config, step.config)
-            if is_foreign and step.base_release is not None:
-                release = Ident.parse_full(step.base_release)  # A concurrent apply has lost.
+            # `is_declared` means that an apply has stored the version. If two applies race, the
+            # ring keeps one revision, but the other one's rollout may already have begun. The
+            # group must not keep the release of that lost apply.
+            own_versions = (step.base_config, step.config)
+            is_from_other_apply = current.is_declared and current.id not in own_versions
+            if is_from_other_apply and step.base_release is not None:
+                release = Ident.parse_full(step.base_release)
             return release if spec is None or (release and release.satisfies(spec.ident)) else None
         ident = Ident.parse(wanted)
         if not ident.is_full:
             newest = await host.depots.fetch_latest(spec.url, ident, channel=spec.channel)
         elif step.is_addition or host.installed_packages.find(ident) is not None:
+            # An addition disturbs no running member, and its hosts retry a missing package.
             newest = ident
         else:
             newest = ident if await host.depots.has_release(spec.url, ident) else None
@@ -153,6 +162,7 @@ class StepRollouts:
         mark = self._build_mark(
             StepState.RETURNING if rollout.open else StepState.RETURNED, own_failure
         )
+        # A return is `urgent`, so that no freeze or window keeps the group in a failed change.
         reason = f"undoing revision {self._change.revision} of the fleet: {cause}"
         await self._write(
             replace(rollout, id=_to_return_id(step), mark=mark, urgent=True, proposal_reason=reason)
@@ -169,6 +179,7 @@ class StepRollouts:
         """Store the step's state in the group's present rollout."""
         rollout = self._previous
         assert rollout is not None
+        # A rollout's `roster` lists the members that it updates. Without one, it checked no start.
         is_started = state is StepState.DONE and not rollout.roster and not rollout.open
         if is_started and rollout.desired.release is None:
             # Later hosts start with the release that the first ones have chosen.
@@ -196,13 +207,14 @@ class StepRollouts:
 
     def _read_spec(self, config: ConfigId) -> ServiceSpec | None:
         """Return the spec of a version, or None if the file only configures the group."""
-        self._read_config_id(RolloutTarget(None, *config))
+        self._read_config_id(RolloutTarget(None, *config))  # This raises if the version is missing.
         if self._view.declaration.find_service(self._step.group) is None:
             return None
         text = self._view.states.find_spec(self._group, RolloutTarget(None, *config))
         return parse_spec(text) if text is not None else None
 
     def _read_config_id(self, state: RolloutTarget) -> ConfigId:
+        """Return the ID of a state's configuration. Raise NotFoundError if this host lacks it."""
         if state.config == 0 and self._step.group in self._view.content.moves:
             return ConfigId(0)
         if (config := self._view.states.find_config(self._group, state)) is None:
@@ -211,10 +223,11 @@ class StepRollouts:
         return config.id if config.version else ConfigId(0)
 
     def _find_good_release(self) -> Ident | None:
+        """Return the good release, from the former group if the service has yet to leave that."""
         good = self._view.states.find_good_service(self._group.service)
-        is_declared = self._view.declaration.find_service(self._step.group) is not None
+        is_in_file = self._view.declaration.find_service(self._step.group) is not None
         return self._view.states.find_good_release(
-            good.group if good and is_declared else self._group
+            good.group if good and is_in_file else self._group
         )
 
     def _needs_turns(self, spec: ServiceSpec | None) -> bool:
@@ -252,6 +265,8 @@ class StepRollouts:
         rollout_id: str,
     ) -> Rollout:
         host, group = self._host, self._group
+        # A step waits for a rollback unless that has halted. The new rollout then treats the
+        # rollback as finished.
         halted = host.rollouts.get_if_rolling_back(group)
         if halted is not None:
             halted = predict_rollback_result(halted, host.rollouts.view(group), wall_s=clock.wall())
@@ -267,6 +282,8 @@ class StepRollouts:
             previous=halted,
             change_id=rollout_id,
         )
+        # `channel_head` is the channel's newest release that the group has dealt with. Recording it
+        # keeps the channel from starting another rollout for the same release.
         if is_newest and _is_newer(target.release, proposal.channel_head):
             proposal = replace(proposal, channel_head=target.release)
         return replace(proposal, target=target, base=base, mark=self._build_mark(state))
@@ -295,6 +312,7 @@ class StepRollouts:
         )
 
     async def _write(self, rollout: Rollout) -> None:
+        # A locked ring accepts the write because the operator has signed the step in advance.
         with building_on(self._step.approval):
             await self._host.proposer.write(rollout, over=self._previous)
         if self._previous is None or self._previous.id != rollout.id:

@@ -5,6 +5,8 @@ The *clients* are the members of the groups that bind the service.
 - If the service is moving to other hosts, the instance is *withdrawn* from its clients' binds, and
   waits for those that restart. A leader is not withdrawn.
 - If no other host is to run it, the instance waits for the clients that are still declared.
+
+A client takes a *turn* to restart, which it publishes in the census while it waits or restarts.
 """
 
 from __future__ import annotations

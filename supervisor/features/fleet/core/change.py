@@ -16,6 +16,9 @@ state in the group's rollout document, so a change needs no controller.
 A group's *base* is the release and configuration that it had before the edit, and its *good* state
 is the result of its last finished rollout. A *move* is what the group's hosts must do next for a
 step. `is_move` is unrelated: it marks a service whose `group` the file has changed.
+
+A step is WAITING, then RUNNING (or STARTING, if no rollout checks its members), then DONE or
+FAILED. An undone step is RETURNING, and then RETURNED, or STAYS if its base no longer works.
 """
 
 from __future__ import annotations

@@ -37,6 +37,8 @@ class GroupRecord(Struct, frozen=True, kw_only=True):
     """What the ring knows about a declared group.
 
     Attributes:
+        scope: The keys that the file owns. Its `has_table` is None if Stead 0.4.0 has applied the
+            file, which then counts as having a `[config]` table.
         declared_spec: None if the file only configures the group.
         declared_config: None if that version is no longer stored.
         current_spec, current_config: What the group runs, or is being rolled out to it.
@@ -91,6 +93,7 @@ def is_edited(record: GroupRecord, spec: str | None, config: str, wanted: Config
         return True
     if is_same_config(declared.text, config):
         return False
+    # With other owned keys, any difference in the text counts as an edit.
     if wanted != record.scope:
         return True
     return not _has_same_owned_values(record, declared, ConfigDocument(NO_REVISION, config))
@@ -115,6 +118,7 @@ def read_table(text: str) -> dict[str, Any]:
 
 def _has_declared_values(record: GroupRecord) -> bool:
     if record.declared_config is None:
+        # The declared version is gone. That is harmless only if the file has no table for it.
         return record.scope.has_table is False
     return _has_same_owned_values(record, record.declared_config, record.current_config)
 

@@ -5,6 +5,9 @@ and keys that were only ever set by hand, are left alone.
 
 A group does not always run the declared version: its change may be unfinished, or rolled back. It
 then still has the keys of earlier files, which the stored versions show.
+
+A group's *scope* lists the keys that the file owns: those of its secrets, and the *implied* ones
+that Stead derives, such as routes. Its `kept` keys are those in `[keep]`.
 """
 
 from __future__ import annotations

@@ -98,6 +98,7 @@ def differs(declared: DeclaredElectors, members: Collection[str]) -> bool:
 
 def explain_suspension(declared: DeclaredElectors, electorate: ElectorateState) -> str:
     """Return why the hosts do not follow the declared electors, or "" if they do."""
+    # `base_version` is the electorate's version when the file was applied, or 0 if there was none.
     if electorate.manual_version > declared.base_version:
         return "an operator has set them by hand"
     if not electorate.departing.isdisjoint(declared.members):
@@ -210,6 +211,7 @@ def find_difference(
         return None
     wait = decision if isinstance(decision, Wait) else Wait(decision.reason)
     kind = wait.kind
+    # `are_instances` means that the electors were chosen among AWS instances, and are not listed.
     if declared.are_instances and kind is Kind.MANUAL:
         if electorate.members:
             return None  # The file names no particular instances, so their successors match it too.

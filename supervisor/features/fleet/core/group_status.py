@@ -48,6 +48,7 @@ def build_group_status(
     ]
     findings = list_findings(replace(declaration, services={name: service}, hosts=listed), involved)
     drift = describe(findings)
+    # In a finding about a group or a service, the field `host` has that name.
     drift += [finding.text for finding in group_findings if finding.host in (group, name)]
     leader = census.leader(group)
     job_releases = {status.job_release for host in involved for status in host.services.values()}

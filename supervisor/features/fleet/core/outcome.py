@@ -80,6 +80,7 @@ def list_findings(declaration: Declaration, hosts: Sequence[FleetHost]) -> list[
 
 
 def _examine_host(declaration: Declaration, host: FleetHost) -> Iterator[Finding]:
+    # A host holds up the command only if it has a role, or can still unload a service.
     is_needed = bool(host.roles or (host.services and host.is_reachable))
     if not (host.is_reachable or is_needed) and host.member_id in declaration.former_hosts:
         text = (
@@ -139,7 +140,7 @@ def judge(subject: str, findings: Sequence[Finding], lasted_s: float) -> ChangeO
     early, late = STATES[findings[0].kind]
     state = late if lasted_s >= PATIENCE_S else early
     undone = [finding for finding in findings if finding.kind is Kind.UNDONE]
-    if undone:
+    if undone:  # A rollback decides the outcome, once nothing else is in progress.
         is_waiting = state in (ChangeState.PENDING, ChangeState.FAILING)
         is_waiting &= findings[0].kind is not Kind.QUEUED  # It is queued behind the failure.
         state = ChangeState.FAILING if is_waiting else ChangeState.ROLLED_BACK

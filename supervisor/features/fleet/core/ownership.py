@@ -85,6 +85,7 @@ def has_settings(current: ServiceSpec, wanted: ServiceSpec) -> bool:
 
 def is_untouched(managed: Managed, current: ServiceSpec) -> bool:
     """Return whether no operator has changed a service's settings."""
+    # During a switch, the spec may already be the new one.
     return managed.switch is not None or has_settings(current, parse_spec(managed.spec))
 
 
@@ -94,6 +95,7 @@ def build_spec(text: str, managed: Managed, current: ServiceSpec) -> ServiceSpec
     if wanted == current and text == managed.spec:
         return current
     previous = parse_spec(managed.spec)
+    # `desired` is up or down. An operator's start or stop holds unless the file changes it.
     if wanted.desired is previous.desired:
         wanted = dataclasses.replace(wanted, desired=current.desired)
     # The host turns this on by itself for a service that has always shared data.

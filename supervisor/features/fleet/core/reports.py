@@ -2,7 +2,7 @@
 
 - A host's *report* names the revision that it follows, and the status of each of its services.
 - Its *obstacles* say why it cannot begin, finish or undo a *step*, the rollout with which an edit
-  of the file reaches one group. Each of these actions is a *move*.
+  of the file reaches one group.
 - Its *rejections* say why a new spec has failed on it. Only a document in format 1, which Stead
   0.4.0 writes, has them.
 
@@ -69,7 +69,7 @@ def _parse_report(body: bytes) -> Report:
 
 
 def read_obstacles(records: Records, member: MemberId) -> dict[str, FleetService]:
-    """Return why a host cannot make the moves that are due, by the IDs of their steps."""
+    """Return why a host cannot begin, finish or undo the steps that are due, by their IDs."""
     fact = records.get(fact_prefix(member) + OBSTACLES_FACT)
     with suppress(InputError):
         if fact is not None and fact.body is not None:
@@ -82,6 +82,7 @@ def read_rejections(records: Records, document: Document) -> dict[str, str]:
 
     Only a host with a permit for the service's group has a say.
     """
+    # A change's `fallback` is the last good spec. Without one, there is nothing to return to.
     changes = {
         name: change for name, change in (document.spec_changes or {}).items() if change.fallback
     }
@@ -93,6 +94,7 @@ def read_rejections(records: Records, document: Document) -> dict[str, str]:
             reasons = unpack(record.body or b"", dict[str, str], UNPACKED_MAX)
             for name, change in changes.items():
                 group = str(parse_spec(change.fallback).service_group)
+                # REJECTIONS_KEY is a shared copy of the facts, which only an unlocked ring has.
                 has_say = record.key == REJECTIONS_KEY or records.may_run(record.author, group)
                 if change.id in reasons and has_say:
                     rejections.setdefault(name, reasons[change.id])
@@ -107,7 +109,8 @@ def _list_unpermitted(
         service = content.declaration.services.get(name)
         if service is not None:
             groups = [str(service.parse().service_group)]
-            if move := content.moves.get(groups[0]):  # The host may not have had its turn yet.
+            # If the file has changed the service's `group`, the host may still be in the old one.
+            if move := content.moves.get(groups[0]):
                 groups.append(str(parse_spec(move.former_spec).service_group))
             if not any(records.may_run(member.announcement.public_key, item) for item in groups):
                 yield name

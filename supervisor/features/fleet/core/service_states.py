@@ -144,6 +144,7 @@ def _classify_assigned(seen: Observation) -> State:
 def _classify_unassigned(seen: Observation) -> State:
     if not seen.is_loaded or not seen.was_managed:
         return State.UNDECLARED
+    # A host unloads nothing that an operator has changed, or that the file's author did not know.
     if not seen.is_removed or not seen.is_untouched:
         return State.ORPHANED
     if seen.is_retained:

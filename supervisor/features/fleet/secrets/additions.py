@@ -62,6 +62,7 @@ async def _share_secret(
         own_key,
         add=added,
         gone=find_terminated_readers(host.ring, group),
+        # An operator has signed the encrypted value, so a locked ring must keep it as it is.
         keeps_data_key=host.records.is_locked,
     )
     revision = config_secret.get_revision(host, group, name)

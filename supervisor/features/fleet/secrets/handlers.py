@@ -49,6 +49,7 @@ def list_admitted(host: Host, group: str, key: str) -> list[sealed.PublicKey]:
     with suppress(InputError):  # An unreadable secret can be replaced.
         if previous := sealed.get_stored_secret(host.records, group, key):
             admitted = previous.list_admitted()
+    # An instance that has proved that it has its role's key counts as admitted too.
     for peer in host.ring.members:
         if role_key.read_proven_key(host, peer):
             admitted.append(peer.announcement.public_key)
@@ -89,6 +90,7 @@ async def copy_secret(host: Host, request: CopyFleetSecret, say: ProgressCallbac
     """Give a key the value of another one, which this host must be able to read."""
     read = partial(sealed.read, host.records, host.ring.identity.key)
     value = read(request.source)
+    # With `only_if_equal`, the copy only gives two equal values the same stamp.
     if request.only_if_equal and read(f"{request.group}/{request.key}") != value:
         return
     secret = sealed.seal(
@@ -109,6 +111,7 @@ async def copy_secret(host: Host, request: CopyFleetSecret, say: ProgressCallbac
 async def consent_to_readers(host: Host, request: ConsentToReaders, _: ProgressCallback) -> None:
     """Keep a consent for the values that are stored now. Remotely, it needs a signed request."""
     group = str(ServiceGroup.parse(request.group))
+    # In an unlocked ring, a token could publish the declaration too, and so obtain the values.
     if request.is_remote and not host.records.is_locked:
         raise config_secret.build_remote_readers_error(host, group)
     public_keys = config_secret.find_public_keys(host, request.member_ids)

@@ -86,6 +86,7 @@ class Removals:
         due = [
             member_id
             for member_id, departure in departures.items()
+            # The removal of an excluded reader is already recorded.
             if departure is Departure.DUE and member_id not in readers.excluded
         ]
         if not due:
@@ -100,6 +101,7 @@ class Removals:
 
     async def _stop_alerts(self, document: Document, previously_due: Mapping[str, float]) -> bool:
         host, stamp = self._host, document.content.declaration.withdrawn_webhook_stamp
+        # With reader rules, AWS instances read the webhook, which leaves it to `stead apply`.
         if not stamp or has_rules(host.ring, SECRETS_GROUP):
             return False
         webhook = sealed.get_stored_secret(host.records, SECRETS_GROUP, URL_SECRET_NAME)
