@@ -17,6 +17,7 @@ EVERYDAY_COMMANDS: Final = {
     "status": "fleet status --check",
     "host remove": "fleet remove-host",
     **{name: f"fleet {name}" for name in ("logs", "run", "releases", "rollback", "open", "down")},
+    **{name: f"fleet {name}" for name in ("backup", "restore")},
     **{
         f"database {name}": f"fleet database {name}"
         for name in ("shell", "dump", "import", "tunnel")

@@ -5,6 +5,7 @@ from typing import Final
 
 from stead.hosts.agent.channel import Channel
 from stead.hosts.agent.commands import PYTHON_MODULE_COMMAND, run_streaming
+from stead.hosts.backups.newest_backup import choose_backup
 from stead.hosts.operations import RunCommand
 from stead.project.agent.backup_and_restore import sources
 from stead.project.agent.probes import RESPONSE_TIMEOUT_S, probe_site
@@ -16,7 +17,6 @@ from stead.project.agent_protocol.operations import (
     ReadSource,
 )
 from stead.project.agent_protocol.replies import ChosenBackup
-from stead.project.backups.lineage import choose_backup
 from steadlib.compat import legacy_text
 from steadlib.errors import EXIT_DIFFERS, ConflictError, SteadError
 from steadlib.local_socket import decode_error

@@ -9,17 +9,20 @@ again resumes.
 from __future__ import annotations
 
 from collections.abc import Sequence
-from contextlib import ExitStack
+from contextlib import ExitStack, suppress
 
 from msgspec import Struct
 from msgspec.structs import replace
 
 from stead.fleet import placement, takeover
+from stead.fleet.backups.plan import describe_transfers
+from stead.fleet.backups.restoration import run_restorations
 from stead.fleet.certificates import fetch_certificates, run_certificate_steps
 from stead.fleet.checks import build_removed_drafts, check_references
 from stead.fleet.commits import Clone, plan_undo
 from stead.fleet.configuration import build_drafts
 from stead.fleet.confirmation import confirm_fleet, show_addresses
+from stead.fleet.data_keys import BackupEntry
 from stead.fleet.fleet_file import FleetFile
 from stead.fleet.implied.complete import complete_file
 from stead.fleet.implied.needs import fetch_needs
@@ -42,12 +45,12 @@ from steadlib.errors import (
 )
 from steadlib.listing import summarize_names
 from supervisor.cli.host.host_plan import DesiredHost
-from supervisor.features.fleet.core.declaration import Declaration
+from supervisor.features.fleet.core.declaration import Declaration, DeclaredBackups
 from supervisor.features.fleet.core.document import FORMAT
 from supervisor.features.fleet.core.outcome import Kind, judge
 from supervisor.features.fleet.core.state import FleetRevision
 from supervisor.features.fleet.core.validation import validate
-from supervisor.features.fleet.messages import AwaitFleet, FleetState, PublishFleet
+from supervisor.features.fleet.messages import AwaitFleet, FleetState, GetFleet, PublishFleet
 from supervisor.features.fleet.planning_messages import RingFacts
 
 
@@ -77,6 +80,7 @@ def apply_to_ring(
 ) -> int:
     state = ring.fetch_state(fleet.aws_roles)
     check_references(fleet, state)
+    fleet = prepare_backups(ring, fleet, state, options, setup)
     releases = find_releases(ring, fleet, state, options, setup, site)
     if releases.steps and not options.dry_run:  # The ring may have changed during a build.
         state = ring.fetch_state(fleet.aws_roles)
@@ -106,7 +110,10 @@ def apply_to_ring(
         for obstacle in plan.secrets.obstacles:
             warn(with_next(obstacle))
     else:
-        revision = run_plan(ring, plan, options, site.network)
+        try:
+            revision = run_plan(ring, plan, options, site.network)
+        finally:
+            plan.notes.extend(report_transfers(ring, plan, options))
         if setup.failures:
             raise joined(setup.failures)
         delete_old_builds(plan, site)
@@ -114,6 +121,17 @@ def apply_to_ring(
             confirm_fleet(ring, fleet, revision, options.wait_s)
             show_addresses(fleet)
     return show_result(plan, setup, revision, options)
+
+
+def report_transfers(ring: Ring, plan: FleetPlan, options: ApplyOptions) -> list[str]:
+    """Show and return what has become of the data, including the writes that were lost."""
+    lines = []
+    if plan.steps and options.wait_s and (plan.state.fleet.data or plan.declaration.backups.place):
+        with suppress(SteadError):
+            lines = describe_transfers(plan.state, ring.send(GetFleet()).data)
+    for line in lines:
+        say(line)
+    return lines
 
 
 def show_plan(plan: FleetPlan, releases: Releases, options: ApplyOptions) -> None:
@@ -134,6 +152,19 @@ def confirm_plan(plan: FleetPlan, options: ApplyOptions) -> None:
         raise build_too_old_error()
     if not options.yes:
         confirm(plan.steps, can_prompt=options.can_prompt)
+
+
+def prepare_backups(
+    ring: Ring, fleet: FleetFile, state: RingState, options: ApplyOptions, setup: HostSetup
+) -> FleetFile:
+    if not fleet.backups.place:
+        return fleet
+    from stead.fleet.backups.preparation import BackupPreparation  # This import is slow.
+
+    rotated, is_dry_run = options.rotated_secrets, options.dry_run
+    return BackupPreparation(
+        ring, fleet, state, setup, rotated_secrets=rotated, is_dry_run=is_dry_run
+    ).run()
 
 
 def find_releases(
@@ -243,6 +274,7 @@ def run_plan(
     secrets = SecretRunner(ring, plan.secrets, log)
     secrets.prepare(can_prompt=options.can_prompt)
     run_certificate_steps(ring, plan.certificates, log)
+    run_restorations(ring, plan.restorations, log)
     if network is not None:
         network.prepare()
     revision = publish(ring, plan, options) if can_publish else plan.state.fleet.revision
@@ -296,6 +328,7 @@ def publish_depot(
     """
     hosts = {entry: fleet.hosts[entry] for entry in setup.member_ids.keys() | set(fleet.ssh_hosts)}
     bare = replace(fleet, hosts=hosts, services={}, plans={}, secrets={}, desired=DesiredHost())
+    bare = replace(bare, backups=BackupEntry(), declared_backups=DeclaredBackups(), saved={})
     bare_options = replace(options, wait_s=0, rotated_secrets=(), builds=BuildOptions())
     code = apply_to_ring(ring, bare, bare_options, setup, site)
     error = UnavailableError(

@@ -34,13 +34,14 @@ def build_reference(key: SecretKey) -> dict[str, str]:
 
 
 def list_secret_keys(fleet: FleetFile, group: str) -> list[SecretKey]:
-    return [key for key in fleet.secret_keys if key.group == group != SECRETS_GROUP]
+    return [key for key in fleet.secret_keys if key.group == group and key.is_configured]
 
 
 def build_scopes(fleet: FleetFile, state: RingState) -> dict[str, ConfigScope]:
     """Return which keys the file owns, for each group that it configures."""
     tables = {str(group): group for group in fleet.desired.config}
-    groups = {*tables, *fleet.implied_values, *(key.group for key in fleet.secret_keys)}
+    groups = {*tables, *fleet.implied_values}
+    groups.update(key.group for key in fleet.secret_keys if key.is_configured)
     groups.discard(SECRETS_GROUP)
     scopes = {
         name: ConfigScope(

@@ -14,9 +14,10 @@ from hart.config.secret_reference import RING, references
 from stead.fleet.alerts import WEBHOOK_KEY
 from stead.fleet.aws_roles import parse_aws_role
 from stead.fleet.configuration import read_config
+from stead.fleet.data_keys import format_location
 from stead.fleet.electors import choose_instances
 from stead.fleet.fleet_file import HOST, NAME, to_variable
-from stead.fleet.placement import list_pinned, place_services
+from stead.fleet.placement import list_pinned
 from stead.fleet.ring import Ring, RingState
 from stead.fleet.secrets.inputs import render_rule
 from stead.fleet.sites import TRAFFIC_KEY
@@ -29,6 +30,7 @@ from supervisor.features.fleet.core.comparison import without_keys
 from supervisor.features.fleet.core.declaration import (
     ConfigScope,
     Declaration,
+    DeclaredData,
     DeclaredHost,
     DeclaredService,
     DeclaredSite,
@@ -175,6 +177,8 @@ def export_settings(declaration: Declaration, state: RingState) -> dict[str, obj
         "users": list(declaration.users),
         "alerts": WEBHOOK_KEY in declaration.secret_names or (has_alerts and bool(senders)),
         "certificates": declaration.certificates,
+        "backup-to": format_location(place) if (place := declaration.backups.place) else "",
+        "backup-at": declaration.backups.schedule,
     }
     exported: dict[str, object] = {key: value for key, value in settings.items() if value}
     protection = declaration.protection
@@ -202,10 +206,6 @@ def export_site(spec: ServiceSpec, declaration: Declaration, state: RingState) -
     }
     if site.domains:
         keys[TRAFFIC_KEY] = spec.policy.traffic_check.value
-    needs = declaration.needs.get(spec.name)
-    hosts = place_services(declaration, state)[spec.name]
-    if site.domains and needs is not None and needs.local_files and len(hosts) > 1:
-        keys["separate-data"] = True
     for rule in ("canonical-domain", "allow-from"):
         keys[rule] = read_implied(declaration, state, PROXY_GROUP, "sites", spec.name, rule)
     return {key: value for key, value in keys.items() if value is not None}
@@ -217,6 +217,9 @@ def export_service(
     roles = list(declaration.services[spec.name].roles)
     table = {**get_non_default_fields(spec), "roles": roles}
     table |= export_site(spec, declaration, state)
+    data = declaration.data.get(spec.name, DeclaredData())
+    flags = {"disposable-data": data.is_disposable, "separate-data": data.is_separate}
+    table |= {key: True for key, is_set in flags.items() if is_set}
     if declaration.protection.isolate:
         table["isolate"] = spec.isolate
     voters = set(state.get_group(spec.service_group).electors)

@@ -17,6 +17,14 @@ from hart.keys.format import PublicSigningKey, parse_key
 from hart.toml import loads
 from stead.environments import PRODUCTION
 from stead.fleet.aws_roles import AWS_KEYS, AwsRole, parse_aws_role
+from stead.fleet.data_keys import (
+    BACKUP_KEYS,
+    DATA_KEYS,
+    BackupEntry,
+    DataEntry,
+    parse_backups,
+    parse_data,
+)
 from stead.fleet.environments import select_environment
 from stead.fleet.plan_source import PlanSource, parse_plan
 from stead.fleet.sites import (
@@ -33,6 +41,7 @@ from steadlib.cli.file_arguments import read_argument_text
 from steadlib.errors import FormatError, SteadError
 from steadlib.fields import Fields
 from steadlib.limits import HOST_FILE_MAX, KEY_TEXT_MAX, TOML_MAX
+from steadlib.messages import from_plain
 from steadlib.spelling import did_you_mean, find_nearest
 from supervisor.cli.host.host_file import read_host_file
 from supervisor.cli.host.host_plan import (
@@ -42,14 +51,17 @@ from supervisor.cli.host.host_plan import (
     parse_group,
     parse_tables,
 )
-from supervisor.features.fleet.core.declaration import ServiceChoices
+from supervisor.features.fleet.core.backup_rules import is_key_group
+from supervisor.features.fleet.core.declaration import DeclaredBackups, ServiceChoices
 from supervisor.features.fleet.core.depot_access import DEPOT_ROLE
 from supervisor.features.fleet.core.needs import PackageNeeds
+from supervisor.features.fleet.core.service_record import ServiceRecord
 from supervisor.features.notifications.message import (
     SECRETS_GROUP,
     SIGNING_SECRET_NAME,
     URL_SECRET_NAME,
 )
+from supervisor.model.backups.tasks import NewestBackup
 from supervisor.model.spec.spec import (
     SPEC_KEYS,
     ServiceGroup,
@@ -63,8 +75,10 @@ TABLES: Final = ("fleet", "hosts", "role", "service", "config", "keep", "secret"
 FLEET_KEYS: Final = (
     *("name", "origin", "depot", "builder", "origin_keys", "users", "alerts"),
     *("isolate", "private-network", "certificates", "certificates-trust", "trusted-proxies"),
+    *BACKUP_KEYS,
 )
-PLACEMENT_KEYS: Final = ("plan", "roles", "electors", *SITE_KEYS)  # These keys are not in a spec.
+# These keys are not in a spec.
+PLACEMENT_KEYS: Final = ("plan", "roles", "electors", *SITE_KEYS, *DATA_KEYS)
 LOCAL_HOST: Final = "localhost"
 LOCAL_STATE_DIR: Final = ".stead"
 UNBUILT_VERSION: Final = "unbuilt"
@@ -81,6 +95,7 @@ class ServiceEntry(Struct, frozen=True, kw_only=True):
     roles: tuple[str, ...]
     electors: tuple[str, ...] = ()  # The roles whose hosts vote. Empty leaves the electorate alone.
     site: SiteEntry = SiteEntry()
+    data: DataEntry = DataEntry()
     states_isolation: bool = False  # Whether it has its own `isolate`, instead of the fleet's.
 
 
@@ -94,10 +109,16 @@ class SecretKey(Struct, frozen=True):
     def __str__(self) -> str:
         return f"{self.group}:{self.key}"
 
+    @property
+    def is_configured(self) -> bool:
+        """Whether a configuration refers to it. The supervisor itself reads the others."""
+        return self.group != SECRETS_GROUP and not is_key_group(self.group)
+
 
 class SecretEntry(Struct, frozen=True, kw_only=True):
     keys: tuple[SecretKey, ...]
     is_generated: bool = False
+    is_for_backups: bool = False  # Its value belongs to one key or location, which its key names.
 
 
 class FleetFile(Struct, frozen=True, kw_only=True):
@@ -118,6 +139,7 @@ class FleetFile(Struct, frozen=True, kw_only=True):
     certificates: str = ""  # The certificate authority (CA), if the file names one.
     trusted_cas: str = ""  # The certificates that verify the server of that CA.
     trusted_proxies: tuple[str, ...] | None = None
+    backups: BackupEntry = BackupEntry()
     hosts: dict[str, tuple[str, ...]]  # The roles of each host.
     roles: dict[str, dict[str, object]]  # The [role] tables.
     aws_roles: dict[str, AwsRole]
@@ -129,6 +151,10 @@ class FleetFile(Struct, frozen=True, kw_only=True):
     implied_secrets: tuple[str, ...] = ()
     needs: dict[str, PackageNeeds] = {}
     choices: dict[str, ServiceChoices] = {}
+    # backups/preparation.py fills these in.
+    declared_backups: DeclaredBackups = DeclaredBackups()
+    provided_values: dict[str, str] = {}  # The values of the secrets for backups, by name.
+    saved: dict[str, NewestBackup] = {}  # By service, if the ring may have lost something of it.
 
     @property
     def directory(self) -> Path:
@@ -153,6 +179,20 @@ class FleetFile(Struct, frozen=True, kw_only=True):
         roles = {str(entry.spec.service_group): entry.roles for entry in self.services.values()}
         roles |= {key.group: key.roles for key in self.secret_keys}
         return dict(sorted(roles.items()))
+
+    def read_saved_record(self, service: str) -> ServiceRecord:
+        record = self.saved[service].group.record
+        return from_plain(record, ServiceRecord, thing=f"the backup of {service}")
+
+    def find_saved_value(self, secret: str) -> str | None:
+        """Return the value that a secret has in the newest backup that contains it."""
+        for name, backup in sorted(self.saved.items(), key=lambda item: -item[1].at):
+            group = str(self.services[name].spec.service_group)
+            values = {group: backup.group.secrets, SECRETS_GROUP: backup.group.alerts}
+            for key in self.secrets[secret].keys if secret in self.secrets else ():
+                if key.key in values.get(key.group, {}):
+                    return values[key.group][key.key]
+        return None
 
     def list_own_paths(self) -> list[Path]:
         """Return the paths beside the file that are no sources, although a plan may cover them."""
@@ -271,6 +311,7 @@ def parse_fleet_file(
         certificates=parse_authority(settings, ""),
         trusted_cas=read_trusted_cas(settings, path.parent),
         trusted_proxies=parse_trusted_proxies(settings),
+        backups=parse_backups(settings),
         hosts=hosts,
         roles=roles,
         aws_roles=parse_aws_roles(top, settings.text("name", "")),
@@ -405,11 +446,15 @@ def parse_services(
             raise FormatError(
                 table.subject, "has electors but no leader", next='add topology = "leader"'
             )
+        if table.table.get("data-from") in list(tables):
+            cause = "has data-from, but the file still has that service"
+            raise FormatError(table.subject, cause, next="remove the former service's table")
         services[name] = ServiceEntry(
             spec=spec,
             roles=roles,
             electors=electors,
             site=parse_site(table),
+            data=parse_data(table),
             states_isolation="isolate" in table,
         )
     return desired, services

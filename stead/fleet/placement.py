@@ -20,6 +20,7 @@ from steadlib.listing import summarize_names
 from supervisor.cli.host.host_plan import diff_fields
 from supervisor.features.fleet.core.declaration import (
     Declaration,
+    DeclaredData,
     DeclaredHost,
     DeclaredService,
     DeclaredSite,
@@ -105,6 +106,8 @@ def build_declaration(
         users=fleet.users,
         protection=choose_protection(fleet, state),
         sites=build_sites(fleet),
+        data=build_data(fleet, previous),
+        backups=fleet.declared_backups,
         certificates=fleet.certificates,
         needs={name: needs.without_literals() for name, needs in fleet.needs.items()},
         choices=fleet.choices,
@@ -127,6 +130,21 @@ def build_sites(fleet: FleetFile) -> dict[str, DeclaredSite]:
         for name, item in sorted(fleet.services.items())
     }
     return {name: site for name, site in sites.items() if site != DeclaredSite()}
+
+
+def build_data(fleet: FleetFile, previous: Declaration) -> dict[str, DeclaredData]:
+    # A rename stays declared when the file drops `data-from`, and its revert moves the data back.
+    sources = {data.source: name for name, data in previous.data.items()}
+    sources |= {name: data.source for name, data in previous.data.items() if data.source}
+    declared = {}
+    for name, service in sorted(fleet.services.items()):
+        source = sources.get(name, "") if service.data.source is None else service.data.source
+        declared[name] = DeclaredData(
+            is_disposable=service.data.is_disposable,
+            is_separate=service.data.is_separate,
+            source="" if source in fleet.services else source,
+        )
+    return {name: data for name, data in declared.items() if data != DeclaredData()}
 
 
 def list_pinned(declaration: Declaration, roles: Collection[str] | None = None) -> set[str]:
@@ -251,9 +269,8 @@ def plan_services(new: Declaration, state: RingState) -> Iterator[Step]:
         leaving = before - after - (old.hosts.keys() - state.members.keys())
         if leaving or name not in new.services:
             reason = "it will be unloaded unless it was changed by hand; its data and logs are kept"
-            if after - before:
-                reason += ", but are not copied to its new hosts"
-            elif successor := find_successor(name, old, new):
+            successor = find_successor(name, old, new)
+            if successor and new.data.get(successor, DeclaredData()).source != name:
                 reason += f", but are not copied to {successor}"
             hosts = state.name_members(leaving)
             undoes = "" if new.services.get(name) == old.services[name] else author

@@ -13,6 +13,8 @@ from msgspec import Struct, field
 from msgspec.structs import replace
 
 from stead.fleet import placement
+from stead.fleet.backups.plan import check_renames, plan_data, warn_about_missing_backups
+from stead.fleet.backups.restoration import Restoration, plan_restorations
 from stead.fleet.certificates import CertificatePlan, plan_certificates
 from stead.fleet.checks import check_hosts, list_replaced_services, warn_about_loopback_binds
 from stead.fleet.electors import plan_electors
@@ -64,6 +66,7 @@ class FleetPlan(Struct, frozen=True, kw_only=True):
     groups: GroupPlan
     secrets: SecretPlan
     certificates: CertificatePlan
+    restorations: tuple[Restoration, ...]
     replaced_services: tuple[str, ...]
     has_unchecked_groups: bool
     steps: list[Step]
@@ -75,8 +78,12 @@ def build_plan(inputs: PlanInputs) -> FleetPlan:
     """Return the plan, or raise an error if the file cannot be applied to this ring."""
     fleet, state, new, verdicts = inputs.fleet, inputs.state, inputs.declaration, inputs.verdicts
     old = state.fleet.declaration
+    check_renames(fleet, new, state)
     secrets = plan_secrets(inputs.secrets)
-    certificates = plan_certificates(inputs.secrets, inputs.certificates)
+    restorations = tuple(plan_restorations(inputs.secrets))
+    certificates = CertificatePlan()
+    if not any(item.has_certificates for item in restorations):
+        certificates = plan_certificates(inputs.secrets, inputs.certificates)
     groups = plan_groups(fleet, new, state, verdicts, retry=inputs.retry)
     electors = plan_electors(fleet, new, state)
     check_hosts(fleet, new, state, verdicts)
@@ -85,9 +92,11 @@ def build_plan(inputs: PlanInputs) -> FleetPlan:
         *placement.plan_hosts(fleet, new, state, inputs.setup),
         *secrets.first_steps,
         *certificates.steps,
+        *(item.step for item in restorations),
         *groups.steps,
         *electors.steps,
         *placement.plan_services(new, state),
+        *plan_data(fleet, new, state),
         *secrets.last_steps,
     ]
     if steps:
@@ -111,6 +120,7 @@ def build_plan(inputs: PlanInputs) -> FleetPlan:
         groups=groups,
         secrets=secrets,
         certificates=certificates,
+        restorations=restorations,
         replaced_services=replaced_services,
         has_unchecked_groups=bool(unchecked),
         steps=list(map(hide_placeholders, steps)),
@@ -123,6 +133,7 @@ def build_plan(inputs: PlanInputs) -> FleetPlan:
             *map(_warn_about_replacement, replaced_services),
             *warn_about_loopback_binds(fleet, new, state, verdicts),
             *warn_about_outages(secrets.inputs, verdicts),
+            *warn_about_missing_backups(fleet, state),
         ],
     )
 

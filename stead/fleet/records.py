@@ -18,6 +18,7 @@ from msgspec import Struct
 from hart.ident import Ident
 from hart.keys.format import parse_key
 from supervisor.features.fleet.core.declaration import Build, Declaration
+from supervisor.features.fleet.core.service_record import ServiceRecord
 from supervisor.features.fleet.core.state import GroupStatus
 from supervisor.features.fleet.messages import FleetState
 
@@ -56,6 +57,19 @@ def read_records(declaration: Declaration, file_keys: Iterable[str]) -> Records:
     trusted = {*keys, *map(get_key_name, file_keys)}
     builds = tuple(build for build in declaration.builds if trusted.issuperset(build.keys))
     return Records(builds=builds, keys=keys)
+
+
+def add_saved_records(
+    records: Records, saved: Iterable[ServiceRecord], file_keys: Iterable[str]
+) -> Records:
+    """Add the builds that backups have recorded. The plan shows the keys that these bring along."""
+    builds, keys = list(records.builds), dict(records.keys)
+    file_names = set(map(get_key_name, file_keys))
+    for record in saved:
+        for text, owner in record.deployer_keys.items():
+            keys.setdefault(get_key_name(text), DeployerKey(text, owner))
+        builds += (build for build in record.builds if {*keys, *file_names}.issuperset(build.keys))
+    return Records(builds=tuple(dict.fromkeys(builds)), keys=keys)
 
 
 def list_accepted_releases(state: FleetState, groups: Iterable[GroupStatus]) -> set[str]:

@@ -25,7 +25,6 @@ SITE_KEYS: Final = (
     "canonical-domain",
     "allow-from",
     "check-home-page",
-    "separate-data",
 )
 
 
@@ -35,7 +34,6 @@ class SiteEntry(Struct, frozen=True, kw_only=True):
     canonical_domain: str = ""
     allowed_networks: tuple[str, ...] = ()
     checks_home_page: bool = True
-    allows_separate_data: bool = False
 
 
 def parse_site(table: Fields) -> SiteEntry:
@@ -51,7 +49,6 @@ def parse_site(table: Fields) -> SiteEntry:
         canonical_domain=parse_canonical_domain(table),
         allowed_networks=parse_networks(table, "allow-from"),
         checks_home_page=checks_home_page,
-        allows_separate_data=table.flag("separate-data", default=False),
     )
 
 

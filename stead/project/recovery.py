@@ -13,15 +13,15 @@ from contextlib import contextmanager, suppress
 from msgspec.structs import replace
 
 from stead.hosts import running_jobs
+from stead.hosts.backups import restore_time
 from stead.hosts.backups.backup_settings import StagedBackup
 from stead.hosts.confirmation import confirm_plan
 from stead.project import data_rules, desired_state, job_scopes, protection
 from stead.project.agent_protocol.operations import DescribePackage
 from stead.project.agent_protocol.replies import Package
-from stead.project.backups import lineage
 from stead.project.backups.cutover_rules import Outcome
 from stead.project.hosts import Hosts
-from stead.project.restoring import moments, plan, releases, restore
+from stead.project.restoring import plan, releases, restore
 from stead.project.steps import (
     abandoned_hosts,
     application,
@@ -63,6 +63,7 @@ from steadlib.listing import summarize_names
 from supervisor.base import clock
 from supervisor.features.projects.record import Deployment, Record, Restore
 from supervisor.features.projects.services import select_project_services
+from supervisor.model.backups import generations
 
 
 def restore_project(
@@ -102,7 +103,7 @@ def restore_project(
     result = build_result(hosts, deployment, [])
     result = replace(result, backup=hosts.project_record.restored_backup, resumed=is_resumed)
     if restored:
-        result.moments = {kind: moments.format_at(moment) for kind, moment in restored.items()}
+        result.moments = {kind: restore_time.format_at(moment) for kind, moment in restored.items()}
     mark_restore_finished(hosts)
     # `stead up` imports this module, and needs the status checks only at its end.
     from stead.project.health.confirmation import confirm_deployment
@@ -187,7 +188,7 @@ def run_restore(
                 release=deployment.release,
                 by=hosts.user_name,
                 at=clock.wall(),
-                target=moments.format_at(options.at),
+                target=restore_time.format_at(options.at),
                 from_environment=options.from_environment,
                 moment=staged.replayed_until,
                 log_generation=backup.choice.generation,
@@ -288,7 +289,7 @@ def run_cutover(
     ]
     _, now_s = backups.read_backup_state(hosts)  # Moments go by the data host's clock.
     record_changes = {
-        "generation": lineage.choose_next_generation(known_generations, now_s),
+        "generation": generations.choose_next_generation(known_generations, now_s),
         "deployments": record.with_deployment(deployment, list_releases(hosts)).deployments,
         "abandoned": abandoned_hosts.list_after_restore(hosts),
     }

@@ -68,6 +68,7 @@ from steadlib.errors import ConflictError, NotFoundError, ServiceError, Unavaila
 from steadlib.spelling import did_you_mean
 from supervisor.base import clock
 from supervisor.features.projects.record import Deployment, Member, Record
+from supervisor.model.backups import generations
 from supervisor.model.backups.backup_state import BackupState
 from supervisor.model.spec.spec import JobMode
 
@@ -483,7 +484,7 @@ def start_generation_if_outdated(context: RunContext) -> None:
     confirm_plan([change], yes=hosts.assume_yes)
     members = {member.login for member in hosts.project_record.hosts.values()}
     abandoned = {*hosts.project_record.abandoned, *last.logins} - members
-    generation = lineage.choose_next_generation([newer_generation], clock.wall())
+    generation = generations.choose_next_generation([newer_generation], clock.wall())
     hosts.update_record(generation=generation, restore=None, abandoned=tuple(sorted(abandoned)))
 
 
@@ -493,7 +494,7 @@ def record_data_host(hosts: Hosts) -> None:
     if record.data_host in ("", host_id):
         hosts.update_record(data_host=host_id)
     else:
-        generation = lineage.choose_next_generation([record.generation], clock.wall())
+        generation = generations.choose_next_generation([record.generation], clock.wall())
         hosts.update_record(data_host=host_id, generation=generation, restore=None)
 
 

@@ -2,6 +2,7 @@
 # leader, every running server is healthy, so that it can be elected.
 . {{sh pkg.svc_config_path}}/replication.sh
 fail() { echo "$1"; exit 2; }
+followers="SELECT FROM pg_stat_replication WHERE application_name NOT LIKE 'stead-archiver-%'"
 
 is_up || fail "the server does not accept connections"
 if [ -e standby.signal ] && [ -e "$var/primary-limits" ] && [ "$(read_primary_limits)" != "$(cat "$var/primary-limits")" ] &&
@@ -13,7 +14,7 @@ if [ -z "$leader" ]; then
   :
 elif [ "$role" = leader ] && [ ! -e "$var/leads" ]; then
   ! flock -n "$var/role.lock" true || fail "this leader was not promoted; see the log of the reconfigure hook"
-elif is_receiving || is_true "NOT pg_is_in_recovery() AND EXISTS (SELECT FROM pg_stat_replication)"; then
+elif is_receiving || is_true "NOT pg_is_in_recovery() AND EXISTS ($followers)"; then
   rm -f "$var/accept-data-loss"
   update_replicas
 elif [ "$role" = follower ]; then

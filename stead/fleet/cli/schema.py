@@ -68,6 +68,10 @@ def build_service_schema() -> Schema:
             "separate-data": describe(
                 VALUE_TYPES["boolean"], "Whether each host may keep its own local files"
             ),
+            "disposable-data": describe(
+                VALUE_TYPES["boolean"], "Whether it needs no backup and may start empty"
+            ),
+            "data-from": describe(text, "The former name of the service, whose data it takes"),
             "check-home-page": describe(
                 VALUE_TYPES["boolean"], "Whether status 400 or 500 for / is a failure"
             ),
@@ -95,6 +99,8 @@ def build_environment_tables() -> dict[str, Schema]:
         ),
         "certificates-trust": describe(text, "A certificate file that verifies a private CA"),
         "trusted-proxies": describe(TEXTS, "The networks of the load balancers or CDN in front"),
+        "backup-to": describe(text, "The bucket, SFTP server or directory for the backups"),
+        "backup-at": describe(text, "The schedule of the backups as a cron expression, or never"),
     }
     aws = {
         **dict.fromkeys(("account", "iam_role", "instance_type"), text),

@@ -70,7 +70,7 @@ def complete_file(
         fleet,
         implied_values=implied.values,
         secrets=fleet.secrets | implied.secrets,
-        implied_secrets=tuple(implied.secrets),
+        implied_secrets=(*fleet.implied_secrets, *implied.secrets),
         needs=dict(needs),
         choices=_record_choices(inputs, clients, secret_names, ports),
     )
@@ -88,7 +88,7 @@ def _refuse_split_data(inputs: Inputs) -> None:
     for name, service in inputs.fleet.services.items():
         site, needs, count = service.site, inputs.needs.get(name), len(inputs.hosts[name])
         has_files = needs is not None and needs.local_files
-        if has_files and site.domains and count > 1 and not site.allows_separate_data:
+        if has_files and site.domains and count > 1 and not service.data.is_separate:
             raise ConflictError(
                 inputs.locate(name),
                 describe_split(inputs.needs[name].local_files, count),

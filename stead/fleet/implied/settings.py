@@ -114,6 +114,8 @@ class Inputs(Struct, frozen=True, kw_only=True):
         """Return what earlier applies have chosen. A service that has never run is provided for."""
         declaration = self.state.fleet.declaration
         is_new = service not in declaration.services and not self.is_running(service)
+        if is_new and service in self.fleet.saved:
+            return self.fleet.read_saved_record(service).choices
         return declaration.choices.get(service, ServiceChoices(is_provided=is_new))
 
     def find_predecessor(self, service: str) -> str:

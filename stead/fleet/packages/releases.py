@@ -4,7 +4,8 @@ For each plan, the first of these applies:
 
 1. The command names the release, as a rollback does.
 2. Another environment has built the same sources, and the command promotes from it.
-3. The fleet has built the same sources (see ../records.py), and the depot or a host has them.
+3. The fleet has built the same sources (see ../records.py), and the depot, a host or a
+   backup has them.
 4. The plan is built.
 
 Nothing here changes what runs. An upload only adds a release to the depot's `unstable` channel.
@@ -24,7 +25,13 @@ from hart.ident import Ident
 from hart.target import host_target
 from stead.fleet.fleet_file import FleetFile, make_unbuilt_ident
 from stead.fleet.packages.site import HostAccess, Site
-from stead.fleet.records import DeployerKey, Records, read_records, update_records
+from stead.fleet.records import (
+    DeployerKey,
+    Records,
+    add_saved_records,
+    read_records,
+    update_records,
+)
 from stead.fleet.ring import Ring, RingState
 from stead.fleet.steps import Step
 from steadlib.cli.console import say
@@ -98,7 +105,11 @@ class ReleaseFinder:
     ) -> None:
         self._fleet, self._ring, self._state, self._site = fleet, ring, state, site
         self._systems, self._options, self._is_dry_run = systems, options, is_dry_run
-        self._earlier = read_records(state.fleet.declaration, fleet.origin_keys)
+        self._earlier = add_saved_records(
+            read_records(state.fleet.declaration, fleet.origin_keys),
+            map(fleet.read_saved_record, fleet.saved),
+            fleet.origin_keys,
+        )
         self._keys: dict[str, DeployerKey] = dict(self._earlier.keys)
         self._sources: dict[str, Sources] = {}  # By service.
         self._found: dict[str, Build | None] = {}  # By the hash of the sources.
@@ -189,6 +200,8 @@ class ReleaseFinder:
         for name, service in self._fleet.services.items():
             spec = service.spec
             release = self._state.get_group(spec.service_group).release
+            if not release and name in self._fleet.saved:
+                release = self._fleet.saved[name].group.release
             is_from_depot = name not in self._fleet.plans and spec.url is None
             is_from_depot = is_from_depot and not is_bundled(spec.ident)
             if release and is_from_depot and Ident.parse(release).satisfies(spec.ident):

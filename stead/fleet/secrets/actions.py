@@ -25,12 +25,13 @@ class Action(Struct, frozen=True, kw_only=True):
 
 
 class NewValue(Struct, frozen=True, kw_only=True):
-    """A value that comes from the secret's variable, a generator or the operator."""
+    """A value that comes from a backup, the secret's variable, a generator or the operator."""
 
     name: str  # The name of the secret.
     first_key: SecretKey
     may_generate: bool
     could_be_copied: bool = False  # Whether a host that the command cannot use reads the value.
+    is_known: bool = False  # Whether it is the secret's former value, as from a backup.
 
 
 class CopiedValue(Struct, frozen=True, kw_only=True):

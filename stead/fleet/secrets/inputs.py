@@ -47,6 +47,18 @@ class Inputs(Struct, frozen=True, kw_only=True):
         is_declared = str(key) in self.state.fleet.declaration.secret_names
         return is_declared or (secret is not None and secret.is_used)
 
+    def is_lost(self, key: SecretKey, *, is_rotated: bool = False) -> bool:
+        """Return whether a key's value is stored, but no host that the file wants can obtain it."""
+        if (secret := self.find_secret(key)) is None:
+            return False
+        has_aws_role = any(role in self.fleet.aws_roles for role in key.roles)
+        if has_aws_role and not is_rotated:
+            return False  # A new instance may restore it from a snapshot or with its role's key.
+        if any(map(self.state.is_reachable, secret.readers)):
+            return False
+        expected = list_pinned(self.declaration) | self.state.list_role_keys(key.roles)
+        return expected.isdisjoint(secret.readers)
+
     def choose_contact(self, member_ids: Iterable[str]) -> str | None:
         """Return the reachable member that is easiest to send a request to, if there is one."""
 

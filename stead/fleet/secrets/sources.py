@@ -1,4 +1,4 @@
-"""Obtain a secret's new value from its variable, a generator or the operator, in that order."""
+"""Obtain a secret's value from its variable, a backup, a generator or the operator, in order."""
 
 from __future__ import annotations
 
@@ -24,6 +24,10 @@ def list_supplied_secrets(fleet: FleetFile) -> frozenset[str]:
 def obtain_value(fleet: FleetFile, needed: NewValue, *, can_prompt: bool) -> str:
     """Return the value, or raise UsageError if no source has one."""
     subject, key = f"secret {needed.name}", needed.first_key
+    if needed.name in fleet.provided_values:
+        return fleet.provided_values[needed.name]
+    if needed.is_known and (saved := fleet.find_saved_value(needed.name)) is not None:
+        return saved
     value = os.environ.get(to_variable(needed.name), "")
     if not value and needed.may_generate:
         value = generate_secret(key.key)

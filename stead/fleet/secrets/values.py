@@ -3,7 +3,8 @@
 - A key lacks a value if none is stored, or if it is *lost*: none of its readers is reachable or
   still listed in the file. A listed host that is unreachable may return, so its value is kept.
 - Such a key gets a copy of the value that another key of its secret has, or had before a rename.
-  That needs the control socket of a reader. Otherwise, the value comes from the operator.
+  That needs the control socket of a reader. Otherwise, the value comes from a backup or from the
+  operator.
 - A key that returns to a secret after a rotation counts as lacking a value.
 - A value is generated only if the secret has none, not even as plain text in a configuration.
 - A value that is in use is replaced only if it is lost, and that needs confirmation.
@@ -23,7 +24,6 @@ from msgspec.structs import replace
 from hart.config.secret_reference import KEY, RING, SecretReference
 from hart.toml import loads
 from stead.fleet.fleet_file import SecretEntry, SecretKey
-from stead.fleet.placement import list_pinned
 from stead.fleet.secrets.actions import (
     CopiedValue,
     Destination,
@@ -37,6 +37,7 @@ from stead.fleet.secrets.inputs import GroupAccess, Inputs
 from stead.fleet.steps import Step
 from steadlib.errors import SteadError, UnavailableError
 from supervisor.cli.host.host_plan import get_path
+from supervisor.features.fleet.core.backup_rules import is_key_group
 from supervisor.features.fleet.planning_messages import SecretFacts
 from supervisor.features.notifications.message import SECRETS_GROUP
 from supervisor.ring.lock.core.trust import PERMIT_SECRET
@@ -48,7 +49,6 @@ class ValuePlanner:
     def __init__(self, inputs: Inputs, access: Mapping[str, GroupAccess]) -> None:
         self._inputs = inputs
         self._access = access
-        self._listed_hosts = list_pinned(inputs.declaration)
         self._configs = {
             group: loads(item.facts.config or "", thing=f"the configuration of {group}")
             for group, item in access.items()
@@ -67,18 +67,7 @@ class ValuePlanner:
         return combine(self._plan_secret(name, secret) for name, secret in secrets.items())
 
     def is_lost(self, name: str, key: SecretKey) -> bool:
-        """Return whether a key's value is stored, but no host that the file wants can obtain it."""
-        inputs, secret = self._inputs, self._inputs.find_secret(key)
-        if secret is None:
-            return False
-        has_aws_role = any(role in inputs.fleet.aws_roles for role in key.roles)
-        if has_aws_role and name not in inputs.rotated_secrets:
-            return False  # A new instance may restore it from a snapshot or with its role's key.
-        role_keys = inputs.state.list_role_keys(key.roles)
-        return not any(
-            reader in self._listed_hosts or reader in role_keys or inputs.state.is_reachable(reader)
-            for reader in secret.readers
-        )
+        return self._inputs.is_lost(key, is_rotated=name in self._inputs.rotated_secrets)
 
     def _plan_secret(self, name: str, secret: SecretEntry) -> Planned[StoreValue]:
         inputs = self._inputs
@@ -98,7 +87,8 @@ class ValuePlanner:
         if not keys:
             return Planned()
         value = self._choose_value(name, secret, keys, sources)
-        discards_value = bool(used) and not sources
+        is_same_value = isinstance(value, NewValue) and value.is_known
+        discards_value = bool(used) and not sources and not is_same_value
         # Keys that are in use must wait for the publication, while the others must precede it.
         unused_keys = [key for key in keys if not self._takes_effect(key)]
         effective_keys = [key for key in keys if self._takes_effect(key)]
@@ -136,6 +126,8 @@ class ValuePlanner:
 
     def _list_former_keys(self, name: str, secret: SecretEntry) -> list[SecretKey]:
         """Return the keys that a secret had before a key, a group or a service was renamed."""
+        if secret.is_for_backups:
+            return []
         candidates = [
             replace(secret.keys[0], group=group, key=path)
             for group, path in self._published_keys.get(name, [])
@@ -161,11 +153,14 @@ class ValuePlanner:
                 return CopiedValue(source=source, reader=min(readers))
         has_value = bool(sources) or any(map(self._has_other_value, keys))
         may_replace = not has_value or name in inputs.rotated_secrets
+        is_replaced = name in inputs.rotated_secrets or name in inputs.supplied_secrets
+        is_saved = not sources and inputs.fleet.find_saved_value(name) is not None
         return NewValue(
             name=name,
             first_key=secret.keys[0],
             may_generate=secret.is_generated and may_replace,
             could_be_copied=bool(sources),
+            is_known=secret.is_for_backups or (is_saved and not is_replaced),
         )
 
     def _list_readers(self, key: SecretKey) -> list[str]:
@@ -182,6 +177,8 @@ class ValuePlanner:
     def _takes_effect(self, key: SecretKey) -> bool:
         """Return whether storing a value changes the fleet, even if nothing is published."""
         needs_no_reference = key.group == SECRETS_GROUP or key.key == PERMIT_SECRET
+        if is_key_group(key.group):
+            return False  # The hosts need it as soon as a revision gives them its service.
         is_running = bool(self._inputs.state.get_group(key.group).members)
         is_referenced = is_running and self._get_setting(key) == _build_reference(key)
         is_published = str(key) in self._inputs.state.fleet.declaration.secret_names
@@ -202,6 +199,8 @@ class ValuePlanner:
         reason = f"for {', '.join(map(str, keys))}"
         if isinstance(value, CopiedValue):
             reason = f"copy {value.source} {reason}"
+        elif self._inputs.fleet.find_saved_value(name) is not None and value.is_known:
+            reason = f"restore it from a backup {reason}"
         elif value.may_generate and name not in self._inputs.supplied_secrets:
             reason = f"generate a value {reason}"
         if discards_value:

@@ -41,9 +41,11 @@ def respond(
         if "channel" in handler.__annotations__:
             return Response(result=handler(request, channel))
         return Response(result=handler(request))
-    except SteadError as error:
-        return Response(error=error_to_wire(error))
-    except OSError as error:
-        subject = str(error.filename or call.operation)
-        cause = error.strerror or str(error)
-        return Response(error=error_to_wire(StorageError(subject, cause)))
+    except (SteadError, OSError) as error:
+        return Response(error=encode_failure(error, call.operation))
+
+
+def encode_failure(error: SteadError | OSError, operation: str) -> dict[str, Any]:
+    if isinstance(error, OSError):
+        error = StorageError(str(error.filename or operation), error.strerror or str(error))
+    return error_to_wire(error)

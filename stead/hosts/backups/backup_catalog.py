@@ -38,7 +38,7 @@ class Snapshot(Struct, frozen=True, kw_only=True):
 
     `sequence` is 0 for backups that predate sequence numbers. `writer` has the form HOST@TIME,
     which gives the host that made the backup and the time since which it has held the data.
-    `generation` is the generation of that data (see lineage.py).
+    `generation` is the generation of that data (see newest_backup.py).
 
     `id` is the same in every repository. restic names a snapshot anew when it copies or tags it,
     and `stored_id` is then its name in this repository. A backup that `needs_log` has no dump of

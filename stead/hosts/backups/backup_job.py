@@ -47,6 +47,7 @@ from stead.hosts.backups.log_archive.host import ArchiveHost
 from stead.hosts.backups.log_archive.verification import replay_own_archive
 from stead.hosts.backups.programs import DiskGuard, ProgramRunner
 from stead.hosts.backups.restic import (
+    COPIES_DIR,
     NEEDS_LOG_TAG,
     SCHEDULED_TAG,
     STARTED_TAG,
@@ -240,7 +241,7 @@ def save_backup(
 ) -> None:
     """Dump the settings and the databases, and save them with the files as one backup."""
     data = subject.data
-    copies_dir = data.directory / "copies"
+    copies_dir = data.directory / COPIES_DIR
     shutil.rmtree(copies_dir, ignore_errors=True)
     copies_dir.mkdir(mode=0o700)
     started_at = clock.wall()
@@ -294,7 +295,7 @@ def _add_files(subject: Subject, settings: BackupSettings, report: Report) -> No
     if files.path.is_dir():
         _collect_image_data(files.name, subject.packages.get(APPLICATION), report)
         settings.folders = {files.name: str(files.path)}
-        settings.sqlite = copy_sqlite(data, files, data.directory / "copies/sqlite", report)
+        settings.sqlite = copy_sqlite(data, files, data.directory / COPIES_DIR / "sqlite", report)
 
 
 def report_missing_data(directory: Path, servers: Sequence[str], report: Report) -> None:

@@ -1,4 +1,4 @@
-"""Serve the data host's backup repository to the copy host.
+"""Serve a restic repository to one other host, such as a project's copy host.
 
 This is the reading half of version 2 of restic's REST protocol, plus `/summary`, which tells the
 copy host cheaply whether anything has changed. restic has encrypted all files. The server accepts
@@ -41,6 +41,10 @@ class Summary(msgspec.Struct, frozen=True):
 
 def derive_password(backup_key: str) -> str:
     return hmac.new(backup_key.encode(), b"stead backup copy", "sha256").hexdigest()
+
+
+def format_authority(ip: str, port: int) -> str:
+    return f"[{ip}]:{port}" if ":" in ip else f"{ip}:{port}"
 
 
 def format_authorization(backup_key: str) -> str:

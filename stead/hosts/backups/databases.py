@@ -63,6 +63,13 @@ def find_package(name: str, fallback_ident: str = "") -> InstalledPackage:
     return find_release_for_data(tree, ident, name) or tree.get(ident)
 
 
+def find_release(name: str, ident: str) -> InstalledPackage:
+    """Return the release that the client has chosen, or else the one that the service would run."""
+    if ident and Ident.parse(ident).release:
+        return InstalledTree(ROOT).get(Ident.parse(ident))
+    return find_package(name, ident)
+
+
 def find_account(name: str, package: InstalledPackage, *, isolate: bool = False) -> Account:
     """Return a service's account, and create it if the service is isolated or runs an image.
 

@@ -3,11 +3,14 @@
 from __future__ import annotations
 
 import os
+from pathlib import Path
 from typing import Final
 
 from stead.hosts.backups.backup_location import BackupPlace
 from stead.hosts.login import Login
 from stead.hosts.ssh import Ssh, read_config
+from steadlib.errors import SteadError
+from steadlib.linux.program import run_program
 
 # These are read from STEAD_BACKUP_* variables. The user's own AWS_* credentials are not used
 # because they grant much broader access.
@@ -31,6 +34,16 @@ def read_bucket_credentials() -> dict[str, str]:
         for name in BUCKET_CREDENTIAL_NAMES
         if (value := os.environ.get(f"STEAD_BACKUP_{name}"))
     }
+
+
+def create_ssh_key(path: Path, name: str) -> str:
+    """Create a key pair for an SFTP server unless it exists, and return its public key."""
+    if not path.with_suffix(".pub").exists():
+        path.unlink(missing_ok=True)
+        options = ["-q", "-t", "ed25519", "-N", "", "-C", f"stead-backup-{name}"]
+        if not (result := run_program(["ssh-keygen", *options, "-f", path])).ok:
+            raise SteadError("ssh-keygen", result.reason)
+    return path.with_suffix(".pub").read_text().strip()
 
 
 class SftpServer:

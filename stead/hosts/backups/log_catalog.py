@@ -144,7 +144,12 @@ def choose_recovery(
 
 
 def choose_expired(
-    entries: Sequence[LogEntry], now_s: float, generation: int, *, needs_space: bool = False
+    entries: Sequence[LogEntry],
+    now_s: float,
+    generation: int,
+    grace_s: float = SUPERSEDED_GRACE_S,
+    *,
+    needs_space: bool = False,
 ) -> list[LogEntry]:
     """Return the entries that a host with `generation` may remove while it saves no base backup.
 
@@ -169,6 +174,6 @@ def choose_expired(
         versions = [
             item for item in entries if not item.data_id and (item.chain, item.first) in names
         ]
-        earlier = [item for item in versions if item.at < now_s - SUPERSEDED_GRACE_S]
+        earlier = [item for item in versions if item.at < now_s - grace_s]
         needed.update(set(versions) - set(earlier), _find_longest_pieces(earlier).values())
     return [entry for entry in entries if entry not in needed]

@@ -37,6 +37,7 @@ INCOMPLETE_TAG: Final = "incomplete"
 NEEDS_LOG_TAG: Final = "needs-log"
 SCHEDULED_TAG: Final = "scheduled"
 SELINUX_LABEL: Final = "security.selinux"
+COPIES_DIR: Final = "copies"  # The directory in a backup that has its settings and dumps.
 # The prefix with which restic echoes all ssh output, including login banners.
 SSH_PREFIX: Final = "subprocess ssh:"
 DETAIL_MAX: Final = 300  # The maximum length of the output that an error message quotes.
@@ -56,6 +57,7 @@ class Repository:
     project_dir: Path
     credentials: Mapping[str, str] = field(default_factory=dict)
     _restic_ids: dict[str, str] = field(default_factory=dict, init=False, compare=False)
+    _paths: dict[str, list[str]] = field(default_factory=dict, init=False, compare=False)
 
     def run(
         self,
@@ -98,7 +100,13 @@ class Repository:
         rows = json.loads(result.output) or []
         snapshots = sort_snapshots(map(read_snapshot, rows), clock.wall())
         self._restic_ids.update({snapshot.id: snapshot.restic_id for snapshot in snapshots})
+        self._paths.update({row["short_id"]: row["paths"] for row in rows})
         return snapshots
+
+    def find_saved_dir(self, snapshot: Snapshot) -> Path:
+        """Return the private directory of the host that has made a listed backup."""
+        paths = map(Path, self._paths[snapshot.restic_id])
+        return next(path.parent for path in paths if path.name == COPIES_DIR)
 
     def resolve(self, backup_id: str) -> str:
         """Return restic's name for a backup, which differs from its ID if it is a copy."""

@@ -31,7 +31,7 @@ from stead.hosts.backups.log_archive.replay import replay
 from stead.hosts.backups.log_archive.repository import LogRepository
 from stead.hosts.backups.log_catalog import Recovery
 from stead.hosts.backups.programs import DiskGuard, ProgramRunner
-from stead.hosts.backups.restic import Repository
+from stead.hosts.backups.restic import COPIES_DIR, Repository
 from steadlib.errors import (
     ConflictError,
     FormatError,
@@ -122,7 +122,7 @@ class StagingArea:
             name = self.data.servers[kind]
             title = BACKING_SERVICES[kind].title
             say(f"loading the backup into a new {title} server")
-            package = _find_server(name, (packages or {}).get(name, ""))
+            package = databases.find_release(name, (packages or {}).get(name, ""))
             differences += [
                 f"{title}: {difference}"
                 for difference in self._load_server(kind, package, copies_dir, settings)
@@ -135,8 +135,18 @@ class StagingArea:
         settings.differences = differences
         return settings
 
+    def stage_log(self, package: InstalledPackage) -> StagedBackup:
+        """Build PostgreSQL's data from `log` alone, for a data set that has nothing else."""
+        self.discard()
+        downloads = self.data.directory / self.purpose
+        downloads.mkdir(mode=0o700)
+        staged = StagedBackup(config={}, secrets={}, kinds=["postgresql"])
+        staged.differences = self._load_server("postgresql", package, downloads, staged)
+        shutil.rmtree(downloads)
+        return staged
+
     def _download_copies(self, source: Repository, snapshot: str, downloads: Path) -> Path:
-        saved_path = self.saved_dir / "copies"
+        saved_path = self.saved_dir / COPIES_DIR
         copies_dir = source.download(snapshot, saved_path, downloads, DiskGuard(downloads))
         if self.log or self.dump_snapshot:
             shutil.rmtree(copies_dir / "servers/postgresql", ignore_errors=True)
@@ -301,13 +311,6 @@ class StagingArea:
                 )
             ]
         return []
-
-
-def _find_server(name: str, ident: str) -> InstalledPackage:
-    """Return the release that the client has chosen, or else the one that the service would run."""
-    if ident and Ident.parse(ident).release:
-        return InstalledTree(ROOT).get(Ident.parse(ident))
-    return databases.find_package(name, ident)
 
 
 def _find_writer(logged: str, saved: str | None, package: InstalledPackage) -> InstalledPackage:

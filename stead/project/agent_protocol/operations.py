@@ -26,6 +26,7 @@ from hart.image.rules import UnsavedData
 from stead.hosts.backups.backup_catalog import ListedBackup
 from stead.hosts.backups.backup_settings import StagedBackup
 from stead.hosts.backups.log_catalog import Recovery
+from stead.hosts.backups.newest_backup import Lineage
 from stead.hosts.protocol import Operation
 from stead.hosts.replies import IncludedPackage
 from stead.project.agent_protocol.replies import (
@@ -39,7 +40,6 @@ from stead.project.agent_protocol.replies import (
     SourceContents,
 )
 from stead.project.backups.cutover_rules import Outcome
-from stead.project.backups.lineage import Lineage
 from supervisor.features.projects.record import Restore
 from supervisor.model.reverse_proxy import SiteResponse
 

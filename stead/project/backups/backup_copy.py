@@ -22,7 +22,7 @@ from typing import Final
 from msgspec import Struct
 
 from stead.hosts.backups.backup_catalog import ListedBackup
-from stead.project.backups.lineage import SHORT_ID_LENGTH
+from stead.hosts.backups.newest_backup import SHORT_ID_LENGTH
 from steadlib.cli.console import say
 from steadlib.errors import ConflictError, FormatError, ServiceError
 from steadlib.files import write_atomic

@@ -13,6 +13,7 @@ import click
 from msgspec.structs import replace
 
 from hart.archive.tar_sink import open_tar_sink
+from stead.hosts.backups import choice, restore_time
 from stead.hosts.backups.backup_catalog import ListedBackup, describe_backup
 from stead.hosts.backups.backup_location import BackupPlace
 from stead.hosts.backups.backup_schedule import BACKUPS_DISABLED
@@ -28,7 +29,7 @@ from stead.project.configuration import project_directory
 from stead.project.configuration.project_file import Project
 from stead.project.hosts import Hosts
 from stead.project.recovery import restore_project
-from stead.project.restoring import choice, moments, plan
+from stead.project.restoring import moments, plan
 from stead.project.restoring.restore import RestoreOptions
 from stead.project.steps import archivers, backups
 from stead.project.up import Request, build_and_lock
@@ -329,7 +330,7 @@ def restore(
     if snapshot:
         retry_args.append(snapshot)
     retry_args += [f"--host={host}" for host in hosts]
-    values = {"at": moments.format_at(moment), "from-env": from_env, "from": copy, "key": key}
+    values = {"at": restore_time.format_at(moment), "from-env": from_env, "from": copy, "key": key}
     retry_args += [f"--{name}={value}" for name, value in values.items() if value]
     if force:
         retry_args.append("--force")
@@ -371,7 +372,7 @@ def restore(
 def parse_target(at: str | None, before_release: str | None) -> float | None:
     """Validate the options that name a moment, and return that of `--at`."""
     if before_release is None:
-        return None if at is None else moments.parse_at(at, clock.wall())
+        return None if at is None else restore_time.parse_at(at, clock.wall())
     if at is not None:
         raise UsageError("--at", "cannot be combined with --before-release", next="omit one")
     if not re.fullmatch(rf"[0-9]{{1,9}}|{moments.LAST_FAILED}", before_release):

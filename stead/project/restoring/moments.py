@@ -1,41 +1,16 @@
-"""Parse and format the moment of a restore, and look up moments in a project's history.
-
-A moment is a Unix time on the clock of the data host, or LATEST.
-"""
+"""Look up moments in a project's history. A moment is a Unix time on the data host's clock."""
 
 from __future__ import annotations
 
-import math
 from collections.abc import Sequence
-from datetime import UTC, datetime
 from typing import Final
 
+from stead.hosts.backups.restore_time import describe_moment
 from stead.project.configuration.project_file import Project
 from steadlib.errors import ConflictError, NotFoundError
 from supervisor.features.projects.record import Deployment, FailedDeployment, Record, State
-from supervisor.features.restore.core.moment import parse_exact_moment
 
-LATEST: Final = math.inf
 LAST_FAILED: Final = "failed"  # The name of the last failed deployment, which has no number.
-
-
-def parse_at(text: str, now_s: float) -> float:
-    return LATEST if text == "latest" else parse_exact_moment(text, now_s)
-
-
-def format_at(moment: float | None) -> str:
-    """Return the value of `--at` that means the same moment at any later time."""
-    if moment is None:
-        return ""
-    if moment == LATEST:
-        return "latest"
-    return datetime.fromtimestamp(moment, UTC).isoformat().replace("+00:00", "Z")
-
-
-def describe_moment(moment: float) -> str:
-    """Format a moment for people, in a form that `--at` accepts."""
-    text = f"{datetime.fromtimestamp(moment, UTC):%Y-%m-%d %H:%M:%S.%f}"[:-3]
-    return f"{text.removesuffix('.000')} UTC"
 
 
 def get_start(deployment: Deployment) -> float:

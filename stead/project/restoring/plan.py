@@ -8,9 +8,10 @@ from msgspec.structs import replace
 
 from hart.runtime.backing_services import BACKING_SERVICES
 from stead.clones import compare_commits
+from stead.hosts.backups import choice, restore_time
 from stead.hosts.backups.log_catalog import list_ranges
 from stead.project.hosts import Hosts
-from stead.project.restoring import choice, moments
+from stead.project.restoring import moments
 from stead.project.restoring.restore import Backup, RestoreOptions, list_keys
 from stead.project.restoring.sources import Sources, find_data_holder
 from steadlib.cli.console import say, warn
@@ -27,7 +28,7 @@ def resolve_release(
     attempts = moments.find_attempts(origin.project, record, options.before_release)
     attempt = moments.find_first_attempt(attempts)
     moment = round(moments.get_start(attempt), 6)  # `--at` has microseconds.
-    retry_command = f"{options.retry_command} --at={moments.format_at(moment)}"
+    retry_command = f"{options.retry_command} --at={restore_time.format_at(moment)}"
     relation = compare_commits(hosts.project_dir, attempt.commit, checkout.commit)
     has_its_code = relation == "included" and (checkout.dirty or not attempt.dirty)
     if has_its_code and not options.origin and not force:
@@ -41,7 +42,7 @@ def resolve_release(
     if attempts[0] is not attempt:
         warn(
             f"an earlier deployment of {attempts[0].source} failed, and may have changed the data; "
-            f"to undo that too, pass --at={moments.format_at(moments.get_start(attempts[0]))}"
+            f"to undo that too, pass --at={restore_time.format_at(moments.get_start(attempts[0]))}"
         )
     return replace(options, at=moment, retry_command=retry_command)
 
@@ -61,7 +62,7 @@ def describe_replacement(
     else:
         lines = [f"stop {service} and replace its data and settings with {backup}"]
     if not options.origin and find_data_holder(hosts) in hosts.running:
-        line = f"discard the writes after {moments.describe_moment(chosen.database_moment)}"
+        line = f"discard the writes after {restore_time.describe_moment(chosen.database_moment)}"
         if options.at is None and find_data_holder(hosts) is not hosts.data_host:
             down, back_up = map(hosts.project.format_command, ("down", "backup"))
             line += f"; to move all of them, first run {down} and {back_up}"
@@ -96,7 +97,7 @@ def describe_moments(
         # Only the replay finds the commits after the last time that the archiver has noted.
         is_open = kind == "postgresql" and chosen.log and chosen.log.recovery.at is None
         later = " or later" if is_open and not replayed_until else ""
-        lines.append(f"{title} as of {moments.describe_moment(moment)}{later}, from {source}")
+        lines.append(f"{title} as of {restore_time.describe_moment(moment)}{later}, from {source}")
     return lines
 
 

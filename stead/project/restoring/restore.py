@@ -14,7 +14,7 @@ from typing import Final
 
 from msgspec import Struct
 
-from stead.hosts.backups import local_keys
+from stead.hosts.backups import choice, local_keys, restore_time
 from stead.hosts.backups.backup_location import BackupPlace
 from stead.hosts.backups.backup_settings import StagedBackup
 from stead.hosts.backups.location_access import BUCKET_ADVICE
@@ -30,7 +30,6 @@ from stead.project.agent_protocol.operations import (
 from stead.project.agent_protocol.replies import BackupReleases, Package
 from stead.project.backups import lineage
 from stead.project.hosts import Hosts
-from stead.project.restoring import choice, moments
 from stead.project.restoring.sources import Sources, find_data_holder
 from stead.project.steps import backups, removal
 from steadlib.cli.console import say, warn
@@ -120,7 +119,7 @@ class Search:
             failure = next(iter(self.sources.errors.values()))
             failure.next = (
                 f"{failure.next or 'fix that and try again'}; or, to restore the data as of "
-                f"{moments.describe_moment(self.chosen.database_moment)}, which may be older: "
+                f"{restore_time.describe_moment(self.chosen.database_moment)}, which may be older: "
                 f"{options.retry_command} --partial"
             )
             raise failure
@@ -162,10 +161,10 @@ class Search:
             self.avoid_damage(error)
             return self.open_backup()
         at = self._goal.at
-        needs_log = at != moments.LATEST and "postgresql" in made_with.groups
+        needs_log = at != restore_time.LATEST and "postgresql" in made_with.groups
         if at is not None and needs_log and chosen.log is None:
             raise choice.build_refusal(self.sources.available, at)
-        if at == moments.LATEST and "postgresql" in made_with.groups and chosen.log is None:
+        if at == restore_time.LATEST and "postgresql" in made_with.groups and chosen.log is None:
             warn("no archived log is newer than the backup, so PostgreSQL comes from a dump")
         is_later = at is not None and chosen.backup.at > at
         if is_later or chosen.backup.generation != chosen.generation:
@@ -186,7 +185,7 @@ class Search:
             error = ServiceError(
                 f"backup {chosen.backup.id}",
                 "needs a part of PostgreSQL's log that is not archived, so the database can only "
-                f"return to {moments.describe_moment(chosen.database_moment)}",
+                f"return to {restore_time.describe_moment(chosen.database_moment)}",
                 next=f"to accept that: {options.retry_command} --partial",
             )
             wants_newest = not options.backup_id and self._goal.is_lost
@@ -198,7 +197,8 @@ class Search:
         )
         if options.at is None and end and end.recovery.until > chosen.database_moment:
             say(
-                f"PostgreSQL's log continues until {moments.describe_moment(end.recovery.until)}; "
+                "PostgreSQL's log continues until "
+                f"{restore_time.describe_moment(end.recovery.until)}; "
                 "to restore a later moment, pass --at TIME or --at latest"
             )
 
@@ -216,7 +216,7 @@ class Search:
             other = choice.choose(self.sources.available, self._goal)
         except (NotFoundError, ConflictError):
             raise error from None
-        lacks_moment = other.log is None and self._goal.at not in (None, moments.LATEST)
+        lacks_moment = other.log is None and self._goal.at not in (None, restore_time.LATEST)
         loss_s = choice.measure_loss(self._best, other)
         if math.isinf(loss_s) or (log and lacks_moment):
             raise error
@@ -288,7 +288,7 @@ def should_resume(hosts: Hosts, options: RestoreOptions, *, is_older_checkout: b
         target_id=hosts.data_host.id,
         has_backup=lineage.has_own_backup(record, backups.read_backup_state(hosts)[0]),
         is_older_checkout=is_older_checkout,
-        at=moments.format_at(options.at),
+        at=restore_time.format_at(options.at),
         from_environment=options.from_environment,
     )
     if action is lineage.RestoreAction.REFUSE:

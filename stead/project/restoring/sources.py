@@ -11,13 +11,13 @@ from msgspec import Struct
 from msgspec.structs import replace
 
 from stead.hosts.backups.backup_location import DEFAULT_LOCATION, BackupPlace
+from stead.hosts.backups.choice import Source
 from stead.hosts.backups.log_catalog import LOG_SUFFIX
 from stead.hosts.operations import Unpack
 from stead.hosts.plan_files import stream_archive
 from stead.hosts.protocol import CHUNK_SIZE, PROJECTS_DIR
 from stead.project.agent_protocol.operations import PackRepository, ReadSource, RepositoryAccess
 from stead.project.hosts import Host, Hosts
-from stead.project.restoring.choice import Source
 from stead.project.restoring.reverted_hosts import has_reverted_data
 from steadlib.cli.console import warn
 from steadlib.errors import NotFoundError, SteadError, UnavailableError

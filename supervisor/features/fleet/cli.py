@@ -7,13 +7,15 @@ from collections.abc import Sequence
 import click
 
 from steadlib.cli import declare
-from steadlib.cli.console import say, show_json, show_rows
+from steadlib.cli.console import say, show_json, show_outcome, show_rows
 from steadlib.cli.options import json_option, root_option
 from steadlib.errors import EXIT_DIFFERS, ErrorCode, NotFoundError, SteadError
 from steadlib.listing import summarize_names
 from steadlib.messages import to_plain
 from supervisor.base import clock
 from supervisor.cli.options import send
+from supervisor.features.fleet.core.data_reports import DataStatus
+from supervisor.features.fleet.data.messages import AcceptData
 from supervisor.features.fleet.messages import (
     CheckFleetStatus,
     FleetRevision,
@@ -21,6 +23,7 @@ from supervisor.features.fleet.messages import (
     GetFleet,
     GetFleetStatus,
 )
+from supervisor.model.backups.backup_state import describe_age
 
 COLUMNS = ("group", "declared", "running", "healthy", "release", "leader", "drift")
 HISTORY_COLUMNS = ("revision", "at", "by", "commit", "summary")
@@ -112,9 +115,40 @@ def status(root: str | None, *, check: bool, history: bool, as_json: bool) -> in
         for group in reply.groups:
             if group.held_back:
                 say(f"{group.group}: {group.held_back}")
+        for item in reply.data:
+            if item.has_data and not item.problem:  # A problem is in the table.
+                say(f"{item.service}: {describe_backups(item, clock.wall())}")
         for line in reply.drift:
             say(line)
         if reply.undeclared:
             say(f"running, but not in the file: {summarize_names(reply.undeclared)}")
     matches = not reply.drift and all(row.matches for row in reply.groups)
     return EXIT_DIFFERS if check and not matches else 0
+
+
+def describe_backups(status: DataStatus, now_s: float) -> str:
+    if not status.saved:
+        return "its data has no backup"
+    tested = describe_age(status.tested, now_s) if status.tested else "never"
+    return f"backed up {describe_age(status.saved, now_s)}; last restore test: {tested}"
+
+
+@declare.command(
+    "svc accept-data",
+    "Start a service although its data is lost or outdated",
+    scope="host",
+    affects_others=True,
+)
+@click.argument("service")
+@root_option
+@json_option
+def accept_data(service: str, root: str | None, *, as_json: bool) -> None:
+    """Let SERVICE start with the data directory that this host has, even if that is empty.
+
+    A service that has had data waits for this command if no reachable host and no backup has its
+    current data. A former host that returns later does not start with its own copy.
+
+    Example:  stead --on db2 svc accept-data db
+    """
+    origin = send(root, AcceptData(service=service))
+    show_outcome({"origin": origin}, f"the data of {service} was {origin}", as_json=as_json)

@@ -10,9 +10,9 @@ by renaming. A *generation* is the number of the data that a restore or a move h
 from __future__ import annotations
 
 from pathlib import Path
-from typing import Any, Final, Generic, TypeVar, get_args
+from typing import Annotated, Any, Final, Generic, TypeVar, get_args
 
-from msgspec import Struct
+from msgspec import Meta, Struct
 
 from hart.root import Root
 from steadlib.messages import from_plain
@@ -20,6 +20,7 @@ from steadlib.messages import from_plain
 Result_co = TypeVar("Result_co", covariant=True)
 WORKER_MODULE: Final = "stead.fleet.data.worker"
 ROOT_VARIABLE: Final = "STEAD_AGENT_ROOT"
+Word = Annotated[str, Meta(pattern=r"\A\S+\Z")]
 
 
 def get_private_dir(root: Root, service: str) -> Path:
@@ -27,8 +28,29 @@ def get_private_dir(root: Root, service: str) -> Path:
     return root.path / "service-data" / service
 
 
+class SftpAddress(Struct, frozen=True, kw_only=True):
+    """The settings of an SSH configuration. A value cannot add another setting."""
+
+    hostname: Word
+    port: Word
+    user: Word
+
+
+class SftpLogin(Struct, frozen=True, kw_only=True):
+    server: SftpAddress
+    host_keys: list[str]
+    private_key: str
+
+
+class Access(Struct, frozen=True, kw_only=True, omit_defaults=True):
+    """The way into a backup location. `credentials` are environment variables for a bucket."""
+
+    credentials: dict[str, str] = {}
+    sftp: SftpLogin | None = None
+
+
 class Location(Struct, frozen=True, kw_only=True):
-    """A fleet's backup location, one service's key, and the JSON text that grants access."""
+    """A fleet's backup location, one service's key, and the JSON text of an `Access`."""
 
     place: str
     key: str
@@ -50,6 +72,14 @@ class SavedGroup(Struct, frozen=True, kw_only=True):
     files: dict[str, str] = {}
     documents: dict[str, str] = {}  # By their keys below `group/GROUP/`.
     release: str = ""
+    alerts: dict[str, str] = {}  # The secrets of the ring's webhook.
+    record: dict[str, Any] = {}  # What the fleet's declaration records about the service.
+
+
+class NewestBackup(Struct, frozen=True, kw_only=True):
+    at: float
+    has_data: bool
+    group: SavedGroup
 
 
 class Task(Struct, Generic[Result_co], frozen=True, kw_only=True, tag_field="task", tag=True):
@@ -77,6 +107,7 @@ class BackUp(Task[None], frozen=True, kw_only=True):
 
     generation: int
     group: SavedGroup
+    has_data: bool
     is_scheduled: bool
     test: bool = False
     saved: float = 0.0
@@ -112,8 +143,14 @@ class ListBackups(Task[Catalog], frozen=True, kw_only=True):
     pass
 
 
-class ReadSavedGroup(Task[SavedGroup | None], frozen=True, kw_only=True):
-    """Return what the newest backup has of the group, or None if there is no backup."""
+class ReadNewestBackup(Task[NewestBackup | None], frozen=True, kw_only=True):
+    """Describe the newest backup, or return None if there is none.
+
+    Unless this is a dry run, also prove that the location is writable, and add the backup's
+    packages to the host's cache.
+    """
+
+    dry_run: bool
 
 
 # --- Restores
@@ -140,6 +177,7 @@ class RestorePoint(Struct, frozen=True, kw_only=True):
 class Stage(Task[RestorePoint | None], frozen=True, kw_only=True):
     """Stage a backup, or return None if the location has none. An infinite `at` is the latest."""
 
+    release: str = ""  # The package that is going to use the data.
     backup_id: str = ""
     at: float | None = None
     allows_differences: bool = False
@@ -168,6 +206,7 @@ class TakeCopy(Task[TakenCopy], frozen=True, kw_only=True):
 
     key: str
     is_first: bool
+    is_stopped: bool  # Whether the service is stopped, so that this is the last copy.
 
 
 class ServeCopies(Task[None], frozen=True, kw_only=True):
@@ -182,6 +221,7 @@ class ServeCopies(Task[None], frozen=True, kw_only=True):
 class FetchCopy(Task[None], frozen=True, kw_only=True):
     """Make the staged data equal to another host's copy, transferring only what differs."""
 
+    release: str
     key: str
     ip: str
     port: int
@@ -193,7 +233,7 @@ AnyTask = (
     BackUp
     | ArchiveLog
     | ListBackups
-    | ReadSavedGroup
+    | ReadNewestBackup
     | Stage
     | Switch
     | TakeCopy

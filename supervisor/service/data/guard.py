@@ -26,5 +26,5 @@ class DataGuard:
     def admit(
         self, service: Service, prepared: PreparedRelease, config: Mapping[str, Any]
     ) -> DataObstacle | None:
-        """Return None if the service may start now. Otherwise, retry its start when that changes."""
+        """Return None if the service may start. Otherwise, retry its start when that changes."""
         return None

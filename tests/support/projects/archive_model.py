@@ -13,9 +13,9 @@ from dataclasses import dataclass
 
 from msgspec.structs import replace
 
+from stead.hosts.backups.choice import Choice, Goal, Source
 from stead.hosts.backups.log_catalog import LogEntry
-from stead.project.restoring.choice import Choice, Goal, Source
-from stead.project.restoring.moments import LATEST
+from stead.hosts.backups.restore_time import LATEST
 from steadlib.errors import ConflictError, NotFoundError
 from supervisor.features.projects.record import Record
 from tests.support.projects.recovery_model import (

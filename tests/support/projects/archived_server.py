@@ -18,7 +18,7 @@ from stead.hosts.backups.backup_location import DEFAULT_LOCATION
 from stead.hosts.backups.data_directory import chown_tree
 from stead.hosts.backups.database_backups.postgresql import CONNECTION_ENV, INITDB_OPTIONS, PSQL
 from stead.hosts.backups.log_archive import server
-from stead.hosts.backups.log_archive.archiver import Archiver
+from stead.hosts.backups.log_archive.archiver import Archiver, Pace
 from stead.hosts.backups.log_archive.host import ArchiveHost
 from stead.hosts.backups.log_archive.replay import replay
 from stead.hosts.backups.log_archive.repository import LogRepository
@@ -28,6 +28,7 @@ from stead.hosts.backups.restic import Repository
 from steadlib.linux.account import Account, get_current_account
 
 KEY = "backup-key"
+PACE = Pace(reading_s=1.0, save_s=4.0)
 ACCESS_RULES = """
 local all,replication all trust
 host all,replication all 127.0.0.1/32 scram-sha-256
@@ -145,10 +146,12 @@ class Host(ArchiveHost):
         return self.database.generation
 
     def connect(self, address):
-        return server.connect(create_runner(self.root, get_current_account()), address, KEY)
+        return server.connect(
+            create_runner(self.root, get_current_account()), address, server.derive_password(KEY)
+        )
 
     def prepare_server(self, address):
-        server.prepare(self.database.owner, address.port, KEY)
+        server.prepare(self.database.owner, address.port, server.derive_password(KEY))
 
     def read_log(self):
         """Save the spooled WAL to the repository, and return the repository's entries."""
@@ -160,7 +163,7 @@ class Host(ArchiveHost):
         """Run the archiver for the duration of the block."""
         address = ServerAddress("" if is_data_host else "127.0.0.1", self.database.port, "a/b/1/1")
         stop = threading.Event()
-        thread = threading.Thread(target=Archiver(self, lambda: address).run, args=[stop])
+        thread = threading.Thread(target=Archiver(self, lambda: address, PACE).run, args=[stop])
         thread.start()
         try:
             yield

@@ -14,12 +14,12 @@ from dataclasses import dataclass, field
 
 from msgspec.structs import replace
 
+from stead.hosts.backups import choice, restore_time
 from stead.hosts.backups.backup_catalog import Snapshot, choose_expired, find_last_passed
 from stead.project.backups import backup_copy, lineage
 from stead.project.backups.backup_copy import Contents, CopyAction
 from stead.project.backups.cutover_rules import Journal, Outcome, decide_as_coordinator
 from stead.project.backups.lineage import LastDeployment, RestoreAction
-from stead.project.restoring import choice, moments
 from steadlib.errors import ConflictError, NotFoundError, ServiceError, SteadError, UnavailableError
 from supervisor.features.projects.record import (
     Deployment,
@@ -28,6 +28,7 @@ from supervisor.features.projects.record import (
     Restore,
     pick_newest_record,
 )
+from supervisor.model.backups import generations
 from supervisor.model.backups.backup_state import DAY_S, BackupState
 
 HOSTS = ("a", "b", "c")
@@ -339,7 +340,9 @@ class RecoveryModel:
         if self.should_resume(record, target, sources, goal):
             own_backups = [epoch for _, epoch in self.saved.values() if epoch == target.epoch]
             assert not own_backups, "a restore restored nothing, although a newer backup exists"
-            assert moments.format_at(goal.at) in ("", record.restore.target), "--at was ignored"
+            assert restore_time.format_at(goal.at) in ("", record.restore.target), (
+                "--at was ignored"
+            )
             self.finish(record, target)
             return True
         best = chosen = self.choose(sources, goal, target)
@@ -409,7 +412,7 @@ class RecoveryModel:
                 record, state, self.last, unreachable, is_from_copy=is_from_copy
             ),
             backup_id=oldest[0].id if oldest else "",
-            at=moments.LATEST if at == self.now else at,
+            at=restore_time.LATEST if at == self.now else at,
             is_move=record.data_host != (step.host or self.listed),
             is_lost=state is None,
             first_backup=first.backup if first else self.last.base_backup,
@@ -431,7 +434,7 @@ class RecoveryModel:
             target_id=target.name,
             has_backup=lineage.has_own_backup(record, target.state),
             is_older_checkout=False,
-            at=moments.format_at(goal.at),
+            at=restore_time.format_at(goal.at),
         )
         if action is RestoreAction.REFUSE:
             raise ConflictError("shop", "has an unfinished restore")
@@ -441,7 +444,7 @@ class RecoveryModel:
         self, sources: list[choice.Source], goal: choice.Goal, target: Host
     ) -> choice.Choice:
         chosen = choice.choose(sources, goal)
-        if not goal.backup_id and goal.at in (None, moments.LATEST):
+        if not goal.backup_id and goal.at in (None, restore_time.LATEST):
             named = [source for source in sources if source.is_named and goal.at is None]
             self.check_default(chosen, target, named or sources)
         return chosen
@@ -506,12 +509,12 @@ class RecoveryModel:
             record,
             data_host=target.name,
             deployments=(Deployment(release=RELEASE),),
-            generation=lineage.choose_next_generation(known, self.now),
+            generation=generations.choose_next_generation(known, self.now),
             restore=Restore(
                 id=str(target.epoch),
                 backup=snapshot.id,
                 release=RELEASE,
-                target=moments.format_at(goal.at),
+                target=restore_time.format_at(goal.at),
                 moment=chosen.database_moment if chosen.log else 0,
                 log_generation=chosen.generation,
             ),

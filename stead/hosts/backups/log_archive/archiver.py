@@ -24,7 +24,12 @@ from stead.hosts.backups.log_archive import server, transfers
 from stead.hosts.backups.log_archive.host import ArchiveHost
 from stead.hosts.backups.log_archive.repository import LogRepository
 from stead.hosts.backups.log_archive.transfers import Transfer
-from stead.hosts.backups.log_catalog import LogEntry, choose_expired, list_recoveries
+from stead.hosts.backups.log_catalog import (
+    SUPERSEDED_GRACE_S,
+    LogEntry,
+    choose_expired,
+    list_recoveries,
+)
 from stead.hosts.backups.log_rules import (
     RECEIVER_FAILURES_MAX,
     Chain,
@@ -41,10 +46,25 @@ from supervisor.model.backups.log_state import LOG_STATE_FILE, LogState
 
 POLL_S: Final = 1.0
 CONNECT_S: Final = 15.0
-READING_INTERVAL_S: Final = 10.0
-SAVE_INTERVAL_S: Final = 25.0  # With one reading and the upload, this stays below a minute.
-RETENTION_INTERVAL_S: Final = 3600.0
 BASE_RETRY_MAX_S: Final = 900.0
+
+
+class Pace(Struct, frozen=True):
+    """How often an archiver reads the server's position, saves the log and expires old pieces.
+
+    A piece that has grown keeps its earlier versions for `grace_s`. With `prune_s`, their space is
+    freed at that interval, instead of only when a base backup expires.
+    """
+
+    reading_s: float = 10.0
+    save_s: float = 25.0  # With one reading and the upload, this stays below a minute.
+    retention_s: float = 3600.0
+    grace_s: float = SUPERSEDED_GRACE_S
+    prune_s: float = math.inf
+
+
+# This suits a host whose log also streams to another host.
+DEFAULT_PACE: Final = Pace()
 
 
 class Duty(Struct):
@@ -76,18 +96,24 @@ class Duty(Struct):
 
 
 class Archiver:
-    def __init__(self, host: ArchiveHost, find_server: Callable[[], ServerAddress | None]) -> None:
-        self._host, self._find_server = host, find_server
+    def __init__(
+        self,
+        host: ArchiveHost,
+        find_server: Callable[[], ServerAddress | None],
+        pace: Pace = DEFAULT_PACE,
+    ) -> None:
+        self._host, self._find_server, self._pace = host, find_server, pace
+        self._pruned_at = clock.now()
         self._spool, self._state = host.open_spool(), host.read_state()
         self._receiver: Transfer[None] | None = None
         self._base: Transfer[tuple[Mark, int]] | None = None
         self._receiver_failures = 0
         self._is_receiving = self._has_garbage = self._lacks_room = False
         self._clock_offset_s: float | None = None  # How far this host is ahead of the server.
-        self._streaming = Duty(POLL_S / 2, READING_INTERVAL_S / 2)
-        self._saving = Duty(POLL_S, SAVE_INTERVAL_S)
-        self._base_backups = Duty(READING_INTERVAL_S, BASE_RETRY_MAX_S)
-        self._retention = Duty(SAVE_INTERVAL_S, BASE_RETRY_MAX_S)
+        self._streaming = Duty(POLL_S / 2, pace.reading_s / 2)
+        self._saving = Duty(POLL_S, pace.save_s)
+        self._base_backups = Duty(pace.reading_s, BASE_RETRY_MAX_S)
+        self._retention = Duty(pace.save_s, BASE_RETRY_MAX_S)
 
     def run(self, stop: threading.Event) -> None:
         try:
@@ -160,7 +186,7 @@ class Archiver:
             self._is_receiving = bool(chain.mark.lsn)
             if chain.mark != previous.mark:
                 self._receiver_failures = 0
-                self._streaming.succeed(READING_INTERVAL_S)
+                self._streaming.succeed(self._pace.reading_s)
         elif self._receiver is not None and clock.now() > self._receiver.started_at + CONNECT_S:
             self._receiver.cancel()  # It has not noticed that its connection is gone.
             self._receiver = None
@@ -207,7 +233,7 @@ class Archiver:
         if is_due or self._must_finish_piece():
             started_at = clock.now()
             self._spool.save(chain, self._host.open_repository(chain.place))
-            self._saving.succeed(SAVE_INTERVAL_S - (clock.now() - started_at))
+            self._saving.succeed(self._pace.save_s - (clock.now() - started_at))
 
     def _start_base(self, chain: Chain) -> None:
         is_ready = self._is_receiving and self._base is None and self._base_backups.is_due
@@ -248,9 +274,16 @@ class Archiver:
             chain = replace(chain, saved_version="")  # A repair may have removed the last piece.
         with suppress(StorageError):  # Only expiry can end a shortage of space.
             chain = self._spool.save(chain, repository)
+        must_prune = self._has_garbage or clock.now() >= self._pruned_at + self._pace.prune_s
         entries = remove_expired(
-            repository, chain.generation, has_garbage=self._has_garbage, lacks_room=self._lacks_room
+            repository,
+            chain.generation,
+            self._pace.grace_s,
+            has_garbage=must_prune,
+            lacks_room=self._lacks_room,
         )
+        if must_prune:
+            self._pruned_at = clock.now()
         if chain.base is not None and not any(
             (item.base.chain, item.base.lsn) == (chain.id, chain.base.lsn)
             and item.pieces[-1].lsn >= chain.saved.lsn
@@ -258,7 +291,7 @@ class Archiver:
         ):
             self._spool.write_chain(replace(chain, base=None))
         self._has_garbage = self._lacks_room = False
-        self._retention.succeed(RETENTION_INTERVAL_S)
+        self._retention.succeed(self._pace.retention_s)
 
     def _write_state(self) -> None:
         chain, state = self._spool.read_chain(), self._state
@@ -281,7 +314,12 @@ class Archiver:
 
 
 def remove_expired(
-    repository: LogRepository, generation: int, *, has_garbage: bool, lacks_room: bool
+    repository: LogRepository,
+    generation: int,
+    grace_s: float,
+    *,
+    has_garbage: bool,
+    lacks_room: bool,
 ) -> list[LogEntry]:
     """Return the entries that remain.
 
@@ -289,11 +327,14 @@ def remove_expired(
     did not fit.
     """
     prunes = has_garbage or _needs_space(repository, remaining_s=math.inf)
-    entries = _expire(repository, generation, prunes=prunes)
+    entries = _expire(repository, generation, grace_s, prunes=prunes)
     while len(recoveries := list_recoveries(entries)) > 1 and (
         lacks_room or _needs_space(repository, remaining_s=clock.wall() - recoveries[1].base.at)
     ):
-        previous, entries = entries, _expire(repository, generation, prunes=True, is_early=True)
+        previous, entries = (
+            entries,
+            _expire(repository, generation, grace_s, prunes=True, is_early=True),
+        )
         lacks_room = False
         if entries == previous:
             break
@@ -301,10 +342,15 @@ def remove_expired(
 
 
 def _expire(
-    repository: LogRepository, generation: int, *, prunes: bool, is_early: bool = False
+    repository: LogRepository,
+    generation: int,
+    grace_s: float,
+    *,
+    prunes: bool,
+    is_early: bool = False,
 ) -> list[LogEntry]:
     entries, data_generations = repository.list_contents()
-    expired = set(choose_expired(entries, clock.wall(), generation, needs_space=is_early))
+    expired = set(choose_expired(entries, clock.wall(), generation, grace_s, needs_space=is_early))
     remaining = [entry for entry in entries if entry not in expired]
     unused = {data_id for data_id, found in data_generations.items() if found <= generation}
     unused -= {entry.data_id for entry in remaining}

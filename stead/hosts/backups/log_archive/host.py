@@ -57,6 +57,9 @@ class ArchiveHost:
         """Return the data's generation, or None while it may be about to change."""
         raise NotImplementedError
 
+    def read_password(self) -> str:
+        return server.derive_password(self.data.access_file(KEY_FILE))
+
     def connect(self, address: ServerAddress) -> ProgramRunner:
         tree, release = InstalledTree(ROOT), Ident.parse(address.release)
         try:
@@ -71,14 +74,14 @@ class ArchiveHost:
             guard=DiskGuard(),
             env=env | tree.environment(package, env),
         )
-        return server.connect(runner, address, self.data.access_file(KEY_FILE))
+        return server.connect(runner, address, self.read_password())
 
     def prepare_server(self, address: ServerAddress) -> None:
         name = self.data.servers["postgresql"]
         owner = databases.create_program_runner(
             name, databases.find_package(name), ROOT.service(name) / "data", DiskGuard()
         )
-        server.prepare(owner, address.port, self.data.access_file(KEY_FILE))
+        server.prepare(owner, address.port, self.read_password())
 
     def save_spool(self, place: str | None = None) -> None:
         """Save all commits that this host can get, unless it archives to another place."""

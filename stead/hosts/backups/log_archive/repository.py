@@ -22,6 +22,7 @@ from msgspec import Struct
 
 from stead.hosts.backups.data_set import DataSet
 from stead.hosts.backups.log_catalog import LOG_SUFFIX, LogEntry
+from stead.hosts.backups.newest_backup import SHORT_ID_LENGTH
 from stead.hosts.backups.programs import DiskGuard
 from stead.hosts.backups.restic import (
     QUERY_TIMEOUT_S,
@@ -37,7 +38,6 @@ REPAIRED_TAG: Final = "repaired"  # `restic repair snapshots` adds this.
 REPACK_MAX: Final = GIB
 SEGMENT_TIMEOUT_S: Final = 30.0
 PRUNE_TIMEOUT_S: Final = 3600.0
-SHORT_ID_LENGTH: Final = 8
 
 
 class LogRepository(Struct, frozen=True):

@@ -41,8 +41,9 @@ DO $$ BEGIN
   IF to_regrole('replication') IS NULL THEN
     CREATE ROLE replication;
     COMMENT ON ROLE replication IS 'log archive';
-  ELSIF shobj_description(to_regrole('replication'), 'pg_authid')
-    IS DISTINCT FROM 'log archive' THEN
+  -- The package records its leaders' terms in this comment.
+  ELSIF coalesce(shobj_description(to_regrole('replication'), 'pg_authid'), '')
+    !~ '^(log archive|term \d+)$' THEN
     RAISE 'the log archive needs the role name "replication"; rename the existing role';
   END IF;
 END $$;
@@ -61,26 +62,26 @@ def derive_password(backup_key: str) -> str:
     return hmac.new(backup_key.encode(), b"postgresql log archive", "sha256").hexdigest()
 
 
-def connect(runner: ProgramRunner, address: ServerAddress, backup_key: str) -> ProgramRunner:
+def connect(runner: ProgramRunner, address: ServerAddress, password: str) -> ProgramRunner:
     """Return a runner whose client programs log in to the server as an archiver."""
     return runner.with_directory(
         runner.directory,
         PGHOST=address.host.strip("[]") or "127.0.0.1",
         PGPORT=str(address.port),
         PGUSER="replication",
-        PGPASSWORD=derive_password(backup_key),
+        PGPASSWORD=password,
         PGCONNECT_TIMEOUT="3",
     )
 
 
-def prepare(owner: ProgramRunner, port: int, backup_key: str) -> None:
+def prepare(owner: ProgramRunner, port: int, password: str) -> None:
     """Create the archivers' role on the server whose data is in `owner.directory`."""
     size_mib = compute_allowance(shutil.disk_usage(owner.directory).total) // MIB
     server = owner.with_directory(
         owner.directory / DATA_SUBDIRECTORY, PGPORT=str(port), **CONNECTION_ENV
     )
     with tempfile.NamedTemporaryFile("w") as script:
-        script.write(PREPARE.format(password=derive_password(backup_key), size_mib=size_mib))
+        script.write(PREPARE.format(password=password, size_mib=size_mib))
         script.flush()
         server.run(
             *PSQL, "--set=VERBOSITY=terse", source=Path(script.name), timeout_s=QUERY_TIMEOUT_S

@@ -55,7 +55,7 @@ class Source(Struct, frozen=True):
 
     @property
     def authority(self) -> str:
-        return f"[{self.ip}]:{self.port}" if ":" in self.ip else f"{self.ip}:{self.port}"
+        return copy_server.format_authority(self.ip, self.port)
 
     @property
     def restic_address(self) -> str:

@@ -18,12 +18,11 @@ from stead.hosts.agent.commands import pack
 from stead.hosts.backups.backup_catalog import ListedBackup, describe_backup
 from stead.hosts.backups.data_set import CREDENTIALS_FILE, KEY_FILE, SSH_KEY_FILE, DataSet
 from stead.hosts.backups.databases import SERVERS
+from stead.hosts.backups.location_access import create_ssh_key
 from stead.hosts.operations import Pack
 from stead.project.agent.projects import ensure_project_dir
 from stead.project.agent_protocol import operations
 from stead.project.agent_protocol.replies import BackupStatus
-from steadlib.errors import SteadError
-from steadlib.linux.program import run_program
 from supervisor.base import clock
 
 
@@ -52,17 +51,9 @@ def get_database_password(request: operations.GetDatabasePassword) -> str:
 
 def set_backup_login(request: operations.SetBackupLogin) -> str:
     """Configure SSH access to the SFTP backup server and return this host's public key."""
-    key = ensure_project_dir(request.service) / SSH_KEY_FILE
-    if not key.with_suffix(".pub").exists():
-        key.unlink(missing_ok=True)
-        comment = f"stead-backup-{request.service}"
-        result = run_program(
-            ["ssh-keygen", "-q", "-t", "ed25519", "-N", "", "-C", comment, "-f", key]
-        )
-        if not result.ok:
-            raise SteadError("ssh-keygen", result.reason)
+    public_key = create_ssh_key(ensure_project_dir(request.service) / SSH_KEY_FILE, request.service)
     open_data_set(request.service).configure_sftp(request.config, request.host_keys)
-    return key.with_suffix(".pub").read_text().strip()
+    return public_key
 
 
 def get_backup_status(request: operations.GetBackupStatus) -> BackupStatus:

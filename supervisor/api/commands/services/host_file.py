@@ -62,6 +62,8 @@ from supervisor.model.spec.spec import ServiceGroup, ServiceSpec
 BACKED_UP_KEYS: Final = re.compile(
     r"ring/(?:operators|join|join-rules|freeze)|group/[^/]+/(?:freeze|secret-rules)"
 )
+# A fleet's backups also have the records of the reverse proxy's certificates.
+CERTIFICATE_KEYS: Final = re.compile(r"group/[^/]+/(?:certificates|certificate/[^/]+)")
 
 
 @handler()
@@ -314,7 +316,7 @@ async def get_group_versions(
 async def restore(host: Host, request: RestoreDocument, _: ProgressCallback) -> None:
     """Restore a ring document, or raise ConflictError if the ring already has it."""
     key, body = request.key, request.body
-    if not BACKED_UP_KEYS.fullmatch(key):
+    if not (BACKED_UP_KEYS.fullmatch(key) or CERTIFICATE_KEYS.fullmatch(key)):
         raise FormatError(
             f"document {key[:80]!r}", "is not a type of document that can be restored"
         )

@@ -14,9 +14,10 @@ from typing import Annotated, Final
 from msgspec import Meta, Struct
 
 from supervisor.model.backups.backup_state import BackupState
+from supervisor.model.backups.generations import choose_next_generation
 
 FACT_PREFIX: Final = "data/"
-Number = Annotated[int, Meta(ge=0, le=2**40)]
+Number = Annotated[int, Meta(ge=0, le=2**50)]
 Text = Annotated[str, Meta(max_length=1000)]
 
 
@@ -24,7 +25,7 @@ class Generation(Struct, frozen=True, order=True, omit_defaults=True):
     """A generation. A later one compares as greater.
 
     Attributes:
-        number: The Unix time of its start, unless a clock was wrong.
+        number: The UTC time of its start, such as 20270104093000, unless a clock was wrong.
         token: The name of the staged copy with which it began.
         origin: How it began, and which writes were lost by that.
     """
@@ -39,7 +40,7 @@ FIRST_GENERATION: Final = Generation()
 
 def choose_next_number(known: Generation | None, stored_number: int, now_s: float) -> int:
     """Return a number above those that the ring and the backup location know."""
-    return max(int(now_s), stored_number + 1, (known or FIRST_GENERATION).number + 1)
+    return choose_next_generation([stored_number, (known or FIRST_GENERATION).number], now_s)
 
 
 class CopyRequest(Struct, frozen=True, kw_only=True):
@@ -92,6 +93,7 @@ class LocalData(Struct, frozen=True, kw_only=True, omit_defaults=True):
         staged: The token of the staged copy, once that is complete.
         has_begun_move: Whether a reachable host had newer data than any backup has.
         is_accepted: Whether an operator has allowed an empty start, which has yet to succeed.
+        other_name: The service's name before or after a rename, to which a rollback may return.
     """
 
     known: Generation | None = None
@@ -100,6 +102,7 @@ class LocalData(Struct, frozen=True, kw_only=True, omit_defaults=True):
     staged: str = ""
     has_begun_move: bool = False
     is_accepted: bool = False
+    other_name: str = ""
     settings_digest: str = ""
 
 

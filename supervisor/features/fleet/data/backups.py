@@ -17,6 +17,7 @@ from typing import Any, Final
 from msgspec.structs import replace
 
 from steadlib.errors import InputError, SteadError, UnavailableError
+from steadlib.messages import to_plain
 from steadlib.wire import encode
 from supervisor.api.host import Host
 from supervisor.base import clock
@@ -24,9 +25,11 @@ from supervisor.base.control.client import ProgressCallback, ignore
 from supervisor.features.fleet.core import backup_rules
 from supervisor.features.fleet.core.data_reports import FIRST_GENERATION, BackupReport
 from supervisor.features.fleet.core.declaration import DeclaredBackups
+from supervisor.features.fleet.core.service_record import collect_record
 from supervisor.features.fleet.data.observer import get_kind
 from supervisor.features.fleet.data.ring_view import RingView
 from supervisor.features.fleet.data.worker import Activity, run_task
+from supervisor.features.notifications.message import SECRETS_GROUP
 from supervisor.gossip.records.digest import hash16
 from supervisor.model.backups.backup_state import STATE_FILE, BackupState
 from supervisor.model.backups.log_state import LAG_MAX_S, LOG_STATE_FILE, LogState
@@ -141,7 +144,7 @@ class ServiceBackups:
 
     def _find_due_time(self, view: RingView, service: Service, generation: int) -> float:
         assert self.report is not None
-        if (digest := self._compute_digest(service)) != self._digest:
+        if (digest := self._compute_digest(view, service)) != self._digest:
             self._digest, self._digest_since = digest, clock.now()
         schedule = backup_rules.choose_schedule(view.declaration.backups, self._name)
         now_s = clock.wall()
@@ -185,17 +188,26 @@ class ServiceBackups:
         keys = self._host.records.document_keys(prefix)
         return [key for key in keys if key.removeprefix(prefix).startswith(saved)]
 
-    def _compute_digest(self, service: Service) -> str:
-        records = filter(None, map(self._host.records.get, self._list_document_keys(service)))
+    def _compute_digest(self, view: RingView, service: Service) -> str:
+        """Identify what makes a backup due early. That also gives the archiver any new access."""
+        host, keys = self._host, self._list_document_keys(service)
+        for group in (SECRETS_GROUP, backup_rules.get_key_group(self._name)):
+            keys += host.records.document_keys(sealed.make_secret_prefix(group))
+        records = filter(None, map(host.records.get, keys))
         versions = [[record.key, record.version.major] for record in records]
-        return hash16(encode([str(service.release), versions])).hex()[:16]
+        has_data = view.known is not None
+        return hash16(encode([str(service.release), has_data, versions])).hex()[:16]
 
-    def _collect_group(self, service: Service) -> SavedGroup:
-        host, group = self._host, service.spec.service_group
-        secrets, documents = {}, {}
-        for name in sealed.list_secret_names(host.records, str(group)):
+    def _read_secrets(self, group: str) -> dict[str, str]:
+        host, secrets = self._host, {}
+        for name in sealed.list_secret_names(host.records, group):
             with suppress(SteadError):  # It is deleted, or is meant for other hosts.
                 secrets[name] = sealed.read(host.records, host.ring.identity.key, f"{group}/{name}")
+        return secrets
+
+    def _collect_group(self, view: RingView, service: Service) -> SavedGroup:
+        host, group = self._host, service.spec.service_group
+        documents = {}
         for record in filter(None, map(host.records.get, self._list_document_keys(service))):
             name = record.key.removeprefix(f"group/{group}/")
             if name.startswith(SAVED_DOCUMENTS) and record.body is not None:
@@ -204,7 +216,14 @@ class ServiceBackups:
             file.name: b64encode(file.data).decode() for file in host.group_files.files(group)[0]
         }
         release = str(service.release or "")
-        return SavedGroup(secrets=secrets, files=files, documents=documents, release=release)
+        return SavedGroup(
+            secrets=self._read_secrets(str(group)),
+            files=files,
+            documents=documents,
+            release=release,
+            alerts=self._read_secrets(SECRETS_GROUP),
+            record=to_plain(collect_record(view.declaration, self._name, release)),
+        )
 
     async def _back_up(
         self,
@@ -215,13 +234,14 @@ class ServiceBackups:
         is_scheduled: bool,
         test: bool = False,
     ) -> None:
-        state, digest = self._build_report(view, service).state, self._compute_digest(service)
+        state, digest = self._build_report(view, service).state, self._compute_digest(view, service)
         task = BackUp(
             service=self._name,
             kind=get_kind(service.run.prepared) if service.run.prepared else "",
             location=read_location(self._host, view.declaration.backups, self._name),
             generation=(view.records.get(self._name).held or FIRST_GENERATION).number,
-            group=self._collect_group(service),
+            group=self._collect_group(view, service),
+            has_data=view.known is not None,
             is_scheduled=is_scheduled,
             test=test,
             saved=state.saved,

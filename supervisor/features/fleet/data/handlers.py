@@ -2,10 +2,13 @@
 
 from __future__ import annotations
 
+from contextlib import suppress
 from functools import partial
 from math import inf
 
-from steadlib.errors import ConflictError, NotFoundError
+from msgspec.structs import replace
+
+from steadlib.errors import ConflictError, NotFoundError, UnavailableError
 from steadlib.listing import summarize_names
 from supervisor.api.commands.configuration.config import format_author
 from supervisor.api.commands.handlers import handler
@@ -19,9 +22,8 @@ from supervisor.features.fleet.data.keeper import DataKeeper
 from supervisor.features.fleet.data.messages import (
     AcceptData,
     BackUpService,
+    InspectBackups,
     ListServiceBackups,
-    ReadBackupAccess,
-    ReadBackupSettings,
     RestoreService,
 )
 from supervisor.features.fleet.data.ring_view import RingView
@@ -29,9 +31,9 @@ from supervisor.features.fleet.data.worker import run_task
 from supervisor.model.backups.tasks import (
     Catalog,
     ListBackups,
-    ReadSavedGroup,
+    NewestBackup,
+    ReadNewestBackup,
     RestorePoint,
-    SavedGroup,
     Stage,
 )
 from supervisor.model.groups.change_outcome import ChangeOutcome, ChangeState
@@ -127,14 +129,18 @@ async def accept_data(host: Host, request: AcceptData, _: ProgressCallback) -> s
 
 
 @handler()
-async def read_access(host: Host, request: ReadBackupAccess, _: ProgressCallback) -> str:
-    view = require_backups(host, request.service)
-    return read_location(host, view.declaration.backups, request.service).access
+async def inspect_backups(
+    host: Host, request: InspectBackups, _: ProgressCallback
+) -> NewestBackup | None:
+    name, location = validate_service_name(request.service), request.location
+    location = replace(location, access=location.access or read_own_access(host, location.place))
+    task = ReadNewestBackup(service=name, location=location, dry_run=request.dry_run)
+    return await run_task(host, task)
 
 
-@handler()
-async def read_settings(
-    host: Host, request: ReadBackupSettings, _: ProgressCallback
-) -> SavedGroup | None:
-    name = validate_service_name(request.service)
-    return await run_task(host, ReadSavedGroup(service=name, location=request.location))
+def read_own_access(host: Host, place: str) -> str:
+    backups = host.parts[DataKeeper].read_declaration().backups
+    for service in backups.services if backups.place == place else ():
+        with suppress(UnavailableError):
+            return read_location(host, backups, service).access
+    raise NotFoundError(host.sys.hostname, f"has no access to {place}")

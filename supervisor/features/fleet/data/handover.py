@@ -98,13 +98,17 @@ class Handover:
             raise UnavailableError(self.target_name, cause) from None
         number = choose_next_number(self._records.get(self._name).known, 0, clock.wall())
         origin = f"moved from {self._host.sys.hostname} to {self.target_name}; nothing was lost"
+        if self._target.service != self._name:
+            self._records.save(self._name, other_name=self._target.service)
         self._records.save(
             self._name, self._target.service, known=Generation(number, last.id, origin)
         )
         self._host.journal.write("service", self._name, f"its data has {origin}")
 
     async def _take_copy(self, *, is_first: bool = False) -> TakenCopy:
-        task = TakeCopy(service=self._name, key=self._key, is_first=is_first)
+        task = TakeCopy(
+            service=self._name, key=self._key, is_first=is_first, is_stopped=self.is_paused
+        )
         return await run_task(self._host, task)
 
     async def _send(self, copy: TakenCopy, task: ServeCopies, server: asyncio.Future[None]) -> None:

@@ -2,7 +2,7 @@
 
 from supervisor.base.control.messages import Duration, OperatorRole, Request
 from supervisor.features.fleet.core.data_reports import DataStatus
-from supervisor.model.backups.tasks import Catalog, Location, RestorePoint, SavedGroup
+from supervisor.model.backups.tasks import Catalog, Location, NewestBackup, RestorePoint
 
 
 class BackUpService(Request[DataStatus], tag="data backup", kw_only=True):
@@ -36,14 +36,12 @@ class AcceptData(Request[str], tag="data accept", kw_only=True):
     service: str
 
 
-class ReadBackupAccess(Request[str], tag="data access", kw_only=True):
-    """Return the access to the backup location. This needs the control socket."""
+class InspectBackups(Request[NewestBackup | None], tag="data inspect", kw_only=True):
+    """Describe a service's newest backup, with its secrets. This needs the control socket.
 
-    service: str
-
-
-class ReadBackupSettings(Request[SavedGroup | None], tag="data settings", kw_only=True):
-    """Return the secrets in a service's newest backup. This needs the control socket."""
+    If the location's `access` is empty, the host uses that of its own services.
+    """
 
     service: str
     location: Location
+    dry_run: bool = False

@@ -11,10 +11,13 @@ from supervisor.model.backups.tasks import RestorePoint
 from supervisor.service.data.guard import DataObstacle
 
 
-def describe_restore(point: RestorePoint) -> str:
+def describe_source(point: RestorePoint) -> str:
     source = "PostgreSQL's log" if point.is_from_log else f"backup {point.backup_id}"
-    moment = clock.format_timestamp(point.at)
-    return f"restored from {source} as of {moment}; any later writes are lost"
+    return f"{source} as of {clock.format_timestamp(point.at)}"
+
+
+def describe_restore(point: RestorePoint) -> str:
+    return f"restored from {describe_source(point)}; any later writes are lost"
 
 
 def describe_obstacle(

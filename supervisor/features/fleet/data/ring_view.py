@@ -55,7 +55,9 @@ class RingView:
     @property
     def names(self) -> list[str]:
         """The service's name, and its former one."""
-        return list(filter(None, (self.name, self.settings.source)))
+        former = self.settings.source or self.records.get(self.name).other_name
+        is_former = bool(former) and former not in self.declaration.services
+        return [self.name, former] if is_former else [self.name]
 
     def read_reports(self, name: str) -> Mapping[str, DataReport]:
         """Return the reports of the other hosts that are believed."""
@@ -76,6 +78,7 @@ class RingView:
         successors = [
             name for name, data in self.declaration.data.items() if data.source == self.name
         ]
+        successors += filter(None, [self.records.get(self.name).other_name])
         for name in (self.name, *successors):
             for host in self.declaration.hosts.values():
                 if name not in self.declaration.list_services(host.roles):

@@ -242,7 +242,11 @@ class ServiceData:
 
     def _build_stage(self, view: RingView, kind: str) -> Stage:
         location = read_location(self._host, view.declaration.backups, self._name)
-        return Stage(service=self._name, kind=kind, location=location)
+        return Stage(service=self._name, kind=kind, location=location, release=self._name_release())
+
+    def _name_release(self) -> str:
+        release = self._get_release()
+        return str(release[0].package.ident) if release is not None else ""
 
     async def _stage(
         self, view: RingView, task: Stage, say: ProgressCallback
@@ -277,7 +281,9 @@ class ServiceData:
             raise ConflictError(self._name, "is already being restored", next="stead fleet status")
         task = self._build_stage(view, seen.kind)
         login = find_login(service) if seen.is_running else None
-        task = replace(wish, kind=task.kind, location=task.location, login=login)
+        task = replace(
+            wish, kind=task.kind, location=task.location, release=task.release, login=login
+        )
         self._is_restoring = not wish.dry_run
         try:
             if not wish.dry_run:
@@ -328,6 +334,8 @@ class ServiceData:
         name = [name for member_id, name in view.iter_holdings() if member_id == source_id][-1]
         self._request = CopyRequest(source=source_id, service=name, ip=view.get_address())
         view.records.save(self._name, has_begun_move=True)
+        if name != self._name:
+            view.records.save(self._name, other_name=name)
         report = self._read_source_report(view)
         offer = report.offer if report is not None else None
         if offer is None or offer.target != view.own_id:
@@ -339,6 +347,7 @@ class ServiceData:
         view.records.save(self._name, staged="")
         task = FetchCopy(
             service=self._name,
+            release=self._name_release(),
             key=self._host.ring.identity.key.unseal(offer.sealed_key).decode(),
             ip=offer.ip,
             port=offer.port,

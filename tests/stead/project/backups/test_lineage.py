@@ -9,18 +9,14 @@ import pytest
 from msgspec.structs import replace
 
 from stead.hosts.backups.backup_catalog import Snapshot, choose_expired
+from stead.hosts.backups.newest_backup import Lineage, choose_backup, format_listing
 from stead.project.backups.lineage import (
     LISTED_BACKUPS_MAX,
     LastDeployment,
-    Lineage,
     RestoreAction,
-    choose_backup,
-    choose_next_generation,
     choose_restore_action,
     describe_lineage,
     find_newer_data,
-    format_generation,
-    format_listing,
     list_hosts_to_consult,
 )
 from supervisor.features.projects.record import (
@@ -31,6 +27,7 @@ from supervisor.features.projects.record import (
     pick_newest_record,
 )
 from supervisor.model.backups.backup_state import DAY_S, BackupState
+from supervisor.model.backups.generations import choose_next_generation, format_generation
 from tests.support.explanations import assert_mentions, raises_explained
 from tests.support.time_zone import five_hours_behind_utc
 

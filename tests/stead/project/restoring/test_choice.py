@@ -10,15 +10,16 @@ import math
 import pytest
 from msgspec.structs import replace
 
+from stead.hosts.backups import choice
 from stead.hosts.backups.backup_catalog import Snapshot
+from stead.hosts.backups.choice import Goal, Source
 from stead.hosts.backups.log_catalog import LogEntry, LogRange
-from stead.project.backups.lineage import Lineage, format_generation
-from stead.project.restoring import choice
-from stead.project.restoring.choice import Goal, Source
-from stead.project.restoring.moments import LATEST, parse_at
+from stead.hosts.backups.newest_backup import Lineage
+from stead.hosts.backups.restore_time import LATEST, parse_at
 from stead.project.restoring.releases import list_server_candidates
 from steadlib.errors import ConflictError, NotFoundError
 from supervisor.features.projects.record import Restore
+from supervisor.model.backups.generations import format_generation
 from tests.support.explanations import raises_explained
 
 DUMP = Snapshot(id="dump", at=1000, sequence=1)

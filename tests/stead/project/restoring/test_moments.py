@@ -2,6 +2,7 @@
 
 import pytest
 
+from stead.hosts.backups import restore_time
 from stead.project.cli.backup import parse_target
 from stead.project.configuration.project_file import Project
 from stead.project.restoring import moments
@@ -45,12 +46,12 @@ def find_start(name):
 @pytest.mark.parametrize("text", ["10m", "latest", "2026-07-01T14:05:30.000251 Europe/Berlin"])
 def test_formatted_time_parses_to_same_time_a_day_later(text):
     """A retried restore must have the same target, even if the user gave a relative time."""
-    moment = moments.parse_at(text, NOW)
-    assert moments.parse_at(moments.format_at(moment), NOW + 86400) == moment
+    moment = restore_time.parse_at(text, NOW)
+    assert restore_time.parse_at(restore_time.format_at(moment), NOW + 86400) == moment
 
 
 def test_fractions_of_a_second_are_kept():
-    assert moments.parse_at("2026-07-01T14:05:30.25", NOW) % 1 == 0.25
+    assert restore_time.parse_at("2026-07-01T14:05:30.25", NOW) % 1 == 0.25
 
 
 @pytest.mark.parametrize(

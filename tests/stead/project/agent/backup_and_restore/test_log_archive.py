@@ -12,7 +12,6 @@ import time
 import pytest
 from msgspec.structs import replace
 
-from stead.hosts.backups.log_archive import archiver
 from stead.hosts.backups.log_archive.verification import replay_own_archive
 from stead.hosts.backups.log_catalog import choose_recovery, list_ranges
 from stead.hosts.backups.log_rules import SEGMENT_SIZE
@@ -33,12 +32,6 @@ pytestmark = [
 ]
 SETTINGS = ("fsync=off", "min_wal_size=32MB", "max_wal_size=32MB")
 SWITCH_WAL = "SELECT pg_switch_wal()"
-
-
-@pytest.fixture(autouse=True)
-def short_intervals(monkeypatch):
-    monkeypatch.setattr(archiver, "READING_INTERVAL_S", 1.0)
-    monkeypatch.setattr(archiver, "SAVE_INTERVAL_S", 4.0)
 
 
 @pytest.fixture

@@ -13,13 +13,13 @@ from typing import Final
 from msgspec import Struct, field
 from msgspec.structs import replace
 
-from stead.hosts.backups import log_catalog
+from stead.hosts.backups import log_catalog, newest_backup
 from stead.hosts.backups.backup_catalog import Snapshot
 from stead.hosts.backups.log_catalog import LogEntry, LogRange, Recovery
-from stead.project.backups import lineage
-from stead.project.restoring.moments import LATEST, describe_moment
+from stead.hosts.backups.restore_time import LATEST, describe_moment
 from steadlib.errors import ConflictError, NotFoundError
 from supervisor.features.projects.record import Restore
+from supervisor.model.backups import generations
 
 # A host receives each commit at once, but the time that it notes can lag by two readings. A remote
 # location only has what was uploaded, so it gets no such credit.
@@ -49,7 +49,7 @@ class Goal(Struct, frozen=True, kw_only=True):
     """
 
     service: str
-    known: lineage.Lineage = field(default_factory=lineage.Lineage)
+    known: newest_backup.Lineage = field(default_factory=newest_backup.Lineage)
     backup_id: str = ""
     at: float | None = None
     is_move: bool = False
@@ -154,8 +154,8 @@ def measure_loss(best: Choice, other: Choice) -> float:
 
 
 def find_newest_generation(sources: Sequence[Source]) -> int:
-    generations = [snapshot.generation for snapshot in list_snapshots(sources)]
-    return max([0, *generations, *(entry.generation for entry in list_entries(sources))])
+    numbers = [snapshot.generation for snapshot in list_snapshots(sources)]
+    return max([0, *numbers, *(entry.generation for entry in list_entries(sources))])
 
 
 def list_snapshots(sources: Sequence[Source]) -> list[Snapshot]:
@@ -183,9 +183,11 @@ def find_holder(sources: Sequence[Source], backup: Snapshot) -> Source:
 
 def find_by_id(sources: Sequence[Source], service: str, backup_id: str) -> Snapshot:
     for snapshot in (snapshot for source in sources for snapshot in source.snapshots):
-        if snapshot.stored_id == backup_id[: lineage.SHORT_ID_LENGTH]:
+        if snapshot.stored_id == backup_id[: newest_backup.SHORT_ID_LENGTH]:
             return snapshot
-    return lineage.choose_backup(service, list_snapshots(sources), backup_id, lineage.Lineage())
+    return newest_backup.choose_backup(
+        service, list_snapshots(sources), backup_id, newest_backup.Lineage()
+    )
 
 
 def find_first_backup(sources: Sequence[Source], goal: Goal, generation: int) -> Snapshot | None:
@@ -198,7 +200,7 @@ def find_first_backup(sources: Sequence[Source], goal: Goal, generation: int) ->
 def choose_newest(
     sources: Sequence[Source], goal: Goal, generation: int, *, has_log: bool
 ) -> Snapshot:
-    """Return the newest backup of the current generation, by the rules in lineage.py."""
+    """Return the newest backup of the current generation, by the rules in newest_backup.py."""
     snapshots, known = list_snapshots(sources), goal.known
     if snapshots and snapshots[-1].generation < generation:
         if has_log and (first_backup := find_first_backup(sources, goal, generation)):
@@ -207,7 +209,7 @@ def choose_newest(
             known = replace(known, generation=generation, base_backup="")
     freshest = find_holder(sources, snapshots[-1]).snapshots if snapshots else ()
     try:
-        return lineage.choose_backup(goal.service, freshest, "", known)
+        return newest_backup.choose_backup(goal.service, freshest, "", known)
     except ConflictError as error:
         if has_log:
             error.next += ", and with --at latest to get PostgreSQL's last archived commit"
@@ -261,10 +263,11 @@ def approach_moment(
     ]
     if not candidates:
         dumps = [snapshot for snapshot in list_snapshots(sources) if not snapshot.needs_log]
+        listing = newest_backup.format_listing(dumps) or "none"
         raise NotFoundError(
             f"backup {backup.id}",
             f"needs PostgreSQL's log of {describe_moment(moment)}, which is not archived",
-            next=f"pass the ID of a backup with a dump: {lineage.format_listing(dumps) or 'none'}",
+            next=f"pass the ID of a backup with a dump: {listing}",
         )
     return max(candidates, key=lambda candidate: candidate.database_moment)
 
@@ -297,7 +300,7 @@ def is_replaced(sources: Sequence[Source], goal: Goal, generation: int, moment: 
     """Return whether a newer generation had begun by a moment. Its number is its first second."""
     others = {goal.known.generation, *(snapshot.generation for snapshot in list_snapshots(sources))}
     others.update(entry.generation for entry in list_entries(sources))
-    return any(generation < other < lineage.format_generation(moment) for other in others)
+    return any(generation < other < generations.format_generation(moment) for other in others)
 
 
 def build_refusal(sources: Sequence[Source], moment: float) -> NotFoundError:
@@ -307,7 +310,7 @@ def build_refusal(sources: Sequence[Source], moment: float) -> NotFoundError:
     causes = ["cannot be restored"]
     if ranges:
         causes.append(f"PostgreSQL's log covers {', '.join(map(describe_range, ranges))}")
-    causes.append(f"the nearest backup is {lineage.format_listing(nearest) or 'unknown'}")
+    causes.append(f"the nearest backup is {newest_backup.format_listing(nearest) or 'unknown'}")
     return NotFoundError(
         f"the moment {describe_moment(moment)}",
         "; ".join(causes),

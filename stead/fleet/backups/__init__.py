@@ -1,0 +1,1 @@
+"""The part of `stead apply` that concerns backups and the services' data."""

@@ -1,0 +1,53 @@
+"""A fleet's backup key, from which the key of each service is derived.
+
+No host has the fleet's key, so a host can read only the backups of its own services. The ring knows
+the key by its *fingerprint*, which is the name of the secret that holds a service's key.
+"""
+
+from __future__ import annotations
+
+import hmac
+import os
+import secrets
+from typing import Final
+
+from stead.fleet.data_keys import PLACE_SUFFIX
+from stead.hosts.backups.local_keys import get_backup_keys_path, read_local_keys, save_local_key
+from steadlib.cli.console import say
+
+KEY_VARIABLE: Final = "STEAD_BACKUP_KEY"
+
+
+def _derive(fleet_key: str, purpose: str) -> str:
+    return hmac.new(fleet_key.encode(), purpose.encode(), "sha256").hexdigest()
+
+
+def compute_fingerprint(fleet_key: str) -> str:
+    return f"key-{_derive(fleet_key, 'fingerprint')[:12]}"
+
+
+def derive_service_key(fleet_key: str, service: str) -> str:
+    return _derive(fleet_key, f"service {service}")
+
+
+def list_available_keys(fleet: str) -> list[str]:
+    """Return the keys in the variable, or else those stored on this machine, newest first."""
+    supplied = os.environ.get(KEY_VARIABLE, "").replace("\ufeff", "").split()
+    return supplied[::-1] or read_local_keys(fleet + PLACE_SUFFIX)
+
+
+def generate_key() -> str:
+    return secrets.token_hex(32)
+
+
+def save_new_key(fleet: str, key: str) -> None:
+    save_local_key(fleet + PLACE_SUFFIX, key)
+    path = get_backup_keys_path(fleet + PLACE_SUFFIX)
+    say(f"saved the backup key to {path}; keep a copy in a safe place, as no host has it")
+
+
+def advise_key(fleet: str) -> str:
+    path = get_backup_keys_path(fleet + PLACE_SUFFIX)
+    return (
+        f"set {KEY_VARIABLE} to the key that the first apply has saved in backup-keys/{path.name}"
+    )

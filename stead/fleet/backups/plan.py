@@ -1,0 +1,179 @@
+"""Declare the services' data, and say what a file is going to do with it. These are pure functions.
+
+The hosts decide by themselves how a service gets its data, by the rules in
+supervisor/features/fleet/core/data_states.py. The plan only tells the operator beforehand. A
+*holder* is a host that has a service's current data.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+
+from hart.runtime.backing_services import BACKING_SERVICES
+from stead.fleet.data_keys import format_location
+from stead.fleet.fleet_file import LOCAL_HOST, FleetFile
+from stead.fleet.placement import find_successor, name_hosts, place_services
+from stead.fleet.ring import RingState
+from stead.fleet.steps import Step
+from stead.hosts.backups.backup_location import BackupPlace
+from steadlib.errors import ConflictError
+from steadlib.listing import summarize_names
+from supervisor.base import clock
+from supervisor.cli.host.host_plan import diff_fields
+from supervisor.features.fleet.core.data_reports import DataStatus
+from supervisor.features.fleet.core.declaration import Declaration, DeclaredData
+from supervisor.model.spec.spec import Topology
+
+
+def _find_status(state: RingState, name: str) -> DataStatus | None:
+    return next((item for item in state.fleet.data if item.service == name and item.has_data), None)
+
+
+def check_renames(fleet: FleetFile, new: Declaration, state: RingState) -> None:
+    """Refuse a rename that does not say what becomes of the data, or that cannot move it."""
+    old, hosts = state.fleet.declaration, place_services(new, state)
+    sources = {data.source for data in new.data.values()}
+    for name in sorted(old.services.keys() - new.services.keys() - sources):
+        successor = find_successor(name, old, new)
+        if not successor or _find_status(state, name) is None:
+            continue
+        entry = fleet.services[successor].data
+        if entry.source is None and not entry.is_disposable:
+            raise ConflictError(
+                f"{fleet.source} [service.{successor}]",
+                f"looks like a new name for {name}, which has data; nothing was published",
+                next=f'to move the data, add data-from = "{name}"; to start empty, data-from = ""',
+            )
+    for name in sorted(new.services.keys() - old.services.keys()):
+        source, subject = (
+            new.data.get(name, DeclaredData()).source,
+            f"{fleet.source} [service.{name}]",
+        )
+        if source not in old.services:
+            continue
+        has_leader = fleet.services[name].spec.topology is Topology.LEADER
+        if has_leader or len(hosts[name]) > 1 or len(place_services(old, state)[source]) > 1:
+            raise ConflictError(
+                subject,
+                f"cannot take the data of {source}, because only a service with one host can",
+                next="keep the name; or reduce the service to one host first, and grow it again",
+            )
+
+
+def plan_data(fleet: FleetFile, new: Declaration, state: RingState) -> Iterator[Step]:
+    old = state.fleet.declaration
+    yield from _plan_backup_settings(old, new)
+    hosts = place_services(new, state)
+    for name in sorted(new.services):
+        before, after = old.data.get(name, DeclaredData()), new.data.get(name, DeclaredData())
+        changes = tuple(diff_fields(_list_keys(before), _list_keys(after)))
+        if changes and name in old.services:
+            yield Step("change", name, "the settings of its data differ", changes=changes)
+        if hosts[name] and not after.is_disposable:
+            yield from _plan_transfer(fleet, new, state, name, hosts[name])
+
+
+def _list_keys(data: DeclaredData) -> dict[str, object]:
+    return {
+        "disposable-data": data.is_disposable or None,
+        "separate-data": data.is_separate or None,
+        "data-from": data.source or None,
+    }
+
+
+def _plan_backup_settings(old: Declaration, new: Declaration) -> Iterator[Step]:
+    before, after = (
+        {
+            "backup-to": format_location(item.place) if item.place else None,
+            "backup-at": item.schedule or None,
+        }
+        for item in (old.backups, new.backups)
+    )
+    if changes := tuple(diff_fields(before, after)):
+        if not new.backups.place:
+            reason = "they stop; the existing ones are kept"
+            yield Step("remove", "backups", reason, changes=changes, is_removal=True)
+        elif old.backups.place:
+            yield Step("change", "backups", "their settings differ", changes=changes)
+        else:
+            yield Step("add", "backups", summarize_names(new.backups.services), changes=changes)
+
+
+def _plan_transfer(
+    fleet: FleetFile, new: Declaration, state: RingState, name: str, hosts: set[str]
+) -> Iterator[Step]:
+    """Yield the step by which a service gets its data, if none of its hosts is a holder."""
+    old, targets = state.fleet.declaration, name_hosts(hosts, new, state)
+    source = name if name in old.services else new.data.get(name, DeclaredData()).source
+    status, subject = _find_status(state, source), f"the data of {source or name}"
+    if source == name and hosts == place_services(old, state)[name]:
+        return  # The file changes nothing about that.
+    if status is None:
+        backup = fleet.saved.get(name)
+        is_running = bool(state.get_group(fleet.services[name].spec.service_group).members)
+        if backup is not None and backup.has_data and not is_running:
+            reason = f"its newest backup is of {clock.format_timestamp(backup.at)}"
+            yield Step("restore", subject, reason, targets)
+        return
+    if source == name and hosts.intersection(status.holders):
+        return
+    if holders := state.name_members(filter(state.is_reachable, status.holders)):
+        reason = f"it is copied from {summarize_names(holders)}, where the old copy stays"
+        if fleet.services[name].spec.topology is not Topology.LEADER:
+            reason += "; the service pauses briefly"
+        yield Step("move", subject, reason, targets)
+    elif name in new.backups.services and status.saved:
+        moment = clock.format_timestamp(status.saved)
+        reason = f"no reachable host has it, and its newest backup is of {moment}"
+        yield Step("restore", subject, reason, targets, is_removal=True)
+    else:
+        reason = "no reachable host has it and it has no backup, so the service will not start"
+        yield Step("lose", subject, reason, targets, is_removal=True)
+
+
+def list_services_with_data(fleet: FleetFile, state: RingState) -> list[str]:
+    """Return the services that have data, or whose packages are known to store some."""
+    names = []
+    for name, service in sorted(fleet.services.items()):
+        needs = fleet.needs.get(name)
+        package = fleet.plans[name].directory.name if name in fleet.plans else ""
+        is_server = not BACKING_SERVICES.keys().isdisjoint((package, service.spec.ident.name))
+        has_data = is_server or (needs and needs.local_files) or _find_status(state, name)
+        if has_data and not service.data.is_disposable:
+            names.append(name)
+    return names
+
+
+def warn_about_missing_backups(fleet: FleetFile, state: RingState) -> Iterator[str]:
+    """Warn about new services with data, unless a location outside their hosts gets it."""
+    if fleet.backups.is_declined or list(fleet.hosts) == [LOCAL_HOST]:
+        return
+    old, place = state.fleet.declaration, fleet.backups.place
+    names = list_services_with_data(fleet, state)
+    if old.backups.place == place:
+        names = [name for name in names if name not in old.services]
+    if not names:
+        return
+    advice = 'set backup-to in [fleet], such as "s3://BUCKET/PREFIX" or "USER@HOST:/DIRECTORY"'
+    if not place:
+        yield f"the data of {summarize_names(names)} is not backed up; next: {advice}"
+    elif BackupPlace.parse(place).kind == "folder":
+        yield (
+            f"the backups of {summarize_names(names)} are lost with their hosts, unless "
+            f"{format_location(place)} is a network file system; next: {advice}"
+        )
+    elif omitted := [name for name in names if name not in fleet.declared_backups.services]:
+        yield (
+            f"{summarize_names(omitted)} is not backed up, because only listed hosts and AWS "
+            "roles get a backup key; next: list its hosts"
+        )
+
+
+def describe_transfers(before: RingState, after: list[DataStatus]) -> list[str]:
+    """Describe the restores and moves that have happened during a command."""
+    known = {status.service: status.generation for status in before.fleet.data}
+    return [
+        f"the data of {status.service} was {status.origin}"
+        for status in after
+        if status.origin and status.generation != known.get(status.service)
+    ]

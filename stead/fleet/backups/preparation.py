@@ -1,0 +1,209 @@
+"""Add a file's backups to it: the secrets that give hosts their access, and what has been saved.
+
+Each backed-up service has two implied secrets, its *key* and the *access* to the location. A
+service is *unprovided* if none of its hosts can get its key from the ring. That is the case for a
+new service, for a new location, and after all of its hosts are lost.
+
+Only unprovided services need the fleet's backup key. The command then reads their newest backups,
+which proves the key and the access, and returns the secrets and releases that the ring has lost.
+"""
+
+from __future__ import annotations
+
+import hashlib
+from collections.abc import Iterable, Sequence
+from typing import Final
+
+from msgspec.structs import replace
+
+from stead.fleet import placement
+from stead.fleet.backups import keys
+from stead.fleet.backups.access import obtain_access
+from stead.fleet.fleet_file import FleetFile, SecretEntry, SecretKey, to_variable
+from stead.fleet.ring import Ring, RingState
+from stead.fleet.secrets.inputs import Inputs
+from stead.hosts.backups.backup_location import BackupPlace
+from stead.hosts.backups.location_access import BUCKET_ADVICE
+from steadlib.cli.console import warn
+from steadlib.errors import ConfigError, DeniedError, SteadError, UsageError
+from steadlib.listing import summarize_names
+from supervisor.features.fleet.core.backup_rules import get_key_group
+from supervisor.features.fleet.core.declaration import DeclaredBackups
+from supervisor.features.fleet.data.messages import InspectBackups
+from supervisor.model.backups.tasks import Location, NewestBackup
+
+ACCESS_SECRET: Final = "backup_access"  # noqa: S105
+
+
+def name_key_secret(service: str) -> str:
+    return f"backup_key_{service}"
+
+
+def list_backed_up(fleet: FleetFile) -> tuple[str, ...]:
+    """Return the services to back up. A host that only claims its role cannot be given a key."""
+    return tuple(
+        name
+        for name, service in sorted(fleet.services.items())
+        if fleet.backups.place and not service.data.is_disposable
+        if fleet.list_hosts(service.roles) or fleet.aws_roles.keys() & service.roles
+    )
+
+
+def declare_backups(fleet: FleetFile, fingerprint: str) -> FleetFile:
+    """Return the file with the declaration of its backups, and with their secrets."""
+    place = fleet.backups.place
+    backups = DeclaredBackups(
+        place=place,
+        schedule=fleet.backups.schedule,
+        key_name=fingerprint,
+        access_name=f"access-{hashlib.sha256(place.encode()).hexdigest()[:12]}",
+        services=list_backed_up(fleet),
+    )
+
+    def build_secret(services: Iterable[str], key: str) -> SecretEntry:
+        places = (
+            SecretKey(get_key_group(name), key, fleet.services[name].roles) for name in services
+        )
+        return SecretEntry(keys=tuple(places), is_for_backups=True)
+
+    secrets = {
+        name_key_secret(name): build_secret([name], fingerprint) for name in backups.services
+    }
+    if backups.services:
+        secrets[ACCESS_SECRET] = build_secret(backups.services, backups.access_name)
+    variables = set(map(to_variable, secrets))
+    for name in (name for name in fleet.secrets if to_variable(name) in variables):
+        cause = "has the name of a secret that Stead needs for backups"
+        raise ConfigError(f"{fleet.source} [secret.{name}]", cause, next="rename the table")
+    return replace(
+        fleet,
+        declared_backups=backups,
+        secrets=fleet.secrets | secrets,
+        implied_secrets=tuple(secrets),
+    )
+
+
+class BackupPreparation:
+    """The preparation for one apply. It changes nothing in the ring."""
+
+    def __init__(
+        self,
+        ring: Ring,
+        fleet: FleetFile,
+        state: RingState,
+        setup: placement.HostSetup,
+        *,
+        rotated_secrets: Sequence[str],
+        is_dry_run: bool,
+    ) -> None:
+        self._ring, self._fleet, self._is_dry_run = ring, fleet, is_dry_run
+        self._earlier = state.fleet.declaration.backups
+        self._place = BackupPlace.parse(fleet.backups.place)
+        self._rotated_secrets = rotated_secrets
+        self._inputs = Inputs(
+            fleet=fleet,
+            declaration=placement.build_declaration(fleet, state, setup),
+            state=state,
+            sockets=frozenset(filter(ring.has_socket_of, state.members)),
+        )
+
+    def run(self) -> FleetFile:
+        fleet, earlier = self._fleet, self._earlier
+        available = keys.list_available_keys(fleet.name)
+        matching = [key for key in available if keys.compute_fingerprint(key) == earlier.key_name]
+        if earlier.place != fleet.backups.place:
+            return self._begin_location(matching or available)
+        fleet = declare_backups(fleet, earlier.key_name)
+        unprovided = self._list_unprovided(fleet)
+        if unprovided and not matching:
+            problem = "the available one is another" if available else "this machine lacks it"
+            raise UsageError(
+                f"the backup key of {fleet.name}",
+                f"is needed for {summarize_names(unprovided)}, but {problem}",
+                next=keys.advise_key(fleet.name),
+            )
+        return self._provide(fleet, matching[0] if matching else "", unprovided)
+
+    def _begin_location(self, candidates: Sequence[str]) -> FleetFile:
+        """Use the first key that fits the location. Without any, a new one must fit."""
+        *preferred, last = candidates or [keys.generate_key()]
+        for key in preferred:
+            try:
+                return self._provide_all(key)
+            except DeniedError:
+                continue
+        fleet = self._provide_all(last)
+        if not candidates and not self._is_dry_run:
+            keys.save_new_key(fleet.name, last)
+        return fleet
+
+    def _provide_all(self, key: str) -> FleetFile:
+        fleet = declare_backups(self._fleet, keys.compute_fingerprint(key))
+        return self._provide(fleet, key, fleet.declared_backups.services)
+
+    def _list_unprovided(self, fleet: FleetFile) -> list[str]:
+        return [
+            name
+            for name in fleet.declared_backups.services
+            if name not in self._earlier.services
+            or name_key_secret(name) in self._rotated_secrets
+            or not self._is_readable(fleet.secrets[name_key_secret(name)].keys[0])
+        ]
+
+    def _is_readable(self, key: SecretKey) -> bool:
+        return self._inputs.find_secret(key) is not None and not self._inputs.is_lost(key)
+
+    def _provide(self, fleet: FleetFile, key: str, services: Sequence[str]) -> FleetFile:
+        values = {name_key_secret(name): keys.derive_service_key(key, name) for name in services}
+        is_rotated = ACCESS_SECRET in self._rotated_secrets
+        if not fleet.declared_backups.services or not (services or is_rotated):
+            return fleet
+        reader = "" if is_rotated or self._place.kind == "folder" else self._find_reader(fleet)
+        if not reader:
+            if self._is_dry_run and self._place.kind == "host":
+                warn("a dry run does not read the backups, because it authorizes no SFTP key")
+                return replace(fleet, provided_values=values | {ACCESS_SECRET: ""})
+            values[ACCESS_SECRET] = obtain_access(self._place, fleet.name)
+        saved = {}
+        for name in services:
+            location = Location(
+                place=fleet.backups.place,
+                key=values[name_key_secret(name)],
+                access=values.get(ACCESS_SECRET, ""),
+            )
+            if backup := self._inspect(name, location, reader or self._choose_host(name)):
+                saved[name] = backup
+        return replace(fleet, provided_values=values, saved=saved)
+
+    def _find_reader(self, fleet: FleetFile) -> str:
+        """Return a host that has the access and whose control socket is at hand, or ""."""
+        inputs = self._inputs
+        secrets = filter(None, map(inputs.find_secret, fleet.secrets[ACCESS_SECRET].keys))
+        readers = {reader for secret in secrets for reader in secret.readers}
+        is_declared = self._earlier.place == fleet.backups.place
+        usable = filter(inputs.state.is_reachable, readers & inputs.sockets)
+        return min(usable, default="") if is_declared else ""
+
+    def _choose_host(self, service: str) -> str:
+        inputs = self._inputs
+        hosts = placement.list_pinned(inputs.declaration, self._fleet.services[service].roles)
+        return inputs.choose_contact(hosts & inputs.sockets or inputs.sockets) or ""
+
+    def _inspect(self, service: str, location: Location, host: str) -> NewestBackup | None:
+        if not host:
+            warn(
+                f"the backups of {service} are not read, because that needs a host's control "
+                "socket; secrets that the ring has lost are therefore not restored"
+            )
+            return None
+        request = InspectBackups(service=service, location=location, dry_run=self._is_dry_run)
+        try:
+            return self._ring.send_to(host, request)
+        except DeniedError as error:
+            error.next = f"{keys.advise_key(self._fleet.name)}; or set another backup-to or name"
+            raise
+        except SteadError as error:
+            error.cause += "; nothing was published"
+            if self._place.kind == "bucket":
+                error.next = BUCKET_ADVICE
+            raise

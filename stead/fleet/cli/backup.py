@@ -1,0 +1,206 @@
+"""The `stead backup` and `stead restore` commands for the services of a fleet."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from typing import Final
+
+import click
+from msgspec.structs import replace
+
+from stead.fleet import placement
+from stead.fleet.ring import Ring, RingState
+from stead.hosts.backups.restore_time import LATEST, describe_moment, parse_at
+from stead.hosts.confirmation import confirm_plan
+from stead.hosts.options import yes_option
+from steadlib.cli import declare
+from steadlib.cli.console import say, show_json, show_outcome, show_rows, warn
+from steadlib.cli.options import json_option, root_option
+from steadlib.errors import NotFoundError, SteadError, UnavailableError, UsageError, joined
+from steadlib.messages import to_plain
+from steadlib.spelling import did_you_mean
+from supervisor.base import clock
+from supervisor.features.fleet.data.messages import (
+    BackUpService,
+    ListServiceBackups,
+    RestoreService,
+)
+from supervisor.features.fleet.data.obstacles import describe_source
+
+RESTORE_WAIT_S: Final = 3600.0  # The standbys of a large database must copy it.
+COLUMNS: Final = ("service", "id", "at", "host", "generation", "complete", "test_passed")
+
+
+def choose_services(state: RingState, names: Sequence[str]) -> list[str]:
+    """Return the named services, or else all that are backed up."""
+    backed_up = state.fleet.declaration.backups.services
+    if not backed_up:
+        advice = "set backup-to in the fleet file's [fleet] table, and apply the file"
+        raise NotFoundError("the fleet", "has no backups", next=advice)
+    for name in (name for name in names if name not in backed_up):
+        raise NotFoundError(
+            f"service {name}",
+            f"is not backed up{did_you_mean(name, backed_up)}",
+            next=f"name one of {', '.join(backed_up)}",
+        )
+    return list(dict.fromkeys(names)) or list(backed_up)
+
+
+def choose_host(state: RingState, service: str) -> str:
+    """Return the host that backs a service up, or else another one that should run it."""
+    status = next(item for item in state.fleet.data if item.service == service)
+    hosts = placement.place_services(state.fleet.declaration, state)[service]
+    candidates = [status.backup_host, *sorted(hosts.intersection(status.holders)), *sorted(hosts)]
+    for member_id in filter(state.is_reachable, candidates):
+        return member_id
+    advice = "start its host, or list a new one in the fleet file and apply that"
+    raise UnavailableError(f"service {service}", "has no reachable host", next=advice)
+
+
+@declare.command("fleet backup", "Back up the fleet's services now", scope="ring")
+@click.option(
+    "--service",
+    "names",
+    multiple=True,
+    metavar="SERVICE",
+    help="Use only this service; may be repeated [default: all].",
+)
+@click.option(
+    "--list", "lists", is_flag=True, help="List the existing backups instead of creating one."
+)
+@click.option(
+    "--test",
+    is_flag=True,
+    help="Also run the weekly restore test now. The live data is not affected.",
+)
+@root_option
+@json_option
+def backup(
+    names: tuple[str, ...], root: str | None, *, lists: bool, test: bool, as_json: bool
+) -> None:
+    """Back up each service's data, secrets and packages, as its host does every hour.
+
+    Beside fleet.toml, you can also run this command as `stead backup`.
+
+    Example:  stead backup --service db --test
+    """
+    ring = Ring(root)
+    state = ring.fetch_state()
+    services = choose_services(state, names)
+    if lists:
+        show_backups(ring, state, services, as_json=as_json)
+        return
+    statuses, errors = [], []
+    for name in services:
+        try:
+            request = BackUpService(service=name, test=test)
+            statuses.append(ring.send_to(choose_host(state, name), request))
+        except SteadError as error:  # The other services are still worth saving.
+            errors.append(error)
+    if errors:
+        raise joined(errors)
+    place = state.fleet.declaration.backups.place
+    show_outcome({"place": place, "services": statuses}, f"saved to {place}", as_json=as_json)
+
+
+def show_backups(ring: Ring, state: RingState, services: Sequence[str], *, as_json: bool) -> None:
+    catalogs = {
+        name: ring.send_to(choose_host(state, name), ListServiceBackups(service=name))
+        for name in services
+    }
+    rows = [
+        {"service": name, **to_plain(row), "at": clock.format_timestamp(row.at)}
+        for name, catalog in catalogs.items()
+        for row in catalog.backups
+    ]
+    show_rows(rows, COLUMNS, as_json=as_json, empty_message="no backups yet; next: stead backup")
+    for name, catalog in catalogs.items():
+        for since, until in catalog.log_ranges:
+            # The start is rounded up, so that it can be restored.
+            period = f"{describe_moment(since + 0.001)} to {describe_moment(until)}"
+            say(f"{name} can be restored to any moment from {period}")
+
+
+@declare.command(
+    "fleet restore", "Restore a service's data from a backup", scope="ring", affects_others=True
+)
+@click.argument("backup_id", required=False, default="", metavar="[ID]")
+@click.option(
+    "--service",
+    metavar="SERVICE",
+    help="The service whose data is replaced [default: the only one that has data].",
+)
+@click.option(
+    "--at",
+    metavar="TIME|latest",
+    help="Restore PostgreSQL to this moment, or other data from the last backup before it. "
+    "Examples: 10m, 14:05 (UTC), '14:05 Europe/Berlin'.",
+)
+@click.option(
+    "--partial",
+    is_flag=True,
+    help="Continue even if some of the data, such as an index, cannot be restored.",
+)
+@root_option
+@yes_option
+@json_option
+def restore(
+    backup_id: str,
+    service: str | None,
+    at: str | None,
+    root: str | None,
+    *,
+    partial: bool,
+    yes: bool,
+    as_json: bool,
+) -> None:
+    """Replace a service's data with its newest backup, the backup ID, or that of a moment.
+
+    The backup is loaded and verified before the service is stopped. The replaced data is kept on
+    each host, and standbys copy the restored data. Releases, settings and secrets stay as they are.
+    To rebuild a fleet on new hosts, run `stead apply` instead.
+
+    Beside fleet.toml, you can also run this command as `stead restore`.
+
+    \b
+    Examples:
+      stead restore --service db --at '14:05 Europe/Berlin'
+      stead restore --service uploads 3f9c0a12
+    """
+    if backup_id and at is not None:
+        raise UsageError("--at", "cannot be combined with a backup's ID", next="omit one of them")
+    moment = None if at is None else parse_at(at, clock.wall())
+    ring = Ring(root)
+    state = ring.fetch_state()
+    name = choose_restored_service(state, service)
+    host = choose_host(state, name)
+    request = RestoreService(
+        service=name,
+        backup_id=backup_id,
+        at=None if moment == LATEST else moment,
+        is_latest=moment == LATEST,
+        allows_differences=partial,
+    )
+    point = ring.send_to(host, replace(request, dry_run=True))
+    steps = [f"replace the data of {name} with {describe_source(point)}", f"restart {name}"]
+    confirm_plan(steps, yes=yes)
+    if moment is None:  # A newer backup may have been made while the operator was reading.
+        request = replace(request, backup_id=point.backup_id)
+    point = ring.send_to(host, replace(request, wait_s=RESTORE_WAIT_S))
+    for note in point.notes:
+        warn(note)
+    if as_json:
+        show_json({"service": name, **to_plain(point)})
+    else:
+        say(f"restored {name} from {describe_source(point)}")
+
+
+def choose_restored_service(state: RingState, service: str | None) -> str:
+    services = choose_services(state, [service] if service else [])
+    with_data = [item.service for item in state.fleet.data if item.has_data]
+    candidates = services if service else [name for name in services if name in with_data]
+    if len(candidates) != 1:
+        cause = f"needs one of the services: {', '.join(candidates or services)}"
+        example = (candidates or services)[0]
+        raise UsageError("this command", cause, next=f"add --service {example}")
+    return candidates[0]

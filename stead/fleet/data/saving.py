@@ -1,0 +1,81 @@
+"""Back up a fleet's service, and archive its log if it is PostgreSQL."""
+
+from __future__ import annotations
+
+import threading
+from typing import Final
+
+from msgspec.structs import replace
+
+from stead.fleet.data.workspace import (
+    ServiceArchiveHost,
+    ServiceSettings,
+    get_place,
+    open_data_set,
+)
+from stead.hosts.backups import databases
+from stead.hosts.backups.backup_job import Subject, record_run, run_steps
+from stead.hosts.backups.backup_settings import APPLICATION
+from stead.hosts.backups.data_set import DataSet
+from stead.hosts.backups.log_archive.archiver import Archiver, Pace
+from stead.hosts.backups.log_rules import ServerAddress
+from supervisor.base import clock
+from supervisor.model.backups.tasks import ArchiveLog, BackUp
+
+# The backup location must have a commit within seconds, because all hosts may be lost at once.
+# Each save is a snapshot, so the superseded ones expire sooner than in a project.
+PACE: Final = Pace(reading_s=0.9, save_s=2.0, retention_s=600.0, grace_s=600.0, prune_s=3600.0)
+
+
+def back_up(task: BackUp) -> None:
+    data, place = open_data_set(task), get_place(task)
+    with data.lock():
+        _continue_history(data, task)
+        with record_run(data, is_first=not task.has_data):
+            if not data.read_state().saved:  # A repository that vanishes later may be unmounted.
+                data.open_repository().create()
+            package = databases.find_package(task.service, task.group.release)
+            packages = {task.kind or APPLICATION: package}
+            settings = ServiceSettings(
+                config={},
+                secrets={},
+                releases={name: str(item.ident) for name, item in packages.items()},
+                group=task.group,
+                has_data=task.has_data,
+            )
+            subject = Subject(
+                data=data,
+                generation=task.generation,
+                packages=packages,
+                collect_settings=lambda: settings,
+                archive=ServiceArchiveHost(data, place, task.generation, task.login),
+                archives_log=task.login is not None,
+                test_command=f"stead backup --service {task.service} --test",
+                outdated_advice="if this fleet has been replaced, stop it; otherwise, run "
+                f"stead --on HOST svc accept-data {task.service}",
+            )
+            run_steps(subject, test=task.test, is_scheduled=task.is_scheduled)
+
+
+def _continue_history(data: DataSet, task: BackUp) -> None:
+    """Adopt the group's location, and the times of a later backup by another host."""
+    state = data.read_state()
+    if state.place != get_place(task):
+        state = state.for_new_place(get_place(task), clock.wall())
+    if task.saved > state.saved:
+        state = replace(
+            state,
+            saved=task.saved,
+            generation=task.saved_generation,
+            tested=task.tested,
+            dumped=task.dumped,
+        )
+    data.write_state(state)
+
+
+def archive_log(task: ArchiveLog, stop: threading.Event) -> None:
+    def find_server() -> ServerAddress:
+        return ServerAddress("", task.login.port, str(databases.find_package(task.service).ident))
+
+    host = ServiceArchiveHost(open_data_set(task), get_place(task), task.generation, task.login)
+    Archiver(host, find_server, PACE).run(stop)
