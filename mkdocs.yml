@@ -156,6 +156,7 @@ nav:
           - reference/services.md
           - reference/fleet-file.md
           - reference/fleet-services.md
+          - reference/fleet-data.md
           - reference/fleet-hosts.md
           - reference/spec-file.md
           - reference/isolation.md

@@ -109,6 +109,9 @@ class BackupPreparation:
 
     def run(self) -> FleetFile:
         fleet, earlier = self._fleet, self._earlier
+        for name in set(map(name_key_secret, fleet.services)).intersection(self._rotated_secrets):
+            advice = f"to change that, set another backup-to, and a new {keys.KEY_VARIABLE}"
+            raise UsageError(f"secret {name}", "follows from the fleet's backup key", next=advice)
         available = keys.list_available_keys(fleet.name)
         matching = [key for key in available if keys.compute_fingerprint(key) == earlier.key_name]
         if earlier.place != fleet.backups.place:
@@ -146,7 +149,6 @@ class BackupPreparation:
             name
             for name in fleet.declared_backups.services
             if name not in self._earlier.services
-            or name_key_secret(name) in self._rotated_secrets
             or not self._is_readable(fleet.secrets[name_key_secret(name)].keys[0])
         ]
 

@@ -58,9 +58,12 @@ class Lab:
     def sees_all_hosts(self, number):
         return self.hosts[number].send_command("ring status")["counts"]["alive"] == len(self.hosts)
 
+    def list_peers(self, number):
+        return [peer for peer in range(3) if peer != number]
+
     def boot(self, number):
         address = self.network.address
-        options = [f"--peer={address(peer)}:9638" for peer in range(3) if peer != number]
+        options = [f"--peer={address(peer)}:9638" for peer in self.list_peers(number)]
         options += [f"--listen-gossip={address(number)}:9638", "--ring=prod", "--http-disable"]
         options += [f"--sys-ip-address={address(number)}", f"--hostname=h{number}"]
         # These are the defaults, which `run_supervisor` shortens.

@@ -1,0 +1,142 @@
+"""A fleet's data survives its hosts. Run pytest with `-s` to see the commands and measurements."""
+
+import json
+
+import pytest
+
+from stead.hosts.backups.restore_time import format_at
+from steadlib.errors import ConflictError, DeniedError, ServiceError, UsageError
+from supervisor.base import clock
+from tests.support.fleet.namespaces import find_namespace_obstacle
+from tests.support.plans.data_fleet import start_data_fleet
+
+pytestmark = [
+    pytest.mark.network,
+    pytest.mark.timeout(1500),
+    pytest.mark.skipif(bool(skip_reason := find_namespace_obstacle()), reason=skip_reason),
+]
+
+
+def test_files_move_with_their_role_and_their_name_and_return_with_a_revert(tmp_path):
+    with start_data_fleet(tmp_path, "uploads") as fleet:
+        fleet.add_host(0, "files")
+        fleet.add_host(1)
+        fleet.apply()
+        with fleet.writing("uploads"):
+            fleet.await_backup("uploads")
+            fleet.file["hosts"] = {"h0": [], "h1": ["files"]}
+            fleet.apply()
+            fleet.await_writes("uploads")
+            assert fleet.list_uploads(0)
+            fleet.file["hosts"] = {"h0": ["files"], "h1": []}
+            fleet.apply(on=1)  # Without SSH, only a reader can pass the backup key on.
+            fleet.await_writes("uploads")
+            print(f"writes paused for {fleet.measure_pause('uploads'):.1f} s")
+
+            original = fleet.file["service"].pop("uploads")
+            fleet.file["service"]["media"] = dict(original)
+            fleet.apply(code=ConflictError.exit_code)
+            fleet.file["service"]["media"]["data-from"] = "uploads"
+            fleet.apply()
+            fleet.await_writes("uploads")
+            fleet.file["service"] = {"uploads": original}
+            fleet.apply()
+            fleet.await_writes("uploads")
+        assert fleet.acknowledged["uploads"].keys() <= fleet.list_uploads(0)
+        fleet.apply("--dry-run")
+
+
+def test_a_replaced_database_host_restores_its_backup_or_else_does_not_serve(tmp_path):
+    with start_data_fleet(tmp_path, "postgresql") as fleet:
+        fleet.add_host(0)
+        fleet.add_host(1, "db")
+        fleet.apply()
+        with fleet.writing("postgresql"):
+            fleet.await_backup("postgresql")
+        fleet.await_log()
+        fleet.lose(1)
+        fleet.add_host(2, "db")
+        del fleet.variables["STEAD_SECRET_ADMIN"]
+        key = fleet.variables.pop("STEAD_BACKUP_KEY")
+        fleet.apply(code=UsageError.exit_code)
+        fleet.variables["STEAD_BACKUP_KEY"] = key
+        notes = json.loads(fleet.apply("--json").out)["notes"]
+        assert any(fleet.read_data_status("postgresql")["origin"] in note for note in notes)
+        assert fleet.list_rows() == fleet.acknowledged["postgresql"].keys()
+
+        del fleet.file["fleet"]["backup-to"]
+        fleet.apply()
+        fleet.lose(2)
+        fleet.add_host(3, "db")
+        fleet.variables["STEAD_SECRET_ADMIN"] = "first"
+        fleet.apply(code=ServiceError.exit_code)
+        assert not list((fleet.root(3).service("postgresql") / "data").iterdir())
+        fleet.command("svc", "accept-data", "postgresql", on=3)
+        fleet.until("it serves", lambda: fleet.query("SELECT to_regclass('numbers')") == [None])
+        fleet.apply()
+
+
+def test_a_dropped_table_returns_on_all_members_after_two_changes_of_leader(tmp_path):
+    with start_data_fleet(tmp_path, "postgresql") as fleet:
+        fleet.replicate()
+        fleet.file["config"]["postgresql.default"]["settings"] = {
+            "synchronous_standby_names": "ANY 1 (*)"
+        }
+        for number in range(3):
+            fleet.add_host(number, "db")
+        fleet.apply()
+        with fleet.writing("postgresql"):
+            for _ in range(2):
+                successor = (fleet.find_leader() + 1) % 3
+                fleet.command("lease", "promote", "postgresql.default", f"h{successor}")
+                fleet.until("the leader changes", lambda: fleet.find_leader() == successor)  # noqa: B023
+                fleet.await_writes("postgresql")
+                fleet.await_log()
+        moment = clock.wall()
+        fleet.query("DROP TABLE numbers")
+
+        fleet.command("fleet", "restore", f"--at={format_at(moment)}", "--yes")
+
+        for number in fleet.hosts:
+            assert fleet.acknowledged["postgresql"].keys() <= fleet.list_rows(on=number)
+        with fleet.writing("postgresql"):
+            fleet.await_log()
+        fleet.command("fleet", "backup", "--test")
+        fleet.command("fleet", "backup", "--list")
+        fleet.command("fleet", "status", "--check")
+
+
+def test_a_fleet_that_has_lost_all_hosts_is_rebuilt_from_its_file_and_its_key(tmp_path):
+    with start_data_fleet(tmp_path, "postgresql", "redis", "uploads") as fleet:
+        fleet.replicate()
+        fleet.add_host(0, "db", "files")
+        fleet.add_host(1, "db")
+        fleet.add_host(2, "db")
+        fleet.apply()
+        with fleet.writing("postgresql", "uploads"):
+            fleet.await_log()
+            saved_uploads = set(fleet.acknowledged["uploads"])
+            fleet.command("fleet", "backup")
+            fleet.await_writes("postgresql", "uploads")
+            fleet.lose(fleet.find_leader())
+            fleet.lose(*fleet.hosts)
+        fleet.add_host(5, "db", "files")
+        fleet.add_host(6, "db")
+        fleet.add_host(7, "db")
+        del fleet.variables["STEAD_SECRET_ADMIN"]
+        key, fleet.variables["STEAD_BACKUP_KEY"] = fleet.variables["STEAD_BACKUP_KEY"], "6" * 64
+        fleet.apply(code=DeniedError.exit_code)
+        fleet.variables["STEAD_BACKUP_KEY"] = key
+
+        fleet.apply()
+
+        assert saved_uploads <= fleet.list_uploads(5)
+        written = fleet.acknowledged["postgresql"]
+        for number in fleet.hosts:
+            rows = fleet.list_rows(on=number)
+            last_kept = max(rows & written.keys())
+            assert all(row in rows for row in written if row < last_kept)
+        lost_s = max(written.values()) - written[last_kept]
+        print(f"lost {len(written.keys() - rows)} writes of the last {lost_s:.1f} s")
+        fleet.command("fleet", "status", "--check")
+        fleet.apply("--dry-run")

@@ -1,0 +1,251 @@
+"""A fleet with data on real supervisors: PostgreSQL, Redis and a service that stores uploads.
+
+All hosts see the same directory as their backup location. The clients number their writes.
+"""
+
+import os
+import sys
+import threading
+from contextlib import ExitStack, contextmanager, suppress
+from http.client import HTTPException
+from itertools import count, pairwise
+from pathlib import Path
+from unittest.mock import patch
+
+import psycopg
+
+from hart.installed.tree import InstalledTree
+from hart.keys.cache import KeyCache
+from hart.root import Root
+from hart.toml import dumps
+from supervisor.base import clock
+from tests.support.builder.workshop import Workshop
+from tests.support.fleet.demo_stages import stead
+from tests.support.fleet.namespaces import network
+from tests.support.network_isolation import entered, loopback_only
+from tests.support.plans.cluster import RING_KEY
+from tests.support.plans.cluster_clients import request
+from tests.support.plans.packages import build_archives, build_plan, install_archives
+from tests.support.plans.three_tier import DEPOT_PORT, OUTSIDE, ThreeTiers
+
+HOST_COUNT = 9  # One of them has the depot and the clients.
+UPLOADS_PORT = 8070
+PASSWORD = "first"
+BACKUP_KEY = "5" * 64
+UPLOADS_PLAN = f"""
+[package]
+name = "uploads"
+version = "1.0.0"
+
+[steps]
+install = 'cp "$plan_dir/serve.py" "$out"'
+
+[service]
+run = "{sys.executable} {{{{sh pkg.path}}}}/serve.py {{{{sh pkg.svc_data_path}}}}"
+
+[service.ready]
+tcp = "127.0.0.1:{UPLOADS_PORT}"
+"""
+UPLOADS_PROGRAM = f"""
+import http.server, os, sys
+
+class Handler(http.server.SimpleHTTPRequestHandler):
+    def do_PUT(self):
+        with open(self.path.strip("/"), "w") as file:
+            file.write(self.path)
+        self.send_response(200)
+        self.end_headers()
+
+    def log_message(self, *_): ...
+
+os.chdir(sys.argv[1])
+http.server.HTTPServer(("", {UPLOADS_PORT}), Handler).serve_forever()
+"""
+SERVICES = {
+    "postgresql": {"ident": "acme/postgresql", "roles": ["db"]},
+    "redis": {"ident": "acme/redis", "roles": ["files"]},
+    "uploads": {"ident": "acme/uploads", "roles": ["files"]},
+}
+WRITE_ERRORS = (OSError, HTTPException, psycopg.Error)
+
+
+def build_uploads():
+    def build(workshop):
+        directory = workshop.base / "plan"
+        directory.mkdir()
+        (directory / "plan.toml").write_text(UPLOADS_PLAN)
+        (directory / "serve.py").write_text(UPLOADS_PROGRAM)
+        return workshop.build(directory).ident
+
+    return build_archives("uploads", build, recipe=UPLOADS_PLAN + UPLOADS_PROGRAM)
+
+
+class DataFleet(ThreeTiers):
+    """The fleet. `acknowledged` has the time of each successful write, by client and number."""
+
+    def __init__(self, base, stack, services):
+        self.base, self.stack, self.name = base, stack, "postgresql"
+        self.keys = Workshop(base).keys
+        self.releases = {
+            name: build_uploads() if name == "uploads" else build_plan(name) for name in services
+        }
+        self.provide_restic()
+        stack.enter_context(loopback_only())
+        self.network = stack.enter_context(network(HOST_COUNT))
+        self.outside = Path("/run/netns", self.network.space(OUTSIDE))
+        self.hosts, self.writers, self.peers = {}, [], []
+        self.numbers, self.is_over = count(), threading.Event()
+        self.acknowledged = {"postgresql": {}, "uploads": {}}
+        self.variables = {"STEAD_BACKUP_KEY": BACKUP_KEY, "STEAD_SECRET_ADMIN": PASSWORD}
+        self.file = {
+            "fleet": {
+                "name": RING_KEY.key.name,
+                "depot": f"http://{self.network.address(OUTSIDE)}:{DEPOT_PORT}",
+                "origin_keys": [str(path) for path in self.keys.path.glob("*.pub")],
+                "backup-to": str(base / "backups"),
+            },
+            "hosts": {},
+            "service": {name: dict(SERVICES[name]) for name in services},
+            "config": {},
+            "secret": {},
+        }
+        if "postgresql" in services:
+            self.file["config"]["postgresql.default"] = {"listen": "*"}
+            self.file["secret"]["admin"] = {"keys": ["postgresql.default:superuser_password"]}
+        self.start_depot()
+        for name in services:
+            self.publish(name)
+
+    def provide_restic(self):
+        """Put the restic of PostgreSQL's package on PATH, in place of the host bundle's."""
+        root, directory = Root(self.base / "tools"), self.base / "bin"
+        package = install_archives(build_plan("postgresql"), root, self.keys)
+        (ident,) = (item for item in package.metadata.tdeps if "restic" in item.name)
+        directory.mkdir()
+        (directory / "restic").symlink_to(InstalledTree(root).get(ident).path / "bin/restic")
+        self.stack.enter_context(patch.dict(os.environ, PATH=f"{directory}:{os.environ['PATH']}"))
+
+    def replicate(self):
+        self.file["service"]["postgresql"]["topology"] = "leader"
+        keys = ["postgresql.default:replication_password"]
+        self.file["secret"]["replication"] = {"keys": keys, "generate": True}
+
+    def list_peers(self, number):
+        return list(self.hosts)
+
+    def add_host(self, number, *roles):
+        KeyCache(self.root(number).keys).store(RING_KEY)
+        self.file["hosts"][f"h{number}"] = list(roles)
+        self.boot(number)
+        self.until_all("see each other", self.sees_all_hosts)
+
+    def lose(self, *numbers):
+        """Kill hosts, and remove them from the file."""
+        for number in numbers:
+            self.crash(number)
+            del self.file["hosts"][f"h{number}"]
+
+    def command(self, *arguments, code=0, on=None):
+        root = self.root(min(self.hosts) if on is None else on)
+        variables = {**self.variables, "STEAD_ROOT": str(root.path)}
+        result = stead(*arguments, env=variables | {"XDG_STATE_HOME": str(self.base / "state")})
+        print(f"$ stead {' '.join(arguments)}\n{result.out}{result.err}", flush=True)
+        assert result.code == code, self.describe()
+        return result
+
+    def apply(self, *options, code=0, on=None):
+        path = self.base / "fleet.toml"
+        path.write_text(dumps({name: table for name, table in self.file.items() if table}))
+        return self.command("apply", str(path), "--yes", *options, code=code, on=on)
+
+    def read_data_status(self, service):
+        return next(row for row in self.ask("fleet status")["data"] if row["service"] == service)
+
+    def await_backup(self, service):
+        """Wait for a tested backup of the service's current data."""
+        self.until(f"{service} has data", lambda: self.read_data_status(service)["has_data"])
+        self.until(f"{service} is backed up", lambda: self.read_data_status(service)["tested"])
+
+    def await_log(self):
+        """Wait until PostgreSQL's present state can be restored from the log."""
+        now = clock.wall()
+
+        def is_covered():
+            catalog = self.hosts[self.find_leader()].send_command(
+                "data backups", service="postgresql"
+            )
+            return any(until >= now for _, until in catalog["log_ranges"])
+
+        self.until("the log is archived", is_covered)
+
+    def query(self, statement, *, on=None):
+        """Run a statement on the primary, or on one host."""
+        hosts = ",".join(map(self.network.address, list(self.hosts) if on is None else [on]))
+        target = "read-write" if on is None else "any"
+        url = f"postgresql://postgres:{PASSWORD}@{hosts}/postgres?target_session_attrs={target}"
+        with entered(self.outside), psycopg.connect(url, connect_timeout=2) as connection:
+            cursor = connection.execute(statement)
+            return [row[0] for row in cursor] if cursor.description else []
+
+    def upload(self, number):
+        for host in list(self.hosts):
+            with entered(self.outside), suppress(ConnectionRefusedError):
+                address = f"{self.network.address(host)}:{UPLOADS_PORT}"
+                return request(address, "PUT", f"/{number}", None)
+        raise ConnectionRefusedError
+
+    def list_uploads(self, number, service="uploads"):
+        paths = (self.root(number).service(service) / "data").iterdir()
+        return {int(path.name) for path in paths if path.name.isdigit()}
+
+    def list_rows(self, *, on=None):
+        return set(self.query("SELECT number FROM numbers", on=on))
+
+    @contextmanager
+    def writing(self, *clients):
+        """Write without a pause during the block."""
+        stop = threading.Event()
+        actions = {
+            "postgresql": lambda number: self.query(f"INSERT INTO numbers VALUES ({number})"),
+            "uploads": self.upload,
+        }
+        if "postgresql" in clients:
+            self.query("CREATE TABLE IF NOT EXISTS numbers (number int)")
+
+        def write(client):
+            while not stop.wait(0.1):
+                with suppress(*WRITE_ERRORS):
+                    actions[client](number := next(self.numbers))
+                    self.acknowledged[client][number] = clock.wall()
+
+        threads = [threading.Thread(target=write, args=(client,)) for client in clients]
+        for thread in threads:
+            thread.start()
+        try:
+            self.await_writes(*clients)
+            yield
+        finally:
+            stop.set()
+            for thread in threads:
+                thread.join()
+
+    def await_writes(self, *clients):
+        for client in clients:
+            writes = self.acknowledged[client]
+            target = len(writes) + 5
+            self.until(f"{client} has writes", lambda: len(writes) >= target)  # noqa: B023
+
+    def measure_pause(self, client):
+        times = sorted(self.acknowledged[client].values())
+        return max(later - earlier for earlier, later in pairwise(times))
+
+
+@contextmanager
+def start_data_fleet(base, *services):
+    with ExitStack() as stack:
+        fleet = DataFleet(base, stack, services)
+        try:
+            yield fleet
+        finally:
+            for number in list(fleet.hosts):
+                fleet.crash(number)
