@@ -104,7 +104,9 @@ def _compare_service(
                 yield f"{host} still has {name}"
             continue
         service = file.services[name]
-        wanted = parse_spec(dumps(file.build_spec_table(name)))
+        site_defaults = {"traffic_check": "errors"} if service.site else {}
+        table = file.build_spec_table(name)
+        wanted = parse_spec(dumps(table | {"update": site_defaults | table["update"]}))
         if loaded is None or replace(loaded.spec, other={}) != wanted:
             yield f"{host} has {name} as {loaded and loaded.spec.render()!r}"
         elif service.mode == "down" and process is not None:
