@@ -1,15 +1,22 @@
 """Plan what happens to each group of a fleet file: its release, its configuration and its spec.
 
-A host of the ring has compared each group with the file and has chosen its release, which is the
-group's *verdict*. Each group then gets a *treatment*: it changes, is kept as it is, continues an
-earlier change, or is held because it was rolled back.
+The result is a list of *steps*, the lines of the plan that `stead apply` prints. All steps of one
+group take effect together, in one rollout. The rollouts of one apply form a *change*.
 
-- A *step* is one line of the plan. All steps of one group take effect together, in one rollout.
-- A *change* is the set of rollouts for one apply. An *open* one is unfinished or has failed. The
-  new change *takes it over* if the file edits one of its groups, on a retry, or if it has expired.
-- A group's *standing* says whether it matches the ring's declaration, is changing to it, was rolled
-  back from it (UNDONE), or has drifted. A *finding* describes one such difference.
-- A group's *scope* is the set of configuration keys that the file owns.
+A host of the ring has already checked each group. Its *verdict* has the validated `config`, the
+chosen `release`, the package's `secret_keys`, and an `edit` with two comparisons: the file
+`is_edited` if it is unlike the last applied file, and it `differs` if it is unlike what runs.
+`select_groups` derives the group's *treatment* from them. Here, port 80 was last applied:
+
+    File   Running                  is_edited   differs   Treatment
+    80     80                       no          no        KEEP
+    81     80                       yes         yes       CHANGE
+    80     79, set by hand          no          yes       CHANGE (the group has DRIFTED)
+    80     79, after a rollback     no          yes       HOLD until --retry (it is UNDONE)
+    79     79, after a rollback     yes         no        KEEP
+
+An earlier change that is unfinished or has failed is *open*. It is left alone, unless the new
+change *takes it over*, as when the file edits one of its groups, or with --retry.
 """
 
 from __future__ import annotations
@@ -74,6 +81,7 @@ def plan_groups(
     *,
     retry: bool,
 ) -> GroupPlan:
+    """Compare the file's `declaration` with the last applied one, which is in `state.fleet`."""
     groups = declaration.list_groups()
     edits = {name: _find_edit(declaration, state, name, verdicts[name]) for name in groups}
     selection = select_groups(edits, state.fleet.open_changes, retry=retry)
@@ -125,8 +133,11 @@ def _choose_text(state: RingState, name: str, verdict: GroupVerdict) -> str:
 
 
 def _plan_retries(state: RingState, selection: Selection, *, retry: bool) -> Iterator[Step]:
+    """Yield a step for each open change that this apply starts again."""
     for change in state.fleet.open_changes:
         subject = f"the change of {summarize_names(change.groups)}"
+        # A change expires if one of its rollouts can no longer begin: the group was configured by
+        # hand since, or, in a locked ring, the operator's signature for it is no longer valid.
         if change.is_expired:
             yield Step("renew", subject, "a group or a signer has changed since its publication")
         elif change.has_failed and retry and change.id in selection.taken_over:
@@ -136,8 +147,8 @@ def _plan_retries(state: RingState, selection: Selection, *, retry: bool) -> Ite
 def _list_remaining_findings(
     state: RingState, edits: Mapping[str, GroupEdit], selection: Selection
 ) -> list[Finding]:
-    """Return the ring's findings, except those that this apply resolves."""
-    resolved = set(state.fleet.declaration.list_groups()) - edits.keys()
+    """Return the differences that the ring reports, except those that this apply resolves."""
+    resolved = set(state.fleet.declaration.list_groups()) - edits.keys()  # The removed groups.
     for name, treatment in selection.treatments.items():
         if treatment is Treatment.CHANGE or edits[name].is_edited:
             resolved.add(name)
@@ -178,12 +189,15 @@ class GroupPlanner:
             return
         before, after = read_config(facts), loads(verdict.config, thing=group)
         secret_keys = {key.key for key in list_secret_keys(self._fleet, group)}
-        visibility = AppliedConfig(  # All values stay hidden unless the package is known.
+        # Only the package says which keys are secret. If it could not be read, the diff must hide
+        # all values, which `diff_config` does when `has_local_service` is false.
+        is_package_known = not verdict.unchecked_reason
+        visibility = AppliedConfig(
             version=facts.version,
             table=before,
             secret_keys=frozenset(secret_keys.union(verdict.secret_keys)),
             declared_keys=frozenset(verdict.declared_keys),
-            has_local_service=not verdict.unchecked_reason,
+            has_local_service=is_package_known,
         )
         changes = diff_config(before, after, visibility)
         problem = "cannot be read" if facts.config is None else "differs"
@@ -192,27 +206,34 @@ class GroupPlanner:
         drops_secret = bool(references(before).keys() - references(after).keys())
         if drops_secret:
             reasons.append("a secret is no longer used")
+        overwrites_values = any(change.before is not None for change in changes)
         yield Step(
-            "configure",
-            group,
-            "; ".join(reasons),
-            self._state.name_members(facts.members),
-            changes,
-            facts.author if any(change.before is not None for change in changes) else "",
+            action="configure",
+            subject=group,
+            reason="; ".join(reasons),
+            hosts=self._state.name_members(facts.members),
+            changes=changes,
+            undoes=facts.author if overwrites_values else "",
+            # A group without a standing is new to the file, so its values were set by hand.
             undoes_manual_change=facts.standing in (None, Standing.DRIFTED),
             is_removal=drops_secret or self._may_drop_kept_values(group),
         )
 
     def _may_drop_kept_values(self, group: str) -> bool:
-        """Return whether a table is deleted whose `[keep]` entry an older Stead did not record."""
+        """Return whether deleting a group's [config] table may also delete values set by hand.
+
+        The file's [keep] table names such keys, and they normally survive the deletion. But Stead
+        0.4.0 did not record them, so after its apply the user has to confirm the deletion.
+        """
+        # A scope records which keys the file owns, and whether it has a [config] table.
         old_scope = self._state.fleet.declaration.config_scopes.get(group)
         new_scope = self._declaration.config_scopes.get(group)
         has_table = new_scope is not None and new_scope.has_table
-        # `has_table` says whether the file has a [config] table for the group. It is None if Stead
-        # 0.4.0 has applied the file, because that version did not record it.
-        return old_scope is not None and old_scope.has_table is None and not has_table
+        was_applied_by_old_version = old_scope is not None and old_scope.has_table is None
+        return was_applied_by_old_version and not has_table
 
     def _plan_spec(self, group: str) -> Iterator[Step]:
+        """Yield the step for changed settings of a service that both files have."""
         name, service = group.partition(".")[0], self._declaration.find_service(group)
         declared = self._state.fleet.declaration.services.get(name)
         if service is None or declared is None:
@@ -227,18 +248,24 @@ class GroupPlanner:
             if leaves_group := before.service_group != after.service_group:
                 reason += f"; the configuration of {before.service_group} no longer applies"
             author, hosts = self._authors.get(name, ""), self._name_staying_hosts(name)
-            yield Step(action, name, reason, hosts, changes, author, is_removal=leaves_group)
+            yield Step(action, name, reason, hosts, changes, undoes=author, is_removal=leaves_group)
 
     def _plan_release(self, group: str) -> Iterator[Step]:
+        """Yield the step for a new release that the file does not name.
+
+        For example, the file says only `acme/web`, and adds a key that only the newest release
+        knows. A fully qualified ident needs no such step, as `_plan_spec` shows its change.
+        """
         facts, release = self._state.get_group(group), self._verdicts[group].release
         service = self._declaration.find_service(group)
         if service is None or not facts.release or release in (None, facts.release):
             return
-        if not service.parse().ident.is_full:  # Otherwise the spec's step names the release.
+        if not service.parse().ident.is_full:
             name, change = service.parse().name, KeyChange("release", facts.release, release)
             reason = "the edited settings belong to another release"
             yield Step("update", name, reason, self._name_staying_hosts(name), (change,))
 
     def _name_staying_hosts(self, name: str) -> tuple[str, ...]:
+        """Return the hosts that run a service both before and after this apply."""
         hosts = self._old_hosts.get(name, set()) & self._new_hosts[name]
         return name_hosts(hosts, self._declaration, self._state)
