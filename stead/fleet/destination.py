@@ -1,10 +1,11 @@
 """Read the selected fleet, and decide how a command reaches its hosts.
 
-- If the file lists hosts as USER@HOST, the command uses SSH.
-- If its only host is `localhost`, the command runs the fleet on this machine. But in the
-  production environment of a file without plans, `localhost` may be a member of an existing ring.
-  The command then asks the supervisor that is installed here or that a variable names, if any.
-- Otherwise the hosts are members of an existing ring, and the command asks one supervisor.
+    The file's [hosts]         Destination
+    root@web1, root@web2       SSH_HOSTS: the command logs in to them.
+    localhost, and no other    THIS_MACHINE: the command runs the fleet here.
+    web1, web2                 SUPERVISOR: they are in a ring, and the command asks one supervisor.
+
+`localhost` can also be the name of a member of an existing ring; see `choose_destination`.
 
 A *selector* is the value of `--env`, which names a fleet file, an environment or both.
 """
@@ -39,7 +40,7 @@ class Destination(Enum):
 
 
 def has_ambient_supervisor() -> bool:
-    """Return whether a command would reach a supervisor even without a fleet file."""
+    """Return whether a supervisor is installed here, or a variable like STEAD_SUP_URL names one."""
     has_local_one = os.path.isdir(DEFAULT_SUPERVISOR_DIR)  # noqa: PTH112  must not raise
     return has_local_one or any(map(os.environ.get, TARGET_VARIABLES))
 
@@ -49,8 +50,10 @@ def choose_destination(fleet: FleetFile) -> Destination:
         return Destination.SSH_HOSTS
     if list(fleet.hosts) != [LOCAL_HOST]:
         return Destination.SUPERVISOR
-    may_name_member = not fleet.plans and fleet.environment == PRODUCTION
-    if may_name_member and has_ambient_supervisor():
+    # `localhost` is ambiguous on a machine that already reaches a supervisor. It means that one,
+    # unless the file builds packages from source (`plans`), or the environment is not production.
+    may_mean_existing_ring = not fleet.plans and fleet.environment == PRODUCTION
+    if may_mean_existing_ring and has_ambient_supervisor():
         return Destination.SUPERVISOR
     return Destination.THIS_MACHINE
 
@@ -68,7 +71,8 @@ def read_fleet(selector: Selector) -> FleetFile:
         )
     with suppress(SteadError):
         return parse_fleet_file(document, file, selector.environment)
-    # A mistake elsewhere must not block commands such as a rollback.
+    # The file has a mistake, which must not block a command such as a rollback. The fleet's name,
+    # depot and hosts are enough to reach it.
     top = Fields(select_environment(Fields(document, file), selector.environment), file)
     table = top.subtable("fleet").table
     settings = {key: table[key] for key in ("name", "depot") if key in table}
@@ -78,7 +82,11 @@ def read_fleet(selector: Selector) -> FleetFile:
 
 
 def select_fleet(text: str, *, has_raw_output: bool = False) -> FleetFile:
-    """Read the fleet for a value of `--env`, and repeat that value in all later hints."""
+    """Read the fleet for a value of `--env`, and add that option to all suggested commands.
+
+    After `--env staging`, an error suggests `stead --env staging why web`, not `stead why web`.
+    `has_raw_output` keeps that rewriting out of the command's data, such as a service's log.
+    """
     selector = Selector.parse(text)
     repeat_in_hints(selector, has_raw_output=has_raw_output)
     return read_fleet(selector)

@@ -95,9 +95,11 @@ def plan_change(
         return None  # The leader has replaced an instance, which changes nothing in the file.
     else:
         before, reason = list(previous.members), "the last revision declares other ones"
-    # While a change is unfinished, the hosts hold back the removals that its apply has confirmed.
-    is_declared = previous is not None and not differs(declared, previous.members)
-    is_confirmed = is_declared and bool(state.fleet.open_changes)
+    # Removing an elector needs confirmation, but only once. If an earlier apply has declared the
+    # same electors and its rollouts are still open, the hosts are merely waiting to remove it.
+    removes_elector = not set(current).issubset(declared.members)
+    was_declared = previous is not None and not differs(declared, previous.members)
+    was_confirmed = was_declared and bool(state.fleet.open_changes)
     names_before = list(state.name_members(before))
     names_after = list(state.name_members(declared.members))
     return Step(
@@ -105,7 +107,7 @@ def plan_change(
         f"electors of {group}",
         reason,
         changes=(KeyChange("electors", names_before or None, names_after),),
-        is_removal=not set(current).issubset(declared.members) and not is_confirmed,
+        is_removal=removes_elector and not was_confirmed,
     )
 
 
@@ -154,6 +156,7 @@ def choose_among_instances(group: str, instances: set[str], state: RingState) ->
 def choose_instances(current: set[str], instances: set[str], state: RingState) -> set[str]:
     """Return an odd number of instances. An unreachable elector stays until one can replace it."""
     candidates = set(filter(state.is_reachable, instances)) | (current & instances)
+    # Reachable hosts come first, and among them the present electors.
     ranked = sorted(
         candidates, key=lambda id_: (not state.is_reachable(id_), id_ not in current, id_)
     )[: max(INSTANCE_ELECTORS, len(current))]

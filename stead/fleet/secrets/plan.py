@@ -1,18 +1,19 @@
 """Plan everything that a fleet file needs for its secrets. This is a pure function of its inputs.
 
-The published revision is the only write that takes effect, so the actions run in this order:
+A secret is stored under *keys* of the groups' configurations, such as `db.default:password`. Its
+*readers* are the hosts that can decrypt it, and only a reader can add another.
 
-1. Before the publication, values that nothing refers to are stored, and present readers are given
-   the operator's consent to the new ones. Neither changes anything that runs.
-2. After the publication, those hosts add the new readers. The command then stores the values that
-   take effect at once, and gives AWS roles their access.
+`stead apply` takes effect when it publishes the file to the ring, so the actions have four phases:
+
+1. Before the publication, the command stores the values that nothing uses yet. If the file gives
+   `web2` a secret that `web1` reads, it also leaves a *consent* on `web1`: the permission to add
+   `web2`. The published file alone must not add readers, because any token can publish one.
+2. After the publication, `web1` adds `web2`. The command then stores the values that running
+   services use at once, and gives AWS roles their access.
 3. Secrets are rotated.
 4. Once the hosts have converged, access is removed. Hosts do that by themselves where they can.
 
 Each action follows from the ring's state, so a repeated command resumes an interrupted one.
-
-A *consent* lets a present reader add certain hosts, which a declaration alone cannot, because any
-token may publish one. A *key* is a configuration key under which a secret is stored.
 """
 
 from __future__ import annotations
@@ -53,11 +54,11 @@ class SecretPlan(Struct, frozen=True, kw_only=True):
     """The actions for a file's secrets, by the time at which they run."""
 
     inputs: Inputs
-    unused_values: tuple[StoreValue, ...]  # Phase 1 above, like the consents for `new_hosts`.
-    new_hosts: tuple[AddHosts, ...]
-    follow_ups: tuple[FollowUp, ...]  # Phase 2.
-    rotations: tuple[RotateSecret, ...]
-    removals: tuple[Removal, ...]
+    unused_values: tuple[StoreValue, ...]  # Phase 1: the values that nothing uses yet.
+    new_hosts: tuple[AddHosts, ...]  # The consents in phase 1, and the wait for them in phase 2.
+    follow_ups: tuple[FollowUp, ...]  # Phase 2: the other values, and the access of AWS roles.
+    rotations: tuple[RotateSecret, ...]  # Phase 3.
+    removals: tuple[Removal, ...]  # Phase 4.
     obstacles: tuple[SteadError, ...]  # The reasons why the file cannot be applied.
     notes: tuple[str, ...]
     drift: tuple[str, ...]  # The differences that no step resolves.
@@ -89,11 +90,10 @@ def plan_secrets(inputs: Inputs) -> SecretPlan:
     key_obstacles = instance_readers.check_role_keys(inputs, access)
     rotations = combine(rotation.plan_rotation(inputs, name) for name in inputs.rotated_secrets)
     value_planner = ValuePlanner(inputs, access)
-    # In a locked ring, an AWS instance's permit is its access to a generated secret of the group,
-    # so these permits are stored like the file's own secrets.
-    values = value_planner.plan(
-        inputs.fleet.secrets | instance_readers.list_permits(inputs, access)
-    )
+    # In a locked ring, a host needs a permit to run a group. An AWS instance is not listed in the
+    # file, so its permit is that it can read a generated secret, which is stored like any other.
+    permit_secrets = instance_readers.list_permits(inputs, access)
+    values = value_planner.plan(inputs.fleet.secrets | permit_secrets)
     replaced = _list_replaced_keys(inputs, value_planner, values.actions)
     readers = combine(plan_new_readers(inputs, access[group], replaced[group]) for group in access)
     aws_access = combine(

@@ -148,13 +148,15 @@ def read_electorate(host: Host, group: ServiceGroup, declared: DeclaredElectors)
     document = read_current(host.records, documents.electorate_key(group))
     if electorate is None or document is None:
         return ElectorateState(departing=departing)
-    # A document's lineage lists the earlier writes that it builds on, but only those of operators.
-    # `seen` has their versions. Nothing is known up to the version `horizon`, so that counts too.
+    # The lineage records only the writes of operators: `seen` has their version numbers. Versions
+    # up to `horizon` have no such record, so any of them may have been manual too.
     lineage = document.inherited_lineage
+    last_manual_version = max([lineage.horizon, *lineage.seen.values()])
     leader = host.leases.leader(group)
     return ElectorateState(
         members=members,
-        manual_version=max([lineage.horizon, *lineage.seen.values()]),
+        manual_version=last_manual_version,
+        # An electorate is adopted once a majority of its members votes under this version of it.
         is_adopted=not find_lagging_electors(electorate, host.leases.snapshots(electorate, group)),
         leader=leader[0] if leader is not None else "",
         departing=departing,
@@ -170,6 +172,7 @@ def is_departing(host: Host, member_id: str) -> bool:
 
 
 def build_ring_view(view: FleetView, group: ServiceGroup, electorate: ElectorateState) -> RingView:
+    """Collect what core/electors.py needs to know about the hosts, for one group's decision."""
     host, declaration, hosts = view.host, view.declaration, view.hosts
     reachable = [peer for peer in hosts if peer.is_reachable]
     candidates = {*electorate.members, *declaration.electors[str(group)].members}
@@ -184,21 +187,22 @@ def build_ring_view(view: FleetView, group: ServiceGroup, electorate: Electorate
             unloading.add(peer.member_id)
     reachable_ids = frozenset(peer.member_id for peer in reachable)
     writers = [member for member in candidates & reachable_ids if may_write(host, group, member)]
+    # The first electorate needs a majority of the ring. A lost host that the file has removed is
+    # not counted, because it would keep that majority out of reach.
+    counted = [
+        peer
+        for peer in hosts
+        if peer.is_reachable or peer.member_id not in declaration.former_hosts
+    ]
+    # A host that still follows another revision of the file could write other first electors. The
+    # informed hosts cannot: they follow this revision, or none, as they have an error or are old.
+    informed = [
+        peer for peer in reachable if peer.is_current or peer.problem or not peer.is_supported
+    ]
     return RingView(
-        # Majorities are counted among these, so a lost host that has left the file is omitted.
-        names={
-            peer.member_id: peer.name
-            for peer in hosts
-            if peer.is_reachable or peer.member_id not in declaration.former_hosts
-        },
+        names={peer.member_id: peer.name for peer in counted},
         reachable=reachable_ids,
-        # The informed hosts cannot create a rival electorate from another revision, because they
-        # follow this one or can follow none.
-        informed=frozenset(
-            peer.member_id
-            for peer in reachable
-            if peer.is_current or peer.problem or not peer.is_supported
-        ),
+        informed=frozenset(peer.member_id for peer in informed),
         unloading=frozenset(unloading),
         writers=tuple(sorted(writers, key=lambda member: (member != electorate.leader, member))),
         has_pending_change=view.has_pending_change,

@@ -48,6 +48,12 @@ def provide_account(package: InstalledPackage) -> None:
 
 
 class HostSetup:
+    """The keys, users and depot of this host, which `update` keeps in line with the declaration.
+
+    `memory` is a file on this host that outlasts a restart. It records the keys that came from the
+    declaration, which are the only ones to remove, and the depot's URL and CA certificate.
+    """
+
     def __init__(self, host: Host, memory: MemoryFile) -> None:
         self._host, self._memory = host, memory
         self._inputs: object = None  # The inputs of the last setup that has succeeded.
@@ -70,9 +76,11 @@ class HostSetup:
             kept = (text for text in memory.current.origin_keys if text in keys)
             memory.save(origin_keys=tuple(kept))
         if has_role:
+            # The keys are recorded first, so that a crash leaves none that is never removed.
             memory.save(origin_keys=tuple(dict.fromkeys((*memory.current.origin_keys, *keys))))
             await asyncio.to_thread(self._add_keys_and_users, keys, declaration)
             if declaration.services or declaration.depot_url:
+                # The depot's authority is the CA certificate that verifies its TLS connections.
                 memory.save(depot=(declaration.depot_url, declaration.depot_authority))
                 self._host.depots.use_declared(*memory.current.depot)
         self._inputs = inputs

@@ -44,8 +44,8 @@ from supervisor.ring.lock.core.proofs import Approval
 
 T = TypeVar("T")
 FORMAT: Final = 2
-# The rest of the record is for its lineage, the list of the operators' writes that it builds on,
-# and for the proof that a conflict record includes.
+# The ring adds its own data to a record: the list of earlier writes and, after a conflict, a proof.
+# The 6 KiB leave room for them.
 BODY_MAX: Final = RING_CONFIG_MAX - 6 * KIB
 UNPACKED_MAX: Final = MIB
 HISTORY_KEPT: Final = 20
@@ -64,14 +64,19 @@ class GroupMove(Struct, frozen=True):
 class Content(Struct, frozen=True, kw_only=True, omit_defaults=True):
     """The compressed part of the document.
 
+    A stored version of a group's configuration normally includes the service's spec. `base_specs`
+    and `moves` supply the spec where there is no such version.
+
     Attributes:
         ancestry: The IDs of this revision and its ancestors, newest first.
         changes: The changes that had not succeeded when the revision was published, and its own.
-        base_specs: The spec for those versions of a group's configuration that include none.
+        base_specs: By group, the spec from before its first version that includes one.
         moves: The groups into which a service has been moved.
         spec_hashes: The earlier specs that each group may still be given in a locked ring.
         edited_services: The services that this revision has edited.
         replaced_services: The removed services that stop first, because others need their ports.
+        earlier: The author, time and summary of the preceding revisions, oldest first.
+        permits: In a locked ring, the operator's signed lists of who may run each group.
     """
 
     declaration: Declaration = Declaration()
@@ -90,9 +95,10 @@ class Content(Struct, frozen=True, kw_only=True, omit_defaults=True):
         return self.ancestry[0] if self.ancestry else b""
 
     def approves_spec(self, group: str, spec: str) -> bool:
-        """Return whether this document vouches for a spec.
+        """Return whether this document has a spec or its hash. A locked ring runs no other spec.
 
-        The operate role may write a group's configuration, but only an administrator this document.
+        Specs reach the hosts in a group's configuration, which a user with the role `operate` may
+        write. Only an administrator may write this document, so such a user cannot add a spec.
         """
         if hash_text(spec) in self.spec_hashes.get(group, ()):
             return True
@@ -105,10 +111,14 @@ class Content(Struct, frozen=True, kw_only=True, omit_defaults=True):
 
 
 class Body(Struct, frozen=True):
-    """The stored form. Two equal changes differ only in `by`, `at`, `why` and `checkout`."""
+    """The stored form of a revision.
+
+    The author (`by`), time (`at`), summary (`why`) and Git commit (`checkout`) are kept outside
+    `content`, so that two applies of the same edit have the same `content`.
+    """
 
     format: int
-    content: bytes = b""
+    content: bytes = b""  # A packed `Content`, or a `FirstContent` in format 1.
     by: str = ""
     at: float = 0.0
     why: str = ""

@@ -116,6 +116,18 @@ def _list_unpermitted(
                 yield name
 
 
+def _can_follow(
+    records: Records, member: MemberId, report: Report | None, document: Document
+) -> bool:
+    """Return whether a host's version of Stead is new enough for the document."""
+    if report is None:
+        # A host that publishes other facts but no report is too old to know about fleets. One
+        # without any facts has only just joined, and is assumed to be new enough.
+        return not records.facts_of(member)
+    is_published = bool(document.content.id)
+    return not is_published or report.format >= document.format
+
+
 def iter_hosts(
     records: Records, members: Iterable[RingMember], document: Document
 ) -> Iterator[FleetHost]:
@@ -136,17 +148,13 @@ def iter_hosts(
             services |= report.services
             unpermitted = _list_unpermitted(records, member, content, report)
             services |= {name: NO_PERMIT for name in unpermitted if name in assigned}
-        else:  # It may have services to unload.
+        else:  # Its statuses are about another revision, and it may have services to unload.
             services |= dict.fromkeys(report.services, NOT_RECEIVED)
-        if published is None:  # A host that has only just joined has no facts at all.
-            is_supported = not records.facts_of(member.id)
-        else:
-            is_supported = not content.id or report.format >= document.format
         yield FleetHost(
             name=member.announcement.name,
             member_id=member_id,
-            is_reachable=member.health <= MemberHealth.SUSPECT,
-            is_supported=is_supported,
+            is_reachable=member.health <= MemberHealth.SUSPECT,  # That is, ALIVE or SUSPECT.
+            is_supported=_can_follow(records, member.id, published, document),
             is_current=is_current,
             roles=roles,
             claimed_roles=list(report.claimed_roles),

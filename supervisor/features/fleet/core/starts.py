@@ -37,9 +37,12 @@ def judge_start(statuses: Mapping[str, FleetService]) -> StartVerdict:
         if status.state is Convergence.FAILED
     }
     pending = [status for status in statuses.values() if status.state is Convergence.PENDING]
-    # A service that an operator has stopped or changed says nothing against a failure.
-    proving = (Convergence.CONVERGED,) if failures else set(Convergence) - {Convergence.PENDING}
-    working_count = sum(status.state in proving for status in statuses.values())
+    # A service that an operator has stopped or changed by hand counts as working, so that the start
+    # does not wait for it. But once a host has failed, only a converged service counts.
+    working_states = {Convergence.CONVERGED}
+    if not failures:
+        working_states |= {Convergence.STOPPED, Convergence.MANUAL}
+    working_count = sum(status.state in working_states for status in statuses.values())
     is_starting = not all(status.is_blocked for status in pending)
     if working_count and not is_starting:
         return StartVerdict(Start.SUCCEEDED)
