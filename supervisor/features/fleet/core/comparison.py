@@ -87,7 +87,10 @@ def compare_group(record: GroupRecord) -> Comparison:
 
 
 def is_edited(record: GroupRecord, spec: str | None, config: str, wanted: ConfigScope) -> bool:
-    """Return whether a file gives a declared group other settings than the declaration does."""
+    """Return whether a file gives a declared group other settings than the declaration does.
+
+    `spec`, `config` and the scope `wanted` come from the file. What the group runs is irrelevant.
+    """
     declared = record.declared_config
     if declared is None or not is_same_spec(record.declared_spec, spec):
         return True
@@ -129,7 +132,8 @@ def _has_gone_back(record: GroupRecord, *, has_other_spec: bool) -> bool:
     if current.version < record.declared_version:
         return True
     if has_other_spec:
-        return not current.spec  # Every version that a fleet file has changed has a spec.
+        # A version without a spec predates the file's changes, which all store one.
+        return not current.spec
     if current.reverted_version == record.declared_version:
         return True
     # `stead config revert` stores the values of an earlier version again.
@@ -150,10 +154,15 @@ def _has_same_owned_values(
 
 
 def _select_owned(record: GroupRecord, table: Mapping[str, Any]) -> Mapping[str, object]:
+    """Return the part of a configuration that counts in a comparison.
+
+    With a [config] table, that is everything except the keys in [keep]. Without one, it is only the
+    file's secrets and implied keys, so an operator may set any other key without causing drift.
+    """
     if record.scope.has_table is not False or record.is_in_failed_change:
         return without_keys(table, record.scope.kept)
-    found = {".".join(map(str, path)): str(secret) for path, secret in references(table).items()}
-    owned: dict[str, object] = {key: found.get(key) for key in record.scope.secret_keys}
+    secrets = {".".join(map(str, path)): str(secret) for path, secret in references(table).items()}
+    owned: dict[str, object] = {key: secrets.get(key) for key in record.scope.secret_keys}
     for path in record.scope.implied_keys:
         value: Any = table
         for name in path:

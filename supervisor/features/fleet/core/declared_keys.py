@@ -3,6 +3,9 @@
 If the next file has no `[config]` table for the group, these keys are removed. Keys in `[keep]`,
 and keys that were only ever set by hand, are left alone.
 
+For example, the file has set `port`, and an operator has added `debug` by hand. Deleting the table
+removes `port` and leaves `debug`. A key is given as its path, such as `("db", "port")`.
+
 A group does not always run the declared version: its change may be unfinished, or rolled back. It
 then still has the keys of earlier files, which the stored versions show.
 
@@ -27,6 +30,7 @@ def list_declared_keys(record: GroupRecord, *, is_behind: bool) -> list[KeyPath]
     scope, current = record.scope, record.current_config
     present = _read_values(current, scope.kept)
     declared = _read_values(record.declared_config, scope.kept)
+    # The keys of secrets and the implied ones are the file's, with or without a table.
     paths = {
         tuple(map(str, path))
         for path in references(read_table(current.text))
@@ -62,6 +66,7 @@ def list_table_keys(current: ConfigDocument, stored: Iterable[ConfigDocument]) -
 
 
 def _read_file_values(document: ConfigDocument) -> dict[KeyPath, object]:
+    """Return the values that a file has put into a version: all of them if it had a table."""
     values, secret_paths = _read_values(document), references(read_table(document.text))
     if document.is_from_table:
         return values

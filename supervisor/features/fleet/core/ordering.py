@@ -8,6 +8,9 @@ The groups of a *stage* change together, once all stages with a lower number are
   the reverse order, so that the fleet passes only through combinations that it has run before. That
   is impossible if a new group stands between two of them.
 - Groups that stop come last.
+
+For example, if `web` binds `db`, an update changes `db` and then `web`. Its revert changes `web`
+first, so that the new `web` never runs against the old `db`.
 """
 
 from __future__ import annotations
@@ -36,13 +39,14 @@ def arrange_stages(
     }
     additions = {group for group, direction in directions.items() if direction is Direction.ADD}
     is_revert = all(directions[group] is Direction.REVERT for group in updates)
+    # The new groups that bind an updated one, and whether an updated one binds them in turn.
     dependent_additions = {
         group for group in additions if find_dependencies(binds, group) & updates
     }
-    is_needed_first = any(
+    has_addition_between = any(
         find_dependencies(binds, group) & dependent_additions for group in updates
     )
-    if is_revert and not is_needed_first:
+    if is_revert and not has_addition_between:
         stages = assign_stages(_reverse(binds), sorted(updates))
         stages |= dict.fromkeys(dependent_additions, max(stages.values(), default=0) + 1)
     else:

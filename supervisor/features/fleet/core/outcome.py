@@ -38,7 +38,8 @@ class Kind(IntEnum):
     NOTICE = auto()  # This only informs, and does not keep the command from succeeding.
 
 
-# The state of the change before and after PATIENCE_S.
+# The state of the change before and after PATIENCE_S. The command keeps waiting while it is PENDING
+# or FAILING, so a failed or blocked host has that long to recover.
 STATES: Final = {
     Kind.UNDOING: (ChangeState.FAILING, ChangeState.FAILING),
     Kind.FAILED: (ChangeState.FAILING, ChangeState.FAILED),
@@ -134,7 +135,7 @@ def summarize_progress(findings: Sequence[Finding]) -> str:
 
 
 def judge(subject: str, findings: Sequence[Finding], lasted_s: float) -> ChangeOutcome:
-    """Return the outcome. The first finding has had its kind for `lasted_s`."""
+    """Return the outcome for sorted findings. The first one has had its kind for `lasted_s`."""
     if not findings:
         return ChangeOutcome(ChangeState.APPLIED, subject)
     early, late = STATES[findings[0].kind]

@@ -41,13 +41,16 @@ class GroupState(Struct, frozen=True, kw_only=True):
 def find_reverted_release(wanted: GroupState, history: Sequence[GroupState]) -> Ident | None:
     """Return the release that the group left together with the wanted settings, if it did.
 
-    `history` has the states that have worked, oldest first, and ends with the current one. If the
-    release has changed again since then, it came from the channel, and is not reverted.
+    For example, one edit took the group from release 1 and port 80 to release 2 and port 81. A file
+    with port 80 then gets release 1 again, unless the channel has brought release 3 since.
+
+    `history` has the states that have worked, oldest first, and ends with the current one.
     """
     for index in reversed(range(len(history) - 1)):
         if history[index].has_settings_of(wanted):
             before, after = history[index].release, history[index + 1].release
-            return before if before != after == history[-1].release else None
+            is_still_running = after == history[-1].release
+            return before if before != after and is_still_running else None
     return None
 
 
