@@ -56,6 +56,7 @@ def describe_readers(
         group=access.group,
         secrets=secrets,
         entitled=frozenset(entitled),
+        # A host that was removed earlier and has the role again is about to be added back.
         excluded=frozenset(access.facts.excluded) - access.hosts,
         members=frozenset(access.facts.members),
     )
@@ -86,6 +87,7 @@ def plan_former_readers(
     reader = find_reader_of_all(inputs, access.facts.secrets)
     # An unlocked ring changes readers only through a reader's control socket.
     can_use_reader = state.facts.is_locked or reader in inputs.sockets
+    # The keys that the removed hosts read, and that a remaining reader can encrypt again.
     keys = [
         key
         for key in sorted(rules.list_transferable_keys(readers, departures, state.members))

@@ -68,26 +68,30 @@ def list_entitled_instances(inputs: Inputs, access: GroupAccess) -> frozenset[st
     """Return the instances that may keep the access that they have."""
     if inputs.state.facts.has_role_key:
         return access.instances
-    # The rules verify each instance. A false claim thus keeps access, but never gains it.
+    # Without role keys, only the roles that hosts claim for themselves are known. That is safe:
+    # the rules verify each new reader, so a false claim can keep access, but never gain it.
     aws_roles = {role.name for role in access.aws_roles}
     members = inputs.state.members.values()
     return frozenset(host.member_id for host in members if aws_roles.intersection(host.roles))
 
 
 def list_managed_readers(inputs: Inputs, access: GroupAccess) -> set[str]:
-    """Return the readers that owe their access to a role key, or to rules that the file manages."""
+    """Return the readers that the file may remove, because it has given them their access.
+
+    They are the role keys, and the instances that such a key or the file's rules have admitted.
+    """
     state, facts = inputs.state, access.facts
     readers = {reader for secret in facts.secrets.values() for reader in secret.readers}
     admitted = {reader for secret in facts.secrets.values() for reader in secret.admitted}
-    instances = {reader for reader in admitted if reader in state.members}
+    instances = {reader for reader in admitted if reader in state.members}  # Those still known.
     # The header marks the rules that `stead apply` has written. Others are an operator's.
     has_own_rules = facts.rules.startswith(RULES_HEADER)
-    if state.facts.has_role_key:
+    if state.facts.has_role_key:  # The ring uses role keys, so the file writes no rules.
         # A reader that is neither a member nor a former instance is a role's key.
         keys = {reader for reader in readers - admitted if reader not in state.members}
         has_foreign_rules = bool(facts.rules) and not has_own_rules
         return keys if has_foreign_rules else keys | instances
-    if access.rules:
+    if access.rules:  # The file wants rules, which apply only while their author is a reader.
         return instances - {facts.rules_author}
     # In an unlocked ring, the file leaves the rules alone if it declares no secret of the group.
     manages_rules = bool(access.declared_keys) or state.facts.is_locked
@@ -109,6 +113,7 @@ def plan_returning_instances(inputs: Inputs, access: GroupAccess) -> Planned[All
 
 
 def plan_former_instances(inputs: Inputs, access: GroupAccess) -> Planned[RemoveInstances]:
+    """Plan to remove the instances and role keys whose role no longer reads the group."""
     declaration, subject = inputs.declaration, f"AWS readers of {access.group}"
     if not (managed := list_managed_readers(inputs, access)):
         return Planned()

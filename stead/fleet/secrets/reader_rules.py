@@ -1,15 +1,18 @@
-"""Plan the reader rules that give a role's secrets and permits to its verified AWS identity.
+"""Plan the reader rules that let the AWS instances of a role read a group's secrets.
 
-Only a reader can pass a secret on, so each group needs a first one, its *keeper*. That is a listed
-host of the role, or else the host to which the operator applies the file. A role that a host only
-claims with `--role` does not affect the choice. In an unlocked ring, the rules cover only the
-secrets that their author reads, so the keeper also writes the rules. Instances that share a *role
-key*, a key pair that reads their role's secrets, need neither rules nor a keeper.
+The file cannot list instances, because Auto Scaling replaces them. A *reader rule* therefore names
+an IAM role, such as `stead.shop.web` of account 123456789012. A present reader passes the secrets
+on to each instance that proves this identity.
 
-In a locked ring, the readers of a group's *permit secret* may run the group, so the same rules also
-give the instances their permits.
+Each group thus needs a first reader, its *keeper*. That is a listed host of the role, or else the
+host to which the operator applies the file. A role that a host only claims with `--role` does not
+affect the choice. The keeper also writes the rules, because in an unlocked ring they cover only the
+secrets that their author reads.
 
-The file deletes only rules that it has written. A service whose secrets it omits keeps its rules.
+- Instances that share a *role key*, a key pair that reads their role's secrets, need no rules.
+- In a locked ring, the readers of a group's *permit secret* may run the group, so the same rules
+  also give the instances their permits.
+- The file deletes only rules that it has written. A service whose secrets it omits keeps its rules.
 """
 
 from __future__ import annotations
@@ -48,7 +51,7 @@ def plan_rules(inputs: Inputs, access: GroupAccess, *, has_new_values: bool) -> 
     subject = f"reader rules of {access.group}"
     common_readers = _list_common_readers(access)
     is_reader = keeper in access.hosts or keeper in (common_readers or ())
-    will_be_reader = is_reader or common_readers is None
+    will_be_reader = is_reader or common_readers is None  # It gets the first values.
     obstacles = []
     if not state.facts.is_locked and not (will_be_reader and keeper in inputs.sockets):
         names = state.name_members(filter(state.is_reachable, common_readers or [keeper]))
@@ -90,6 +93,7 @@ def _list_common_readers(access: GroupAccess) -> set[str] | None:
 
 
 def _are_current(inputs: Inputs, access: GroupAccess, *, has_new_values: bool) -> bool:
+    """Return whether the stored rules have the wanted text, and an author that makes them work."""
     author = access.facts.rules_author
     if access.facts.rules != access.rules:
         return False
@@ -109,11 +113,12 @@ def plan_obsolete_rules(inputs: Inputs, access: Mapping[str, GroupAccess]) -> Pl
 
 
 def _are_obsolete(inputs: Inputs, access: GroupAccess | None) -> bool:
+    """Return whether a group's rules must go. `access` is None if the file lacks the group."""
     ring = inputs.state.facts
     if access is None:
         return True
     if not access.declared_keys and not ring.is_locked:
-        return False
+        return False  # The file says nothing about the group's secrets.
     if ring.has_role_key:  # No new rules are written, so outdated ones cannot be corrected.
         return access.facts.rules != access.rules
     return not access.rules

@@ -7,6 +7,9 @@
   clients follow, and the server's `KEY` changes last. All other keys change together.
 - The value is stored without a fallback, because a rollback would restore only one of the keys.
 
+For example, Redis gets the new value as `second_password`, then its clients switch, and then its
+`password` changes. At no time does a client have a password that Redis refuses.
+
 A secret's *keys* are the configuration keys that share its value, and a *stage* is a set of keys
 that change together. A value's *stamp* is the time at which it was set. Keys that were stored
 together have the same stamp, so the command can compare them without reading a value.
@@ -105,14 +108,14 @@ def check_reachable(inputs: Inputs, name: str) -> tuple[UnavailableError, ...]:
     """Refuse to change a shared secret while a host may keep serving with its old value."""
     state, declaration, keys = inputs.state, inputs.declaration, inputs.fleet.secrets[name].keys
     if len(keys) == 1:
-        return ()
+        return ()  # No other key has to agree with it.
     missed: set[str] = set()
     for key in keys:
         members = set(state.get_group(key.group).members).difference(declaration.former_hosts)
         unreachable = {member for member in members if not state.is_reachable(member)}
         if unreachable == members:
             missed |= unreachable
-        else:  # Auto Scaling replaces the unreachable instances.
+        else:  # Only listed hosts count, as Auto Scaling replaces the unreachable instances.
             missed |= unreachable & list_pinned(declaration, key.roles)
     if not missed:
         return ()
@@ -128,18 +131,18 @@ def list_next_readers(inputs: Inputs, access: GroupAccess, key: SecretKey) -> fr
         return access.list_first_readers()
     readers = describe_readers(inputs, access)
     departures = rules.judge_departures(readers, declaration, state.members)
-    # Excluded readers are recorded as removed. Leaving ones have lost the group's roles, and
-    # managed ones owe their access to an AWS role's key or rules.
-    dropped = set(access.facts.excluded)
+    dropped = set(access.facts.excluded)  # Their removal is already recorded.
+    # These hosts have lost the group's roles. One that runs the service by hand still needs it.
     for member_id in rules.list_leaving(readers, declaration):
         if departures.get(member_id) is not Departure.RUNS_BY_HAND:
             dropped.add(member_id)
+    # These had access through an AWS role. Those that still should are added again below.
     dropped |= list_managed_readers(inputs, access) - list_entitled_instances(inputs, access)
     # A forgotten instance is admitted again if it returns and its role still has access.
     dropped.update(reader for reader in secret.admitted if reader not in state.members)
     kept = {reader for reader in secret.readers if reader not in dropped}
-    # A keeper passes values on to AWS instances, by rules that apply only while their author is a
-    # reader.
+    # If the group needs rules to admit AWS instances (it has a `keeper`), their author stays,
+    # because the rules apply only while it is a reader.
     if access.keeper and access.facts.rules_author in secret.readers:
         kept.add(access.facts.rules_author)
     instances = access.instances.difference(access.facts.excluded)

@@ -160,6 +160,7 @@ class SecretRunner:
                 ) from None
 
     def _finish_addition(self, action: AddHosts) -> None:
+        """Wait until the present readers have encrypted the secrets for the new hosts."""
         ring, group = self._ring, action.group
         is_locked = self._plan.inputs.state.facts.is_locked
         if is_locked and action.excluded:  # Only an operator's signature undoes a removal.
@@ -171,10 +172,13 @@ class SecretRunner:
         except UnavailableError:
             if not is_locked:
                 raise
-            # A host that has lost its permit needs a signature to pass a certificate on.
+            # The wait has timed out. A reader that has lost its permit for the group cannot pass a
+            # certificate on by itself, so the command sends it a signed request.
             for reader in action.keys_by_reader:
                 ring.send_to(reader, ChangeSecretReaders(group=group, add=list(action.member_ids)))
-        for rules in self._plan.follow_ups:  # Their author must know that it has become a reader.
+        # The host that is about to write the rules for AWS instances may be a new reader itself,
+        # so the same wait is repeated there.
+        for rules in self._plan.follow_ups:
             if isinstance(rules, WriteRules) and rules.group == group:
                 ring.send_to(rules.author, wait)
 
@@ -193,10 +197,15 @@ class SecretRunner:
                 assert_never(action)
 
     def _write_rules(self, action: WriteRules) -> None:
+        """Store the rules that admit AWS instances as readers.
+
+        In a locked ring, the rules create a permit secret, which the listed hosts must read too.
+        """
         group, author = action.group, action.author
         self._ring.send_to(author, ChangeSecretReaders(group=group, rules=action.text))
         if not action.permit_readers:
             return
+        # A request without changes only lists the group's secrets with their readers.
         rows = self._ring.send_to(author, ChangeSecretReaders(group=group)).rows
         missing = [
             member_id
@@ -218,7 +227,7 @@ class SecretRunner:
                 self._ring.send_to(value.reader, copy)
                 continue
             sealed = self._seal(key, value.name, recipients, state.facts.now)
-            if sealed.revision:
+            if sealed.revision:  # The key already has a record, which this overwrites.
                 was_in_use = self._plan.inputs.is_in_use(key)
                 self._require_unchanged(key, may_be_in_use=action.takes_effect or was_in_use)
             self._ring.send(
@@ -228,10 +237,12 @@ class SecretRunner:
             )
 
     def _seal(self, key: SecretKey, name: str, hosts: Sequence[str], stamp: float) -> StoreSecret:
+        """Encrypt the new value of the secret `name` on this machine, for these readers."""
         readers = fetch_named_readers(self._ring.send, key.group, key.key, hosts)
         return seal_value(key.key, self._values[name], readers, by=get_login_name(), at=stamp)
 
     def _require_unchanged(self, key: SecretKey, *, may_be_in_use: bool) -> None:
+        """Raise ConflictError if another command has stored or begun to use a key meanwhile."""
         inputs = self._fetch_inputs()
         planned, current = self._plan.inputs.find_secret(key), inputs.find_secret(key)
         if current is None:
@@ -241,6 +252,7 @@ class SecretRunner:
             raise ConflictError(f"secret {key}", "has just been stored by another command")
 
     def _rotate(self, action: RotateSecret, wait_s: float) -> None:
+        """Store the new value stage by stage, and wait for the services after each stage."""
         name, stamp = action.value.name, self._ring.fetch_state().facts.now
         for keys in action.stages:
             inputs = self._fetch_inputs()  # Instances may have launched during the last stage.

@@ -10,8 +10,9 @@
 - A stored value that nothing has ever used is left over from an interrupted command. It is
   replaced if the secret's keys would otherwise differ.
 
-A secret's *keys* are the configuration keys, in any groups, that share its value. A value's *stamp*
-is the time at which it was set. A copy keeps it, so equal stamps mean equal values.
+A secret's *keys* are the configuration keys that share its value, such as `db.default:password` and
+`web.default:db.password`. If the file adds the second one, it gets a copy of the first. A value's
+*stamp* is the time at which it was set. A copy keeps it, so equal stamps mean equal values.
 """
 
 from __future__ import annotations
@@ -81,38 +82,44 @@ class ValuePlanner:
         )
 
     def _plan_secret(self, name: str, secret: SecretEntry) -> Planned[StoreValue]:
+        """Plan the values for one secret's keys."""
         inputs = self._inputs
         stored = {key: facts for key in secret.keys if (facts := inputs.find_secret(key))}
         former = [key for key in self._list_former_keys(name, secret) if inputs.find_secret(key)]
         for key in self._list_outdated_keys(name, stored, former):
             del stored[key]
         used = [key for key in (*stored, *former) if inputs.is_in_use(key)]
-        sources = [key for key in used if not self.is_lost(name, key)]
-        keys = [key for key in secret.keys if key not in stored]
+        sources = [key for key in used if not self.is_lost(name, key)]  # These can be copied.
+        lacking = [key for key in secret.keys if key not in stored]
         if name not in inputs.rotated_secrets:  # A rotation replaces the lost keys anyway.
-            keys += [key for key in stored if self._needs_replacement(name, key)]
-        leftovers = [key for key in stored if key not in used and key not in keys]
+            lacking += [key for key in stored if self._needs_replacement(name, key)]
+        # An interrupted command has stored these. Without a source, they get the new value too.
+        leftovers = [key for key in stored if key not in used and key not in lacking]
         leftovers_differ = len({stored[key].stamp for key in leftovers}) > 1
-        if not sources and (keys or leftovers_differ):
-            keys += leftovers  # These come last, so that only one of two commands gets to them.
-        if not keys:
+        if not sources and (lacking or leftovers_differ):
+            # They come last. Of two concurrent commands, one then fails before it overwrites them.
+            lacking += leftovers
+        if not lacking:
             return Planned()
-        value = self._choose_value(name, secret, keys, sources)
+        value = self._choose_value(name, secret, lacking, sources)
         discards_value = bool(used) and not sources
         # Keys that are in use must wait for the publication, while the others must precede it.
-        unused_keys = [key for key in keys if not self._takes_effect(key)]
-        effective_keys = [key for key in keys if self._takes_effect(key)]
+        unused_keys = [key for key in lacking if not self._takes_effect(key)]
+        effective_keys = [key for key in lacking if self._takes_effect(key)]
         actions = tuple(
             self._build_action(name, value, part, discards_value=discards_value)
             for part in (unused_keys, effective_keys)
             if part
         )
-        return Planned(actions=actions, obstacles=self._list_obstacles(name, value, keys))
+        return Planned(actions=actions, obstacles=self._list_obstacles(name, value, lacking))
 
     def _list_outdated_keys(
         self, name: str, stored: Mapping[SecretKey, SecretFacts], former: Sequence[SecretKey]
     ) -> list[SecretKey]:
-        """Return the keys that come back to a secret whose value has changed without them."""
+        """Return the keys that come back to a secret whose value has changed without them.
+
+        Such a key was removed from the file before a rotation, and still stores the older value.
+        """
         inputs, published = self._inputs, self._inputs.state.fleet.declaration.secret_names
         stamps = [
             facts.stamp
@@ -128,6 +135,7 @@ class ValuePlanner:
         ]
 
     def _is_set_by_hand(self, key: SecretKey) -> bool:
+        """Return whether the group's configuration has this key, but not from a fleet file."""
         file_keys = self._inputs.state.get_group(key.group).file_keys
         return bool(self._get_setting(key)) and key.key.split(".") not in file_keys
 
@@ -155,6 +163,7 @@ class ValuePlanner:
         keys: Sequence[SecretKey],
         sources: Sequence[SecretKey],
     ) -> NewValue | CopiedValue:
+        """Copy a source if the command reaches a reader's socket, or else plan a new value."""
         inputs = self._inputs
         for source in sources:
             if readers := inputs.sockets.intersection(self._list_readers(source)):
@@ -181,6 +190,7 @@ class ValuePlanner:
 
     def _takes_effect(self, key: SecretKey) -> bool:
         """Return whether storing a value changes the fleet, even if nothing is published."""
+        # The webhook for alerts and a locked ring's permit secret are in use once they exist.
         needs_no_reference = key.group == SECRETS_GROUP or key.key == PERMIT_SECRET
         is_running = bool(self._inputs.state.get_group(key.group).members)
         is_referenced = is_running and self._get_setting(key) == _build_reference(key)

@@ -52,7 +52,7 @@ class Removals:
     def __init__(self, host: Host) -> None:
         self._host = host
         self._due_since: dict[str, float] = {}  # By group.
-        # For each group without leaving readers, the records for which that was established.
+        # A cache: a group had no leaving readers with this revision and these stored secrets.
         self._settled_records: dict[str, object] = {}
 
     async def step(self, document: Document) -> bool:
@@ -72,6 +72,7 @@ class Removals:
     async def _remove_readers(
         self, group: str, document: Document, previously_due: Mapping[str, float]
     ) -> bool:
+        """Record a group's due removals in this host's turn. Return whether to check again."""
         host, declaration = self._host, document.content.declaration
         keys = host.records.keys(sealed.make_secret_prefix(group))
         records = (document.content.id, [host.records.get(key) for key in keys])
@@ -100,6 +101,7 @@ class Removals:
         return True
 
     async def _stop_alerts(self, document: Document, previously_due: Mapping[str, float]) -> bool:
+        """Delete a withdrawn webhook in this host's turn. Return whether to check again."""
         host, stamp = self._host, document.content.declaration.withdrawn_webhook_stamp
         # With reader rules, AWS instances read the webhook, which leaves it to `stead apply`.
         if not stamp or has_rules(host.ring, SECRETS_GROUP):
@@ -112,7 +114,7 @@ class Removals:
             return False
         if self._is_own_turn(SECRETS_GROUP, senders, document, previously_due):
             for name in (SIGNING_SECRET_NAME, URL_SECRET_NAME):
-                # This write is no request, so that it yields to a concurrent new webhook.
+                # An operator's concurrent write wins over this one, so a new webhook stays.
                 await host.ring.put(sealed.record_key(SECRETS_GROUP, name), None, expect=None)
             host.journal.write("config", SECRETS_GROUP, "stopped the alerts, as the fleet declares")
         return True
@@ -153,5 +155,5 @@ class Removals:
             return False  # This host's declaration is outdated.
         self._due_since[group] = previously_due.get(group, clock.now())
         able = [bytes.fromhex(peer.member_id) for peer in reachable if peer.member_id in writers]
-        delay_s = SETTLE_S + start_delay_s(host.ring.identity.key.id, b"", able)
+        delay_s = SETTLE_S + start_delay_s(host.ring.identity.key.id, author=b"", alive=able)
         return clock.now() - self._due_since[group] >= delay_s

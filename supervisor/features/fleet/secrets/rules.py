@@ -88,7 +88,7 @@ def judge_departures(
     departures = {}
     for member_id in sorted(leaving):
         host = hosts.get(member_id)
-        is_listed = member_id in listed
+        is_listed = member_id in listed  # Otherwise it has left the file.
         is_lost = not is_listed and (host is None or not host.is_reachable)
         keys = {key for key, secret in readers.secrets.items() if member_id in secret.readers}
         # A certificate that an operator has restricted to this host is not meant to be passed on.
@@ -103,6 +103,7 @@ def judge_departures(
 def _judge_host(
     readers: GroupReaders, declaration: Declaration, host: FleetHost | None, *, is_listed: bool
 ) -> Departure:
+    """Judge a leaving reader by whether it still runs the service. `host` is None if unknown."""
     if host is None:
         return Departure.DUE
     is_loaded = host.member_id in readers.members
@@ -113,7 +114,8 @@ def _judge_host(
     is_managed = status is not None and status.state is not Convergence.MANUAL
     if not is_managed:
         return Departure.RUNS_BY_HAND if is_listed and is_loaded else Departure.DUE
-    # A host never unloads the service of a role that it claims, or that does not read the secrets.
+    # The host may keep the service through a role that it claims, or that does not read the
+    # secrets. It then never unloads it, so there is nothing to wait for.
     roles = declaration.list_roles(host.member_id, host.claimed_roles)
     keeps_service = service in declaration.list_services(roles)
     return Departure.DUE if keeps_service else Departure.UNLOADING
