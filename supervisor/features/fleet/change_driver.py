@@ -1,8 +1,14 @@
 """Make the moves that are due for the fleet's changes, in the groups that this host belongs to.
 
 A *change* applies one edit of the file, with a *step*, a rollout, for each affected group. A *move*
-is one write for a step: to begin it, to record its result, or to cancel or undo it after a failure.
-The move WATCH only lets a running rollout skip the retired hosts that are unreachable.
+is what a step needs next. If an edit updates `db` and then `web`, the hosts of `db` BEGIN its
+rollout, and those of `web` BEGIN theirs once that is done. If `web` fails, `db` gets a RETURN.
+
+    BEGIN     Start the step's rollout.
+    WATCH     Let the running rollout skip the retired hosts that are unreachable.
+    CONFIRM   Record whether a group has started that no rollout checks, such as a new service.
+    CANCEL    Abort the running rollout, because another step has failed.
+    RETURN    Start a rollout back to the state from before the edit.
 
 Every host of a group may make its moves, so a change continues without the host that published it.
 The hosts try in the order of their IDs. If two write at once, the ring keeps one of two rollouts
@@ -89,6 +95,7 @@ class ChangeDriver(HostPart):
         return FleetView(self._host, document)
 
     async def _make_moves(self) -> None:
+        """Try each due move of this host's groups, once the hosts ahead of it have had time."""
         view = self._read_view()
         due = {}
         for change in view.changes if view is not None else ():
@@ -101,11 +108,12 @@ class ChangeDriver(HostPart):
         for key, (change, progress) in due.items():
             view = self._read_view()  # An earlier move may have taken a while.
             if view is None or view.find_step(progress.step.group) != (change, progress):
-                continue
+                continue  # The step has moved on since.
             turn_at = self._due_since.setdefault(key, clock.now())
             turn_at += TAKEOVER_S * self._count_hosts_ahead(view, progress)
             if clock.now() >= max(turn_at, self._retry_at.get(key, 0.0)):
-                await self._try_move(view, change, progress, key[1])
+                _, move = key
+                await self._try_move(view, change, progress, move)
 
     def _list_moves(self, change: ChangeProgress) -> dict[str, Move]:
         """Return the due moves that may need a write.
@@ -148,7 +156,7 @@ class ChangeDriver(HostPart):
         if obstacle is None:
             try:
                 await self._make_move(view, change, progress, move)
-            except DeniedError:
+            except DeniedError:  # A locked ring no longer accepts the step's advance signature.
                 reason = "has changed since the operator signed this step, or the signer has left"
                 hint = "revert the edit" if change.has_failed else "apply the file again"
                 obstacle = build_blocked(reason, hint)
@@ -166,6 +174,7 @@ class ChangeDriver(HostPart):
     def _find_obstacle(
         self, view: FleetView, progress: StepProgress, move: Move
     ) -> FleetService | None:
+        """Return why a move must wait, or None. Only a *blocked* one needs an operator."""
         host, group = self._host, ServiceGroup.parse(progress.step.group)
         rollout = host.rollouts.get_rollout(group)
         if rollout and rollout.mark and rollout.mark.is_newer_than(view.document.revision):
@@ -188,7 +197,10 @@ class ChangeDriver(HostPart):
     def _find_starting_successors(
         self, view: FleetView, progress: StepProgress
     ) -> FleetService | None:
-        """Keep waiting for a lost host until the new ones serve, so that capacity is kept."""
+        """Return an obstacle while the service's new hosts are starting.
+
+        A rollout that skipped a lost host before its replacement serves would reduce capacity.
+        """
         group = ServiceGroup.parse(progress.step.group)
         rollout = self._host.rollouts.get_rollout(group)
         # The roster lists the members that the rollout updates.
@@ -205,6 +217,7 @@ class ChangeDriver(HostPart):
         return None
 
     def _find_unready_hosts(self, view: FleetView, progress: StepProgress) -> FleetService | None:
+        """Return an obstacle if a host is too old, lacks the revision, or has yet to join."""
         group = ServiceGroup.parse(progress.step.group)
         member_ids = {member.sys.member_id for member in view.list_members(group)}
         members = [member for member in view.hosts if member.member_id in member_ids]

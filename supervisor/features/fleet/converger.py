@@ -1,7 +1,7 @@
 """Follow the fleet's declaration on this host, and report the result to the ring.
 
 The converger gives the host its origin keys, users and depot. It then lets a driver act once for
-each service, which loads, adopts, watches or unloads it. It repeats this *step* when the
+each service, which loads, adopts, watches or unloads it. It repeats this *pass* when the
 declaration, a rollout or a spec changes, and polls while a service is pending.
 
 - The host runs the services of the roles that the file gives it, and of those that it *claims* with
@@ -55,7 +55,7 @@ from supervisor.gossip.change_log import ChangeReader
 from supervisor.model.lock.scopes import FLEET_KEY
 from supervisor.model.spec.spec import ServiceGroup
 
-POLL_S: Final = 0.5  # The interval between steps while a service is converging.
+POLL_S: Final = 0.5  # The interval between passes while a service is converging.
 # The records that can change the state of a service: rollouts, configurations and rejections.
 WATCHED_KEYS: Final = ("/change", "/config", REJECTIONS_FACT, REJECTIONS_KEY)
 REWORD_S: Final = 5.0  # The minimum interval between reports that differ only in their reasons.
@@ -81,7 +81,7 @@ class Converger(HostPart):
         self._reported_at = -inf
         self._drivers: dict[str, ServiceDriver] = {}
         self._record_changes = ChangeReader[str]()
-        self._inputs: object = None  # The inputs of the last step.
+        self._inputs: object = None  # The inputs of the last pass.
         self._setup = HostSetup(host, self.memory)
         self.declared = DeclaredServices(host, self.memory, self._is_awaiting_step)
         host.sync.set_retired(frozenset(self.memory.current.retired_hosts))
@@ -113,7 +113,11 @@ class Converger(HostPart):
             self._host.sync.notify_services_soon()
 
     def get_launch_conditions(self) -> dict[str, bool]:
-        """Return what a new host needs besides ready services, and whether it has each of them."""
+        """Return what a new cloud instance needs before it enters service, and if it has it.
+
+        For example, `{SUBJECT: True, "web": False}` means that the host follows the declaration,
+        but has yet to load `web`. The caller adds that each loaded service must be serving.
+        """
         host, report = self._host, self.report
         if not self._claimed_roles and not report.services:
             return {}
@@ -124,14 +128,15 @@ class Converger(HostPart):
         except SteadError:
             return {SUBJECT: False}
         if not content.id:
-            # Only the snapshot proves that the ring is new. Its hosts await the first apply.
+            # Nothing was applied yet. If the ring has snapshots and still no declaration, it is
+            # new, and the host may enter service without services to await the first apply.
             is_new_ring = host.settings.ring_snapshot and not host.ring.is_alone
             return {"a ring without a declaration": True} if is_new_ring else {}
         declaration = content.declaration
         roles = declaration.list_roles(host.sys.member_id, self._claimed_roles)
         services = declaration.list_services(roles)
         if not services and declaration.roles.keys().isdisjoint(roles):
-            return {}
+            return {}  # The file has nothing for this host's roles.
         missing = {name: False for name in services if name not in host.services}
         return {SUBJECT: report.revision_id == content.id, **missing}
 
@@ -143,12 +148,13 @@ class Converger(HostPart):
             changes.consume_if_due()
             may_act = host.sync.is_initial_sync_complete and not host.sync.waiting_reason
             if may_act and (self._has_news() or clock.now() >= retry_at):
-                report = await self._step()
+                report = await self._run_pass()
                 self._publish(report)
                 retry_at = clock.now() + self._choose_pause(report)
             await changes.wait_until_due(retry_at if may_act else None)
 
     def _has_news(self) -> bool:
+        """Return whether anything that a pass depends on has changed since the last call."""
         host = self._host
         if (record := host.records.get(FLEET_KEY)) is None and not self.report.revision:
             return self._claimed_roles != self.report.claimed_roles
@@ -159,21 +165,24 @@ class Converger(HostPart):
         inputs = (record, specs, host.spec_errors, host.ring.lock.trust, self._claimed_roles)
         previous, self._inputs = self._inputs, inputs
         keys = self._record_changes.read_changed_keys(host.records.changes)
-        if keys is None or inputs != previous:
+        if keys is None or inputs != previous:  # None means that any record may have changed.
             return True
         return any(key.endswith(WATCHED_KEYS) for key in keys)
 
     def _choose_pause(self, report: Report) -> float:
+        """Return the seconds until the next pass, if no news comes first."""
         services = report.services.values()
         if any(service.state is Convergence.PENDING for service in services):
             return POLL_S
         is_failing = any(service.state is Convergence.FAILED for service in services)
-        return RETRY_S / 2 if is_failing or report.problem or report != self.report else inf
+        is_unpublished = report != self.report  # `_publish` has delayed it.
+        return RETRY_S / 2 if is_failing or report.problem or is_unpublished else inf
 
     def _begin_report(self) -> Report:
         return Report(format=FORMAT, claimed_roles=self._claimed_roles, system=self._system)
 
-    async def _step(self) -> Report:
+    async def _run_pass(self) -> Report:
+        """Follow the declaration once, and return the report. It has any error as its `problem`."""
         report = self._begin_report()
         try:
             document = read_document(self._host.records)
@@ -212,11 +221,14 @@ class Converger(HostPart):
             revision=document.revision,
             revision_id=content.id,
             claimed_roles=claimed_roles,
-            services=self._step_services(view, assigned),
+            services=self._drive_services(view, assigned),
         )
 
     def _list_assigned(self, view: FleetView, roles: Sequence[str]) -> set[str]:
-        """Return this host's services. A new instance also gets those that a change retains."""
+        """Return the services of this host's roles, and the retained ones of its claimed roles.
+
+        An instance that launches during a change thus also runs what a rollback would need.
+        """
         assigned = set(view.declaration.list_services(roles))
         for progress in view.changes:
             for name, service in progress.change.retained_services.items():
@@ -246,7 +258,8 @@ class Converger(HostPart):
             host.sync.set_retired(frozenset(retired))
             host.sync.notify_services_soon()
 
-    def _step_services(self, view: FleetView, assigned: set[str]) -> dict[str, FleetService]:
+    def _drive_services(self, view: FleetView, assigned: set[str]) -> dict[str, FleetService]:
+        """Let each service's driver act once. A driver without a status is no longer needed."""
         statuses = {}
         for name in sorted({*assigned, *self.memory.current.services, *self._drivers}):
             if name not in self._drivers:
@@ -260,6 +273,7 @@ class Converger(HostPart):
         return statuses
 
     def _publish(self, report: Report) -> None:
+        """Publish the report: at once if a state has changed, and less often if only a text has."""
         host = self._host
         interval_s = max(REWORD_S, REWORD_PER_HOST_S * host.ring.members.live_count)
         is_due = clock.now() >= self._reported_at + interval_s

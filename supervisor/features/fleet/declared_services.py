@@ -1,9 +1,11 @@
 """Give a managed service the spec that belongs to its group's state, when a rollout switches it.
 
-A *state* is a release and a version of the group's configuration, which includes a spec. The
-rollout driver calls this class whenever it checks or switches to a state. A service is *managed* if
-this host has loaded or adopted it for the fleet's declaration. One that was loaded or changed by
-hand keeps its own spec, and follows only the group's release and configuration.
+A *state* is a release and a version of the group's configuration, which includes a spec. If the
+file changes the binds of `web`, for example, version 8 has the new spec. The rollout to version 8
+calls `find_spec` and `check` on each host, and `switch` when it is that host's turn to restart.
+
+A service is *managed* if this host has loaded or adopted it for the fleet's declaration. One that
+was loaded or changed by hand keeps its own spec, and follows only the release and configuration.
 
 - A switch is saved before any part of it is made, and is completed before the next start.
 - A service whose `group` has changed is moved by a rollout of its new group.
@@ -67,7 +69,12 @@ def _hold_back_newer(service: Service, former: Ident) -> None:
 
 
 class DeclaredServices(DeclaredSpecs):
-    """`is_awaiting_step` says whether a new group's state has yet to be written."""
+    """The hooks through which rollouts and starts get a managed service's spec.
+
+    `memory` is this host's file of managed services. `is_awaiting_step` says whether the state of a
+    new group has yet to be written. A service's stored `choice` is the release for its next start,
+    and is None before its first one.
+    """
 
     def __init__(
         self, host: Host, memory: MemoryFile, is_awaiting_step: Callable[[ServiceGroup], bool]
@@ -85,12 +92,14 @@ class DeclaredServices(DeclaredSpecs):
         return GroupStates(self._host, self._read_document())
 
     def _find_managed(self, service: Service) -> Managed | None:
+        """Return the record of a managed service, unless an operator has changed its settings."""
         managed = self._memory.current.services.get(service.name)
         return managed if managed and ownership.is_untouched(managed, service.spec) else None
 
     def _find_switch(
         self, managed: Managed, group: ServiceGroup, state: RolloutTarget
     ) -> Switch | None:
+        """Return the spec, release and version of a state, or None if they may not be used yet."""
         states, spec = self._read_states(), managed.spec
         # If only the state's spec is unknown, the service keeps its own. Without the state's
         # configuration, it cannot switch yet.
@@ -110,6 +119,7 @@ class DeclaredServices(DeclaredSpecs):
     def find_spec(
         self, service: Service, group: ServiceGroup, state: RolloutTarget
     ) -> ServiceSpec | None:
+        """Return the spec that a service has in a state, or None if that is not known yet."""
         if (managed := self._find_managed(service)) is None:
             return service.spec
         if (switch := self._find_switch(managed, group, state)) is None:
@@ -124,6 +134,7 @@ class DeclaredServices(DeclaredSpecs):
         group: ServiceGroup,
         state: RolloutTarget,
     ) -> None:
+        """Raise SteadError unless a service can restart now with a spec."""
         host, metadata = self._host, package.metadata
         await admission.check_changed_role(host, spec)
         states = self._read_states()
@@ -145,11 +156,13 @@ class DeclaredServices(DeclaredSpecs):
     def switch(
         self, service: Service, group: ServiceGroup, state: RolloutTarget, reason: str
     ) -> bool:
+        """Save a switch to a state and carry it out. Return whether that has succeeded."""
         if (managed := self._find_managed(service)) is None:
             return super().switch(service, group, state, reason)
         if (switch := self._find_switch(managed, group, state)) is None:
             return False
-        # `is_starting` makes this host watch a start that no rollout checks.
+        # `is_starting` makes this host report the service as pending until it has started. That is
+        # needed if it does not serve, and no rollout is checking its start.
         is_watched = self._host.rollout_driver.get_role(group) is RolloutRole.SWITCHING
         is_starting = managed.is_starting or not (is_watched or service.serving)
         is_starting |= not parse_spec(switch.spec).should_run  # The stop is watched like a start.
@@ -172,9 +185,9 @@ class DeclaredServices(DeclaredSpecs):
             return False
         release = Ident.parse_full(switch.release) if switch.release is not None else None
         choice = service.records.current.choice
-        # `choice` is the stored release. It has a `fallback_release` while it is on trial.
+        # The service already has the release, and it is not on trial (with a `fallback_release`).
         if choice is not None and choice.release == release and choice.fallback_release is None:
-            release = None  # This keeps the quarantine of a release that has failed on this host.
+            release = None  # Choosing it again would lift this host's quarantine of a failed one.
         service.switch_for_rollout(release, switch.config, switch.config_hash, reason)
         if release is not None and choice is not None and spec.strategy is Strategy.AT_ONCE:
             _hold_back_newer(service, choice.release)
@@ -187,6 +200,7 @@ class DeclaredServices(DeclaredSpecs):
         return True
 
     def before_start(self, service: Service) -> None:
+        """Complete an interrupted switch, or raise NotYetError if the service must not start."""
         subject, group = f"service {service.name}", service.spec.service_group
         try:
             is_switched = self.complete_switch(service, "completing an interrupted update")
@@ -237,9 +251,10 @@ class DeclaredServices(DeclaredSpecs):
         )
 
     def _is_held(self, content: Content, name: str) -> bool:
-        """Return whether a failed change keeps a service on the hosts that were to lose it.
+        """Return whether the hosts that were to lose a service keep it, because the change failed.
 
-        That begins once the group has left the failed change's state, which they must not adopt.
+        They then take part in its rollouts again. That begins only once the group has left the
+        failed change's state, which they must not adopt.
         """
         changes = (change for change in content.changes if name in change.retained_services)
         has_failed = False

@@ -1,9 +1,11 @@
 """List everything that keeps the fleet from matching its declaration.
 
 `stead fleet status`, the dashboard, the plan of `stead apply` and its wait all use this list. Each
-entry is a *finding*. The kinds QUEUED, PENDING and UNDOING end by themselves, NOTICE only informs,
-and the others need the operator. There are findings about hosts, electorates (the hosts that elect
-a group's leader), concurrent applies, and these:
+entry is a *finding*, such as `web.default: waiting for other groups to change`, of the kind QUEUED.
+
+The kinds QUEUED, PENDING and UNDOING end by themselves, NOTICE only informs, and the others need
+the operator. There are findings about hosts, electorates (the hosts that elect a group's leader),
+concurrent applies, and these:
 
 - A *change* applies one edit of the file, with a *step*, a rollout, for each affected group. A
   *move* is what the group's hosts must do next for a step. If a step fails, the groups return to
@@ -44,9 +46,11 @@ def list_findings(view: FleetView) -> list[Finding]:
     stuck, queued = _list_stuck_services(view), _list_queued_services(view)
 
     def reconsider(finding: Finding) -> Finding:
+        """Correct the kind of a host's finding with what is known about the group's step."""
         if finding.kind is Kind.PENDING and finding.service in stuck:
             return replace(finding, kind=Kind.FAILED)
-        # A host shows its permit only once it has loaded the group, which must await its turn.
+        # In a locked ring, a host shows its permit only once it has loaded the service. While the
+        # group awaits its turn, a missing permit is therefore no reason to call the operator.
         if finding.service in queued and finding.next_step == reports.NO_PERMIT.next_step:
             return replace(finding, kind=Kind.QUEUED)
         return finding
@@ -116,7 +120,7 @@ def _examine_group(view: FleetView, group: str) -> Iterator[Finding]:
 
 
 def _describe_failed_step(change: ChangeProgress, progress: StepProgress) -> str:
-    cause = change.describe_failure()
+    cause = change.describe_failure()  # It starts with the name of the group that has failed.
     if cause.startswith(f"{progress.step.group} "):
         return f"rolled back: {progress.reason}"
     culprit = cause.partition(" ")[0]
@@ -127,17 +131,18 @@ def _describe_failed_step(change: ChangeProgress, progress: StepProgress) -> str
 
 
 def _examine_change(view: FleetView, change: ChangeProgress) -> Iterator[Finding]:
+    """Yield the findings for the steps of a change that are not finished, or not undone yet."""
     moves, is_holding = change.list_moves(), view.is_holding(change)
     for progress in change.steps:
         group = progress.step.group
-        if progress.state is StepState.STAYS:
+        if progress.state is StepState.STAYS:  # Its return has failed.
             text = f"keeps its new state, because it cannot go back: {progress.reason}"
             yield Finding(Kind.UNDONE if is_holding else Kind.NOTICE, text, group, RETRY_HINT)
-        elif change.has_failed and progress.is_unsettled:
+        elif change.has_failed and progress.is_unsettled:  # It is returning, or has yet to.
             obstacle = _find_obstacle(view, progress.step) if group in moves else None
             text = _describe_return(view, progress)
             yield obstacle or Finding(Kind.UNDOING, text, group, _hint(group))
-        elif progress.is_passed:
+        elif progress.is_passed:  # It is done, or has no hosts to wait for.
             continue
         elif group in moves:
             yield from _examine_move(view, change, progress, moves[group])
@@ -148,7 +153,9 @@ def _examine_change(view: FleetView, change: ChangeProgress) -> Iterator[Finding
 
 
 def _examine_held_removals(view: FleetView, change: ChangeProgress) -> Iterator[Finding]:
+    """Yield a finding for each service or key that a failed change has not removed."""
     groups = (progress.step.group for progress in change.steps)
+    # A group that was rolled back has its own finding, which already gives the cause.
     is_explained = any(view.compare(group).standing is Standing.UNDONE for group in groups)
     cause = "its change has failed" if is_explained else change.describe_failure()
     for subject in change.change.list_removals():
@@ -204,6 +211,7 @@ def _find_obstacle(view: FleetView, step: GroupStep) -> Finding | None:
 
 
 def _examine_rollout(view: FleetView, rollout: Rollout) -> Finding:
+    """Return the finding for a step's open rollout."""
     group, rollouts = str(rollout.group), view.host.rollouts
     situation, progress = get_situation(view.host, rollout), rollouts.progress(rollout)
     member_reports = progress.reports.values()

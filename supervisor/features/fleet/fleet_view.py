@@ -1,19 +1,18 @@
-"""One host's view of the fleet at one moment: its hosts, its changes and its groups' standing.
+"""One host's view of the fleet at one moment: its hosts, its changes and its groups.
 
 The view only gathers what the ring has stored, and caches it, so create one for each decision.
 
-- A *change* applies one edit of the file. It has a *step*, a rollout, for each affected group, and
-  a *mark* in the group's rollout document records the step's state. If a step fails, the groups
-  return to their *bases*, the states that they had before.
-- A change is *complete* once every step has succeeded or has no hosts to run on. Until then, it
-  *retains* what the edit removes, because a return would need it. It is *done* once every step has
-  succeeded.
-- A group's *good* state is the result of its last rollout, or the base of an open one.
-- A group's *standing* says whether it matches the declaration, is changing to it, was rolled back
-  from it (UNDONE), or has drifted.
+For example, an edit of the file updates `db` and `web`, and removes `cache`. That is one *change*
+with two *steps*, a rollout for each group. A *mark* in the group's rollout records a step's state.
 
-A service is *assigned* to the hosts that have one of its roles. If it moves to other hosts or to
-another group, its members are *leaving* or *arriving*.
+- While the steps run, `cache` is *retained*, because the old `web` may need it again.
+- Once both steps have succeeded, the change is *done*. It is already *complete*, so that `cache`
+  goes, if the only unfinished steps have no hosts to run on.
+- If the step of `web` fails, `db` returns to its *base*, its state before the edit. The failed
+  change then *holds* both groups there, and keeps `cache`, until the next edit or a retry.
+
+A group's *good* state is the result of its last rollout, or the base of an open one. Its *standing*
+says whether it matches the declaration, is changing to it, was rolled back (UNDONE) or has drifted.
 """
 
 from __future__ import annotations
@@ -90,7 +89,10 @@ class FleetView:
         return [member.services[name] for member in self.list_assigned(name) if member.is_supported]
 
     def list_members(self, group: ServiceGroup) -> list[GroupMember]:
-        """Return the members of a group, with the arriving ones and without the leaving ones."""
+        """Return the members that a rollout of a group would update.
+
+        That includes those moving in from another group, but not those about to unload the service.
+        """
         return self.host.rollouts.declared.list_participants(group, self.host.census)
 
     def is_stopped(self, group: ServiceGroup) -> bool:
@@ -123,7 +125,11 @@ class FleetView:
 
     @cached_property
     def settled_hosts(self) -> list[FleetHost]:
-        """The hosts, where a service counts as converged only if it serves its group's state."""
+        """The hosts, with their own reports checked against what their services do now.
+
+        A service that is reported as converged counts as pending if it has stopped serving, or has
+        another version of the configuration than its group.
+        """
         expectations = {}
         for name, service in self.declaration.services.items():
             good = self.states.find_good_service(name)
@@ -131,13 +137,13 @@ class FleetView:
             spec = parse_spec(good.spec) if good is not None else service.parse()
             rollout = self.host.rollouts.get_rollout(service.parse().service_group)
             if rollout and rollout.open and rollout.mark and rollout.target != rollout.base:
-                continue  # The rollout checks its members, unless it only lets some catch up.
+                continue  # A rollout to a new state checks the members itself.
             # Once a fleet has changed a group, its rollouts select every member's version.
-            is_selected = (
+            has_selected_version = (
                 rollout is not None and rollout.mark is not None and rollout.group == group
             )
             expectations[name] = Expectation(
-                version=rollout.desired.config if rollout and is_selected else None,
+                version=rollout.desired.config if rollout and has_selected_version else None,
                 must_serve=spec.should_run and not spec.is_job,
                 members=self.host.census.reachable_members(group),
             )
@@ -160,7 +166,7 @@ class FleetView:
 
     @cached_property
     def _steps_by_group(self) -> dict[str, tuple[ChangeProgress, StepProgress]]:
-        return {step.step.group: (change, step) for change in self.changes for step in change.steps}
+        return {item.step.group: (change, item) for change in self.changes for item in change.steps}
 
     def list_history(self) -> list[FleetRevision]:
         """Return the latest revisions, oldest first, and say which ones have failed."""
@@ -171,6 +177,7 @@ class FleetView:
         ]
 
     def find_step(self, group: str) -> tuple[ChangeProgress, StepProgress] | None:
+        """Return the progress of the change that has a step for a group, and of that step."""
         return self._steps_by_group.get(group)
 
     def _read_change(self, change: Change) -> ChangeProgress:
@@ -188,7 +195,8 @@ class FleetView:
         if rollout is not None and mark is not None and mark.step_id == step.id:
             state, reason = mark.state, mark.reason
             progress = self.host.rollouts.progress(rollout) if rollout.open else None
-            # A rollback that has halted may never end, and must not delay the other groups.
+            # A rollback halts if the old state fails too. It may never end, so the step counts as
+            # failed at once, and does not delay the other groups.
             if state is StepState.RUNNING and progress is not None and progress.is_rollback_halted:
                 state, reason = StepState.FAILED, progress.describe_rollback_cause()
             elif state is StepState.RUNNING and progress is not None and progress.is_rolling_back:
@@ -196,12 +204,16 @@ class FleetView:
         return StepProgress(step=step, state=state, reason=reason)
 
     def _add_group_facts(self, progress: StepProgress) -> StepProgress:
-        """Add whether the group has hosts, and where its good state is."""
+        """Add whether the group has hosts, and whether it has left the step's base.
+
+        A step that is DONE counts as FAILED if an operator has put its group back on the base.
+        """
         step, group = progress.step, ServiceGroup.parse(progress.step.group)
         version = self.states.get_good_state(group).config
         rollout = self.host.rollouts.get_rollout(group)
         has_left_base = version not in (None, NO_REVISION, step.base_config.version)
-        # A rollout that only lets a member catch up has the same target and base.
+        # The group's last rollout is the step's, or a later one that changes nothing and only lets
+        # a member catch up with the step's version.
         is_own_rollout = rollout is not None and (
             rollout.id == step.id
             or (rollout.target == rollout.base and version == step.config.version)
@@ -209,8 +221,9 @@ class FleetView:
         # A step `is_ahead` if an unfinished earlier change had already moved the group.
         if progress.state is StepState.FAILED and not (is_own_rollout or step.is_ahead):
             has_left_base = False  # An operator has changed the group since the failure.
-        is_undone = version == step.base_config.version != step.config.version
-        if progress.state is StepState.DONE and is_undone:  # The other groups must return too.
+        changes_version = step.config.version != step.base_config.version
+        is_back_on_base = changes_version and version == step.base_config.version
+        if progress.state is StepState.DONE and is_back_on_base:  # The others must return too.
             progress = replace(progress, state=StepState.FAILED, reason="was rolled back by hand")
         return replace(progress, has_hosts=self.has_hosts(step.group), has_left_base=has_left_base)
 
@@ -218,7 +231,7 @@ class FleetView:
         """Return whether a running group was configured by hand after a step was published."""
         group = ServiceGroup.parse(step.group)
         current = self.states.get_current_config(group)
-        # `newest_version` dates from the step's publication, and an apply sets `is_declared`.
+        # The version is newer than all that the step has seen, and no apply has stored it.
         is_manual = current.version > step.newest_version and not current.is_declared
         return is_manual and bool(self.list_members(group))
 
@@ -256,14 +269,14 @@ class FleetView:
     def _summarize(self, progress: ChangeProgress) -> OpenChange:
         """Describe a change for the planner. It has expired if a step can no longer begin."""
         begun_states = (StepState.STARTING, StepState.RUNNING, StepState.DONE)
-        waiting = [step.step for step in progress.steps if step.state is StepState.WAITING]
+        waiting = [item.step for item in progress.steps if item.state is StepState.WAITING]
         return OpenChange(
             id=progress.change.id,
             groups=tuple(step.group for step in progress.change.steps),
             begun_groups=tuple(
-                step.step.group
-                for step in progress.steps
-                if step.state in begun_states or step.must_return or step.step.is_addition
+                item.step.group
+                for item in progress.steps
+                if item.state in begun_states or item.must_return or item.step.is_addition
             ),
             removals=tuple(progress.change.list_removals()),
             has_failed=progress.has_failed,
@@ -285,6 +298,7 @@ class FleetView:
         return compare_group(self.read_record(group))
 
     def read_record(self, group: str) -> GroupRecord:
+        """Return a group's declared and current settings, and the state of its step."""
         if group not in self._records:
             self._records[group] = self._read_record(group)
         return self._records[group]
@@ -297,15 +311,15 @@ class FleetView:
         return None if self.is_stopped(parse_spec(spec).service_group) else spec
 
     def _read_record(self, name: str) -> GroupRecord:
-        """Collect a group's declared and current settings, and the state of its step."""
         group, declaration = ServiceGroup.parse(name), self.declaration
         service, configs = declaration.find_service(name), self.host.group_configs
         version = declaration.config_versions.get(name, NO_REVISION)
         declared_id = ConfigId(version, declaration.config_hashes.get(name, ""))
-        change, step = self.find_step(name) or (None, None)
+        change, progress = self.find_step(name) or (None, None)
         has_failed = change is not None and change.has_failed
-        is_unfinished = step is not None and step.state in (StepState.WAITING, StepState.RUNNING)
-        is_addition = step is not None and step.step.is_addition
+        unfinished_states = (StepState.WAITING, StepState.RUNNING)
+        is_unfinished = progress is not None and progress.state in unfinished_states
+        is_addition = progress is not None and progress.step.is_addition
         statuses = self.list_statuses(group.service) if service is not None else []
         return GroupRecord(
             scope=declaration.config_scopes.get(name, ConfigScope()),
@@ -318,6 +332,6 @@ class FleetView:
             # An addition, which starts a new group, goes on even if its change has failed.
             is_changing=is_unfinished and (is_addition or not has_failed),
             is_in_failed_change=has_failed,
-            is_returning=has_failed and step is not None and step.is_unsettled,
+            is_returning=has_failed and progress is not None and progress.is_unsettled,
             has_outdated_hosts=any(status.is_outdated for status in statuses),
         )

@@ -4,9 +4,12 @@ core/releases.py lists the possible releases, and the first one that accepts the
 configuration is chosen. If a release's package cannot be read, it is chosen unvalidated, and the
 group's hosts validate it before they switch. No package is installed, and no key becomes trusted.
 
-A *draft* is a group as the file would leave it, and a *verdict* is the result of its check. Its
-*scope* is the set of configuration keys that the file owns. A *step* is the rollout that applies
-it.
+A *draft* is a group as the file would leave it: its configuration, its spec unless the file only
+configures it, and its *scope*, the configuration keys that the file owns. The reply for each draft
+is a *verdict*, from which `stead apply` prints its plan.
+
+For example, `web` runs release 1, and the file adds a key that only release 2 in its channel
+accepts. Release 1 rejects the draft and release 2 passes, so the verdict names release 2.
 """
 
 from __future__ import annotations
@@ -65,6 +68,7 @@ async def check_groups(
 async def list_needs(
     host: Host, request: ReadNeeds, _: ProgressCallback
 ) -> dict[str, PackageNeeds]:
+    """Return what each draft's package needs from the fleet, such as a database login."""
     view, needs = FleetView(host, read_replaceable(host, ignore)), {}
     for name in request.drafts:
         if (release := await GroupCheck(view, name, request).find_likely_release()) is not None:
@@ -78,13 +82,14 @@ class GroupCheck:
     def __init__(self, view: FleetView, name: str, request: CheckGroups | ReadNeeds) -> None:
         self._view, self._host, self._request = view, view.host, request
         self._group, self._draft = ServiceGroup.parse(name), request.drafts[name]
+        # The document is only parsed and never stored, so its version does not matter.
         document = parse_document(self._group, 1, self._draft.config.encode())
         self._config = document.parse_table(self._group)
         refuse_non_finite(self._config, name)
         refuse_other_groups(self._config, name)
         self._spec = ServiceSpec.parse(self._draft.spec, thing=name) if self._draft.spec else None
         self._history = view.states.read_history(self._group)
-        self._current = self._history[-1]
+        self._current = self._history[-1]  # The release, spec and configuration that it has now.
         self._current_config = read_table(self._current.config)
         self._serving = [item.sys.member_id for item in self._host.census.serving_members(name)]
         self._packages: dict[Ident, Metadata] = {}
@@ -102,6 +107,7 @@ class GroupCheck:
         is_held = edit.standing is Standing.UNDONE and not edit.is_edited
         keeps_release = verdict.release in (None, str(self._current.release))
         is_only_config = keeps_release and is_same_spec(self._current.spec, wanted.spec)
+        # Effects, such as a reload, are predicted with the running release and spec.
         is_predictable = draft.scope is not None and edit.differs and is_only_config and not is_held
         return replace(
             verdict,
@@ -127,6 +133,7 @@ class GroupCheck:
         return None
 
     async def _find_running_settings(self) -> ReleaseSettings | None:
+        """Return the defaults and the schema of the running release, if there is a readable one."""
         members = self._host.census.reachable_members(self._group)
         release = self._current.release or (members[0].pkg if members else None)
         if release is not None:
@@ -135,7 +142,8 @@ class GroupCheck:
         return None
 
     async def _choose_release(self, running: ReleaseSettings | None) -> GroupVerdict:
-        if self._spec is None:
+        """Return the verdict for the first release that accepts the draft, or raise an error."""
+        if self._spec is None:  # The file only configures the group, which keeps its release.
             if running is None:
                 reason = f"{self._group}: has no members, or their package cannot be read"
                 return GroupVerdict(config=self._draft.config, unchecked_reason=reason)
@@ -146,11 +154,11 @@ class GroupCheck:
             try:
                 metadata = await self._read_package(ident)
             except SteadError as error:
-                # An unreadable package is chosen unvalidated, unless that would hide the rejection
-                # by a better candidate, or it is a missing one that a later candidate can replace.
+                if errors:
+                    continue  # Choosing it unvalidated would hide why a better one has failed.
                 is_optional = ident not in (self._current.release, candidates[-1])
-                if errors or (is_optional and isinstance(error, NotFoundError)):
-                    continue
+                if is_optional and isinstance(error, NotFoundError):
+                    continue  # It does not exist, and a later candidate can replace it.
                 verdict = GroupVerdict(config=self._draft.config, unchecked_reason=str(error))
                 return replace(verdict, release=self._name_release(ident, ident))
             try:
@@ -162,21 +170,24 @@ class GroupCheck:
         raise errors[0]
 
     def _name_release(self, candidate: Ident, release: Ident) -> str | None:
-        """Return the release for the step. Each host of a new group takes the newest by itself.
+        """Return the release for the verdict, or None to let each host take the newest.
 
-        In a locked ring, that would need a signature for every release in the channel. A host
-        prefers an installed release, so the newest is named if the package has been used before.
+        `candidate` is what was asked for, such as `acme/web`, and `release` is what it resolved to.
+        Only a bundled package or a new group can get None.
         """
         if is_bundled(candidate) and not candidate.is_full:
             return None  # No depot has it, and each host has its own release.
         spec = self._spec
-        # The operator delegates the choice to the channel unless each release needs approval.
+        # In a locked ring, the operator signs for one named release, unless the group follows its
+        # channel without approvals.
         is_delegated = spec is not None and follows_channel(spec) and not spec.policy.approve
         if self._host.records.is_locked and not is_delegated:
             return str(release)
         is_new = self._current.spec is None and not self._view.list_members(self._group)
         if not is_new or candidate.is_full:
             return str(release)
+        # A host prefers a release that it has installed, so hosts that have used the package before
+        # would not take the newest by themselves.
         was_used = (
             self._host.installed_packages.find(candidate) is not None
             or self._host.rollouts.get_rollout(self._group) is not None
@@ -186,8 +197,10 @@ class GroupCheck:
     async def _list_candidates(
         self, spec: ServiceSpec, running: ReleaseSettings | None
     ) -> list[Ident]:
+        """Return the releases to try, best first."""
         config = running.convert(self._config) if running is not None else self._config
         wanted = GroupState(release=None, spec=self._draft.spec, config=dumps(config))
+        # If the channel's newest release cannot run without this edit, both must roll out together.
         needs_edit = False
         if running and follows_channel(spec) and not self._current.has_settings_of(wanted):
             with suppress(SteadError):
@@ -209,6 +222,7 @@ class GroupCheck:
         return self._packages[ident]
 
     async def _fetch_package(self, ident: Ident) -> Metadata:
+        """Return a package's metadata, from the depot unless the installed one is sure to match."""
         installed = self._host.installed_packages.find(ident)
         if installed is not None and (ident.is_full or is_bundled(ident)):
             return installed.metadata
@@ -240,6 +254,7 @@ class GroupCheck:
     # --- Validating against a release
 
     def _validate(self, release: ReleaseSettings, running: ReleaseSettings | None) -> GroupVerdict:
+        """Check the draft's binds and configuration against a release, or raise an error."""
         if self._spec is not None:
             check_binds(self._spec, release.metadata.binds)
             admission.check_balancers(self._spec, release.metadata.exports)

@@ -1,8 +1,12 @@
 """Read the release, configuration and spec of a fleet's groups from this host's copy of the ring.
 
-A *state* is a release and a version of the configuration. A group's *good* state is the result of
-its last rollout, or the base of an open one. Its *current* state is the target of an open rollout,
-or else the good one. A service *moves* if the file changes its `group`.
+A *state* is a release and a version of the configuration. During a rollout from A to B, the group's
+*good* state is still A, with which a new member starts, and its *current* state is B. Once the
+rollout has ended, both are B, or both are A after a rollback.
+
+A service *moves* if the file changes its `group`, as from `web.blue` to `web.green`. Until the
+rollout that moves it begins, `web.green` has the state OUTSIDE. That stands for the state of
+`web.blue`.
 
 The spec of a state is the first of these that exists:
 
@@ -172,7 +176,10 @@ class GroupStates:
     # --- Releases
 
     def find_good_release(self, group: ServiceGroup) -> Ident | None:
-        """Return the release that a group runs, or would return to if its rollout failed."""
+        """Return the release that a group runs, or would return to if its rollout failed.
+
+        If the members differ or there are none, the last rollout decides. None means unknown.
+        """
         rollout = self._host.rollouts.get_rollout(group)
         if rollout is not None and rollout.open and rollout.base.release is not None:
             return rollout.base.release
@@ -208,12 +215,10 @@ class GroupStates:
         current_spec = self.find_current_spec(group.service)
         present = parse_spec(current_spec).service_group if current_spec is not None else group
         states: list[RolloutTarget] = []
-        revisions = self._host.rollouts.revisions(present)
-        for rollout in sorted(revisions, key=lambda revision: revision.revision_id):
-            states += [
-                rollout.base,
-                rollout.target if rollout.result is Result.DONE else rollout.base,
-            ]
+        rollouts = self._host.rollouts.revisions(present)
+        for rollout in sorted(rollouts, key=lambda item: item.revision_id):
+            outcome = rollout.target if rollout.result is Result.DONE else rollout.base
+            states += [rollout.base, outcome]
         history = [
             GroupState(
                 release=state.release, spec=self.find_spec(present, state), config=config.text

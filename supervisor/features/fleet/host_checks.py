@@ -28,6 +28,7 @@ from supervisor.features.fleet.core.declaration import Declaration, DeclaredSite
 from supervisor.features.fleet.core.outcome import Finding, Kind
 from supervisor.features.symptoms.waits import redact_reason
 from supervisor.model import reverse_proxy
+from supervisor.model.messages.service_status import ServiceRow
 from supervisor.model.private_network import NETWORK_SERVICE
 from supervisor.model.reverse_proxy import MAINTENANCE_KEY, WEB_SERVER
 from supervisor.model.verdict import is_serving, judge_main_process, label_state
@@ -74,16 +75,18 @@ class HostChecks:
     # --- Services
 
     def _check_service(self, service: Service) -> Iterator[Finding]:
-        name, row = service.name, build_service_row(service, float)
-        for part in (
-            () if service.spec.is_job else (row, *map(row.for_process, row.processes or ()))
-        ):
+        name, row = service.name, _build_row(service)
+        # The main process and each further one must serve, unless it is a job or has a schedule.
+        parts = () if service.spec.is_job else (row, *map(row.for_process, row.processes or ()))
+        for part in parts:
             if not part.schedule and not is_serving(part):
                 subject = name if part is row else f"the process {part.service} of {name}"
                 state = label_state(part.state, judge_main_process(part))
                 text = f"{subject} is {state}: {redact_reason(service, str(part.summary))}"
                 yield self._report(Kind.FAILED, text, self._suggest_why(name), name)
-        problems = [row.degraded, row.data, *(row.less if service.spec.limits else ())]
+        # These are warnings about the service and its data, which do not keep it from serving.
+        unenforced_limits = row.less if service.spec.limits else ()
+        problems = [row.degraded, row.data, *unenforced_limits]
         if service.spec.isolate and (prepared := service.run.prepared) is not None:
             user = prepared.package.metadata.svc_user
             gaps = [] if needs_root(user) else list_isolation_gaps(prepared.account, user)
@@ -115,7 +118,7 @@ class HostChecks:
         groups = (str(service.spec.service_group) for service in self._services)
         if not all(network.get_address(group, host.sys.member_id) for group in groups):
             yield self._report(Kind.FAILED, "private-network is not in force", APPLY_AGAIN)
-        elif tunnel is None or not is_serving(build_service_row(tunnel, float)):
+        elif tunnel is None or not is_serving(_build_row(tunnel)):
             text = "the tunnel of the private network is not running"
             yield self._report(Kind.FAILED, text, APPLY_AGAIN)
         elif problem := host.tunnel.problem:
@@ -127,7 +130,7 @@ class HostChecks:
 
     async def _check_sites(self) -> list[Finding]:
         proxy = self._host.services.get(WEB_SERVER)
-        if proxy is None or not is_serving(build_service_row(proxy, float)):
+        if proxy is None or not is_serving(_build_row(proxy)):
             return []  # A declared proxy that does not serve has its own finding.
         group = str(proxy.spec.service_group)
         names = list(list_requests(self._host.records, group))
@@ -157,8 +160,9 @@ class HostChecks:
     async def _check_site(
         self, site: Site, proxy: Service, rows: Mapping[str, CertificateRow]
     ) -> list[Finding]:
+        """Check a domain's certificate, and then request its page. `rows` has the certificates."""
         certificate = find_certificate(rows, site.domain)
-        row = certificate or rows.get(site.domain)
+        row = certificate or rows.get(site.domain)  # Without a certificate, this is its request.
         findings = []
         is_declared = site.domain in site.settings.domains
         needs_certificate = is_declared and self._declaration.certificates != "none"
@@ -176,6 +180,7 @@ class HostChecks:
     async def _visit(
         self, site: Site, proxy: Service, certificate: CertificateRow | None
     ) -> Finding | None:
+        """Request a site through this host's proxy, and return the first failure."""
         config: Mapping[str, Any] = proxy.run.cfg or {}
         port_key = "http-port" if certificate is None else "https-port"
         port = port_number(str(config.get(port_key))) or 0
@@ -184,7 +189,7 @@ class HostChecks:
             text = f"{site.domain} is not served with its current certificate"
             return self._report(Kind.FAILED, text, self._suggest_why(WEB_SERVER), site.service)
         if config.get("sites", {}).get(site.service, {}).get(MAINTENANCE_KEY):
-            return None
+            return None  # The proxy shows the maintenance page on purpose.
         request = partial(site_probe.request_page, site.domain, PROBE_TIMEOUT_S, path=site.path)
         response = await asyncio.to_thread(request, is_secure=certificate is not None, port=port)
         if error := reverse_proxy.describe_routing_error(site.group, response):
@@ -198,6 +203,11 @@ class HostChecks:
             )
             return self._report(Kind.FAILED, f"{address} {error}", advice, site.service)
         return None
+
+
+def _build_row(service: Service) -> ServiceRow:
+    """Return a service's status. Its times are left on the monotonic clock."""
+    return build_service_row(service, to_wall_time=float)
 
 
 async def _is_served(site: Site, certificate: CertificateRow, port: int) -> bool:

@@ -76,7 +76,7 @@ class HostSetup:
             kept = (text for text in memory.current.origin_keys if text in keys)
             memory.save(origin_keys=tuple(kept))
         if has_role:
-            # The keys are recorded first, so that a crash leaves none that is never removed.
+            # The keys are recorded first, so that they can still be removed after a crash.
             memory.save(origin_keys=tuple(dict.fromkeys((*memory.current.origin_keys, *keys))))
             await asyncio.to_thread(self._add_keys_and_users, keys, declaration)
             if declaration.services or declaration.depot_url:

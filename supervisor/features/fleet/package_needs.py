@@ -1,4 +1,12 @@
-"""Read from a release's metadata what it needs from a fleet."""
+"""Read from a release's metadata what it needs from a fleet.
+
+For example, a Django package with a bind `postgres` needs a login on that server, a random
+SECRET_KEY, and its domains in ALLOWED_HOSTS. `stead apply` then supplies these without being asked.
+
+A bind's name is the *kind* of its server. The package's default configuration has a table of that
+name, such as `[postgres]`, with the login. To find out whether a key can be set, this module tests
+an example value against the package's schema.
+"""
 
 from __future__ import annotations
 
@@ -25,10 +33,11 @@ def read_needs(release: ReleaseSettings) -> PackageNeeds:
     binds = {*metadata.binds, *metadata.binds_optional}
     schema = Fields(json.loads(metadata.schema or "{}"), "config.schema.json")
     variables = schema.subtable("properties").subtable("env").subtable("properties")
-    variant = read_declared_variant(defaults)
+    variant = read_declared_variant(defaults)  # The PostgreSQL version and extensions it asks for.
     is_server = metadata.ident.name in BACKING_SERVICES
+    # A server that accepts this example can give each account a database of its own.
     own_database = {"accounts": {"shop": {"password": "example", "database": "shop"}}}
-    # The manifest ends with the plan, and so with its scripts.
+    # The manifest includes the text of the plan, whose scripts may name further data paths.
     data_paths = [*list_declared_data(metadata), *find_data_paths([metadata.manifest])]
     return PackageNeeds(
         release=str(metadata.ident),
@@ -49,6 +58,7 @@ def read_needs(release: ReleaseSettings) -> PackageNeeds:
 
 
 def _list_own_secrets(release: ReleaseSettings) -> tuple[str, ...]:
+    """Return the keys for which any random value works, such as a session's signing key."""
     secrets = release.schema.secrets() if release.schema else set()
     required = (problem.key for problem in release.list_problems({}) if problem.is_missing)
     keys = {*filter(is_session_key, secrets), *filter(is_internal_secret, required)}
@@ -61,14 +71,16 @@ def _get_table(release: ReleaseSettings, kind: str) -> dict[str, Any]:
 
 
 def _accepts(release: ReleaseSettings, config: dict[str, Any]) -> bool:
+    """Return whether the schema finds no problem with `config` that the defaults do not have."""
     known = release.list_problems({})
     return all(problem in known for problem in release.list_problems(config))
 
 
 def _read_login(release: ReleaseSettings, kind: str) -> NeededLogin:
+    """Return the default login on one server, and which of its names the fleet may choose."""
     login, table = read_declared_login(kind, release.defaults), _get_table(release, kind)
-    may_rename_user = _reads_name(release, kind, "user", "account")
-    may_rename_database = _reads_name(release, kind, "database", "database")
+    may_rename_user = _reads_name(release, kind, reference="user", key="account")
+    may_rename_database = _reads_name(release, kind, reference="database", key="database")
     if "database" not in table and not _has_connections(release):
         may_rename_database = may_rename_user  # Its templates use the account for both.
     return NeededLogin(
@@ -83,15 +95,19 @@ def _read_login(release: ReleaseSettings, kind: str) -> NeededLogin:
 
 
 def _has_connections(release: ReleaseSettings) -> bool:
+    """Return whether the plan passes logins on through [connections], not its own templates."""
     return "connections" in loads(release.metadata.service or "", thing="service.toml")
 
 
 def _reads_name(release: ReleaseSettings, kind: str, reference: str, key: str) -> bool:
-    """Return whether a configuration key, which `reference` stands for, reaches the application."""
+    """Return whether setting `key` in the table of a server changes what the application uses.
+
+    With [connections], the plan must refer to the value, as in `{postgres.user}` for the
+    `reference` "user", or to `{postgres.url}`, which includes it.
+    """
     if not BACKING_SERVICES[kind].account or not _accepts(release, {kind: {key: "shop"}}):
         return False
     if not _has_connections(release):
         return key in _get_table(release, kind)
-    # The manifest ends with the plan, whose [connections] have the references.
     pattern = rf"""[{{"']{kind}\.(?:url|{reference})[}}"']"""
     return re.search(pattern, release.metadata.manifest) is not None

@@ -63,7 +63,9 @@ def list_entitled(host: Host, declaration: Declaration) -> dict[str, set[bytes]]
 def _iter_intents(
     host: Host, declaration: Declaration, former_groups: Mapping[str, str]
 ) -> Iterator[Intent]:
+    """Yield the unsigned permits: for each group, its hosts in batches."""
     entitled = list_entitled(host, declaration)
+    # A service that changes its group also needs a permit for the one that it is leaving.
     entitled |= {former: entitled[group] for group, former in former_groups.items()}
     for group, keys in sorted(entitled.items()):
         # A claim here is the text by which a permit names a host's public key.
@@ -129,6 +131,7 @@ def approve_step(
         for other in earlier
         if other.group == step.group and other.approval is not None
     ]
+    # The signature names everything that the step, its return or the present rollout may select.
     states = [rollout.target, rollout.base] if rollout is not None else []
     versions = {step.config.version, step.base_config.version, *(item.config for item in states)}
     named = [Ident.parse(text) for text in (step.release, step.base_release) if text is not None]
@@ -137,6 +140,7 @@ def approve_step(
     allowed = [f"config:{version}" for version in versions if version is not None]
     allowed += [f"{progress.RELEASE}{release}" for release in known if release.is_full]
     is_delegated = spec is not None and follows_channel(spec) and not spec.policy.approve
+    # The release cannot be named if the group follows its channel, or if it is not known yet.
     if is_delegated or not named or not all(release.is_full for release in named):
         allowed.append(progress.ANY_RELEASE)  # Each host checks the release against its channel.
     releases = tuple(str(release) for release in named if release.is_full)

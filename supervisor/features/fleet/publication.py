@@ -4,11 +4,12 @@ Each group that differs from the file gets a *step*, a rollout that its hosts wi
 steps form a *change*. An earlier change that is unfinished or has failed continues, unless the file
 edits one of its groups. The new change then *takes it over*.
 
-A step's version of the configuration includes the new spec. The revision also records two specs
-that no version includes, because a group keeps them until its step has succeeded:
+A rollout switches a group to a version of its configuration, which includes the new spec. Two old
+specs are in no version, so the revision records them, as a group may still run or return to them:
 
-- The *base spec*, which the group had before a fleet file first changed it.
-- The former spec of a service that *moves* into another group.
+- The *base spec*, from before the group's first version with a spec. If `web` was loaded by hand
+  and adopted, its spec may be only in the declaration, which the next edit overwrites.
+- The former spec of a service that *moves*, as from `web.blue` to `web.green`.
 
 A step's *base* is the state to which its group returns if the change fails. A group's *good* state
 is the result of its last finished rollout, and its *scope* is the set of configuration keys that
@@ -109,9 +110,9 @@ class Publication:
         next_view = FleetView(view.host, Document(revision, content))
         drafts = [
             preparation.build_draft(
-                hash16(content.id, name.encode())[:STEP_ID_BYTES].hex(),
-                configs[name],
-                releases[name],
+                step_id=hash16(content.id, name.encode())[:STEP_ID_BYTES].hex(),
+                config=configs[name],
+                release=releases[name],
                 # A step without hosts gets a change of its own, because it may begin much later.
                 has_hosts=preparation.is_move or next_view.has_hosts(name),
             )
@@ -134,7 +135,11 @@ class Publication:
         )
 
     def _find_kept_config(self, name: str) -> ConfigId:
-        """Return the version that stands for a group that gets no new step."""
+        """Return the version to declare for a group that gets no new step.
+
+        A group that matches the file keeps its current version. One that is still changing, or was
+        rolled back, keeps the declared one.
+        """
         declaration = self._view.declaration
         if self._selection.treatments[name] is Treatment.KEEP:
             return get_config_id(self._view.read_record(name).current_config)
@@ -156,9 +161,11 @@ class Publication:
     def _build_changes(
         self, content: Content, revision: int, drafts: Sequence[StepDraft]
     ) -> tuple[Change, ...]:
+        """Return the new changes and the open ones that continue. Finished ones are dropped."""
         view, request, taken_over = self._view, self._request, self._selection.taken_over
         open_ids = {change.id for change in self._open_changes}
         earlier = [progress for progress in view.changes if progress.change.id in open_ids]
+        # The new change inherits what these have yet to remove.
         unfinished = [
             progress.change
             for progress in earlier
@@ -197,6 +204,7 @@ class Publication:
     def _list_moves(
         self, revision: int, preparations: Mapping[str, StepPreparation]
     ) -> dict[str, GroupMove]:
+        """Return the earlier moves whose group is still declared, and those of this edit."""
         declaration = self._request.declaration
         moves = {
             name: move
@@ -229,7 +237,11 @@ class Publication:
     def _list_base_specs(
         self, changes: Sequence[Change], moves: Mapping[str, GroupMove], drafts: Sequence[StepDraft]
     ) -> dict[str, str]:
-        """Record the spec of the versions that include none, if the declared one may differ."""
+        """Return the base spec of each group whose declared spec may no longer be the one it runs.
+
+        These are the groups that a service leaves, and the existing groups that get a step. A group
+        needs none if its last good version includes a spec.
+        """
         view, states = self._view, self._view.states
         specs = dict(view.content.base_specs)
         groups = {str(parse_spec(move.former_spec).service_group) for move in moves.values()}
@@ -238,7 +250,7 @@ class Publication:
             for draft in drafts
             if not is_new_service(view, self._groups[draft.step.group])
         )
-        # A rejection means that hosts with Stead 0.4.0 have undone the declared spec.
+        # Hosts with Stead 0.4.0 also run an older spec if they have rejected the declared one.
         groups.update(name for name in self._groups if name.partition(".")[0] in states.rejections)
         for name in groups - specs.keys():
             group, wanted = ServiceGroup.parse(name), self._groups.get(name)

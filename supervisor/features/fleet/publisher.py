@@ -121,12 +121,14 @@ async def publish(view: FleetView, request: PublishFleet) -> int:
     else:
         groups, forced = read_groups(view, request), []
     publication = Publication(view, request, groups, forced)
+    # In a locked ring, a host may run a group only with a permit that the operator has signed.
     signed = sign_permits(view, request.declaration) if host.records.is_locked else ()
-    # If the ring has lost a revision, the hosts that have followed it ignore its ancestors.
-    is_lost = any(
+    # After a restore, a host may have followed a later revision than the ring has. It ignores the
+    # older one, so even an unchanged file must be published again.
+    has_lost_revision = any(
         member.is_reachable and member.revision > parent.revision for member in view.hosts
     )
-    if publication.is_unchanged and signed == view.content.permits and not is_lost:
+    if publication.is_unchanged and signed == view.content.permits and not has_lost_revision:
         return parent.revision
     if not publication.is_unchanged:
         require_planned_state(view, request, publication)
@@ -203,6 +205,7 @@ def read_groups(view: FleetView, request: PublishFleet) -> dict[str, WantedGroup
 def list_releases(
     view: FleetView, request: PublishFleet, groups: Mapping[str, WantedGroup]
 ) -> dict[str, str | None]:
+    """Return each group's release: the client's choice, or this host's for an older client."""
     requests = request.groups or {}
     return {
         name: requests[name].release

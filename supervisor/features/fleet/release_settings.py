@@ -49,7 +49,10 @@ class ReleaseSettings:
         return sorted({*filter(None, map(parse_port, flatten_table(merge(*exported)).values()))})
 
     def needs_edit(self, running: ReleaseSettings, current: Config, edited: Config) -> bool:
-        """Return whether an edit is meant for this release rather than for the running one."""
+        """Return whether an edit is meant for this release rather than for the running one.
+
+        It is if this release rejects the `current` configuration, or alone knows an added key.
+        """
         known = running.list_problems(current)
         if any(problem not in known for problem in self.list_problems(current)):
             return True

@@ -32,10 +32,13 @@ from supervisor.ring.permits import lacks_permit
 def observe_service(
     view: FleetView, name: str, managed: Managed | None, assigned: Collection[str]
 ) -> Observation:
-    """Observe a service. Raise FormatError if its spec file is unreadable."""
+    """Observe a service. Raise FormatError if its spec file is unreadable.
+
+    `managed` is what this host remembers about the service, or None if it does not manage it.
+    """
     host, is_assigned = view.host, name in assigned
     spec = host.specs.get(name)
-    if spec is None:
+    if spec is None:  # The service is not loaded.
         return Observation(
             is_assigned=is_assigned,
             is_unloading=name in host.services,
@@ -54,8 +57,9 @@ def observe_service(
     expected = find_expected_spec(view, spec)
     has_expected_spec = expected is not None and ownership.has_settings(spec, parse_spec(expected))
     should_run = parse_spec(managed.spec).should_run if managed is not None else spec.should_run
-    is_outdated = managed is not None and not is_same_spec(managed.spec, expected)
-    is_outdated = _has_never_started(view, spec) and (is_outdated or _has_other_pin(view, spec))
+    has_old_spec = managed is not None and not is_same_spec(managed.spec, expected)
+    # No rollout switches a service that has never started, so the host has to update it itself.
+    is_outdated = _has_never_started(view, spec) and (has_old_spec or _has_other_pin(view, spec))
     is_behind = _is_behind(view, spec)
     return Observation(
         is_assigned=True,
@@ -85,12 +89,14 @@ def find_expected_spec(view: FleetView, spec: ServiceSpec) -> str | None:
 
 
 def _has_never_started(view: FleetView, spec: ServiceSpec) -> bool:
+    """Return whether a service has not chosen a release yet, and no rollout is open for it."""
     service = view.host.services.get(spec.name)
     is_in_rollout = view.host.rollout_driver.get_role(spec.service_group) is not RolloutRole.NONE
     return service is not None and service.records.current.choice is None and not is_in_rollout
 
 
 def _has_other_pin(view: FleetView, spec: ServiceSpec) -> bool:
+    """Return whether a service is pinned to another version than its group's good one."""
     pin = view.host.services[spec.name].records.current.pin
     good = view.states.find_good_service(spec.name)
     return pin is not None and good is not None and good.state.config not in (None, pin)
@@ -124,29 +130,34 @@ def is_awaiting_step(view: FleetView, group: ServiceGroup) -> bool:
 def is_about_to_change(view: FleetView, group: ServiceGroup) -> bool:
     """Return whether a step is going to give a group another state."""
     found = view.find_step(str(group))
-    return found is not None and not found[0].has_failed and _has_unfinished_step(view, group)
+    if found is None:
+        return False
+    change, _ = found
+    return not change.has_failed and _has_unfinished_step(view, group)
 
 
 def _has_unfinished_step(view: FleetView, group: ServiceGroup) -> bool:
-    found = view.find_step(str(group))
-    return found is not None and found[1].state in (StepState.WAITING, StepState.RUNNING)
+    _, progress = view.find_step(str(group)) or (None, None)
+    return progress is not None and progress.state in (StepState.WAITING, StepState.RUNNING)
 
 
 def _is_step_due(view: FleetView, group: ServiceGroup) -> bool:
-    found = view.find_step(str(group))
-    return found is not None and found[0].list_moves().get(str(group)) is Move.BEGIN
+    change, _ = view.find_step(str(group)) or (None, None)
+    return change is not None and change.list_moves().get(str(group)) is Move.BEGIN
 
 
 def _is_behind(view: FleetView, spec: ServiceSpec) -> bool:
+    """Return whether the group's last rollout has ended without this host, as when it was off."""
     host = view.host
     good, service = view.states.find_good_service(spec.name), host.services.get(spec.name)
     rollout = host.rollouts.get_rollout(good.group) if good is not None else None
     if good is None or service is None or rollout is None or rollout.mark is None:
-        return False
+        return False  # There is no step that it could have missed.
     groups = (good.group, spec.service_group)
     if any(host.rollout_driver.get_role(group) is not RolloutRole.NONE for group in groups):
-        return False
+        return False  # A rollout is still open.
     if spec.service_group != good.group:
+        # The file has changed its group. It is ahead, not behind, if it is in the declared one.
         declared = view.declaration.services.get(spec.name)
         return declared is None or declared.parse().service_group != spec.service_group
     if service.records.current.choice is None:
@@ -167,6 +178,7 @@ def _is_stray(view: FleetView, spec: ServiceSpec) -> bool:
 
 
 def _lacks_successor(view: FleetView, spec: ServiceSpec) -> bool:
+    """Return whether a service is moving to other hosts, none of which runs it yet."""
     if not spec.should_run or spec.is_job or not is_moving(view, spec.name):
         return False
     return all(

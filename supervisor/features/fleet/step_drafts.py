@@ -49,15 +49,20 @@ def get_config_id(document: ConfigDocument) -> ConfigId:
 
 
 class StepPreparation:
-    """`view` shows the fleet before the new revision."""
+    """The step of one group: call `store_config`, and then `build_draft` with its result.
+
+    `view` shows the fleet before the new revision, and `wanted` is the group in the new file. Its
+    `spec` is None if the file only configures the group.
+    """
 
     def __init__(self, view: FleetView, wanted: WantedGroup) -> None:
         self._view, self._host, self._wanted = view, view.host, wanted
         self._group, self._record = wanted.group, view.read_record(wanted.name)
         current_spec = self._record.current_spec if wanted.spec is not None else None
         self._current_spec = parse_spec(current_spec) if current_spec is not None else None
-        found = view.find_step(wanted.name)
-        self._earlier: StepProgress | None = found[1] if found is not None else None
+        # The group's step in an earlier change that the fleet's document still has.
+        _, earlier = view.find_step(wanted.name) or (None, None)
+        self._earlier: StepProgress | None = earlier
 
     # --- The target
 
@@ -131,7 +136,7 @@ class StepPreparation:
     def build_draft(
         self, step_id: str, config: ConfigId, release: str | None, *, has_hosts: bool
     ) -> StepDraft:
-        """`release` is the one against which the configuration was validated."""
+        """Build the step. `release` is the one against which the configuration was validated."""
         is_addition, good_release = self._is_addition(), self._find_good_release()
         rollout = self._host.rollouts.get_rollout(self._group)
         # A step without a release keeps the group's, which is safe only if that is not changing.
@@ -167,12 +172,14 @@ class StepPreparation:
         That change is then either undoing its step, or may still have to.
         """
         found = self._view.find_step(self._wanted.name)
-        if found is None or found[0].is_done:
+        if found is None:
             return False
-        progress = found[1]
+        change, progress = found
+        if change.is_done:
+            return False
         # A step `is_unsettled` while its rollout or its return is running or still to come.
-        is_moved = progress.has_left_base and progress.step.may_return
-        return progress.must_return or (is_moved and progress.is_unsettled)
+        may_have_to_return = progress.has_left_base and progress.step.may_return
+        return progress.must_return or (may_have_to_return and progress.is_unsettled)
 
     def _was_move(self) -> bool:
         return self._earlier is not None and self._earlier.step.is_move
@@ -197,6 +204,7 @@ class StepPreparation:
         return any(item.state in (Convergence.CONVERGED, Convergence.STOPPED) for item in statuses)
 
     def _find_good_config(self) -> ConfigId:
+        """Return the version of the configuration to which the group would return."""
         states = self._view.states
         state = states.get_good_state(self._group)
         if self.is_move or (

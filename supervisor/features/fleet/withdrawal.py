@@ -30,8 +30,9 @@ class Withdrawal:
 
     def __init__(self, service: Service) -> None:
         self._service = service
-        self._busy_at = clock.now()
-        self._progress_at = clock.now()
+        self._busy_at = clock.now()  # When a client was last awaited.
+        self._progress_at = clock.now()  # When a client has last finished.
+        # A client is given by its service and its member ID.
         self._awaited: set[tuple[str, str]] = set()
         self._finished: set[tuple[str, str]] = set()
 
