@@ -27,10 +27,11 @@ def select_environment(top: Fields, environment: str) -> dict[str, Any]:
     advice = f"add the table [environments.{environment}.hosts] to the file"
     overrides = find_overrides(top, environment, advice=advice)
     document = _omit(top.table, ["environments"])
-    if overrides is None:
+    if overrides is None:  # The top level is production.
         return document
     if "hosts" not in overrides and "role" not in overrides:
         raise FormatError(overrides.subject, "has no hosts", next=advice)
+    # Production's hosts go. Their roles stay, without settings, because the services name them.
     hosts = top.subtable("hosts")
     roles = {role for host in hosts.table for role in hosts.texts(host)}
     document["hosts"] = {}
@@ -48,7 +49,8 @@ def select_environment(top: Fields, environment: str) -> dict[str, Any]:
     inherited = {"origin": name.lower(), **settings.table}
     document["fleet"] = {**inherited, "name": f"{name}-{environment}"}
     for service, table in overrides.subtable("service").table.items():
-        if isinstance(table, Mapping) and table.keys() & {"ident", "plan"}:  # Each excludes one.
+        # A service has an `ident` or a `plan`, so overriding either one replaces both.
+        if isinstance(table, Mapping) and table.keys() & {"ident", "plan"}:
             inherited_table = document["service"].get(service, {})
             document["service"][service] = _omit(inherited_table, ["ident", "plan"])
     return _merge(document, overrides.table)

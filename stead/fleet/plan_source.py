@@ -30,6 +30,7 @@ class PlanSource(Struct, frozen=True):
 
     @property
     def is_included(self) -> bool:
+        """Whether the builder must complete this shipped plan, as for INCLUDED_PLANS."""
         is_variant = self.text != self.directory.name  # Such as postgresql@17+vector.
         return self.is_shipped and (self.text in INCLUDED_PLANS or is_variant)
 

@@ -2,7 +2,8 @@
 
 The value is `NAME`, `FILE` or `FILE:NAME`. The defaults are fleet.toml and production. Once a
 command has a selector, every command that its output suggests gets the same one, so that advice
-for staging never reaches production.
+for staging never reaches production. For example, after `--env staging`, the *hint*
+`stead why web` is printed as `stead --env staging why web`.
 """
 
 from __future__ import annotations
@@ -79,6 +80,7 @@ class Selector(NamedTuple):
         return self._replace(file=file, is_explicit=True, names_file=True)
 
     def rewrite_hints(self, text: str) -> str:
+        """Add `--env` to each suggested command, in place of the file of a `stead apply`."""
         if "stead " not in text:
             return text
         text = DEFAULT_APPLY.sub("stead apply", text)
@@ -87,7 +89,7 @@ class Selector(NamedTuple):
 
     def _extend_hint(self, hint: re.Match[str]) -> str:
         if hint_rewriters.is_local is not None and hint_rewriters.is_local(hint["words"]):
-            return hint[0]
+            return hint[0]  # This command does not reach a fleet, so it stays as it is.
         return f"stead --env {shlex.quote(str(self))} "
 
 
@@ -99,5 +101,6 @@ def has_project() -> bool:
 def repeat_in_hints(selector: Selector, *, has_raw_output: bool = False) -> None:
     """Add the selector to all later hints. `has_raw_output` protects data such as a log."""
     is_needed = selector.file != "-" and (selector.is_explicit or has_project())
+    # The console passes all output through these functions. `str` leaves it unchanged.
     hint_rewriters.messages = selector.rewrite_hints if is_needed else str
     hint_rewriters.data = str if has_raw_output else hint_rewriters.messages

@@ -27,7 +27,10 @@ ADOPTION_WAIT_S: Final = 120.0
 
 
 def list_running(fleet: FleetFile, state: RingState) -> dict[str, list[str]]:
-    """Return the members of the file's services that must be taken over, by service."""
+    """Return the members of the file's services that must be taken over, by service.
+
+    There are none if a file was applied before, or if no running service is built from a plan.
+    """
     members = {
         name: state.get_group(service.spec.service_group).members
         for name, service in fleet.services.items()
@@ -76,6 +79,7 @@ def take_over(
 def _read_specs(
     ring: Ring, state: RingState, running: Mapping[str, list[str]]
 ) -> dict[str, ServiceSpec]:
+    """Return the loaded spec of each service. Raise ConflictError if its hosts disagree."""
     specs: dict[str, ServiceSpec] = {}
     for member_id in sorted({member_id for members in running.values() for member_id in members}):
         for name, text in ring.send_to(member_id, GetHostState()).services.items():
@@ -92,6 +96,7 @@ def _read_specs(
 def _require_same_hosts(
     fleet: FleetFile, adopted: Declaration, state: RingState, running: Mapping[str, list[str]]
 ) -> None:
+    """Raise ConflictError unless the file puts each service on the hosts that run it now."""
     for name, service in adopted.services.items():
         hosts = adopted.hosts.values()
         assigned = {host.member_id for host in hosts if set(host.roles) & set(service.roles)}

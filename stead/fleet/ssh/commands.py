@@ -40,7 +40,11 @@ ALL_HOSTS_COMMANDS: Final = frozenset({"doctor", "sup status", "svc status"})
 def relay_requests(
     fleet: FleetFile, path: str, arguments: Sequence[str], host: str, *, is_per_host: bool
 ) -> Iterator[list[str]]:
-    """Relay supervisor requests over SSH, and yield the options to put before the command."""
+    """Relay supervisor requests over SSH, and yield the options to put before the command.
+
+    For `stead --on web1 svc stop shop`, `path` is "svc stop", `arguments` is ["shop"] and `host` is
+    "web1". `is_per_host` says that the command concerns one host, and not the whole ring.
+    """
     names_member = path == "ring depart" and bool(arguments) and not arguments[0].startswith("-")
     needs_host = is_per_host and not (host or names_member)
     if needs_host and path not in ANY_HOST_COMMANDS | ALL_HOSTS_COMMANDS:

@@ -39,7 +39,8 @@ from supervisor.model.messages.ring import ListMembers
 class Connections(ExitStack):
     """The SSH connections of one command, which are opened on first use.
 
-    A host is identified by its entry in [hosts]. `failures` holds the hosts that are given up.
+    A host is identified by its *entry* in [hosts], such as `root@web1`.
+    `failures` holds the hosts that are given up.
     """
 
     def __init__(self, fleet: FleetFile, former_entries: Iterable[str] = ()) -> None:
@@ -165,7 +166,10 @@ class Connections(ExitStack):
         self.contact = last
 
     def find_entry(self, target: str) -> str:
-        """Return the entry of the host with this login, hostname, member name or member ID."""
+        """Return the entry of the host with this login, hostname, member name or member ID.
+
+        An empty target, or the name of the fleet file, stands for any host and yields the contact.
+        """
         for entry, login in self.logins.items():
             agent = self._agents.get(entry)
             if target and target in (entry, login.label, agent and agent.member_id):
@@ -176,6 +180,7 @@ class Connections(ExitStack):
             self.choose_contact(self.usable or self.logins)
         if target in ("", self.fleet.source):
             return self.contact
+        # Only the ring knows the names and IDs of the members to which no agent is connected.
         state = self.open_member(self.contact).send(GetFleet())
         member_ids = {target, *(host.member_id for host in state.hosts if host.name == target)}
         entries = [
@@ -198,7 +203,7 @@ class Connections(ExitStack):
         return entries[0]
 
     def list_removed_hosts(self, contact: HostConnection) -> set[str]:
-        """Return the IDs of the members that are not listed and have no role, and name them."""
+        """Return the IDs of the members that are not listed and have no role, and print them."""
         removed = {}
         with suppress(SteadError):  # An older supervisor has no declaration.
             state = contact.send(GetFleet())
@@ -220,7 +225,10 @@ class Connections(ExitStack):
         say: ProgressCallback,
         on_part: PartCallback,
     ) -> Any:
-        """Send a request to a host's control socket. The file's name stands for any host."""
+        """Send a request to the control socket of the host `target`, and return the reply.
+
+        `say` receives the progress messages, and `on_part` the parts of a streamed reply.
+        """
         fields = dict(request)
         operation = Forward(str(fields.pop("command")), fields, with_parts=on_part is not ignore)
         decode = partial(decode_map, subject="reply")
@@ -232,6 +240,7 @@ class Connections(ExitStack):
         is_for_ring = target in ("", self.fleet.source)
         lists_members = is_for_ring and request["command"] == ListMembers.command_name()
         try:
+            # `--on all` finds its hosts with this request, so the removed ones are filtered here.
             if lists_members and self.skips_removed_hosts:
                 removed, listing = self.list_removed_hosts(host), host.send(ListMembers())
                 rows = [row for row in listing.rows if row.member not in removed]

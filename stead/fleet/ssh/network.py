@@ -40,7 +40,10 @@ POLL_S: Final = 0.5
 
 
 class SshNetwork:
-    """The private network during one `stead apply`. `member_ids` has the usable hosts."""
+    """The private network during one `stead apply`. Call `plan`, `prepare` and then `finish`.
+
+    `member_ids` has the member ID of each usable host, by its entry in [hosts].
+    """
 
     def __init__(self, setup: Setup, member_ids: Mapping[str, str]) -> None:
         self._setup, self._connections = setup, setup.connections
@@ -61,16 +64,17 @@ class SshNetwork:
 
     def prepare(self) -> None:
         plan = self._plan
+        # Joining hosts are about to become users. Broken ones are users without a working link.
         if plan.joining or plan.broken:
             self._connect()
         if plan.joining:
             self._admit(plan.joining)
         elif plan.added_groups:
             receivers = set[str]().union(*(self._placement[group] for group in plan.added_groups))
-            self._move(get_network(self._read_config()).users, receivers)
+            self._move(users=get_network(self._read_config()).users, receivers=receivers)
         elif plan.is_turned_off:
             say("moving traffic out of the private network")
-            self._move((), self._entries)
+            self._move(users=(), receivers=self._entries)
 
     def finish(self) -> None:
         plan = self._plan
@@ -138,6 +142,7 @@ class SshNetwork:
             self._broken_link = error
 
     def _admit(self, joining: Collection[str]) -> None:
+        """Make the joining hosts users, which restarts their services with new addresses."""
         state = self._read_state()
         users = set(get_network(network_plan.read_config(state)).users)
         serving = [state.get_group(group).serving for group in sorted(self._plan.groups)]
@@ -161,7 +166,10 @@ class SshNetwork:
 
     @show_still_running("the move of the traffic")
     def _await_restarts(self, before: RingState, old: NetworkConfig, new: NetworkConfig) -> None:
-        """Wait for the members that were serving. A broken one must not delay its own repair."""
+        """Wait until the members that were serving have restarted with their new addresses.
+
+        The others are ignored, because a broken service must not delay the apply that repairs it.
+        """
         serving = {
             group: self._entries.keys() & before.get_group(group).serving
             for group in get_network(new).groups
@@ -184,7 +192,7 @@ class SshNetwork:
                 busy_at = time.monotonic()
             elif time.monotonic() - busy_at >= QUIET_S:
                 return
-        for entry, row in moving:
+        for entry, row in moving:  # The time is up. Report the first service that is still moving.
             raise ServiceError(
                 f"{row.service} on {entry}",
                 f"has not switched to its new addresses: {row.because}; nothing was published",
@@ -192,6 +200,7 @@ class SshNetwork:
             )
 
     def _remove_unused(self) -> None:
+        """Take unneeded hosts and groups out of the network, and unload those hosts' tunnels."""
         plan, config = self._plan, self._read_config()
         remaining = network_rules.without_peers(config, FLEET_NETWORK, plan.leaving)
         if FLEET_NETWORK in remaining.networks:

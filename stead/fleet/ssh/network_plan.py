@@ -135,13 +135,15 @@ def choose_first_movers(joining: Collection[str], groups: Iterable[Collection[st
 
     `groups` has the serving members of each group. A member that listens only on `sys.ip` refuses
     connections until it has restarted, so a part of each group should move while the rest serves.
+    For example, if `web` runs on the joining hosts a and b, a moves first and b serves meanwhile.
     """
     redundant = [set(members) for members in groups if len(members) > 1]
     first: set[str] = set()
     for members in redundant:
         if not members.issubset(joining) or not members.isdisjoint(first):
-            continue
+            continue  # One of its members stays as it is, or already moves first.
         for member in sorted(members):
+            # The host must not be the last one of any group that would still be serving.
             if not any(others <= first | {member} for others in redundant):
                 first.add(member)
                 break

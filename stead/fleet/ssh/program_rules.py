@@ -69,7 +69,10 @@ def are_needs_met(needs: Needs, state: RingState, member_ids: Mapping[str, str])
 
 
 def list_outdated_hosts(group: ProgramGroup, state: RingState, release: str) -> list[str]:
-    """Return the hosts that run a program, unless all of them have at least this release."""
+    """Return the hosts that run a program, unless all of them have at least this release.
+
+    `release` is the last part of an ident, a timestamp, so releases compare as strings.
+    """
     facts, declared = state.get_group(group.name), state.fleet.declaration.hosts
     if facts.release is not None and facts.release.rpartition("/")[2] >= release:
         return []

@@ -59,6 +59,7 @@ class HostPrograms:
         self._firewall_attempts: set[str] = set()
 
     def choose(self, state: RingState | None, *, is_new_ring: bool = False) -> None:
+        """Decide which programs the hosts need. `state` is None if the ring cannot be asked."""
         self._state = state
         self.needs = choose_needs(self._connections.fleet, state, is_new_ring=is_new_ring)
 
@@ -71,6 +72,7 @@ class HostPrograms:
                 steps.append(f"install {TITLES[name]}")
                 continue
             if installed < stead_release:
+                # The program is older than Stead, so a newer release of it may be available.
                 architecture = survey.system.cpu_architecture
                 newer, _ = choose_source(self._sources, architecture, installed, stead_release)
             groups = [group for group in self.needs.groups if group.program == name]
@@ -123,6 +125,7 @@ class HostPrograms:
             warn(f"{cause}, so its ports stay open; next: {nftables.INSTALL_ADVICE}")
 
     def _list_outdated(self, group: ProgramGroup, release: str) -> list[str]:
+        """Return the hosts of a group, unless all of them run this release or a newer one."""
         return list_outdated_hosts(group, self._state, release) if self._state else []
 
     def _find_newest(self, program: str, entry: str) -> str | None:

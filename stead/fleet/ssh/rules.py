@@ -17,6 +17,8 @@ DEPOT_SETTINGS_DIR: Final = "/etc/stead-depot"
 RENEWAL_DAYS: Final = 1800  # This is just under half of the lifetime of the depot's certificate.
 PROBED_RELEASE: Final = "stead/probe/0/20000101000000"  # No depot has it.
 UNIT_MARK: Final = "# Managed by stead apply."
+# This shell script runs on each host. `tell NAME VALUE` prints one fact for `HostSurvey.parse`.
+# `depot_unit` is the first line of the depot's unit, which is UNIT_MARK if Stead has written it.
 SURVEY_SCRIPT: Final = rf"""{preflight.SURVEY_SCRIPT}
 tell keys "$(cd /hab/cache/keys 2>/dev/null && ls | sed -n 's/\.sym\.key$//p' | xargs)"
 tell supervisor "$(systemctl is-active stead 2>/dev/null)"
@@ -35,7 +37,7 @@ class HostSurvey(Struct, frozen=True, kw_only=True):
     ring_keys: frozenset[str] = frozenset()  # Each name is RING-REVISION.
     runs_supervisor: bool = False
     runs_depot: bool = False
-    has_foreign_depot: bool = False
+    has_foreign_depot: bool = False  # Whether it has a depot that `stead apply` has not set up.
     has_own_depot: bool = False
     depot_build: str = ""  # The build of Stead with which that depot was last started.
     has_fresh_certificate: bool = False

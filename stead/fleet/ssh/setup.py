@@ -49,6 +49,7 @@ class Setup:
 
     @property
     def is_new_ring(self) -> bool:
+        """Whether no host has the ring key, which every member of a ring has."""
         return not any(survey.ring_keys for survey in self.surveys.values())
 
     def survey_host(self, entry: str) -> None:
@@ -108,6 +109,7 @@ class Setup:
         ]
 
     def run(self) -> None:
+        """Install Stead, start and join the supervisors, and start the depot."""
         connections = self.connections
         self._install()
         self.programs.install()  # Waiting for the compiler must not hold the locks.
@@ -122,14 +124,18 @@ class Setup:
             connections.try_each(lambda entry: self._join(entry, members))
         if self.depot_host in connections.usable:
             connections.try_each(self._start_depot, [self.depot_host])
-        # A fleet that was stopped reveals its defaults only now.
+        # Whether the fleet is isolated by default is stored in the ring. If all supervisors were
+        # stopped, that is known only now, and the hosts may need further programs.
         self.programs.choose(connections.read_state(connections.contact))
         if self.programs.install():
             connections.try_each(self.survey_host)
         self.programs.upgrade_services()
 
     def choose_contact(self, entries: list[str], *, skips_old: bool = False) -> None:
-        """Choose the member with the newest declaration, or else the one with the most peers."""
+        """Choose the member with the newest declaration, or else the one with the most peers.
+
+        With `skips_old`, a host whose Stead does not know fleets is passed over without a failure.
+        """
         ranks: dict[str, tuple[int, int]] = {}
 
         def rank(entry: str) -> None:
@@ -153,10 +159,14 @@ class Setup:
         return self.connections.usable
 
     def _list_key_holders(self) -> list[str]:
+        """Return the usable hosts that have the ring key, and so belong to the ring."""
         return [entry for entry in self.connections.usable if self.surveys[entry].ring_keys]
 
     def _refuse_second_ring(self, entries: list[str]) -> None:
-        """Raise an error if one of these hosts cannot be asked, and may have the ring's state."""
+        """Raise an error if one of these hosts cannot be asked, and may have the ring's state.
+
+        The caller has found no state on the others, and would begin a second ring without it.
+        """
         known_new = {entry for entry, survey in self.surveys.items() if not survey.ring_keys}
         unknown = set(entries) - known_new - set(self._require_usable())
         rules.refuse_second_ring(self.fleet.name, sorted(unknown))
@@ -177,6 +187,7 @@ class Setup:
         self.connections.try_each(prepare)
 
     def _share_ring_key(self) -> None:
+        """Copy the ring key to the hosts that lack it. The first host of a new ring creates it."""
         open_agent, holders = self.connections.open_agent, self._list_key_holders()
         new_hosts = [entry for entry in self.connections.usable if entry not in holders]
         if not new_hosts:
