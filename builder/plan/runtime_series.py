@@ -8,6 +8,7 @@ from __future__ import annotations
 from typing import Final
 
 from builder.plan.accepted_version import RANGE, satisfies
+from hart.runtime import postgresql_variant
 
 # The series for applications that name none. Before a release of Stead, check that each is still
 # maintained. Later versions of CMake and GCC reject much existing code.
@@ -20,7 +21,7 @@ DEFAULT_SERIES: Final = {
     "nodejs": "24",
     "openjdk": "21",
     "pnpm": "10",
-    "postgresql": "18",
+    "postgresql": str(postgresql_variant.DEFAULT_VERSION),
     "python": "3.13",
     "redis-server": "8.8",
     "rust": "1.96",

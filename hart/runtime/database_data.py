@@ -55,10 +55,14 @@ def opens_data(root: Root, release: Ident, data_dir: Path) -> bool:
         return read_redis_version(data_dir / "dump.rdb") == major
     pgdata, package = data_dir / "pgdata", root.package(release)
     return (
-        _read_header(pgdata / "PG_VERSION") == major
+        read_postgresql_version(pgdata) == major
         and read_collation(pgdata) == read_collation(package)
         and read_extensions(pgdata) <= read_extensions(package)
     )
+
+
+def read_postgresql_version(directory: Path) -> str:
+    return _read_header(directory / "PG_VERSION")
 
 
 def read_collation(directory: Path) -> str:

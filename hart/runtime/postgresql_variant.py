@@ -13,6 +13,7 @@ from steadlib.fields import Fields
 from steadlib.spelling import did_you_mean
 
 POSTGRESQL: Final = "postgresql"
+DEFAULT_VERSION: Final = 18
 OLDEST_VERSION: Final = 14  # The package's hooks use options that older versions lack.
 # Maps the names in `CREATE EXTENSION` to their conda-forge packages.
 EXTENSION_PACKAGES: Final = {"postgis": "postgis", "vector": "pgvector"}

@@ -30,6 +30,7 @@ from stead.fleet.packages.releases import BuildOptions, ReleaseFinder, Releases
 from stead.fleet.packages.site import NetworkAccess, Site
 from stead.fleet.placement import HostSetup
 from stead.fleet.plan import FleetPlan, PlanInputs, build_plan, hide_placeholders
+from stead.fleet.postgresql_versions import choose_plans
 from stead.fleet.ring import Ring, RingState, build_too_old_error
 from stead.fleet.secrets.runner import SecretRunner, read_inputs
 from stead.fleet.steps import Step, StepLog, confirm, show_steps
@@ -80,7 +81,7 @@ def apply_to_ring(
 ) -> int:
     state = ring.fetch_state(fleet.aws_roles)
     check_references(fleet, state)
-    fleet = prepare_backups(ring, fleet, state, options, setup)
+    fleet = choose_plans(prepare_backups(ring, fleet, state, options, setup), state)
     releases = find_releases(ring, fleet, state, options, setup, site)
     if releases.steps and not options.dry_run:  # The ring may have changed during a build.
         state = ring.fetch_state(fleet.aws_roles)

@@ -14,6 +14,7 @@ from supervisor.model.spec.spec import validate_service_name
 
 BACKUP_KEYS: Final = ("backup-to", "backup-at")
 DATA_KEYS: Final = ("disposable-data", "separate-data", "data-from")
+ACCESS_SECRET: Final = "backup_access"  # noqa: S105  The name of the secret for the location.
 PLACE_SUFFIX: Final = ".fleet"  # A project with the fleet's name may use the same location.
 
 

@@ -11,6 +11,7 @@ from hart.keys.format import parse_key
 from stead.fleet.alerts import find_withdrawn_webhook
 from stead.fleet.configuration import build_scopes
 from stead.fleet.fleet_file import FleetFile
+from stead.fleet.postgresql_versions import find_upgrade
 from stead.fleet.protection import choose_protection
 from stead.fleet.records import NO_RECORDS, Records
 from stead.fleet.ring import RingState
@@ -106,7 +107,7 @@ def build_declaration(
         users=fleet.users,
         protection=choose_protection(fleet, state),
         sites=build_sites(fleet),
-        data=build_data(fleet, previous),
+        data=build_data(fleet, state),
         backups=fleet.declared_backups,
         certificates=fleet.certificates,
         needs={name: needs.without_literals() for name, needs in fleet.needs.items()},
@@ -132,7 +133,8 @@ def build_sites(fleet: FleetFile) -> dict[str, DeclaredSite]:
     return {name: site for name, site in sites.items() if site != DeclaredSite()}
 
 
-def build_data(fleet: FleetFile, previous: Declaration) -> dict[str, DeclaredData]:
+def build_data(fleet: FleetFile, state: RingState) -> dict[str, DeclaredData]:
+    previous = state.fleet.declaration
     # A rename stays declared when the file drops `data-from`, and its revert moves the data back.
     sources = {data.source: name for name, data in previous.data.items()}
     sources |= {name: data.source for name, data in previous.data.items() if data.source}
@@ -143,6 +145,7 @@ def build_data(fleet: FleetFile, previous: Declaration) -> dict[str, DeclaredDat
             is_disposable=service.data.is_disposable,
             is_separate=service.data.is_separate,
             source="" if source in fleet.services else source,
+            upgrade_to=find_upgrade(fleet, state, name),
         )
     return {name: data for name, data in declared.items() if data != DeclaredData()}
 

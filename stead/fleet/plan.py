@@ -21,6 +21,7 @@ from stead.fleet.electors import plan_electors
 from stead.fleet.fleet_file import UNBUILT_VERSION, FleetFile
 from stead.fleet.groups import GroupPlan, plan_groups
 from stead.fleet.placement import HostSetup
+from stead.fleet.postgresql_versions import plan_upgrades
 from stead.fleet.ring import RingState
 from stead.fleet.secrets.inputs import Inputs
 from stead.fleet.secrets.plan import SecretPlan, plan_secrets
@@ -97,6 +98,7 @@ def build_plan(inputs: PlanInputs) -> FleetPlan:
         *electors.steps,
         *placement.plan_services(new, state),
         *plan_data(fleet, new, state),
+        *plan_upgrades(fleet, new, state),
         *secrets.last_steps,
     ]
     if steps:

@@ -383,7 +383,8 @@ class Preparation(ServicePart):
         service.queue_rerender()  # This stops the workers and jobs.
         if service.overlap.has_old_instance:
             await service.overlap.stop_old_instance()
-        raise NotYetError(f"service {service.name}", obstacle.reason, next=obstacle.next_step)
+        error_type = ServiceError if obstacle.is_failure else NotYetError
+        raise error_type(f"service {service.name}", obstacle.reason, next=obstacle.next_step)
 
     def retry_if_data_is_available(self) -> None:
         leases, group = self._service.host.leases, self._service.spec.service_group

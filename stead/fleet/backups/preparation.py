@@ -12,13 +12,13 @@ from __future__ import annotations
 
 import hashlib
 from collections.abc import Iterable, Sequence
-from typing import Final
 
 from msgspec.structs import replace
 
 from stead.fleet import placement
 from stead.fleet.backups import keys
 from stead.fleet.backups.access import obtain_access
+from stead.fleet.data_keys import ACCESS_SECRET
 from stead.fleet.fleet_file import FleetFile, SecretEntry, SecretKey, to_variable
 from stead.fleet.ring import Ring, RingState
 from stead.fleet.secrets.inputs import Inputs
@@ -31,8 +31,6 @@ from supervisor.features.fleet.core.backup_rules import get_key_group
 from supervisor.features.fleet.core.declaration import DeclaredBackups
 from supervisor.features.fleet.data.messages import InspectBackups
 from supervisor.model.backups.tasks import Location, NewestBackup
-
-ACCESS_SECRET: Final = "backup_access"  # noqa: S105
 
 
 def name_key_secret(service: str) -> str:

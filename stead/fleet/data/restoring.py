@@ -184,12 +184,8 @@ def stage(task: Stage) -> RestorePoint | None:
         area = replace(area, log=(log, selection.recovery))
     directory = data.locate(task.service)
     directory.check_replaceable()
-    with data.lock():
-        try:
-            staged = _stage_selection(task, area, repository, selection)
-        except BaseException:
-            area.discard()
-            raise
+    with data.lock(), area.discard_after_failure():
+        staged = _stage_selection(task, area, repository, selection)
     os.sync()
     return msgspec.structs.replace(
         point,

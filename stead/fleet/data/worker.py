@@ -16,7 +16,7 @@ from typing import assert_never
 
 import msgspec
 
-from stead.fleet.data import copying, restoring, saving
+from stead.fleet.data import converting, copying, restoring, saving
 from stead.hosts.agent.dispatch import encode_failure
 from steadlib.errors import SteadError
 from steadlib.limits import MIB
@@ -55,6 +55,8 @@ def run(task: AnyTask, stop: threading.Event) -> object:
             result = restoring.read_newest_backup(task)
         case tasks.Stage():
             result = restoring.stage(task)
+        case tasks.Convert():
+            converting.convert(task)
         case tasks.Switch():
             result = restoring.switch(task)
         case tasks.TakeCopy():

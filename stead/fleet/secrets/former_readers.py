@@ -16,12 +16,14 @@ from typing import Final
 
 from msgspec.structs import replace
 
+from stead.fleet.data_keys import ACCESS_SECRET
 from stead.fleet.placement import list_pinned
 from stead.fleet.secrets.actions import Planned, RemoveHosts
 from stead.fleet.secrets.inputs import GroupAccess, Inputs
 from stead.fleet.secrets.new_readers import find_reader_of_all
 from stead.fleet.steps import Step
 from steadlib.listing import summarize_names
+from supervisor.features.fleet.core.backup_rules import is_key_group
 from supervisor.features.fleet.planning_messages import SecretFacts
 from supervisor.features.fleet.secrets import rules
 from supervisor.features.fleet.secrets.rules import Departure, GroupReaders
@@ -121,7 +123,11 @@ def advise_rotation(inputs: Inputs, removals: Iterable[RemoveHosts]) -> tuple[st
     for removal in removals:
         for key in removal.keys:
             location = f"{removal.group}:{key}"
-            if name := inputs.declaration.secret_names.get(location):
+            if is_key_group(removal.group):
+                # A key cannot be rotated, but it is useless without the access to the location.
+                is_remote = not inputs.declaration.backups.place.startswith(("/", "file:"))
+                declared.update([ACCESS_SECRET] if is_remote else [])
+            elif name := inputs.declaration.secret_names.get(location):
                 declared.add(name)
             elif key != PERMIT_SECRET and not key.startswith(RESTRICTION_PREFIX):  # No values.
                 others.add(location)

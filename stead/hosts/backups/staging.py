@@ -12,7 +12,8 @@ from __future__ import annotations
 
 import json
 import shutil
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Iterator, Mapping
+from contextlib import contextmanager
 from dataclasses import dataclass
 from pathlib import Path
 from typing import Final
@@ -79,6 +80,21 @@ class StagingArea:
         for directory in self.directories:
             directory.remove_scratch(self.purpose)
 
+    @contextmanager
+    def discard_after_failure(self) -> Iterator[None]:
+        try:
+            yield
+        except BaseException:
+            self.discard()
+            raise
+
+    def _begin(self) -> Path:
+        """Discard any earlier attempt, and return an empty directory for downloads."""
+        self.discard()
+        downloads = self.data.directory / self.purpose
+        downloads.mkdir(mode=0o700)
+        return downloads
+
     def stage(
         self,
         source: Repository,
@@ -94,9 +110,7 @@ class StagingArea:
         backup is only tested, using the packages of the loaded services. `isolate` overrides the
         backup's isolation, which selects the users of services that are not loaded yet.
         """
-        self.discard()
-        downloads = self.data.directory / self.purpose
-        downloads.mkdir(mode=0o700)
+        downloads = self._begin()
         copies_dir = self._download_copies(source, snapshot, downloads)
         settings = _read_settings(copies_dir, snapshot)
         if packages is None and settings.releases:  # A test also verifies the kept packages.
@@ -137,13 +151,28 @@ class StagingArea:
 
     def stage_log(self, package: InstalledPackage) -> StagedBackup:
         """Build PostgreSQL's data from `log` alone, for a data set that has nothing else."""
-        self.discard()
-        downloads = self.data.directory / self.purpose
-        downloads.mkdir(mode=0o700)
+        downloads = self._begin()
         staged = StagedBackup(config={}, secrets={}, kinds=["postgresql"])
         staged.differences = self._load_server("postgresql", package, downloads, staged)
         shutil.rmtree(downloads)
         return staged
+
+    def stage_stopped_server(
+        self, writer: InstalledPackage, package: InstalledPackage
+    ) -> list[str]:
+        """Load the live data of PostgreSQL `writer` into `package`, and return the differences."""
+        downloads, directory = self._begin(), self.data.locate(self.data.servers["postgresql"])
+        dump = downloads / "servers/postgresql"
+        dump.mkdir(parents=True)
+        live = databases.create_program_runner(
+            directory.name, writer, directory.path, DiskGuard(downloads)
+        )
+        with postgresql.serve_in_place(live):
+            differences = postgresql.dump(live, dump)  # What it omits would be lost.
+        staged = StagedBackup(config={}, secrets={})
+        differences += self._load_server("postgresql", package, downloads, staged)
+        shutil.rmtree(downloads)
+        return differences
 
     def _download_copies(self, source: Repository, snapshot: str, downloads: Path) -> Path:
         saved_path = self.saved_dir / COPIES_DIR

@@ -451,7 +451,7 @@ class LocalMember:
             traffic_wait=gate.wait_reason if gate is not None else "",
             has_served=has_served,
             is_failing=service is not None and service.machine.is_failing,
-            is_leader=service is not None and service.handover.is_leader,
+            is_leader=service is not None and self._goes_last(service),
             serving_peers=frozenset() if has_served else self._find_serving_peers(),
             is_restarting_base=self._restarts_base,
             passed_checks=self.count_passed_checks(),
@@ -534,6 +534,13 @@ class LocalMember:
             return False
         spec = self.find_spec(rollout.desired) or service.spec
         return not self.should_run or spec.is_job or not spec.should_run
+
+    def _goes_last(self, service: Service) -> bool:
+        """Return whether this member leads, and must let the others finish first."""
+        if not service.handover.is_leader:
+            return False
+        is_awaited = service.host.data_guard.must_stop_with_group(service)
+        return not is_awaited or bool(self._find_serving_peers())
 
     def _find_serving_peers(self) -> frozenset[MemberId]:
         return frozenset(

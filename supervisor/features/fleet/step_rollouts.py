@@ -23,6 +23,7 @@ from __future__ import annotations
 
 from collections.abc import Collection
 from dataclasses import replace
+from typing import Final
 
 from hart.ident import Ident
 from hart.version import ident_key
@@ -34,7 +35,7 @@ from supervisor.cluster.rollout.core.fleet_mark import FleetMark, StepState
 from supervisor.cluster.rollout.core.target import RolloutTarget
 from supervisor.cluster.rollout.freeze import describe_freeze
 from supervisor.features.fleet.core.change import Change, GroupStep
-from supervisor.features.fleet.core.declaration import parse_spec
+from supervisor.features.fleet.core.declaration import DeclaredData, parse_spec
 from supervisor.features.fleet.fleet_view import FleetView
 from supervisor.gossip.messages import MemberHealth, MemberId
 from supervisor.model.groups.config import ConfigId
@@ -43,6 +44,8 @@ from supervisor.model.spec.update_policy import Policy
 from supervisor.model.spec.windows import explain_closed_windows
 from supervisor.ring.lock.prover import building_on
 from supervisor.service.data.database_releases import is_refusing_data
+
+CONVERSION_DEADLINE_S: Final = 2 * 86_400.0
 
 
 class StepRollouts:
@@ -293,6 +296,17 @@ class StepRollouts:
         return will_run and any(item.host_health is not MemberHealth.DEPARTED for item in members)
 
     def _choose_policy(self, spec: ServiceSpec | None) -> Policy:
+        data = self._view.declaration.data.get(self._group.service, DeclaredData())
+        if spec is not None and data.must_replace(self._find_good_release()):
+            # No member can start until all have stopped, and one has converted the data.
+            return replace(
+                Policy().as_single_batch(),
+                min_healthy_s=spec.policy.min_healthy_s,
+                approve=spec.policy.approve,
+                windows=spec.policy.windows,
+                deadline_s=CONVERSION_DEADLINE_S,
+                progress_s=CONVERSION_DEADLINE_S,
+            )
         if spec is not None:
             policy, strategies = spec.policy, {str(spec.strategy)}
         else:

@@ -185,6 +185,12 @@ class Stage(Task[RestorePoint | None], frozen=True, kw_only=True):
     login: ServerLogin | None = None  # With this, the running server's last commits are saved too.
 
 
+class Convert(Task[None], frozen=True, kw_only=True):
+    """Stage the data of a stopped PostgreSQL server for a release with a later major version."""
+
+    release: str
+
+
 class Switch(Task[str], frozen=True, kw_only=True):
     """Replace the data with the staged data, or with nothing. Return where the former data is."""
 
@@ -235,6 +241,7 @@ AnyTask = (
     | ListBackups
     | ReadNewestBackup
     | Stage
+    | Convert
     | Switch
     | TakeCopy
     | ServeCopies

@@ -18,6 +18,7 @@ class DataObstacle(Struct, frozen=True):
     reason: str
     next_step: str = ""
     needs_operator: bool = False
+    is_failure: bool = False  # Whether the release has failed, so that a rollout should return.
 
 
 class DataGuard:
@@ -28,3 +29,7 @@ class DataGuard:
     ) -> DataObstacle | None:
         """Return None if the service may start. Otherwise, retry its start when that changes."""
         return None
+
+    def must_stop_with_group(self, service: Service) -> bool:
+        """Return whether the other members cannot start their next release while this one runs."""
+        return False

@@ -76,6 +76,7 @@ TRIAL_SERVER_SETTINGS: Final = (
     "logging_collector=off",
     "max_worker_processes=0",
 )
+PRIVATE_SERVER_LIMITS: Final = ("max_prepared_transactions=100", "max_locks_per_transaction=1024")
 # The files that PostgreSQL or its package keeps at the top of its data directory.
 OWN_FILE: Final = re.compile(
     r"PG_VERSION|postmaster\..*|postgresql(\.auto)?\.conf|pg_(hba|ident)\.conf|\.s\.PGSQL\..*"
@@ -228,12 +229,23 @@ def serve_privately(runner: ProgramRunner) -> Iterator[ProgramRunner]:
     server = runner.with_directory(
         runner.directory / DATA_SUBDIRECTORY, PGPORT="5432", **CONNECTION_ENV
     )
-    limits = ("max_prepared_transactions=100", "max_locks_per_transaction=1024")
     server.run("mv", SETTINGS_FILE, "..")
     server.run(*WRITE_PRIVATE_FILE, SETTINGS_FILE)
-    with _serve(server, (*TRIAL_SERVER_SETTINGS, *limits)):
+    with _serve(server, (*TRIAL_SERVER_SETTINGS, *PRIVATE_SERVER_LIMITS)):
         yield server
     server.run("mv", f"../{SETTINGS_FILE}", ".")
+
+
+@contextmanager
+def serve_in_place(runner: ProgramRunner) -> Iterator[None]:
+    """Run a stopped service's server for local clients only, without changing its settings."""
+    server = runner.with_directory(
+        runner.directory / DATA_SUBDIRECTORY, PGPORT="5432", **CONNECTION_ENV
+    )
+    # The service has its own rules elsewhere, and only its user can reach this socket.
+    server.run("sh", "-c", "echo 'local all all trust' > pg_hba.conf")
+    with _serve(server, (*TRIAL_SERVER_SETTINGS, *PRIVATE_SERVER_LIMITS)):
+        yield
 
 
 def _serve(server: ProgramRunner, settings: Iterable[str]) -> AbstractContextManager[None]:

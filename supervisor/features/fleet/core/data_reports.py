@@ -72,11 +72,18 @@ class BackupReport(Struct, frozen=True, kw_only=True, omit_defaults=True):
 
 
 class DataReport(Struct, frozen=True, kw_only=True, omit_defaults=True):
-    """One host's fact about one service. `staged` is the token of its verified, staged copy."""
+    """One host's fact about one service.
+
+    Attributes:
+        staged: The token of its verified, staged copy.
+        timeline: While its PostgreSQL waits for an upgrade, that server's timeline, or 0 if it was
+            a standby.
+    """
 
     known: Generation | None = None
     holds_known: bool = False
     staged: str = ""
+    timeline: int | None = None
     request: CopyRequest | None = None
     offer: CopyOffer | None = None
     offer_problem: str = ""

@@ -9,6 +9,8 @@ A new instance gets the data from a live member if there is one, and otherwise f
 - A group's data is *replicated* if its members copy it from their leader by themselves. The
   *founder* is a leader all of whose fellow members are empty.
 - It is *separate* if each instance has its own, so that no instance's data outdates another's.
+- For a later major version of PostgreSQL, all holders stop, and the last primary *converts* its
+  data into the next generation. That is the member with the highest *timeline*.
 """
 
 from __future__ import annotations
@@ -29,6 +31,7 @@ class Holder(Struct, frozen=True, kw_only=True):
     is_reachable: bool = True
     is_assigned: bool = True  # Whether it is meant to run the service.
     is_listed: bool = True  # Whether the file lists it. It is then expected to return.
+    timeline: int | None = None  # None unless it has stopped for a conversion.
 
 
 class Leader(Enum):
@@ -61,6 +64,7 @@ class Situation(Struct, frozen=True, kw_only=True):
     has_begun_move: bool = False
     has_found_no_backup: bool = False
     is_accepted: bool = False  # Whether an operator has allowed an empty start.
+    timeline: int | None = None  # None unless its release needs a conversion. A standby has 0.
 
     @property
     def is_separate(self) -> bool:
@@ -84,6 +88,9 @@ class Verdict(Enum):
     FETCH = auto()  # Move the data from `source`.
     RESTORE = auto()  # Restore the newest backup, if there is one.
     HELD_ELSEWHERE = auto()  # A holder keeps the data, or may return with it.
+    CONVERT = auto()
+    AWAIT_CONVERSION = auto()
+    NO_PRIMARY = auto()  # No single member has stopped as the last primary, so none converts.
     LOST = auto()
     SUPERSEDED = auto()  # The data has moved on, and this host is losing the service.
 
@@ -94,6 +101,8 @@ def decide(seen: Situation) -> Verdict:
         return Verdict.SWITCH
     if seen.is_accepted and seen.held == known:
         return Verdict.START
+    if seen.timeline is not None and not is_outdated(seen):
+        return _decide_for_conversion(seen, seen.timeline)
     if seen.is_replicated:
         return _decide_for_replica(seen)
     if not is_outdated(seen) and not _lacks_data(seen):
@@ -145,6 +154,17 @@ def _decide_for_replica(seen: Situation) -> Verdict:
     if has_been_replaced and seen.leader is Leader.OTHER:
         return Verdict.AWAIT_LEADER
     return Verdict.START
+
+
+def _decide_for_conversion(seen: Situation, own_timeline: int) -> Verdict:
+    peers = [holder for holder in seen.holders if holder.is_assigned and not seen.is_separate]
+    timelines = [holder.timeline for holder in peers if holder.timeline is not None]
+    if len(timelines) < len(peers):
+        return Verdict.AWAIT_CONVERSION
+    highest = max([own_timeline, *timelines])
+    if highest == 0 or [own_timeline, *timelines].count(highest) > 1:
+        return Verdict.NO_PRIMARY
+    return Verdict.CONVERT if own_timeline == highest else Verdict.AWAIT_CONVERSION
 
 
 def _decide_for_first_start(seen: Situation) -> Verdict:

@@ -5,6 +5,7 @@ from functools import lru_cache
 
 from msgspec import Struct
 
+from hart.ident import Ident
 from steadlib.limits import SERVICES_MAX
 from supervisor.features.fleet.core.needs import PackageNeeds
 from supervisor.model.spec.spec import ServiceSpec
@@ -94,6 +95,12 @@ class DeclaredData(Struct, frozen=True, kw_only=True, omit_defaults=True):
     is_disposable: bool = False
     is_separate: bool = False
     source: str = ""  # The removed service whose data it takes over.
+    upgrade_to: int = 0  # The major version of PostgreSQL to which its data may be converted.
+
+    def must_replace(self, release: Ident | None) -> bool:
+        """Return whether a release is older than the version to which the data is converted."""
+        major = str(release.version).partition(".")[0] if release is not None else ""
+        return major.isdecimal() and int(major) < self.upgrade_to
 
 
 class DeclaredBackups(Struct, frozen=True, kw_only=True, omit_defaults=True):

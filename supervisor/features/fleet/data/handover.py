@@ -97,7 +97,10 @@ class Handover:
             cause = f"has not confirmed the last copy of {self._name}, which therefore continues"
             raise UnavailableError(self.target_name, cause) from None
         number = choose_next_number(self._records.get(self._name).known, 0, clock.wall())
-        origin = f"moved from {self._host.sys.hostname} to {self.target_name}; nothing was lost"
+        source = self._host.sys.hostname
+        if self._target.service != self._name:
+            source = f"{self._name} on {source}"
+        origin = f"moved from {source} to {self.target_name}; nothing was lost"
         if self._target.service != self._name:
             self._records.save(self._name, other_name=self._target.service)
         self._records.save(

@@ -20,7 +20,7 @@ from supervisor.base.condition import ChangeWatch
 from supervisor.base.part import HostPart
 from supervisor.features.fleet.core import backup_rules
 from supervisor.features.fleet.core.data_reports import FACT_PREFIX, DataReport, DataStatus
-from supervisor.features.fleet.core.declaration import Declaration
+from supervisor.features.fleet.core.declaration import Declaration, DeclaredData
 from supervisor.features.fleet.core.document import pack, read_document
 from supervisor.features.fleet.data.records import DataRecords
 from supervisor.features.fleet.data.ring_view import RingView
@@ -77,6 +77,10 @@ class DataKeeper(HostPart, DataGuard):
     ) -> DataObstacle | None:
         name = self.find_name(service)
         return None if name is None else self.find(name).admit(prepared, config)
+
+    def must_stop_with_group(self, service: Service) -> bool:
+        data = self.read_declaration().data.get(service.name, DeclaredData())
+        return data.must_replace(service.release)
 
     async def run(self) -> None:
         host = self._host

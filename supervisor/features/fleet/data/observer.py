@@ -3,11 +3,13 @@
 from __future__ import annotations
 
 import os
+import re
 from collections.abc import Mapping
 from pathlib import Path
-from typing import Any
+from typing import Any, Final
 
 from hart.runtime.backing_services import BACKING_SERVICES
+from hart.runtime.database_data import get_major_version, read_postgresql_version
 from hart.runtime.local_files import NON_DATA_ENTRIES, NOT_DATA, is_data_dir_empty
 from supervisor.features.fleet.core.data_states import Leader, Situation
 from supervisor.features.fleet.data.ring_view import RingView
@@ -15,6 +17,8 @@ from supervisor.model.lifecycle.events import UP_STATES, ServiceState
 from supervisor.model.spec.spec import Topology
 from supervisor.model.template_rendering.release import PreparedRelease
 from supervisor.service.instance import Service
+
+WAL_SEGMENT: Final = re.compile("[0-9A-F]{24}")
 
 
 def get_kind(prepared: PreparedRelease) -> str:
@@ -81,7 +85,23 @@ def observe(
         has_begun_move=local.has_begun_move,
         has_found_no_backup=has_found_no_backup,
         is_accepted=local.is_accepted,
+        timeline=_observe_timeline(view, service, prepared) if kind == "postgresql" else None,
     )
+
+
+def _observe_timeline(view: RingView, service: Service, prepared: PreparedRelease) -> int | None:
+    """Return the timeline of data that must be converted, or 0 if a standby has written it."""
+    directory = get_data_dir(service) / "pgdata"
+    if str(view.settings.upgrade_to) != get_major_version(prepared.package.ident):
+        return None
+    written = read_postgresql_version(directory)
+    if not written.isdecimal() or int(written) >= view.settings.upgrade_to:
+        return None
+    if (directory / "standby.signal").exists():
+        return 0
+    # A segment's name begins with its timeline.
+    names = (path.name for path in (directory / "pg_wal").glob("?" * 24))
+    return max((int(name[:8], 16) for name in names if WAL_SEGMENT.fullmatch(name)), default=0)
 
 
 def _observe_leader(view: RingView, service: Service) -> Leader:

@@ -4,6 +4,8 @@ from __future__ import annotations
 
 from typing import assert_never
 
+from msgspec.structs import replace
+
 from steadlib.listing import summarize_names
 from supervisor.base import clock
 from supervisor.features.fleet.core.data_states import Situation, Verdict
@@ -43,6 +45,14 @@ def describe_obstacle(
             return _describe_work(work, problem, advice)
         case Verdict.AWAIT_LEADER:
             return DataObstacle("is waiting for a leader that has the restored data")
+        case Verdict.CONVERT:
+            obstacle = _describe_work("is converting its data", problem, "fix that, and retry")
+            return replace(obstacle, is_failure=bool(problem), needs_operator=False)
+        case Verdict.AWAIT_CONVERSION:
+            return DataObstacle("is waiting until the last primary has converted the data")
+        case Verdict.NO_PRIMARY:
+            reason = "cannot convert its data, because no single member has stopped as the primary"
+            return DataObstacle(reason, "stead apply --retry", is_failure=True)
         case Verdict.SUPERSEDED:
             return DataObstacle("is stopped, because its data has moved on", accept)
         case Verdict.HELD_ELSEWHERE:

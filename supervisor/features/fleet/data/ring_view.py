@@ -130,6 +130,7 @@ class RingView:
                 is_reachable=self.is_reachable(member_id),
                 is_assigned=name == self.name and self.is_assigned(member_id),
                 is_listed=member_id in self._listed_ids,
+                timeline=(self.read_report(member_id, name) or DataReport()).timeline,
             )
             for member_id, name in self.iter_holdings()
         )

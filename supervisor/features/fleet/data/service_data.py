@@ -37,7 +37,7 @@ from supervisor.features.fleet.data.handover import Handover
 from supervisor.features.fleet.data.obstacles import describe_obstacle, describe_restore
 from supervisor.features.fleet.data.ring_view import RingView, Target
 from supervisor.features.fleet.data.worker import Activity, run_task
-from supervisor.model.backups.tasks import FetchCopy, RestorePoint, Stage, Switch
+from supervisor.model.backups.tasks import Convert, FetchCopy, RestorePoint, Stage, Switch
 from supervisor.model.lifecycle.events import Event, ServiceState
 from supervisor.model.template_rendering.release import PreparedRelease
 from supervisor.service.data.guard import DataObstacle
@@ -48,6 +48,7 @@ HANDOVER_RETRY_S: Final = (15.0, 3600.0)  # Each attempt may stop the service.
 POLL_S: Final = 0.1  # The interval between steps while a service is stopping.
 WAIT_POLL_S: Final = 1.0
 STOP_AGAIN_S: Final = 5.0
+FIRST_DATA_POLL_S: Final = 10.0  # No event tells of a service's first file.
 
 
 class ServiceData:
@@ -65,6 +66,7 @@ class ServiceData:
         self._request: CopyRequest | None = None
         self._starting: tuple[PreparedRelease, Mapping[str, Any]] | None = None
         self._has_found_no_backup = False
+        self._timeline: int | None = None
         self._is_restoring = False  # Whether an operator's restore is using the staging area.
         self._stop_requested_at = -inf
 
@@ -83,6 +85,7 @@ class ServiceData:
             known=local.known,
             holds_known=local.known is not None and local.held == local.known,
             staged=local.staged,
+            timeline=self._timeline,
             request=self._request,
             offer=self._handover.offer if self._handover else None,
             offer_problem=self._handing_over.problem,
@@ -109,6 +112,7 @@ class ServiceData:
             view.records.save(self._name, known=view.known)
         self._step_handover(view)
         seen, due_at = self._observe(view), inf
+        self._timeline = seen.timeline if seen is not None and self._is_stopped() else None
         if service is None or seen is None:
             self._transfer.cancel()
             self._request = None
@@ -167,6 +171,7 @@ class ServiceData:
         if obstacle is None:
             if seen.is_running or service.spec.is_job:
                 self._note_data(view, service, seen)
+                return clock.now() + FIRST_DATA_POLL_S if seen.known is None else inf
             return inf
         if self._is_stopped():
             return clock.now() + WAIT_POLL_S
@@ -209,8 +214,13 @@ class ServiceData:
                 if is_held:
                     inputs = (verdict, view.declaration.backups)
                     self._transfer.ensure(inputs, partial(self._restore_newest, view, seen))
+            case Verdict.CONVERT:
+                if self._is_stopped():
+                    self._transfer.ensure(verdict, partial(self._convert, view))
             case (
                 Verdict.START
+                | Verdict.AWAIT_CONVERSION
+                | Verdict.NO_PRIMARY
                 | Verdict.AWAIT_LEADER
                 | Verdict.HELD_ELSEWHERE
                 | Verdict.LOST
@@ -255,10 +265,17 @@ class ServiceData:
             view.records.save(self._name, staged="")
         return await run_task(self._host, task, say)
 
-    def _begin_generation(self, point: RestorePoint) -> None:
+    async def _convert(self, view: RingView) -> None:
+        view.records.save(self._name, staged="")
+        task = Convert(service=self._name, kind="postgresql", release=self._name_release())
+        await run_task(self._host, task)
+        self._begin_generation(f"converted to PostgreSQL {view.settings.upgrade_to}")
+
+    def _begin_generation(self, origin: str, stored_number: int = 0) -> None:
+        """Make the staged data the latest generation. `stored_number` is the location's latest."""
         view = self._read_view()
-        number = choose_next_number(view.known, point.newest_generation, clock.wall())
-        generation = Generation(number, secrets.token_hex(8), describe_restore(point))
+        number = choose_next_number(view.known, stored_number, clock.wall())
+        generation = Generation(number, secrets.token_hex(8), origin)
         view.records.save(self._name, known=generation, staged=generation.token)
         self._wake()
 
@@ -268,7 +285,7 @@ class ServiceData:
         if point is None or (is_stateless and seen.known is None):
             self._has_found_no_backup = True
         else:
-            self._begin_generation(point)
+            self._begin_generation(describe_restore(point), point.newest_generation)
 
     async def restore(self, wish: Stage, say: ProgressCallback) -> RestorePoint:
         """Restore what an operator has chosen. The switch follows in the background."""
@@ -294,7 +311,7 @@ class ServiceData:
             if point is None:
                 raise NotFoundError(self._name, "has no backup", next="stead backup --list")
             if not wish.dry_run:
-                self._begin_generation(point)
+                self._begin_generation(describe_restore(point), point.newest_generation)
             return point
         finally:
             self._is_restoring = False

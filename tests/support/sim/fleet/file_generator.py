@@ -15,6 +15,7 @@ from typing import Any, Final
 from hart.keys.format import generate_signing_pair
 from hart.toml import dumps
 from stead.fleet.aws_roles import NUMBER_LIMITS
+from tests.support.sim.fleet.data_worker import LOCATION
 from tests.support.sim.fleet.fleet import RING, TIMESTAMP, Fleet
 from tests.support.sim.fleet.service import CRASHES, DEFAULTS
 
@@ -120,6 +121,7 @@ class FleetFile:
     has_alerts: bool = False
     spare_role: Mapping[str, Any] | None = None
     depot_url: str = ""
+    may_have_backups: bool = False
 
     @property
     def is_bad(self) -> bool:
@@ -162,6 +164,9 @@ class FleetFile:
         }
         if self.depot_url:
             settings |= {"depot": self.depot_url, "trusted-proxies": ["10.0.0.0/8"]}
+        if self.may_have_backups and (self.users or self.depot_url):
+            settings["backup-to"] = f"{LOCATION}/{len(self.users)}"
+            settings["backup-at"] = "@daily" if self.depot_url else "0 * * * *"
         settings["certificates"] = "none"  # test_sites.py has those that wait for certificates.
         document: dict[str, Any] = {
             "fleet": {"name": RING, "alerts": self.has_alerts, **settings},
@@ -174,6 +179,9 @@ class FleetFile:
         for name, service in self.services.items():
             document["service"][name] = {**self.build_spec_table(name), "roles": [*service.roles]}
             document["service"][name] |= service.site
+            if self.may_have_backups and service.spec_number % 5 < 2:
+                is_cache = service.spec_number % 5 == 0
+                document["service"][name] |= {"disposable-data": is_cache, "data-from": ""}
             if service.has_leader and service.electors:
                 document["service"][name]["electors"] = [*service.electors]
             if service.table is not None:
@@ -213,8 +221,9 @@ class FileEditor:
         first, second, third = (host.name for host in self._fleet.hosts)
         hosts = {first: ROLES, second: ("front",), third: ("back",)}
         names = sorted(self._rng.sample(SERVICES, self._rng.choice((2, 2, 3))))
+        services = {name: self._create_service(name) for name in names}
         return self._edit_settings(
-            FleetFile(hosts=hosts, services={name: self._create_service(name) for name in names})
+            FleetFile(hosts=hosts, services=services, may_have_backups=self._has_sites)
         )
 
     def edit(self, file: FleetFile, *, is_bad: bool = False) -> FleetFile:

@@ -21,6 +21,7 @@ from supervisor.cluster.rollout.core.document import Mode
 from supervisor.model.spec.spec import ServiceGroup
 from tests.support.ring.operator_keys import OperatorAccounts
 from tests.support.sim.fleet.checkers import CONVERGENCE_S, Rule, ViolationError
+from tests.support.sim.fleet.data_worker import BACKUP_KEY
 from tests.support.sim.fleet.declarations import read_state
 from tests.support.sim.fleet.file_checkers import (
     WholeChangeChecker,
@@ -44,6 +45,29 @@ class CommandKilled(BaseException):
     """The end of the command's process, which none of its handlers sees."""
 
 
+def pause(fleet: Fleet, rng: Random, longest_s: float) -> None:
+    fleet.wait(longest_s * rng.random() ** 2)
+
+
+def cause_fault(fleet: Fleet, rng: Random) -> None:
+    host = rng.choice(fleet.hosts)
+    match rng.choice(("kill", "kill", "power cut", "partition", "packet loss")):
+        case "kill":
+            host.kill_supervisor()
+        case "power cut":
+            host.power_off()
+            pause(fleet, rng, 30.0)
+            host.power_on()
+        case "partition":
+            fleet.isolate(host)
+            pause(fleet, rng, 60.0)
+            fleet.heal()
+        case _:
+            fleet.network.loss, fleet.network.reorder = 0.3, 0.2
+            pause(fleet, rng, 30.0)
+            fleet.heal()
+
+
 class FileScenario:
     def __init__(
         self,
@@ -61,7 +85,7 @@ class FileScenario:
         main = stead.main
 
         def run_with_webhook(arguments: list[str]) -> int:
-            with patch.dict("os.environ", WEBHOOK):
+            with patch.dict("os.environ", WEBHOOK | BACKUP_KEY):
                 return main(arguments)
 
         monkeypatch.setattr(stead, "main", run_with_webhook)
@@ -142,7 +166,7 @@ class FileScenario:
             self.fleet.wait(1.0)
 
     def _pause(self, longest_s: float) -> None:
-        self.fleet.wait(longest_s * self.rng.random() ** 2)
+        pause(self.fleet, self.rng, longest_s)
 
     # --- Pairs
 
@@ -210,7 +234,7 @@ class FileScenario:
         self._require_code(self._apply(new, "--wait", "0"), 0)
         for _ in range(self.rng.randint(1, 3)):
             self._pause(15.0)
-            self._cause_fault()
+            cause_fault(self.fleet, self.rng)
 
         def list_differences() -> list[str]:
             if not all(host.is_up for host in self.fleet.hosts):
@@ -220,24 +244,6 @@ class FileScenario:
 
         self._await(list_differences, CONVERGENCE_S)
         return new
-
-    def _cause_fault(self) -> None:
-        fleet, host = self.fleet, self.rng.choice(self.fleet.hosts)
-        match self.rng.choice(("kill", "kill", "power cut", "partition", "packet loss")):
-            case "kill":
-                host.kill_supervisor()
-            case "power cut":
-                host.power_off()
-                self._pause(30.0)
-                host.power_on()
-            case "partition":
-                fleet.isolate(host)
-                self._pause(60.0)
-                fleet.heal()
-            case _:
-                fleet.network.loss, fleet.network.reorder = 0.3, 0.2
-                self._pause(30.0)
-                fleet.heal()
 
     def _edit_during_change(self, old: FleetFile) -> FleetFile:
         first = self._create_edit(old)

@@ -18,20 +18,25 @@ import pytest
 
 from tests.support.ring.operator_keys import OperatorAccounts
 from tests.support.sim import seed_runner
+from tests.support.sim.fleet.data_worker import simulating_data_worker
 from tests.support.sim.fleet.file_scenario import FileScenario
 from tests.support.sim.fleet.fleet import simulated_fleet
 from tests.support.sim.fleet.seeds import create_directory
 from tests.support.sim.fleet.sites import serving_sites
 
 MODULE: Final = "tests.support.sim.fleet.file_seeds"
-SITE_DIGITS: Final = (4, 7)  # The files of the seeds that end in these digits have domains.
+SITE_DIGITS: Final = (4, 7)  # The seeds that end in these digits have domains and backups.
 
 
 def run_seed(seed: int, *, has_faults: bool) -> tuple[Exception | None, list[str]]:
     """Return the violation, if there is one, and the log."""
     with create_directory() as directory, pytest.MonkeyPatch.context() as monkeypatch:
         try:
-            with simulated_fleet(directory, seed=seed) as fleet, serving_sites(fleet):
+            with (
+                simulated_fleet(directory, seed=seed) as fleet,
+                serving_sites(fleet),
+                simulating_data_worker(fleet),
+            ):
                 people = OperatorAccounts(directory / "people", monkeypatch)
                 rng = Random(f"files {seed} {has_faults}")
                 has_sites = seed % 10 in SITE_DIGITS

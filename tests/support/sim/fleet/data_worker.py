@@ -1,0 +1,150 @@
+"""A stand-in for the worker that backs up, stages and copies data, in virtual time.
+
+The services' data directories are real. Staged data is on its host's disk, and so outlasts a
+supervisor. Every task takes time, and can be interrupted before it has any effect.
+"""
+
+import asyncio
+import json
+from contextlib import ExitStack, contextmanager
+from dataclasses import dataclass
+from itertools import count
+from unittest.mock import patch
+
+from msgspec.structs import asdict
+
+from steadlib.errors import DeniedError, NotFoundError, UnavailableError
+from supervisor.base import clock
+from supervisor.base.control.client import ignore
+from supervisor.features.fleet.data import backups, handlers, handover, service_data
+from supervisor.model.backups import tasks
+from supervisor.model.backups.backup_state import STATE_FILE, BackupState
+from tests.support.sim.fleet.patches import get_loop
+
+BACKUP_KEY = {"STEAD_BACKUP_KEY": "0" * 64}
+LOCATION = "s3://bucket/backups"
+TASK_S = (0.2, 3.0)
+
+
+@dataclass(frozen=True)
+class Backup:
+    id: str
+    at: float
+    names: frozenset[str]
+    task: tasks.BackUp
+
+
+def get_data_dir(host, service):
+    return host.root.service(service) / "data"
+
+
+def list_data(host, service):
+    return frozenset(path.name for path in get_data_dir(host, service).glob("*"))
+
+
+class DataWorker:
+    """`backups` has the backups by location and service. `problem` makes the location fail."""
+
+    def __init__(self, fleet):
+        self._fleet, self._ids = fleet, (f"{number:08x}" for number in count(1))
+        self._copies, self._servers = {}, {}
+        self.backups, self.problem = {}, ""
+
+    async def run_task(self, _, task, say=ignore):
+        machine = get_loop().machine
+        if isinstance(task, tasks.ServeCopies):
+            self._servers[task.key] = get_loop()
+            try:
+                await asyncio.Event().wait()
+            finally:
+                self._servers.pop(task.key)
+        await asyncio.sleep(self._fleet.world.rng.uniform(*TASK_S))
+        self._fleet.write_log(machine.name, f"| worker: {type(task).__name__} {task.service}")
+        actions = {
+            tasks.BackUp: self._back_up,
+            tasks.ReadNewestBackup: self._read_newest,
+            tasks.Stage: self._stage,
+            tasks.Switch: self._switch,
+            tasks.TakeCopy: self._take_copy,
+            tasks.FetchCopy: self._fetch_copy,
+        }
+        return actions[type(task)](machine, task)
+
+    def _open(self, task):
+        """Return the service's backups, from oldest to newest."""
+        if self.problem:
+            raise UnavailableError("the backup location", self.problem)
+        saved = self.backups.setdefault((task.location.place, task.service), [])
+        if any(item.task.location.key != task.location.key for item in saved):
+            raise DeniedError("the backups", "are encrypted with a different key")
+        saved.sort(key=lambda item: item.task.generation)
+        return saved
+
+    def _back_up(self, machine, task):
+        now = clock.wall()
+        self._open(task).append(
+            Backup(next(self._ids), now, list_data(machine, task.service), task)
+        )
+        state = BackupState(
+            place=task.location.place, since=now, saved=now, tested=now, generation=task.generation
+        )
+        directory = tasks.get_private_dir(machine.root, task.service)
+        directory.mkdir(parents=True, exist_ok=True)
+        (directory / STATE_FILE).write_text(json.dumps(asdict(state)))
+
+    def _read_newest(self, _, task):
+        for item in self._open(task)[-1:]:
+            return tasks.NewestBackup(
+                at=item.at, has_data=item.task.has_data, group=item.task.group
+            )
+        return None
+
+    def _stage(self, machine, task):
+        saved = self._open(task)
+        matches = [item for item in saved if task.backup_id in ("", item.id)]
+        if task.backup_id and not matches:
+            raise NotFoundError(f"backup {task.backup_id}", "does not exist")
+        if not matches:
+            return None
+        chosen = matches[-1]
+        if not task.dry_run:
+            self._write_staged(machine, task.service, chosen.names)
+        return tasks.RestorePoint(
+            backup_id=chosen.id,
+            at=chosen.at,
+            has_data=bool(chosen.names),
+            newest_generation=saved[-1].task.generation,
+        )
+
+    def _write_staged(self, machine, service, names):
+        (machine.root.path / f"staged-{service}").write_text(json.dumps(sorted(names)))
+
+    def _switch(self, machine, task):
+        assert machine.process(task.service) is None, "the data is replaced under its service"
+        staged = machine.root.path / f"staged-{task.service}"
+        directory = get_data_dir(machine, task.service)
+        for path in directory.iterdir():
+            path.unlink()
+        for name in json.loads(staged.read_text()) if task.has_staged_data else ():
+            (directory / name).touch()
+        return ""
+
+    def _take_copy(self, machine, task):
+        self._copies[copy_id := next(self._ids)] = list_data(machine, task.service)
+        return tasks.TakenCopy(id=copy_id, path="/data", free_port=40000)
+
+    def _fetch_copy(self, machine, task):
+        server, sides = self._servers.get(task.key), self._fleet.network.sides
+        is_up = server is not None and not server.is_killed
+        if not is_up or sides.get(server.machine.address) != sides.get(machine.address):
+            raise UnavailableError("the source", "does not respond")
+        self._write_staged(machine, task.service, self._copies[task.copy_id])
+
+
+@contextmanager
+def simulating_data_worker(fleet):
+    worker = DataWorker(fleet)
+    with ExitStack() as stack:
+        for module in (backups, handlers, handover, service_data):
+            stack.enter_context(patch.object(module, "run_task", worker.run_task))
+        yield worker
