@@ -158,7 +158,7 @@ class BackupPreparation:
         is_rotated = ACCESS_SECRET in self._rotated_secrets
         if not fleet.declared_backups.services or not (services or is_rotated):
             return fleet
-        reader = "" if is_rotated or self._place.kind == "folder" else self._find_reader(fleet)
+        reader = "" if is_rotated or self._place.kind == "folder" else self._find_reader()
         if not reader:
             if self._is_dry_run and self._place.kind == "host":
                 warn("a dry run does not read the backups, because it authorizes no SFTP key")
@@ -175,14 +175,15 @@ class BackupPreparation:
                 saved[name] = backup
         return replace(fleet, provided_values=values, saved=saved)
 
-    def _find_reader(self, fleet: FleetFile) -> str:
+    def _find_reader(self) -> str:
         """Return a host that has the access and whose control socket is at hand, or ""."""
-        inputs = self._inputs
-        secrets = filter(None, map(inputs.find_secret, fleet.secrets[ACCESS_SECRET].keys))
+        inputs, earlier = self._inputs, self._earlier
+        if earlier.place != self._fleet.backups.place:
+            return ""
+        groups = (inputs.state.get_group(get_key_group(name)) for name in earlier.services)
+        secrets = filter(None, (group.secrets.get(earlier.access_name) for group in groups))
         readers = {reader for secret in secrets for reader in secret.readers}
-        is_declared = self._earlier.place == fleet.backups.place
-        usable = filter(inputs.state.is_reachable, readers & inputs.sockets)
-        return min(usable, default="") if is_declared else ""
+        return min(filter(inputs.state.is_reachable, readers & inputs.sockets), default="")
 
     def _choose_host(self, service: str) -> str:
         inputs = self._inputs

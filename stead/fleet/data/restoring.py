@@ -29,6 +29,7 @@ from stead.hosts.backups.backup_catalog import Snapshot
 from stead.hosts.backups.backup_settings import StagedBackup
 from stead.hosts.backups.data_directory import Exchange
 from stead.hosts.backups.data_set import DataSet
+from stead.hosts.backups.database_backups.postgresql import DATA_SUBDIRECTORY
 from stead.hosts.backups.log_archive.repository import open_log_repository
 from stead.hosts.backups.log_catalog import LogEntry, Recovery
 from stead.hosts.backups.newest_backup import Lineage
@@ -238,7 +239,7 @@ def switch(task: Switch) -> str:
         former = directory.replaced_data_dir / name
         exchange = Exchange(data=directory.path, staged=staged, former=former)
         exchange.revert()
-        if task.kind == "postgresql" and task.has_staged_data:
+        if (staged / DATA_SUBDIRECTORY).exists():
             _mark_as_only_copy(task.service)
         exchange.apply()
     if any(former.iterdir()):

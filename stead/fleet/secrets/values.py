@@ -134,11 +134,10 @@ class ValuePlanner:
 
     def _list_former_keys(self, name: str, secret: SecretEntry) -> list[SecretKey]:
         """Return the keys that a secret had before a key, a group or a service was renamed."""
-        if secret.is_for_backups:
-            return []
         candidates = [
             replace(secret.keys[0], group=group, key=path)
             for group, path in self._published_keys.get(name, [])
+            if not secret.is_for_backups or path == secret.keys[0].key
         ]
         candidates += [replace(key, group=self._published_groups[key.group]) for key in secret.keys]
         declared = self._inputs.declaration.secret_names

@@ -14,14 +14,12 @@ from stead.bundle.parts import TUNNEL
 from tests.support.builder.workshop import Workshop
 from tests.support.lab.fleet_tutorial import (
     APPLY,
-    BACKUP,
     CHANGE,
     DOWN,
     INSPECT,
     ORDER,
     REVERT,
     STAGING,
-    TEXT,
     WORKFLOW,
     copy_example,
     follow,
@@ -42,7 +40,20 @@ pytestmark = [pytest.mark.slow, pytest.mark.network, pytest.mark.timeout(2400)]
 
 CHANNEL_GUIDE = (PROJECT / "docs/guides/fleet-channels.md").read_text()
 BUILD, START, CI = (commands for commands, _ in parse_shell_blocks(CHANNEL_GUIDE))
-_, _, BACKUP_TABLES, RESTORE_LINE = re.findall(r"```toml\n(.*?)```", TEXT, re.DOTALL)
+# The backup job of plans/postgresql, which fleets of version 0.4.0 use.
+BACKUP_TABLES = """
+[config."postgresql.default".backup]
+repository = "s3:https://s3.amazonaws.com/acme/shop"
+env.AWS_ACCESS_KEY_ID = "AKIAEXAMPLE"
+
+[secret.backup_password]
+keys = ["postgresql.default:backup.password"]
+
+[secret.backup_s3_key]
+keys = ["postgresql.default:backup.env.AWS_SECRET_ACCESS_KEY"]
+"""
+BACKUP_JOB = "stead --on app1.example.org svc run-once postgresql --process backup -- now"
+RESTORE_LINE = 'restore = "latest"\n'
 
 
 def add_results(laptop, archives):
@@ -152,10 +163,9 @@ def test_ci_releases_and_a_backup_restores_the_fleet_on_new_hosts(lab, ann, tmp_
     tables = re.sub(r'https://[^"]+', lab.create_bucket("backups"), BACKUP_TABLES)
     ann.commit("fleet.toml", new=tables)
     ann.env |= {"STEAD_SECRET_BACKUP_PASSWORD": "first", "STEAD_SECRET_BACKUP_S3_KEY": "second"}
-    *preparation, job = BACKUP.splitlines()
-    follow(ann, "\n".join(preparation))
+    ann.run("apply")
     is_follower = run_sql(lab, first, "SELECT pg_is_in_recovery()") == ["t"]
-    follow(ann, job, second if is_follower else first)
+    follow(ann, BACKUP_JOB, second if is_follower else first)
 
     lab.power_off()
     third, fourth = lab.boot(2)

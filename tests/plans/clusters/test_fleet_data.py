@@ -5,7 +5,7 @@ import json
 import pytest
 
 from stead.hosts.backups.restore_time import format_at
-from steadlib.errors import ConflictError, DeniedError, ServiceError, UsageError
+from steadlib.errors import ConflictError, DeniedError, UnavailableError, UsageError
 from supervisor.base import clock
 from tests.support.fleet.namespaces import find_namespace_obstacle
 from tests.support.plans.data_fleet import start_data_fleet
@@ -69,7 +69,7 @@ def test_a_replaced_database_host_restores_its_backup_or_else_does_not_serve(tmp
         fleet.lose(2)
         fleet.add_host(3, "db")
         fleet.variables["STEAD_SECRET_ADMIN"] = "first"
-        fleet.apply(code=ServiceError.exit_code)
+        fleet.apply(code=UnavailableError.exit_code)
         assert not list((fleet.root(3).service("postgresql") / "data").iterdir())
         fleet.command("svc", "accept-data", "postgresql", on=3)
         fleet.until("it serves", lambda: fleet.query("SELECT to_regclass('numbers')") == [None])
@@ -95,14 +95,14 @@ def test_a_dropped_table_returns_on_all_members_after_two_changes_of_leader(tmp_
         moment = clock.wall()
         fleet.query("DROP TABLE numbers")
 
-        fleet.command("fleet", "restore", f"--at={format_at(moment)}", "--yes")
+        fleet.command("fleet", "restore", f"--at={format_at(moment)}", "--yes", on=successor)
 
         for number in fleet.hosts:
-            assert fleet.acknowledged["postgresql"].keys() <= fleet.list_rows(on=number)
+            assert fleet.has_all_rows(number)
         with fleet.writing("postgresql"):
             fleet.await_log()
-        fleet.command("fleet", "backup", "--test")
-        fleet.command("fleet", "backup", "--list")
+        fleet.command("fleet", "backup", "--test", on=fleet.find_leader())
+        fleet.command("fleet", "backup", "--list", on=fleet.find_leader())
         fleet.command("fleet", "status", "--check")
 
 
@@ -116,10 +116,10 @@ def test_a_fleet_that_has_lost_all_hosts_is_rebuilt_from_its_file_and_its_key(tm
         with fleet.writing("postgresql", "uploads"):
             fleet.await_log()
             saved_uploads = set(fleet.acknowledged["uploads"])
-            fleet.command("fleet", "backup")
+            fleet.command("fleet", "backup", "--service=redis", "--service=uploads")
             fleet.await_writes("postgresql", "uploads")
-            fleet.lose(fleet.find_leader())
-            fleet.lose(*fleet.hosts)
+            leader = fleet.find_leader()
+            fleet.lose(leader, *fleet.hosts.keys() - {leader})
         fleet.add_host(5, "db", "files")
         fleet.add_host(6, "db")
         fleet.add_host(7, "db")

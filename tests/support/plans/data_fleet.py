@@ -144,6 +144,11 @@ class DataFleet(ThreeTiers):
         for number in numbers:
             self.crash(number)
             del self.file["hosts"][f"h{number}"]
+        self.until_all("have given up on them", self.has_no_suspects)
+
+    def has_no_suspects(self, number):
+        counts = self.hosts[number].send_command("ring status")["counts"]
+        return (counts["alive"], counts["suspect"]) == (len(self.hosts), 0)
 
     def command(self, *arguments, code=0, on=None):
         root = self.root(min(self.hosts) if on is None else on)
@@ -200,6 +205,9 @@ class DataFleet(ThreeTiers):
 
     def list_rows(self, *, on=None):
         return set(self.query("SELECT number FROM numbers", on=on))
+
+    def has_all_rows(self, number):
+        return self.acknowledged["postgresql"].keys() <= self.list_rows(on=number)
 
     @contextmanager
     def writing(self, *clients):

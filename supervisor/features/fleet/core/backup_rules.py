@@ -31,6 +31,12 @@ def is_key_group(group: str) -> bool:
     return group.partition(".")[0] == KEYS_SERVICE
 
 
+def get_reading_service(group: str) -> str:
+    """Return the service for which a host needs a group's secrets."""
+    service, _, name = group.partition(".")
+    return name if service == KEYS_SERVICE else service
+
+
 def choose_schedule(backups: DeclaredBackups, service: str) -> Schedule:
     """Return the declared schedule, or an hourly one whose minute spreads the services' load."""
     cron = backups.schedule.strip() or f"{zlib.crc32(service.encode()) % 60} * * * *"

@@ -89,6 +89,11 @@ class DataReport(Struct, frozen=True, kw_only=True, omit_defaults=True):
     offer_problem: str = ""
     backup: BackupReport | None = None
 
+    def has_data_of(self, generation: Generation) -> bool:
+        """Return whether the host holds a generation, or only has yet to switch to it."""
+        is_switching = bool(generation.token) and self.staged == generation.token
+        return is_switching or (self.holds_known and self.known == generation)
+
 
 class LocalData(Struct, frozen=True, kw_only=True, omit_defaults=True):
     """What a host stores about one service.
@@ -111,6 +116,12 @@ class LocalData(Struct, frozen=True, kw_only=True, omit_defaults=True):
     is_accepted: bool = False
     other_name: str = ""
     settings_digest: str = ""
+
+    @property
+    def must_switch(self) -> bool:
+        """Whether the staged copy is the latest generation."""
+        known = self.known
+        return bool(known and self.staged and self.staged == known.token and self.held != known)
 
 
 class DataStatus(Struct, frozen=True, kw_only=True):

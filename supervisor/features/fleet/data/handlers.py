@@ -99,7 +99,11 @@ async def restore(host: Host, request: RestoreService, say: ProgressCallback) ->
 def observe_restore(host: Host, name: str) -> ChangeOutcome:
     """Return whether every reachable member serves with the latest generation of the data."""
     keeper, service, subject = host.parts[DataKeeper], host.services.get(name), f"service {name}"
-    view, holders = keeper.read_view(name), keeper.build_status(name).holders
+    view = keeper.read_view(name)
+    reports = {**view.read_reports(name), view.own_id: view.records.own_reports[name]}
+    holders = [
+        key for key, item in reports.items() if item.holds_known and item.known == view.known
+    ]
     obstacle = service.preparation.data_obstacle if service is not None else None
     if obstacle is not None:
         state = ChangeState.FAILED if obstacle.needs_operator else ChangeState.PENDING

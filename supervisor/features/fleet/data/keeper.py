@@ -95,7 +95,8 @@ class DataKeeper(HostPart, DataGuard):
 
     def _list_names(self) -> set[str]:
         declaration = self.read_declaration()
-        names = {name for name, data in self._records.local.items() if data.held is not None}
+        local = self._records.local
+        names = {name for name, data in local.items() if data.held is not None or data.must_switch}
         names.update(filter(None, map(self.find_name, self._host.services.values())))
         names.update(data.source for data in declaration.data.values() if data.source)
         return names.union(declaration.services)
@@ -158,9 +159,7 @@ class DataKeeper(HostPart, DataGuard):
             has_data=known is not None and not view.settings.is_disposable,
             generation=known.number if known else 0,
             origin=known.origin if known else "",
-            holders=[
-                key for key, item in reports.items() if item.holds_known and item.known == known
-            ],
+            holders=[key for key, item in reports.items() if known and item.has_data_of(known)],
             backup_host=backup_host,
             saved=last.state.saved if last else 0.0,
             tested=last.state.tested if last else 0.0,

@@ -11,6 +11,7 @@ from typing import Any, Final
 from hart.runtime.backing_services import BACKING_SERVICES
 from hart.runtime.database_data import get_major_version, read_postgresql_version
 from hart.runtime.local_files import NON_DATA_ENTRIES, NOT_DATA, is_data_dir_empty
+from supervisor.api.host import Host
 from supervisor.features.fleet.core.data_states import Leader, Situation
 from supervisor.features.fleet.data.ring_view import RingView
 from supervisor.model.lifecycle.events import UP_STATES, ServiceState
@@ -32,9 +33,9 @@ def get_data_dir(service: Service) -> Path:
     return service.host.root.service(service.name) / "data"
 
 
-def read_inode(service: Service) -> int:
+def read_inode(host: Host, service: str) -> int:
     try:
-        return get_data_dir(service).stat().st_ino
+        return (host.root.service(service) / "data").stat().st_ino
     except OSError:
         return 0
 
@@ -80,7 +81,7 @@ def observe(
         is_running=service.machine.state in UP_STATES,
         is_empty=is_data_dir_empty(get_data_dir(service)),
         held=local.held,
-        has_same_directory=local.inode == read_inode(service),
+        has_same_directory=local.inode == read_inode(view.host, service.name),
         staged=local.staged,
         has_begun_move=local.has_begun_move,
         has_found_no_backup=has_found_no_backup,

@@ -43,18 +43,16 @@ def describe_obstacle(
                 f"fix that, or choose a backup with stead restore --service {service}; {accept}"
             )
             return _describe_work(work, problem, advice)
-        case Verdict.AWAIT_LEADER:
-            return DataObstacle("is waiting for a leader that has the restored data")
+        case Verdict.AWAIT_LEADER | Verdict.AWAIT_CONVERSION:
+            return DataObstacle("is waiting for a leader that has the current data")
         case Verdict.CONVERT:
             obstacle = _describe_work("is converting its data", problem, "fix that, and retry")
             return replace(obstacle, is_failure=bool(problem), needs_operator=False)
-        case Verdict.AWAIT_CONVERSION:
-            return DataObstacle("is waiting until the last primary has converted the data")
         case Verdict.NO_PRIMARY:
             reason = "cannot convert its data, because no single member has stopped as the primary"
             return DataObstacle(reason, "stead apply --retry", is_failure=True)
         case Verdict.SUPERSEDED:
-            return DataObstacle("is stopped, because its data has moved on", accept)
+            return DataObstacle("is stopped, because its data has moved on")
         case Verdict.HELD_ELSEWHERE:
             advice = "start that host, or remove it from the file if it is lost"
             if seen.reachable_holders:

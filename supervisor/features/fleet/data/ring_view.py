@@ -116,10 +116,10 @@ class RingView:
             return
         for name in self.names:
             for member_id, report in self.read_reports(name).items():
-                is_switching = bool(known.token) and report.staged == known.token
-                if is_switching or (report.holds_known and report.known == known):
+                if report.has_data_of(known):
                     yield member_id, name
-            if name != self.name and self.records.get(name).held == known:
+            local = self.records.get(name)
+            if name != self.name and (local.held == known or local.must_switch):
                 yield self.own_id, name
 
     def list_holders(self) -> tuple[Holder, ...]:

@@ -113,7 +113,11 @@ class ServiceData:
         self._step_handover(view)
         seen, due_at = self._observe(view), inf
         self._timeline = seen.timeline if seen is not None and self._is_stopped() else None
-        if service is None or seen is None:
+        if service is None and view.records.get(self._name).must_switch:
+            # The service has been unloaded, but only this host can pass its data on.
+            self._request = None
+            self._transfer.ensure(view.known, partial(self._switch, view, is_staged=True))
+        elif service is None or seen is None:
             self._transfer.cancel()
             self._request = None
             if service is not None and service.preparation.data_obstacle is not None:
@@ -157,9 +161,8 @@ class ServiceData:
 
     def _adopt(self, view: RingView, seen: Situation) -> None:
         """Record that the data directory belongs to the latest generation from now on."""
-        assert self.service is not None
         changes = {"held": seen.known or FIRST_GENERATION, "known": seen.known}
-        inode = observer.read_inode(self.service)
+        inode = observer.read_inode(self._host, self._service_name)
         view.records.save(self._name, inode=inode, has_begun_move=False, **changes)
 
     def _step_service(self, view: RingView, service: Service, seen: Situation) -> float:
@@ -206,7 +209,8 @@ class ServiceData:
         match verdict:
             case Verdict.SWITCH | Verdict.SET_ASIDE:
                 if self._is_stopped():
-                    self._transfer.ensure(seen.known, partial(self._switch, view, seen, verdict))
+                    work = partial(self._switch, view, is_staged=verdict is Verdict.SWITCH)
+                    self._transfer.ensure(seen.known, work)
             case Verdict.FETCH:
                 if is_held:  # Only a service that is ready to start may stop its predecessor.
                     self._step_fetch(view, seen)
@@ -230,22 +234,17 @@ class ServiceData:
             case _:
                 assert_never(verdict)
 
-    async def _switch(self, view: RingView, seen: Situation, verdict: Verdict) -> None:
-        assert seen.known is not None
-        is_staged = verdict is Verdict.SWITCH
+    async def _switch(self, view: RingView, *, is_staged: bool) -> None:
+        known = view.known
+        assert known is not None
         task = Switch(
-            service=self._service_name,
-            kind=seen.kind,
-            generation=seen.known.number,
-            has_staged_data=is_staged,
+            service=self._service_name, generation=known.number, has_staged_data=is_staged
         )
         former = await run_task(self._host, task)
-        inode = observer.read_inode(self.service) if self.service else 0
-        view.records.save(
-            self._name, held=seen.known if is_staged else None, staged="", inode=inode
-        )
+        inode = observer.read_inode(self._host, self._service_name)
+        view.records.save(self._name, held=known if is_staged else None, staged="", inode=inode)
         kept = f"; its former data is in {former}" if former else ""
-        message = f"the data was {seen.known.origin}{kept}"
+        message = f"the data was {known.origin}{kept}"
         self._host.journal.write("service", self._service_name, message, level="warning")
 
     # --- Restores

@@ -15,6 +15,7 @@ from enum import Enum, auto
 
 from msgspec import Struct
 
+from supervisor.features.fleet.core.backup_rules import get_reading_service
 from supervisor.features.fleet.core.declaration import Declaration
 from supervisor.features.fleet.core.state import Convergence, FleetHost
 from supervisor.features.fleet.planning_messages import SecretFacts
@@ -109,7 +110,7 @@ def _judge_host(
     is_loaded = host.member_id in readers.members
     if not host.is_reachable:
         return Departure.UNREACHABLE if is_listed and is_loaded else Departure.DUE
-    service = readers.group.partition(".")[0]
+    service = get_reading_service(readers.group)
     status = host.services.get(service)
     is_managed = status is not None and status.state is not Convergence.MANUAL
     if not is_managed:

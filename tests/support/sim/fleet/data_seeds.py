@@ -169,7 +169,7 @@ class DataScenario:
             assert self.apply("--wait=0") == 0
             self.disturb()
             return
-        assert self.apply() == 11
+        assert self.apply() == 7
         assert not self._list_processes()
         self.may_lose_writes = True
         assert self.command(self.owner, "svc", "accept-data", self.name) == 0

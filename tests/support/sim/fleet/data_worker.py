@@ -39,7 +39,7 @@ def get_data_dir(host, service):
 
 
 def list_data(host, service):
-    return frozenset(path.name for path in get_data_dir(host, service).glob("*"))
+    return frozenset(path.name for path in get_data_dir(host, service).glob("[0-9]*"))
 
 
 class DataWorker:
