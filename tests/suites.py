@@ -62,7 +62,12 @@ SUITES = {
         ),
     ),
     "plans": Suite(("plans", "supervisor/api/backing_services"), workers=3, dist="load"),
-    "project": Suite(("e2e/projects", "stead/project"), workers=5, dist="load", temporary_gib=16),
+    "project": Suite(
+        ("e2e/projects", "stead/project", "stead/hosts/backups"),
+        workers=5,
+        dist="load",
+        temporary_gib=16,
+    ),
     "aws": Suite(
         (
             "stead/aws",

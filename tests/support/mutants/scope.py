@@ -24,9 +24,10 @@ SOURCES = (
     "supervisor/ring/lock/core/authority.py",
     "supervisor/ring/lock/core/proofs.py",
     # The choice of a backup
-    "stead/project/backups/*_catalog.py",
+    "stead/hosts/backups/*_catalog.py",
+    "stead/hosts/backups/newest_backup.py",
     "stead/project/backups/lineage.py",
-    "stead/project/restoring/choice.py",
+    "stead/hosts/backups/choice.py",
 )
 
 TESTS = (
@@ -48,7 +49,10 @@ TESTS = (
     "tests/depot/client/signed_channels",
     "tests/supervisor/ring/lock",
     "tests/stead/project/backups",
-    "tests/stead/project/restoring/test_choice.py",
+    *(
+        f"tests/stead/hosts/backups/test_{name}.py"
+        for name in ("backup_catalog", "log_catalog", "choice")
+    ),
 )
 
 

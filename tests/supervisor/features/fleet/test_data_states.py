@@ -1,0 +1,97 @@
+"""A service that has had data starts only with its current data."""
+
+from itertools import product
+
+import pytest
+
+from supervisor.features.fleet.core.data_reports import FIRST_GENERATION, Generation
+from supervisor.features.fleet.core.data_states import Holder, Leader, Situation, Verdict, decide
+
+LATER = Generation(20270101000000, "token")
+LOST = Holder(member_id="a", name="a", is_reachable=False, is_assigned=False, is_listed=False)
+LISTED = Holder(member_id="a", name="a", is_reachable=False)
+LEAVING = Holder(member_id="a", name="a", is_assigned=False)
+STAYING = Holder(member_id="a", name="a")
+HAD_DATA = {"known": FIRST_GENERATION}
+OUTDATED = {"known": LATER, "held": FIRST_GENERATION, "is_empty": False}
+REPLICA = {"kind": "postgresql", "is_replicated": True, "has_several_hosts": True}
+CURRENT = {**HAD_DATA, "held": FIRST_GENERATION, "is_empty": False}
+
+
+def stopped_peer(timeline):
+    return Holder(member_id="a", name="a", timeline=timeline)
+
+
+CASES = {
+    "new": ({}, Verdict.START),
+    "new ring": ({"has_backups": True}, Verdict.RESTORE),
+    "new ring, no backup": ({"has_backups": True, "has_found_no_backup": True}, Verdict.START),
+    "replaced host": ({**HAD_DATA, "holders": (LOST,), "has_backups": True}, Verdict.RESTORE),
+    "replaced host, no backup": ({**HAD_DATA, "holders": (LOST,)}, Verdict.LOST),
+    "vanished backup": (
+        {**HAD_DATA, "has_backups": True, "has_found_no_backup": True},
+        Verdict.LOST,
+    ),
+    "holder may return": (
+        {**HAD_DATA, "holders": (LISTED,), "has_backups": True},
+        Verdict.HELD_ELSEWHERE,
+    ),
+    "move": ({**HAD_DATA, "holders": (LEAVING,), "has_backups": True}, Verdict.FETCH),
+    "source lost in a move": (
+        {**HAD_DATA, "has_begun_move": True, "has_backups": True},
+        Verdict.LOST,
+    ),
+    "move back": ({**OUTDATED, "holders": (LEAVING,)}, Verdict.FETCH),
+    "moved on": ({**OUTDATED, "is_assigned": False}, Verdict.SUPERSEDED),
+    "staged": ({**OUTDATED, "staged": "token"}, Verdict.SWITCH),
+    "other staged copy": ({**OUTDATED, "staged": "other"}, Verdict.LOST),
+    "unmounted disk": ({**CURRENT, "is_empty": True}, Verdict.LOST),
+    "deleted its own files": (
+        {**CURRENT, "is_empty": True, "has_same_directory": True},
+        Verdict.START,
+    ),
+    "wiped SQL server": (
+        {**CURRENT, "kind": "mariadb", "is_empty": True, "has_same_directory": True},
+        Verdict.LOST,
+    ),
+    "further host": ({**HAD_DATA, "has_several_hosts": True, "holders": (STAYING,)}, Verdict.START),
+    "further SQL server": (
+        {**HAD_DATA, "kind": "postgresql", "has_several_hosts": True, "holders": (STAYING,)},
+        Verdict.HELD_ELSEWHERE,
+    ),
+    "new standby": ({**REPLICA, **HAD_DATA, "leader": Leader.HOLDER}, Verdict.START),
+    "all members replaced": ({**REPLICA, **HAD_DATA, "leader": Leader.FOUNDER}, Verdict.LOST),
+    "standby after a restore": ({**REPLICA, **OUTDATED}, Verdict.SET_ASIDE),
+    "leader misses a restore": ({**REPLICA, "known": LATER, "held": LATER}, Verdict.AWAIT_LEADER),
+    "upgrade, last primary": (
+        {**REPLICA, **CURRENT, "timeline": 3, "holders": (stopped_peer(2),)},
+        Verdict.CONVERT,
+    ),
+    "upgrade, former primary": (
+        {**REPLICA, **CURRENT, "timeline": 2, "holders": (stopped_peer(3),)},
+        Verdict.AWAIT_CONVERSION,
+    ),
+    "upgrade, peer runs": (
+        {**REPLICA, **CURRENT, "timeline": 3, "holders": (STAYING,)},
+        Verdict.AWAIT_CONVERSION,
+    ),
+    "upgrade, only standbys": (
+        {**REPLICA, **CURRENT, "timeline": 0, "holders": (stopped_peer(0),)},
+        Verdict.NO_PRIMARY,
+    ),
+}
+
+
+@pytest.mark.parametrize(("fields", "verdict"), CASES.values(), ids=CASES)
+def test_each_situation_has_its_verdict(fields, verdict):
+    assert decide(Situation(**fields)) is verdict
+
+
+def test_a_single_sql_server_never_starts_empty_or_outdated_unasked():
+    flags = ("has_backups", "has_found_no_backup", "has_same_directory", "has_serving_peer")
+    holders = ((), (LOST,), (LISTED,), (LEAVING,), (STAYING,))
+    directories = (HAD_DATA, {**CURRENT, "is_empty": True}, OUTDATED)
+    for others, directory, *values in product(holders, directories, *[(False, True)] * len(flags)):
+        fields = dict(zip(flags, values, strict=True))
+        seen = Situation(kind="postgresql", holders=others, **directory, **fields)
+        assert decide(seen) is not Verdict.START, seen
