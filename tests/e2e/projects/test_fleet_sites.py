@@ -3,17 +3,16 @@
 import json
 import re
 import shutil
-import socket
 import threading
 import time
 import tomllib
-from concurrent.futures import ThreadPoolExecutor
 from contextlib import contextmanager
 from itertools import count
 
 import pytest
 
 from tests.support.lab.laptop import APPLICATIONS, Exit
+from tests.support.lab.port_scan import list_responding_ports
 from tests.support.network_isolation import capture, entered
 from tests.support.waiting import until
 
@@ -42,22 +41,6 @@ def create_repository(ann, hosts):
     ann.commit("fleet.toml", "\n[hosts]\n", f"{settings}\n[hosts]\n{''.join(lines)}")
     for domain in (SHOP, NOTES):
         ann.lab.point_dns(domain, *hosts)
-
-
-def list_responding_ports(lab, host):
-    """Return those of a host's listening TCP ports that accept a connection from outside."""
-    tables = lab.run(host, "cat /proc/net/tcp /proc/net/tcp6").stdout.splitlines()
-    ports = {int(row[1].partition(":")[2], 16) for row in map(str.split, tables) if row[3] == "0A"}
-
-    def responds(port):
-        with entered(lab.network), socket.socket() as client:
-            client.settimeout(2)
-            return client.connect_ex((lab.address(host), port)) == 0
-
-    with ThreadPoolExecutor(len(ports)) as pool:
-        return {
-            port for port, is_open in zip(ports, pool.map(responds, ports), strict=True) if is_open
-        }
 
 
 @contextmanager

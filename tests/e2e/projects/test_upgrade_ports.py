@@ -1,0 +1,98 @@
+"""An upgrade from the last release whose fleets had open ports restarts and closes nothing."""
+
+import json
+
+import pytest
+
+from tests.support.lab.laptop import format_host_options
+from tests.support.lab.old_release import OldLaptop
+from tests.support.lab.port_scan import list_responding_ports
+from tests.support.release_builds import build_released
+
+pytestmark = [pytest.mark.slow, pytest.mark.network, pytest.mark.cold, pytest.mark.timeout(1400)]
+DOMAIN = "greeter.test"
+DEPOT_PORT, APPLICATION_PORT = 9636, 8000
+FLEET_FILE = """\
+[fleet]
+name = "prod"
+origin_keys = ["acme.pub"]
+
+[hosts]
+"{first}" = ["depot", "web"]
+"{second}" = ["web"]
+
+[service.greeter]
+ident = "acme/greeter"
+roles = ["web"]
+"""
+
+
+@pytest.fixture
+def old_laptop(lab, ann):
+    return OldLaptop(lab, build_released("251fe427"), ann.home)
+
+
+def read_status(lab, host, subject):
+    return json.loads(lab.run(host, f"stead {subject} status --json").stdout)
+
+
+def read_builds(lab, hosts):
+    return {read_status(lab, host, "sup")["build"] for host in hosts}
+
+
+def read_pids(lab, hosts):
+    return {
+        (host, row["service"]): row["pid"]
+        for host in hosts
+        for row in read_status(lab, host, "svc")
+    }
+
+
+def scan(lab, hosts):
+    return {host: list_responding_ports(lab, host) for host in hosts}
+
+
+def test_an_upgraded_fleet_keeps_its_processes_and_its_open_ports(lab, ann, old_laptop):
+    first, second = hosts = lab.boot(2)
+    ann.folder = old_laptop.create("greeter").folder
+    (ann.folder / "stead.toml").unlink()
+    (ann.folder / "fleet.toml").write_text(FLEET_FILE.format(first=first, second=second))
+    root = f"--root={ann.home / 'root'}"
+    old_laptop.run("origin", "key", "generate", "acme", root)
+    key = old_laptop.run("origin", "key", "export", "acme", root).stdout
+    (ann.folder / "acme.pub").write_text(key)
+    old_laptop.run("pkg", "build", ".", "--origin=acme", "--format=stead", root)
+    old_laptop.run("apply", "fleet.toml", "--yes", "--wait=0")
+    (archive,) = ann.folder.glob("results/*.hart")
+    old_laptop.run("pkg", "upload", str(archive), "--channel=stable", root)
+    old_laptop.run("apply", "fleet.toml", "--yes")
+    builds, pids, ports = read_builds(lab, hosts), read_pids(lab, hosts), scan(lab, hosts)
+    assert ports[first] >= {DEPOT_PORT, APPLICATION_PORT}
+
+    with lab.send_requests(second, f"{DOMAIN}:{APPLICATION_PORT}", secure=False) as responses:
+        ann.run("apply", "--yes")
+        ann.run("apply", "--dry-run")
+        ann.run("fleet", "status", "--check")
+    assert set(responses) == {"one fine"}
+    assert read_builds(lab, hosts).isdisjoint(builds)
+    assert read_pids(lab, hosts) == pids
+    assert scan(lab, hosts) == ports
+
+
+def test_an_upgraded_project_keeps_its_processes_and_its_open_ports(lab, ann, old_laptop):
+    hosts = lab.boot(2)
+    lab.point_dns(DOMAIN, *hosts)
+    ann.folder = old_laptop.create("greeter", 'healthy-for = "1s"\n').folder
+    old_laptop.run(
+        "up", *format_host_options(hosts), f"--domain={DOMAIN}", "--database=postgresql", "--yes"
+    )
+    old_laptop.commit()
+    builds, pids, ports = read_builds(lab, hosts), read_pids(lab, hosts), scan(lab, hosts)
+
+    with lab.send_requests(hosts[1], DOMAIN) as responses:
+        ann.run("up", "--yes")
+        ann.run("status")
+    assert set(responses) == {"one fine"}
+    assert read_builds(lab, hosts).isdisjoint(builds)
+    assert read_pids(lab, hosts) == pids
+    assert scan(lab, hosts) == ports
