@@ -25,6 +25,7 @@ from stead.fleet.secrets.former_readers import describe_readers
 from stead.fleet.secrets.inputs import GroupAccess, Inputs
 from stead.fleet.secrets.instance_readers import list_entitled_instances, list_managed_readers
 from stead.fleet.steps import Step
+from stead.fleet.takeover import list_running
 from steadlib.errors import ConflictError, UnavailableError, UsageError
 from steadlib.listing import summarize_names
 from steadlib.spelling import did_you_mean
@@ -167,6 +168,8 @@ def list_diverged(inputs: Inputs, replaced: Mapping[str, frozenset[str]]) -> Ite
 
     `replaced` has the keys that get another value in this command, by group.
     """
+    if list_running(inputs.fleet, inputs.state):
+        return  # The takeover compares the values, and the plan that follows it has the result.
     for name, secret in inputs.fleet.secrets.items():
         stamps = {
             str(key): facts.stamp

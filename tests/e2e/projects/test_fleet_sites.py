@@ -158,6 +158,7 @@ def test_a_project_becomes_a_fleet_and_gets_two_standbys(lab, ann):
     with writing(lab, first) as (stored, failures):
         ann.run("apply", "--yes")
     assert not failures
+    assert "--rotate" not in ann.all_output
     assert lab.run(first, read_state).stdout == before
     ann.commit()
     ann.run("apply", "--dry-run")

@@ -4,6 +4,7 @@ import sys
 import tomllib
 
 import pytest
+from msgspec.structs import replace
 
 from stead.fleet.fleet_file import parse_fleet_file
 from stead.fleet.placement import HostSetup, build_declaration
@@ -97,6 +98,17 @@ def test_a_declared_key_is_in_use_before_any_configuration_refers_to_it():
     secrets = {WEB: {"password": stored("a", is_used=False)}}
     (store,) = plan(write_file(SHARED), secrets, before=write_file()).unused_values
     assert isinstance(store.value, CopiedValue)
+
+
+@pytest.mark.parametrize(("revision", "warning_count"), [(0, 0), (1, 1)])
+def test_keys_that_were_set_separately_are_drift_only_after_a_takeover(revision, warning_count):
+    secrets = {DB: {"password": stored("b")}, WEB: {"password": stored("a", stamp=2)}}
+    inputs = build_inputs(write_file(SHARED), secrets)
+    state = inputs.state
+    state.facts.groups[WEB] = replace(state.facts.groups[WEB], members=["a"])
+    state = RingState(replace(state.fleet, revision=revision), state.facts, state.members)
+    fleet = replace(inputs.fleet, plans={"web": None})
+    assert len(plan_secrets(replace(inputs, fleet=fleet, state=state)).drift) == warning_count
 
 
 def plan_loss(secrets, text, **options):
