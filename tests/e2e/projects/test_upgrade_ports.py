@@ -1,4 +1,4 @@
-"""An upgrade from the last release whose fleets had open ports restarts and closes nothing."""
+"""An upgrade from the last release with open ports restarts no application and closes no port."""
 
 import json
 
@@ -12,6 +12,7 @@ from tests.support.release_builds import build_released
 pytestmark = [pytest.mark.slow, pytest.mark.network, pytest.mark.cold, pytest.mark.timeout(1400)]
 DOMAIN = "greeter.test"
 DEPOT_PORT, APPLICATION_PORT = 9636, 8000
+BUNDLED_SERVICES = ("web-server", "private-network")  # An upgrade replaces these without downtime.
 FLEET_FILE = """\
 [fleet]
 name = "prod"
@@ -45,6 +46,7 @@ def read_pids(lab, hosts):
         (host, row["service"]): row["pid"]
         for host in hosts
         for row in read_status(lab, host, "svc")
+        if row["service"] not in BUNDLED_SERVICES
     }
 
 
@@ -88,11 +90,16 @@ def test_an_upgraded_project_keeps_its_processes_and_its_open_ports(lab, ann, ol
     )
     old_laptop.commit()
     builds, pids, ports = read_builds(lab, hosts), read_pids(lab, hosts), scan(lab, hosts)
+    assert pids[hosts[0], "greeter-postgresql"]
 
     with lab.send_requests(hosts[1], DOMAIN) as responses:
-        ann.run("up", "--yes")
+        ann.run("host", "add", hosts[0], "--yes")  # This upgrades the hosts without a build.
+        assert read_builds(lab, hosts).isdisjoint(builds)
+        assert read_pids(lab, hosts) == pids
+        assert scan(lab, hosts) == ports
+        ann.run("up", "--yes")  # This rolls out the first build of the new version.
         ann.run("status")
     assert set(responses) == {"one fine"}
-    assert read_builds(lab, hosts).isdisjoint(builds)
-    assert read_pids(lab, hosts) == pids
+    replaced = {service for (_, service), _ in read_pids(lab, hosts).items() - pids.items()}
+    assert replaced <= {"greeter"}
     assert scan(lab, hosts) == ports
