@@ -31,6 +31,7 @@ stead.project.backups -> stead.hosts.backups: backup_catalog backup_location log
 stead.project.bundles -> stead.hosts.bundles: build_host=builds builds sources upload
 stead.project.database -> stead.hosts: pause
 stead.project.database -> stead.hosts.database: importing relay sql_script tunnel
+stead.project.restoring -> stead.hosts.backups: choice
 stead.project.ssh_transport -> stead.hosts: connection old_agent ssh ssh_arguments
 stead.project.steps -> stead.hosts: install local_image reboot ring_addresses
 stead.project.steps -> stead.project.health: health=inside

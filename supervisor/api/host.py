@@ -43,7 +43,7 @@ class Host(HostResources):
     lifecycle: InstanceLifecycle  # Follows the lifecycle of the cloud instance.
     rollout_driver: RolloutDriver  # Carries out this host's part in rollouts.
     remote: RemoteControl  # Sends and receives commands between hosts.
-    data_guard: DataGuard = field(default_factory=DataGuard)  # A feature may replace it.
+    data_guard: DataGuard = field(default_factory=DataGuard)  # Admits each start of a service.
     parts: HostParts = field(default_factory=HostParts)  # The background components.
     # The errors of unreadable spec files, by service name.
     spec_errors: dict[str, str] = field(default_factory=dict)
@@ -55,6 +55,9 @@ class Host(HostResources):
     @property
     def census(self) -> Census:
         return self.sync.census
+
+    def use_data_guard(self, guard: DataGuard) -> None:
+        self.data_guard = guard
 
     def set_unhealthy_targets(self, targets: frozenset[tuple[str, str]]) -> bool:
         """Record the load balancer targets that other hosts report as unhealthy.

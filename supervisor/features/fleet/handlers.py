@@ -26,6 +26,7 @@ from supervisor.features.fleet import (  # noqa: F401
     publisher,
 )
 from supervisor.features.fleet.checker import Checker
+from supervisor.features.fleet.core.data_reports import DataStatus
 from supervisor.features.fleet.core.document import FORMAT
 from supervisor.features.fleet.core.group_status import (
     build_group_status,
@@ -33,7 +34,7 @@ from supervisor.features.fleet.core.group_status import (
     summarize_problems,
 )
 from supervisor.features.fleet.core.outcome import Finding, Kind
-from supervisor.features.fleet.data import handlers as data_handlers  # noqa: F401
+from supervisor.features.fleet.data import handlers  # noqa: F401 (This registers them.)
 from supervisor.features.fleet.data.keeper import DataKeeper
 from supervisor.features.fleet.fleet_view import FleetView, read_replaceable
 from supervisor.features.fleet.messages import (
@@ -53,6 +54,10 @@ from supervisor.model.spec.spec import ServiceGroup
 RECHECK_S: Final = 1.0
 
 
+def list_data_statuses(view: FleetView) -> list[DataStatus]:
+    return view.host.parts[DataKeeper].list_statuses() if view.declaration.services else []
+
+
 def build_state(host: Host, say: ProgressCallback = ignore) -> FleetState:
     view = FleetView(host, read_replaceable(host, say))
     return FleetState(
@@ -64,7 +69,7 @@ def build_state(host: Host, say: ProgressCallback = ignore) -> FleetState:
         format=FORMAT,
         findings=drift.list_group_findings(view),
         open_changes=view.list_open_changes(),
-        data=host.parts[DataKeeper].list_statuses(),
+        data=list_data_statuses(view),
     )
 
 
@@ -108,7 +113,7 @@ async def build_status(view: FleetView, problems: Sequence[Finding]) -> FleetSta
     ]
     findings += await depot_checks.list_findings(view)
     findings += summarize_problems(problems)
-    data = host.parts[DataKeeper].list_statuses()
+    data = list_data_statuses(view)
     findings += [Finding(Kind.NOTICE, item.problem, item.service) for item in data if item.problem]
     groups = [
         build_group_status(name, declaration, hosts, census, findings)

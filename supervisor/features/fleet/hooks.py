@@ -25,7 +25,8 @@ class Hooks(FeatureHooks):
         host.lifecycle.use_roles(converger)
         host.rollouts.use_declared(converger.declared)
         host.firewall.reserve_for_members(partial(read_member_ports, host))
-        keeper = host.data_guard = DataKeeper(host)
+        keeper = DataKeeper(host)
+        host.use_data_guard(keeper)
         yield converger
         yield keeper
         yield FleetElectors(host)

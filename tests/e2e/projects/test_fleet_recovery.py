@@ -3,9 +3,9 @@
 import pytest
 
 from hart.toml import dumps
-from tests.e2e.projects.test_fleet_sites import NOTES, SHOP, create_repository, writing
 from tests.support.lab.fleet_tutorial import BACKUP, follow, list_hosts
 from tests.support.lab.laptop import Exit
+from tests.support.lab.two_sites import NOTES, SHOP, create_repository, writing
 from tests.support.waiting import until
 
 pytestmark = [pytest.mark.slow, pytest.mark.network, pytest.mark.timeout(2400)]

@@ -153,9 +153,16 @@ class RingView:
 
     @property
     def has_several_hosts(self) -> bool:
-        """Whether the file allows more than one instance. Any number can claim a role's table."""
+        """Whether the file allows more than one instance.
+
+        Any number of hosts can claim a role. An Auto Scaling group of one host also has two
+        instances while it replaces that host, but they must not both serve.
+        """
         roles = set(self.declared.roles if self.declared else ())
         count = sum(not roles.isdisjoint(host.roles) for host in self.declaration.hosts.values())
+        if roles and roles.isdisjoint(self.declaration.roles):
+            holders = {member_id for member_id, _ in self.iter_holdings()} | {self.own_id}
+            count = max(count, sum(map(self.is_assigned, holders)))
         for role in roles.intersection(self.declaration.roles):
             aws = self.declaration.roles[role].get("aws")
             is_single = isinstance(aws, dict) and aws.get("hosts") == 1 and "scale_cpu" not in aws

@@ -9,9 +9,13 @@ import pytest
 from msgspec.structs import replace
 
 from stead.hosts.backups.backup_catalog import Snapshot, choose_expired
-from stead.hosts.backups.newest_backup import Lineage, choose_backup, format_listing
-from stead.project.backups.lineage import (
+from stead.hosts.backups.newest_backup import (
     LISTED_BACKUPS_MAX,
+    Lineage,
+    choose_backup,
+    format_listing,
+)
+from stead.project.backups.lineage import (
     LastDeployment,
     RestoreAction,
     choose_restore_action,
