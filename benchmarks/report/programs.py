@@ -78,6 +78,7 @@ PROGRAMS: Final = {
     "set": Program("`stead set --from`", "benchmarks/set_variables.py", long=True),
     "apply": Program("`stead apply`", "benchmarks/fleet_apply.py", long=True),
     "fleet-sites": Program("Sites in a fleet", "benchmarks/fleet_sites.py", long=True),
+    "fleet-data": Program("Data in a fleet", "benchmarks/fleet_data.py", long=True),
     "bundle": Program("Host bundle with cold caches", "benchmarks/bundle.py", long=True),
     "log-archive": Program(
         "Log archive of PostgreSQL", "benchmarks/restore/log_archive.py", long=True

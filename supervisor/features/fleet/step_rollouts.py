@@ -298,7 +298,8 @@ class StepRollouts:
     def _choose_policy(self, spec: ServiceSpec | None) -> Policy:
         data = self._view.declaration.data.get(self._group.service, DeclaredData())
         if spec is not None and data.must_replace(self._find_good_release()):
-            # No member can start until all have stopped, and one has converted the data.
+            # In a major upgrade of PostgreSQL, no member can start until all have stopped, and
+            # one has converted the data.
             return replace(
                 Policy().as_single_batch(),
                 min_healthy_s=spec.policy.min_healthy_s,

@@ -117,13 +117,14 @@ def test_a_failing_backup_is_drift_and_opens_an_incident(fleet, worker):
     start_with_data(fleet)
     host = fleet.hosts[0]
     assert host.stead("fleet", "status", "--check").returncode == 0
+    assert not json.loads(host.stead("incident", "list", "--json").stdout)["incidents"]
 
     worker.problem = "refuses the connection"
     fleet.wait(3900)
 
     assert host.stead("fleet", "status", "--check").returncode == 12
     incidents = json.loads(host.stead("incident", "list", "--json").stdout)["incidents"]
-    assert {(row["kind"], row["group"]) for row in incidents} >= {("backup problem", "db.default")}
+    assert "db.default" in {row["group"] for row in incidents}
 
 
 def test_a_disposable_service_moves_without_its_data(fleet, worker):

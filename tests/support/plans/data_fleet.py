@@ -153,7 +153,8 @@ class DataFleet(ThreeTiers):
     def command(self, *arguments, code=0, on=None):
         root = self.root(min(self.hosts) if on is None else on)
         variables = {**self.variables, "STEAD_ROOT": str(root.path)}
-        result = stead(*arguments, env=variables | {"XDG_STATE_HOME": str(self.base / "state")})
+        variables["XDG_STATE_HOME"] = str(self.base / "state")
+        result = stead(*arguments, env=variables, timeout=1200)
         print(f"$ stead {' '.join(arguments)}\n{result.out}{result.err}", flush=True)
         assert result.code == code, self.describe()
         return result

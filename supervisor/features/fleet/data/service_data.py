@@ -31,6 +31,7 @@ from supervisor.features.fleet.core.data_reports import (
     choose_next_number,
 )
 from supervisor.features.fleet.core.data_states import SQL_SERVERS, Situation, Verdict, decide
+from supervisor.features.fleet.core.releases import is_bundled
 from supervisor.features.fleet.data import observer
 from supervisor.features.fleet.data.backups import ServiceBackups, find_login, read_location
 from supervisor.features.fleet.data.handover import Handover
@@ -143,6 +144,8 @@ class ServiceData:
         service, release = self.service, self._get_release()
         if service is None or release is None or view.settings.is_disposable:
             return None
+        if is_bundled(service.spec.ident):
+            return None  # The reverse proxy's files are copies of the ring's certificates.
         seen = observer.observe(
             view, service, *release, has_found_no_backup=self._has_found_no_backup
         )
