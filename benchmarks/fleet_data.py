@@ -107,7 +107,7 @@ def restore_with_peers(fleet: DataFleet) -> float:
     (directory := target / "pgdata").mkdir(mode=0o700, parents=True)
     started_at = time.monotonic()
     open_repository(fleet, "uploads").run("restore", "latest", f"--target={target}/files")
-    with subprocess.Popen(["tar", "-xC", directory], stdin=subprocess.PIPE) as tar:
+    with subprocess.Popen(["tar", "-xoC", directory], stdin=subprocess.PIPE) as tar:
         log.restic.run("dump", recovery.base.data_id, "/base.tar", stdout=tar.stdin)
     for piece in recovery.pieces:
         log.restic.run("restore", piece.id, f"--target={target}/log")

@@ -35,7 +35,7 @@ def imply_databases(inputs: Inputs, clients: Sequence[Client]) -> Iterator[Impli
         yield from _imply_server(inputs, server, own_clients)
     for name, service in inputs.fleet.services.items():
         if service.spec.topology is Topology.LEADER and is_server(inputs, name, POSTGRESQL):
-            yield _imply_replication(inputs, name)
+            yield from _imply_replication(inputs, name)
 
 
 def refuse_early_standbys(inputs: Inputs) -> None:
@@ -228,13 +228,15 @@ def _imply_access(inputs: Inputs, server: str, clients: Sequence[Client]) -> Ite
         yield inputs.offer(server, {(settings.listen_key,): settings.all_interfaces_value})
 
 
-def _imply_replication(inputs: Inputs, server: str) -> Implied:
+def _imply_replication(inputs: Inputs, server: str) -> Iterator[Implied]:
     """Generate the password of a PostgreSQL with a leader, unless it already runs without one."""
     if inputs.is_chosen(server, (REPLICATION_KEY,)) or not inputs.can_read_secrets(server):
-        return Implied()
+        return
     spec = inputs.state.get_group(inputs.get_group(server)).spec
     was_standalone = spec is not None and parse_spec(spec).topology is not Topology.LEADER
     has_password = inputs.read_stored(server, (REPLICATION_KEY,)) is not None
     if not (inputs.get_choices(server).is_provided or has_password or was_standalone):
-        return Implied()
-    return inputs.generate(f"{server}_replication", [inputs.build_key(server, REPLICATION_KEY)])
+        return
+    settings = BACKING_SERVICES[POSTGRESQL]  # The standbys connect even if no service does.
+    yield inputs.offer(server, {(settings.listen_key,): settings.all_interfaces_value})
+    yield inputs.generate(f"{server}_replication", [inputs.build_key(server, REPLICATION_KEY)])

@@ -41,8 +41,8 @@ def test_the_repository_and_the_backup_key_rebuild_a_fleet_on_new_hosts(lab, ann
         ann.run("restore", "--service=postgresql", "--at=latest", "--yes")
         stored_count = len(stored)
         until("orders are stored again", lambda: len(stored) > stored_count + 100)
-        ann.run("backup")
         saved = set(stored[stored_count:])
+        ann.run("backup")
         lab.power_off()
 
     bob = ann.clone("bob")
