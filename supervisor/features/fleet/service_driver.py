@@ -49,6 +49,8 @@ from supervisor.service.manager import reconcile_all
 
 
 class ServiceDriver:
+    """The driver of one service. The host calls `step` repeatedly."""
+
     def __init__(self, host: Host, name: str, memory: MemoryFile) -> None:
         self._host, self._name, self._memory = host, name, memory
         self._installation: Installation | None = None
@@ -85,6 +87,7 @@ class ServiceDriver:
         return replace(status, version=record.pin, job_release=job_release)
 
     def end_tasks(self, *, except_for: Action = Action.NONE) -> None:
+        """Cancel the background installation and the wait for clients, unless still needed."""
         if self._installation is not None and except_for is not Action.LOAD:
             self._installation.cancel()
             self._installation = None
@@ -93,6 +96,7 @@ class ServiceDriver:
             self._withdrawal = None
 
     def _update_memory(self, view: FleetView, *, is_assigned: bool) -> None:
+        """Forget a service that is gone, or note that the present revision assigns it."""
         managed = self._managed
         if managed is None:
             return
@@ -132,6 +136,7 @@ class ServiceDriver:
                 return None
             case Action.DISOWN:
                 assert self._managed is not None
+                # No revision has the empty ID in its ancestry, so none can unload the service.
                 self._memory.save_service(self._name, replace(self._managed, assigned_in=b""))
                 return None
             case Action.REWRITE:
@@ -147,6 +152,7 @@ class ServiceDriver:
                 assert_never(action)
 
     def _load(self, view: FleetView, assigned: Collection[str]) -> FleetService | None:
+        """Load the service, or return what it waits for: its package or another service."""
         good = view.states.find_good_service(self._name)
         assert good is not None
         if not view.states.may_run_spec(good.group, good.spec):
@@ -163,6 +169,7 @@ class ServiceDriver:
         for name in (*spec.after, *spec.requires_ready):
             if name in assigned and name not in self._host.services:
                 return build_pending(f"waiting for {name} to be loaded")
+        # These removed services must stop first, because a new one needs their ports.
         for name in view.content.replaced_services:
             replaced = self._host.services.get(name)
             is_leaving = name in self._memory.current.services and name not in assigned
@@ -174,19 +181,24 @@ class ServiceDriver:
         return None
 
     def _rewrite(self, view: FleetView) -> None:
+        """Give a service that has never started its group's good spec and configuration."""
         good, service = view.states.find_good_service(self._name), self._host.services[self._name]
         assert good is not None
-        state = RolloutTarget(None, good.state.config, good.state.config_hash)
+        state = RolloutTarget(
+            release=None, config=good.state.config, config_hash=good.state.config_hash
+        )
         reason = f"{state} is the desired state of {good.group}"
         self._host.rollouts.declared.switch(service, good.group, state, reason)
 
     def _watch_start(self, view: FleetView) -> FleetService | None:
+        """Return the status of a first start, and note in the memory when it has succeeded."""
         service, managed = self._host.services.get(self._name), self._managed
         if service is None or managed is None:
             return None
         spec = service.spec
         if lacks_permit(self._host.ring, str(spec.service_group)) and spec.should_run:
             return NO_PERMIT
+        # Once the step has decided the state to start in, the service tries again at once.
         if self._was_awaiting_step and not service_observer.is_awaiting_step(
             view, spec.service_group
         ):
@@ -222,10 +234,11 @@ class ServiceDriver:
         return build_status(Convergence.FAILED, redact_reason(service, member.decision.reason))
 
     def _unload(self, view: FleetView) -> FleetService | None:
+        """Unload the service once its clients have left, or at once if its port is needed."""
         service = self._host.services.get(self._name)
         if service is not None and self._name not in view.content.replaced_services:
             self._withdrawal = self._withdrawal or Withdrawal(service)
-            is_moving = service_observer.is_moving(view, self._name)
+            is_moving = service_observer.has_other_hosts(view, self._name)
             if not self._withdrawal.is_complete(view.declaration.services, is_moving=is_moving):
                 return None
         self._log("is no longer declared for this host; its data and logs are kept")

@@ -1,13 +1,32 @@
-"""Observe one service of this host, for the state table in core/service_states.py.
+"""Compare one service of this host with the fleet's declaration, and return the result as flags.
+
+core/service_states.py turns the flags into an action. The first row that applies decides:
+
+    The service is        Flags                                 The host
+    still unloading       is_unloading                          waits
+    assigned, not loaded  is_due                                loads it, and otherwise waits
+    assigned and loaded   not was_managed or not is_untouched   adopts it if has_expected_spec
+                          is_outdated_before_start              gives it the group's good state
+                          is_stray                              unloads it
+                          is_behind                             waits for it to catch up
+                          not has_expected_spec                 reports a failure
+                          is_stopped/started_by_hand            only reports that
+                          is_starting                           watches its start
+    loaded, not assigned  not was_managed                       ignores it
+                          not is_removed or not is_untouched    keeps it, and tells the operator
+                          is_retained or lacks_successor        keeps it for now
+                          otherwise                             unloads it
 
 - A service is *assigned* if the host has one of its roles, and *managed* if the host has loaded or
   adopted it for the declaration. It is *untouched* if no operator has changed its settings since.
-- A rollout *pins* a service to a version of its group's configuration, which includes a spec.
-- A group's *good* state is the release and the version with which a new member starts.
-- A *step* is the rollout with which an edit of the fleet file reaches a group. It is *due* once the
-  groups that must change first have done so. A *mark* in the group's rollout document shows that a
-  step has begun there.
-- A removed service is *retained* until all steps of its edit have succeeded.
+- A group's configuration has numbered versions, each of which includes a spec. A rollout *pins* a
+  service to one. The group's *good* state is the release and version that a new member gets.
+- An edit of the fleet file reaches each group through a *step*, a rollout that has its *turn* once
+  the groups that must change first have done so. A removed service is *retained* until all steps
+  have succeeded.
+
+`view.content` is the published revision, and `view.states` looks up the groups' states and specs.
+`service.records.current` has a service's `pin` and its `choice` of a release on this host.
 """
 
 from __future__ import annotations
@@ -46,21 +65,38 @@ def observe_service(
         )
     is_untouched = managed is not None and ownership.is_untouched(managed, spec)
     if not is_assigned:
+        # Only a revision that builds on one that assigned the service here removes it on purpose.
+        # An older or concurrent revision merely does not know about it.
+        is_removed = managed is not None and ownership.may_unload(managed, view.content)
         return Observation(
             is_loaded=True,
             was_managed=managed is not None,
             is_untouched=is_untouched,
             is_retained=name in view.list_retained(),
-            is_removed=managed is not None and ownership.may_unload(managed, view.content),
+            is_removed=is_removed,
             lacks_successor=managed is not None and _lacks_successor(view, spec),
         )
+    return _observe_assigned(view, spec, managed, is_untouched=is_untouched)
+
+
+def _observe_assigned(
+    view: FleetView, spec: ServiceSpec, managed: Managed | None, *, is_untouched: bool
+) -> Observation:
+    """Observe a service that is loaded and assigned, by comparing three specs.
+
+    `spec` is what the host has loaded, with any changes by an operator. `managed.spec` is the text
+    that the fleet last gave the host. `expected` is the text that the host should have now.
+    """
     expected = find_expected_spec(view, spec)
+    # This comparison ignores whether the service is up or down, which has its own flags.
     has_expected_spec = expected is not None and ownership.has_settings(spec, parse_spec(expected))
     should_run = parse_spec(managed.spec).should_run if managed is not None else spec.should_run
+    # Both of these texts come from the file, so a change between up and down counts too.
     has_old_spec = managed is not None and not is_same_spec(managed.spec, expected)
     # No rollout switches a service that has never started, so the host has to update it itself.
     is_outdated = _has_never_started(view, spec) and (has_old_spec or _has_other_pin(view, spec))
-    is_behind = _is_behind(view, spec)
+    has_missed_rollout = _has_missed_rollout(view, spec)
+    is_spec_unknown = expected is None  # The host must also wait until it knows what to run.
     return Observation(
         is_assigned=True,
         is_loaded=True,
@@ -68,8 +104,8 @@ def observe_service(
         is_untouched=is_untouched,
         has_expected_spec=has_expected_spec,
         is_outdated_before_start=is_outdated,
-        is_stray=is_behind and _is_stray(view, spec),
-        is_behind=is_behind or expected is None,
+        is_stray=has_missed_rollout and _is_stray(view, spec),
+        is_behind=has_missed_rollout or is_spec_unknown,
         is_starting=managed is not None and managed.is_starting,
         is_stopped_by_hand=should_run and not spec.should_run,
         is_started_by_hand=spec.should_run and not should_run,
@@ -77,12 +113,12 @@ def observe_service(
 
 
 def find_expected_spec(view: FleetView, spec: ServiceSpec) -> str | None:
-    """Return the spec that belongs to a service's version of the configuration, if it is known."""
+    """Return the spec of a service's pinned version, or else its group's good spec, or None."""
     service = view.host.services.get(spec.name)
     record = service.records.current if service is not None else None
     if record is not None and record.pin is not None and not _has_never_started(view, spec):
-        state = RolloutTarget(None, record.pin, record.pin_hash)
-        if (expected := view.states.find_spec(spec.service_group, state)) is not None:
+        pinned = RolloutTarget(release=None, config=record.pin, config_hash=record.pin_hash)
+        if (expected := view.states.find_spec(spec.service_group, pinned)) is not None:
             return expected
     good = view.states.find_good_service(spec.name)
     return good.spec if good is not None else None
@@ -103,17 +139,20 @@ def _has_other_pin(view: FleetView, spec: ServiceSpec) -> bool:
 
 
 def is_due(view: FleetView, name: str) -> bool:
-    """Return whether a host may load a service, because its group's state will not change first."""
+    """Return whether this host should load an assigned service now.
+
+    It waits while a step is about to give the group another state to start in.
+    """
     if (good := view.states.find_good_service(name)) is None:
         return False
     declared = view.declaration.services.get(name)
     group = declared.parse().service_group if declared is not None else good.group
     if group != good.group and _has_unfinished_step(view, group):
-        return False  # The service is moving to another group, and would start in the former one.
+        return False  # The file has changed its `group`, and it would start in the former one.
     if not is_awaiting_step(view, group):
         return True
     # In a locked ring, a host may get its permit only after it has loaded the service.
-    return lacks_permit(view.host.ring, str(group)) and _is_step_due(view, group)
+    return lacks_permit(view.host.ring, str(group)) and _has_turn(view, group)
 
 
 def is_awaiting_step(view: FleetView, group: ServiceGroup) -> bool:
@@ -124,7 +163,7 @@ def is_awaiting_step(view: FleetView, group: ServiceGroup) -> bool:
     if progress.state is not StepState.WAITING:
         return False
     # The members of a new group can become known before the rollout with which they have started.
-    return progress.step.is_addition or (not view.list_members(group) and _is_step_due(view, group))
+    return progress.step.is_addition or (not view.list_members(group) and _has_turn(view, group))
 
 
 def is_about_to_change(view: FleetView, group: ServiceGroup) -> bool:
@@ -141,18 +180,19 @@ def _has_unfinished_step(view: FleetView, group: ServiceGroup) -> bool:
     return progress is not None and progress.state in (StepState.WAITING, StepState.RUNNING)
 
 
-def _is_step_due(view: FleetView, group: ServiceGroup) -> bool:
+def _has_turn(view: FleetView, group: ServiceGroup) -> bool:
+    """Return whether a group's step may begin now."""
     change, _ = view.find_step(str(group)) or (None, None)
     return change is not None and change.list_moves().get(str(group)) is Move.BEGIN
 
 
-def _is_behind(view: FleetView, spec: ServiceSpec) -> bool:
+def _has_missed_rollout(view: FleetView, spec: ServiceSpec) -> bool:
     """Return whether the group's last rollout has ended without this host, as when it was off."""
     host = view.host
     good, service = view.states.find_good_service(spec.name), host.services.get(spec.name)
     rollout = host.rollouts.get_rollout(good.group) if good is not None else None
     if good is None or service is None or rollout is None or rollout.mark is None:
-        return False  # There is no step that it could have missed.
+        return False  # Every step leaves a `mark` in its rollout, so none can have been missed.
     groups = (good.group, spec.service_group)
     if any(host.rollout_driver.get_role(group) is not RolloutRole.NONE for group in groups):
         return False  # A rollout is still open.
@@ -167,7 +207,10 @@ def _is_behind(view: FleetView, spec: ServiceSpec) -> bool:
 
 
 def _is_stray(view: FleetView, spec: ServiceSpec) -> bool:
-    """Return whether a service is in neither its declared group nor one that is moving there."""
+    """Return whether a service is in a group from which no step will take it.
+
+    If the file has changed a service's `group`, `moves` has its former one, which does not count.
+    """
     if (declared := view.declaration.services.get(spec.name)) is None:
         return False
     group = declared.parse().service_group
@@ -178,14 +221,14 @@ def _is_stray(view: FleetView, spec: ServiceSpec) -> bool:
 
 
 def _lacks_successor(view: FleetView, spec: ServiceSpec) -> bool:
-    """Return whether a service is moving to other hosts, none of which runs it yet."""
-    if not spec.should_run or spec.is_job or not is_moving(view, spec.name):
+    """Return whether other hosts are to take over a service, but none of them runs it yet."""
+    if not spec.should_run or spec.is_job or not has_other_hosts(view, spec.name):
         return False
     return all(
         status.state is not Convergence.CONVERGED for status in view.list_statuses(spec.name)
     )
 
 
-def is_moving(view: FleetView, name: str) -> bool:
+def has_other_hosts(view: FleetView, name: str) -> bool:
     """Return whether other hosts are to run a service that this host loses."""
     return bool(view.list_assigned(name)) or ownership.expects_hosts(name, view.content)
