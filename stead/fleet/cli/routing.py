@@ -1,11 +1,23 @@
-"""Send a command's requests to the selected fleet's supervisors or depot."""
+"""Send a command's requests to the selected fleet's supervisors or depot.
+
+The user selects a fleet with `--env`, or by running the command beside fleet.toml. The file's
+[hosts] decide the *destination*:
+
+    Destination    [hosts]            Requests go
+    SSH_HOSTS      root@web1, ...     over SSH to one of these hosts
+    THIS_MACHINE   only localhost     to the supervisor that `stead apply` has started here
+    SUPERVISOR     web1, ...          to STEAD_SUP_URL, or else to this machine's own supervisor
+
+`--on HOST` is the global option that runs a command on one host of the ring, or on `all` of them.
+`Ring(root=None)` is a client for the supervisor that this option and the variables select.
+"""
 
 from __future__ import annotations
 
 import os
 from collections.abc import Iterator, Sequence
 from contextlib import contextmanager
-from typing import assert_never
+from typing import Final, assert_never
 
 import click
 
@@ -19,12 +31,20 @@ from steadlib.cli.console import say
 from steadlib.errors import ConflictError, NotFoundError, UnavailableError
 from supervisor.features.fleet.messages import FleetState, GetFleet
 
+NO_DEPOT_URL: Final = "-"  # A placeholder that matches no real server.
+
 
 @contextmanager
 def connect_supervisors(
     fleet: FleetFile, path: str, arguments: Sequence[str], host: str, *, is_per_host: bool
 ) -> Iterator[list[str]]:
-    """Direct the requests of a command to the fleet, and yield the options to put before it."""
+    """Direct the requests of a command to the fleet, and yield the options to put before it.
+
+    For `stead --on web1 svc stop shop`, `path` is "svc stop", `arguments` is ["shop"], `host` is
+    "web1", and the result is ["--on", "web1"]. `is_per_host` says that the command concerns one
+    host, not the whole ring. With SSH hosts, `stead svc status` thus becomes `stead --on all svc
+    status`.
+    """
     destination = choose_destination(fleet)
     match destination:
         case Destination.SSH_HOSTS:
@@ -32,8 +52,8 @@ def connect_supervisors(
 
             with commands.relay_requests(
                 fleet, path, arguments, host, is_per_host=is_per_host
-            ) as on:
-                yield [*on, *(["--on", host] if host else [])]
+            ) as default_options:
+                yield [*default_options, *(["--on", host] if host else [])]
         case Destination.THIS_MACHINE:
             use_local_supervisor(fleet)
             yield []  # It has only one host.
@@ -44,6 +64,11 @@ def connect_supervisors(
 
 
 def use_local_supervisor(fleet: FleetFile) -> None:
+    """Point all later requests of this process at the fleet's supervisor on this machine.
+
+    This changes `os.environ`: it sets STEAD_ROOT, and removes the variables that name another
+    supervisor, such as STEAD_SUP_URL.
+    """
     from stead.fleet.local.machine import LocalMachine
 
     machine = LocalMachine(fleet)
@@ -57,9 +82,10 @@ def use_local_supervisor(fleet: FleetFile) -> None:
 
 
 def choose_remote_host(fleet: FleetFile, host: str) -> list[str]:
-    """Return the option for a fleet without SSH hosts, after checking that it is the right ring."""
-    ring = Ring(None)
-    with click.Context(click.Command(None)):  # A request reads `--on` from the running command.
+    """Check that the supervisor is in the fleet's ring, and return the `--on` option, if any."""
+    ring = Ring(root=None)
+    # `Ring.send` keeps `--on` in Click's context. No command runs yet, so it gets an empty one.
+    with click.Context(click.Command(name=None)):
         require_same_ring(fleet, ring.send(GetFleet()))
     say(f"using the fleet {fleet.name} from {fleet.source}")
     host = host or ring.remote_host
@@ -86,17 +112,24 @@ def fetch_fleet_state(fleet: FleetFile) -> FleetState:
             return connections.open_member(connections.contact).send(GetFleet())
     if destination is Destination.THIS_MACHINE:
         use_local_supervisor(fleet)
-    state = Ring(None).send(GetFleet())
+    state = Ring(root=None).send(GetFleet())
     require_same_ring(fleet, state)
     return state
 
 
 @contextmanager
 def connect_depot(fleet: FleetFile, *, is_explicit: bool) -> Iterator[None]:
-    """Make the fleet's depot the default. An explicit selector overrides another depot's URL."""
-    for name in DEPOT_VARIABLES if is_explicit else ():
-        if parse_server(os.environ.get(name, "")) != parse_server(fleet.depot_url or "-"):
-            os.environ.pop(name, None)
+    """Make the fleet's depot the default for the commands inside the `with` block.
+
+    `is_explicit` says that the user has named the fleet, with `--env` or STEAD_ENV. The fleet must
+    then have a depot, and a variable like STEAD_DEPOT_URL that names another one is removed from
+    `os.environ`.
+    """
+    if is_explicit:
+        fleet_server = parse_server(fleet.depot_url or NO_DEPOT_URL)
+        for name in DEPOT_VARIABLES:
+            if parse_server(os.environ.get(name, "")) != fleet_server:
+                os.environ.pop(name, None)
     with find_depot(fleet) as depot:
         if depot is None and is_explicit:
             raise NotFoundError(fleet.source, "has no depot", next="pass the depot's --url")
@@ -109,6 +142,7 @@ def connect_depot(fleet: FleetFile, *, is_explicit: bool) -> Iterator[None]:
 
 @contextmanager
 def find_depot(fleet: FleetFile) -> Iterator[DefaultDepot | None]:
+    """Yield the depot that the file names, or else the one that Stead runs for it, or None."""
     destination = choose_destination(fleet)
     if fleet.depot_url:
         say(f"using {fleet.depot_url} from {fleet.source}; to send your token, set STEAD_DEPOT_URL")
