@@ -3,7 +3,12 @@
 - A `[config]` table is the group's complete configuration, except for the keys in `[keep]`.
 - A group without a table keeps its configuration, except for the keys that an earlier file has set.
 - Each key of a `[secret]` table becomes a reference to the stored value.
-- The values that the file implies (see implied/) are added in either case.
+- The values that the file implies are added in either case. For example, a service's
+  `domains = ["shop.example"]` implies the key `web.domains` in its group's configuration.
+
+A group's *scope* records which keys the file owns, and its *draft* is its spec and configuration as
+the file would leave them. Its *facts* are what the ring stores now. Among them, `file_keys` are the
+keys that an earlier file has set.
 """
 
 from __future__ import annotations
@@ -30,6 +35,7 @@ def read_config(facts: GroupFacts) -> dict[str, object]:
 
 
 def build_reference(key: SecretKey) -> dict[str, str]:
+    """Return the table that stands for a secret's value in a configuration."""
     return {KEY: str(SecretReference(RING, f"{key.group}/{key.key}"))}
 
 
@@ -52,7 +58,8 @@ def build_scopes(fleet: FleetFile, state: RingState) -> dict[str, ConfigScope]:
         )
         for name in groups
     }
-    # A group whose service was loaded by hand stays declared until it has lost the file's keys.
+    # The file has stopped configuring a group whose service was loaded by hand. An empty scope
+    # keeps the group in the declaration, so that a rollout can still remove the file's former keys.
     before = state.fleet.declaration
     for name in before.config_scopes.keys() - groups:
         facts = state.get_group(name)
@@ -63,7 +70,7 @@ def build_scopes(fleet: FleetFile, state: RingState) -> dict[str, ConfigScope]:
 
 
 def build_drafts(fleet: FleetFile, state: RingState, notes: list[str]) -> dict[str, GroupDraft]:
-    """Return each group of the file, with its spec and its complete configuration."""
+    """Return the draft of each group of the file, and append any warnings to `notes`."""
     specs = {str(spec.service_group): spec for spec in fleet.desired.services.values()}
     scopes, tables = build_scopes(fleet, state), _build_tables(fleet, state, notes)
     drafts = {}
@@ -88,6 +95,7 @@ def build_drafts(fleet: FleetFile, state: RingState, notes: list[str]) -> dict[s
 
 
 def _nest(path: Sequence[str], value: object) -> dict[str, object]:
+    """Return a table with one value, such as {"a": {"b": 1}} for the path ("a", "b")."""
     name, *rest = path
     return {name: _nest(rest, value) if rest else value}
 
@@ -108,10 +116,12 @@ def _build_tables(
 def _warn_about_unknown_keys(name: str, state: RingState, table: dict[str, object]) -> list[str]:
     """Warn if an older version of Stead may have set the remaining keys from a deleted table."""
     scope = state.fleet.declaration.config_scopes.get(name)
-    plain = without_keys(table, [list(map(str, path)) for path in references(table)])
-    if scope is None or scope.has_table is not None or not plain:
+    plain_values = without_keys(table, [list(map(str, path)) for path in references(table)])
+    # `has_table` is True or False, or None if an older Stead has applied the last file.
+    is_table_unknown = scope is not None and scope.has_table is None
+    if not is_table_unknown or not plain_values:
         return []
-    keys = summarize_names([dotted([key]) for key in sorted(plain)])
+    keys = summarize_names([dotted([key]) for key in sorted(plain_values)])
     warning = (
         f"{name} keeps {keys}, because an older version of Stead did not record whether the file "
         f'has set them; next: to remove them, add an empty [config."{name}"] table'

@@ -36,6 +36,7 @@ def select_environment(top: Fields, environment: str) -> dict[str, Any]:
     roles = {role for host in hosts.table for role in hosts.texts(host)}
     document["hosts"] = {}
     document["role"] = {role: {} for role in sorted({*roles, *top.subtable("role").table})}
+    # The role `depot` is built in, and places the depot instead of a service, so it needs no table.
     document["role"].pop("depot", None)
     services = top.subtable("service")
     document["service"] = {

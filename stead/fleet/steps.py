@@ -24,15 +24,21 @@ FLEET_WAIT_S: Final = 600.0  # Hosts download packages, and then restart in turn
 
 
 class Step(Struct, frozen=True):
-    """One difference between the file and the ring, as the plan shows it."""
+    """One difference between the file and the ring, as the plan shows it.
+
+    In the line `+ start shop on web1: acme/shop`, the action is "start", the subject is "shop", and
+    the reason follows the colon.
+    """
 
     action: str
     subject: str
     reason: str
     hosts: tuple[str, ...] = ()
     changes: tuple[KeyChange, ...] = ()
-    undoes: str = ""  # The author of the change that this step overwrites.
-    undoes_manual_change: bool = False
+    # A user's name if the step overwrites that user's change, so that the plan can warn about it:
+    # "last applied by alice", or with `undoes_manual_change`, "overwrites the change by alice".
+    undoes: str = ""
+    undoes_manual_change: bool = False  # Whether that change was made by hand, not by an apply.
     is_removal: bool = False
     is_grant: bool = False  # Whether it trusts a host because of the name that the host reports.
     advice: str = ""  # What to do instead of confirming the step.

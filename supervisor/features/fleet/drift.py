@@ -3,9 +3,16 @@
 `stead fleet status`, the dashboard, the plan of `stead apply` and its wait all use this list. Each
 entry is a *finding*, such as `web.default: waiting for other groups to change`, of the kind QUEUED.
 
-The kinds QUEUED, PENDING and UNDOING end by themselves, NOTICE only informs, and the others need
-the operator. There are findings about hosts, electorates (the hosts that elect a group's leader),
-concurrent applies, and these:
+    QUEUED, PENDING   The hosts are waiting for their turn, or are working on it.
+    UNDOING           A rollback is under way.
+    UNDONE            The declared state was rolled back, and is not tried again by itself.
+    BLOCKED           The hosts probably need the operator, as when a rollout is paused.
+    FAILED            A service does not start, or too many members of a rollout have failed.
+    MANUAL            An operator has changed something by hand.
+    NOTICE            This only informs.
+
+There are findings about hosts, electorates (the hosts that elect a group's leader), concurrent
+applies, and these:
 
 - A *change* applies one edit of the file, with a *step*, a rollout, for each affected group. A
   *move* is what the group's hosts must do next for a step. If a step fails, the groups return to
@@ -100,7 +107,8 @@ def list_group_findings(view: FleetView) -> list[Finding]:
 def _examine_group(view: FleetView, group: str) -> Iterator[Finding]:
     # A group is UNDONE if it was rolled back from the declared state, and DRIFTED if it differs for
     # another reason.
-    comparison, found = view.compare(group), view.find_step(group)
+    comparison = view.compare(group)
+    change, progress = view.find_step(group) or (None, None)
     version = view.declaration.config_versions.get(group, 0)
     is_about_config = comparison.has_other_config and not comparison.has_other_spec
     if comparison.standing is Standing.DRIFTED and comparison.has_other_spec:
@@ -109,8 +117,8 @@ def _examine_group(view: FleetView, group: str) -> Iterator[Finding]:
         text = f"the configuration differs from the file's version {version}"
         yield Finding(Kind.MANUAL, text, group, "apply the file again")
     elif comparison.standing is Standing.UNDONE:
-        if found is not None and found[0].has_failed:
-            text = _describe_failed_step(*found)
+        if change is not None and progress is not None and change.has_failed:
+            text = _describe_failed_step(change, progress)
         # Only hosts with Stead 0.4.0 publish rejections, when they undo a spec.
         elif reason := view.states.rejections.get(group.partition(".")[0]):
             text = f"rolled back: {reason}"

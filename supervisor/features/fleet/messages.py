@@ -1,4 +1,10 @@
-"""The requests and replies with which a fleet's declaration is published and observed."""
+"""The requests and replies with which a fleet's declaration is published and observed.
+
+The *declaration* is the parsed fleet file, and each published one is a numbered *revision*. `stead
+apply` sends these requests in order: GetFleet to plan, StageConfigs and PublishFleet to store the
+file, AwaitFleet to wait for the hosts, and CheckFleet to test the result. A *finding*, or a line of
+*drift*, is one difference between the fleet and its declaration.
+"""
 
 from typing import Final
 
@@ -33,6 +39,8 @@ APPLY_AGAIN: Final = "update your copy of the fleet file, and apply it again"
 
 
 class FleetState(Struct, kw_only=True):
+    """The published declaration and what each host reports, with which a file is compared."""
+
     ring: str
     revision: int  # Zero if nothing has been declared.
     declaration: Declaration
@@ -84,7 +92,9 @@ class AwaitFleet(Request[None], tag="fleet outcome"):
     revision: int
     wait_s: Duration
     known_drift: list[str] = []  # The warnings that the client has already shown.
-    secret_stamps: dict[str, float] = {}  # If set, only these values are awaited, by GROUP/KEY.
+    # If set, the wait is only for these secret values to reach the hosts. Each GROUP/KEY has the
+    # *stamp* of its new value, the time at which that was set.
+    secret_stamps: dict[str, float] = {}
 
 
 class CheckFleet(Request[list[Finding]], tag="fleet checks"):
@@ -95,6 +105,8 @@ class CheckFleet(Request[list[Finding]], tag="fleet checks"):
 
 
 class FleetStatus(Struct, kw_only=True):
+    """What `stead fleet status` shows: a row for each declared group, and all other drift."""
+
     groups: list[GroupStatus]
     undeclared: list[str]  # The groups that run although the file does not declare them.
     history: list[FleetRevision]

@@ -164,9 +164,10 @@ class ChangeProgress(Struct, frozen=True):
             for progress in self.steps
             if progress.reason and progress.state is not StepState.STAYS
         ]
-        # The reason of a cancelled step quotes the one that it was cancelled for.
-        first = min(failed, key=lambda progress: len(progress.reason), default=None)
-        return f"{first.step.group} {first.reason}" if first else "another group has failed"
+        # A cancelled step's reason quotes that of the step that failed, and is therefore longer.
+        # The shortest reason is thus an original failure.
+        culprit = min(failed, key=lambda progress: len(progress.reason), default=None)
+        return f"{culprit.step.group} {culprit.reason}" if culprit else "another group has failed"
 
     def list_moves(self) -> dict[str, Move]:
         """Return what is due now, by group."""

@@ -1,4 +1,14 @@
-"""The declaration of a fleet: which services run on the hosts of which roles."""
+"""The declaration of a fleet: which services run on the hosts of which roles.
+
+A *declaration* is the parsed form of fleet.toml that `stead apply` publishes to the ring. Every
+host reads it, and runs the services of its own roles:
+
+    [hosts] web1 = ["app"]           hosts["web1"] = DeclaredHost(("app",), member_id)
+    [service.shop] roles = ["app"]   services["shop"] = DeclaredService(spec, ("app",))
+
+It also carries what the next apply must remember, such as builds and chosen ports. The values of
+configurations and secrets are stored in separate documents, to which it only refers.
+"""
 
 from collections.abc import Iterable
 from functools import lru_cache
@@ -34,7 +44,9 @@ class DeclaredElectors(Struct, frozen=True, kw_only=True, omit_defaults=True):
 
     roles: tuple[str, ...]
     members: tuple[str, ...]  # Member IDs.
-    are_instances: bool = False  # Whether they were chosen among AWS instances, and are not listed.
+    # Whether they were chosen among AWS instances that the file does not list. Replacing such an
+    # elector with another instance is then no difference from the file.
+    are_instances: bool = False
     base_version: int = 0  # The version of the electorate to which the file was applied, if any.
 
 
@@ -53,17 +65,20 @@ class DeclaredSite(Struct, frozen=True, kw_only=True, omit_defaults=True):
 
     domains: tuple[str, ...] = ()  # These need certificates.
     checks_home_page: bool = True
-    is_restricted: bool = False  # Whether the proxy must have its rules before it gets requests.
+    # Whether it has `allow-from`. The proxy is then updated first, so the site is never open.
+    is_restricted: bool = False
 
 
 class ServiceChoices(Struct, frozen=True, kw_only=True, omit_defaults=True):
-    """What `stead apply` has chosen for a service. Its data may depend on that, so it stays.
+    """The names and the port that `stead apply` has chosen for a service.
+
+    Later applies reuse these choices, because the service's data may depend on them.
 
     Attributes:
-        is_provided: Whether the service has had generated logins and secrets from its first start.
-        logins: Its user and database by bind, as they are unless the file names others.
-        secrets: The names of its generated secrets, by configuration key.
-        port: The port that replaces its default one, or 0.
+        is_provided: Whether Stead has generated the service's logins and secrets from the start.
+        logins: The default user and database for each bind, as in {"postgresql": ("shop", "shop")}.
+        secrets: The names of the service's generated secrets, by configuration key.
+        port: The port that replaces the package's default port, or 0.
     """
 
     is_provided: bool = False
@@ -92,8 +107,8 @@ class Protection(Struct, frozen=True, kw_only=True, omit_defaults=True):
 class DeclaredData(Struct, frozen=True, kw_only=True, omit_defaults=True):
     """What the file says about a service's data. core/data_states.py has the rules."""
 
-    is_disposable: bool = False
-    is_separate: bool = False
+    is_disposable: bool = False  # `disposable-data`: it needs no backup, and may start empty.
+    is_separate: bool = False  # `separate-data`: each host may keep its own, different files.
     source: str = ""  # The removed service whose data it takes over.
     upgrade_to: int = 0  # The major version of PostgreSQL to which its data may be converted.
 
@@ -109,7 +124,9 @@ class DeclaredBackups(Struct, frozen=True, kw_only=True, omit_defaults=True):
     Attributes:
         place: The directory of the fleet at the backup location. Empty disables backups.
         schedule: A cron expression. Empty means hourly.
-        key_name, access_name: The names of each service's two secrets. They change with the values.
+        key_name: The name of the secret with a service's encryption key. It is the fingerprint of
+            the fleet's backup key, so a new key gets a new name.
+        access_name: The name of the secret with the credentials for `place`, and changes with it.
         services: The services that are backed up.
     """
 
@@ -121,7 +138,7 @@ class DeclaredBackups(Struct, frozen=True, kw_only=True, omit_defaults=True):
 
 
 class Declaration(Struct, frozen=True, kw_only=True, omit_defaults=True):
-    """The part of a fleet file that has no other document in the ring."""
+    """A whole fleet. A *group* is written SERVICE.GROUP, as in `shop.default`."""
 
     services: dict[str, DeclaredService] = {}
     hosts: dict[str, DeclaredHost] = {}  # By their keys in the file.
@@ -148,8 +165,12 @@ class Declaration(Struct, frozen=True, kw_only=True, omit_defaults=True):
     secret_names: dict[str, str] = {}  # The [secret] table of each GROUP:KEY.
     electors: dict[str, DeclaredElectors] = {}  # By group.
     reader_roles: dict[str, tuple[str, ...]] = {}  # The roles that read each group's secrets.
-    withdrawn_webhook_stamp: float = 0.0  # The stamp of a webhook that the file no longer declares.
-    former_hosts: tuple[str, ...] = ()  # The IDs of removed hosts that are members or readers.
+    # If the file has dropped `alerts`, the time at which their webhook was stored. The hosts delete
+    # exactly that webhook, and keep one that an operator stores later.
+    withdrawn_webhook_stamp: float = 0.0
+    # The IDs of hosts that have left the file, but are still in the ring or can read a secret. The
+    # other hosts use this list to revoke their access, and to stop waiting for them.
+    former_hosts: tuple[str, ...] = ()
 
     def list_groups(self) -> list[str]:
         """Return the groups of the services, and those that the file only configures."""
