@@ -1,4 +1,9 @@
-"""Apply a fleet file wherever its hosts are, and read the state of a fleet for other commands."""
+"""Apply a fleet file wherever its hosts are, optionally with another environment's releases.
+
+The file's [hosts] decide the *destination*: hosts to log in to over SSH (`root@web1`), this machine
+(`localhost`), or a supervisor that already runs (`web1`). To *promote* is to take the releases that
+another environment has built, as `stead apply --from staging` does.
+"""
 
 from __future__ import annotations
 
@@ -19,8 +24,8 @@ from supervisor.features.fleet.messages import GetFleet, GetFleetStatus
 
 def apply_anywhere(fleet: FleetFile, options: ApplyOptions) -> int:
     """Apply a file, and return the exit code. `--root` and `--on` choose the supervisor."""
-    is_named = options.root or get_remote_host()
-    destination = Destination.SUPERVISOR if is_named else choose_destination(fleet)
+    names_supervisor = options.root or get_remote_host()
+    destination = Destination.SUPERVISOR if names_supervisor else choose_destination(fleet)
     match destination:  # Each destination has its own modules, which are slow to import.
         case Destination.SSH_HOSTS:
             from stead.fleet.ssh.apply import apply_over_ssh
@@ -53,6 +58,7 @@ def promote(fleet: FleetFile, options: ApplyOptions, source: Selector) -> int:
         except SteadError as error:  # Its advice is for the other environment, not for this one.
             error.next = source.rewrite_hints(error.next)
             raise
+        # The records map sources to releases. Only a release that runs well there is accepted.
         records = read_records(state.declaration, fleet.origin_keys)
         accepted = list_accepted_releases(state, status.groups)
         promotion = Promotion(other.name, records, SshHosts(connections), accepted)

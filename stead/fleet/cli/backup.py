@@ -1,4 +1,9 @@
-"""The `stead backup` and `stead restore` commands for the services of a fleet."""
+"""The `stead backup` and `stead restore` commands for the services of a fleet.
+
+The hosts make and restore the backups themselves. These commands choose a host for each service,
+and send it the request. `state.fleet.data` has the status of each service's data: its
+`backup_host`, and its `holders`, the hosts that have a copy.
+"""
 
 from __future__ import annotations
 
@@ -181,6 +186,7 @@ def restore(
         is_latest=moment == LATEST,
         allows_differences=partial,
     )
+    # A dry run returns the backup or moment that would be restored, for the user to confirm.
     point = ring.send_to(host, replace(request, dry_run=True))
     steps = [f"replace the data of {name} with {describe_source(point)}", f"restart {name}"]
     confirm_plan(steps, yes=yes)
@@ -196,6 +202,7 @@ def restore(
 
 
 def choose_restored_service(state: RingState, service: str | None) -> str:
+    """Return the named service, or else the only one that is backed up and has data."""
     services = choose_services(state, [service] if service else [])
     with_data = [item.service for item in state.fleet.data if item.has_data]
     candidates = services if service else [name for name in services if name in with_data]

@@ -1,4 +1,9 @@
-"""The `stead database` commands, for the databases that a fleet's services bind."""
+"""The `stead database` commands, for the databases that a fleet's services bind.
+
+The commands find the database's host, and work on it over SSH. `service` is the application, not
+the database server, and `server` is the kind of server, such as `redis`, if it binds several.
+`selector` is the value of `--env`, which chooses the fleet file and the environment.
+"""
 
 from __future__ import annotations
 

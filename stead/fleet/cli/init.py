@@ -1,4 +1,9 @@
-"""The `stead fleet init` command, which writes the fleet file for a running project."""
+"""The `stead fleet init` command, which writes the fleet file for a running project.
+
+A *project* is a single application that `stead up` runs. The command *surveys* the services on
+its hosts, exports them as a fleet file, and then rewrites that file as a user would have written
+it. A *declaration* is a fleet in the form that the ring stores.
+"""
 
 from __future__ import annotations
 
@@ -78,6 +83,7 @@ def init(environment: str, *, as_json: bool) -> None:
         names.update([WEB_SERVER] if project.domains else [])
         surveyed = survey_hosts(ring, replace(state, members=members), names)
         document = export_declaration(ring, state, assign_roles(hosts, surveyed))
+        # `private-network` defaults to the value of `isolate`.
         settings = {"isolate": hosts.is_isolated}
         if hosts.uses_private_network != hosts.is_isolated:
             settings["private-network"] = hosts.uses_private_network
@@ -104,7 +110,10 @@ def join_array_lines(text: str) -> str:
 
 
 def assign_roles(hosts: Hosts, surveyed: Declaration) -> Declaration:
-    """Replace the role that each service has in a survey, and name the hosts by their logins."""
+    """Replace the role that each service has in a survey, and name the hosts by their logins.
+
+    A survey gives each service a role of the same name, so a host's roles are also its services.
+    """
     project = hosts.project
     services_by_member = {host.member_id: host.roles for host in surveyed.hosts.values()}
     declared = {}

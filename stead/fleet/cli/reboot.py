@@ -1,4 +1,9 @@
-"""The `stead host reboot` command, for the SSH hosts of a project or a fleet."""
+"""The `stead host reboot` command, for the SSH hosts of a project or a fleet.
+
+A *project* is a single application that `stead up` runs, and a *fleet* is described by
+fleet.toml. This module decides which of them the command means, and connects to its hosts.
+stead/hosts/reboot.py then reboots them.
+"""
 
 from __future__ import annotations
 
@@ -33,7 +38,11 @@ REBOOT_TIMEOUT_S: Final = 900.0
 
 @contextmanager
 def connect(text: str) -> Iterator[RebootedHosts]:
-    """Connect to the hosts of this directory's project, or else to those of the selected fleet."""
+    """Connect to the hosts of this directory's project, or else to those of the selected fleet.
+
+    `text` is the value of `--env`. A file that it names always selects a fleet. Otherwise, a
+    project also wins over a fleet file that has no SSH hosts.
+    """
     selector = Selector.parse(text)
     # In a project's subdirectory, a fleet file takes precedence unless an environment is named.
     is_for_project = (

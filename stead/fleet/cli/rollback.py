@@ -48,12 +48,14 @@ def choose_target(history: Sequence[FleetRevision], number: int | None) -> Fleet
             if revision.revision == number:
                 return revision
         raise NotFoundError(f"revision {number}", "is not recorded", next="stead fleet releases")
+    # A state is the hash of the file and the releases. Without a hash, each revision is unique.
     states = [
         (item.checkout.file_hash if item.checkout else item.revision, item.releases)
         for item in history
     ]
     commits = [item.checkout.commit if item.checkout else "" for item in history]
     good_indexes = [index for index, item in enumerate(history) if not item.has_failed]
+    # With the history A, B, C, B (a rollback), the search starts at the first B, and finds A.
     first_index = len(history) - 1
     if first_index in good_indexes:
         first_index = next(
@@ -95,6 +97,11 @@ def with_hosts(document: Mapping[str, Any], fleet: FleetFile) -> dict[str, Any]:
 
 
 def _put_hosts(table: Mapping[str, Any], hosts: Mapping[str, list[str]]) -> dict[str, Any]:
+    """Return a table with the present hosts in its [hosts].
+
+    A host that the table lists keeps the roles that it had then. A newer host keeps those of its
+    roles that the table knows.
+    """
     earlier = table.get("hosts", {})
     known_roles = {"depot"}.union(table.get("role", {}), *earlier.values())
     kept = {

@@ -34,14 +34,17 @@ def describe(schema: Schema, description: str) -> Schema:
 
 
 def build_table(properties: dict[str, Schema]) -> Schema:
+    """Return the schema of a table with exactly these keys."""
     return {"type": "object", "properties": properties, "additionalProperties": False}
 
 
 def build_tables(schema: Schema) -> Schema:
+    """Return the schema of a table with any keys, whose values all have one schema."""
     return {"type": "object", "additionalProperties": schema}
 
 
 def describe_settings(settings: Iterable[Setting[Any]]) -> dict[str, Schema]:
+    """Return the schemas of a service spec's settings, by key."""
     properties = {}
     for setting in settings:
         schema = VALUE_TYPES[setting.type.description.split()[0].rstrip(",")]
@@ -83,6 +86,7 @@ def build_service_schema() -> Schema:
 
 
 def build_environment_tables() -> dict[str, Schema]:
+    """Return the tables that both the top level and each environment can have."""
     text, flag = VALUE_TYPES["string"], VALUE_TYPES["boolean"]
     settings = {
         "name": describe(text, "The name of the ring"),

@@ -1,4 +1,9 @@
-"""The commands that show a fleet's logs, run a program in a service and open the dashboard."""
+"""The commands that show a fleet's logs, run a program in a service and open the dashboard.
+
+Each command works in one of two ways. For a fleet on this machine, it runs the equivalent local
+command. For SSH hosts, it logs in through `Connections`, which names a host by its *entry* in
+[hosts], and whose *contact* is the first host that responds. `selector` is the value of `--env`.
+"""
 
 from __future__ import annotations
 
@@ -35,6 +40,10 @@ host_option = click.option("--host", metavar="HOST", help="Use only this host of
 
 
 def require_login(fleet: FleetFile, alternative: str) -> Destination:
+    """Return whether the fleet is on SSH hosts or on this machine, or else raise UsageError.
+
+    The command cannot log in to any other fleet, so the error suggests the `alternative`.
+    """
     destination = choose_destination(fleet)
     if destination is Destination.SUPERVISOR:
         cause = "lists no hosts as USER@HOST, which this command needs"
@@ -71,6 +80,7 @@ def list_service_hosts(
             raise NotFoundError(
                 f"service {service}", "runs on no reachable SSH host", next="stead fleet status"
             )
+        # The reachable hosts come first.
         entries.sort(key=lambda entry: declaration.hosts[entry].member_id not in reachable)
         yield connections, entries
 

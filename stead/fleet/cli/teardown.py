@@ -1,4 +1,10 @@
-"""The commands that stop a whole fleet, and that take hosts out of it."""
+"""The commands that stop a whole fleet, and that take hosts out of it.
+
+A host is named by its *entry* in [hosts], such as `root@web1`, and in the ring by its member ID.
+Before anything stops, a *survey* inspects each host over SSH, so that the user can confirm what
+will happen there. To *purge* is to also delete Stead and all data. `selector` is the value of
+`--env`.
+"""
 
 from __future__ import annotations
 
@@ -73,11 +79,12 @@ def stop_local_fleet(fleet: FleetFile, *, purge: bool, yes: bool) -> list[str]:
     from stead.fleet.local.machine import LocalMachine  # Fleets on SSH hosts do not need this.
 
     machine = LocalMachine(fleet)
+    # If the user has deleted the fleet's directory, its servers may still be running.
     if not machine.directory.exists():
         return list(fleet.hosts) if machine.stop_orphans() else []
     deletion = [f"delete {machine.directory} with all data"] if purge else []
     confirm_plan(["stop all services of the fleet on this machine", *deletion], yes=yes)
-    machine.create_directory()
+    machine.create_directory()  # This also locks out other commands.
     with show_still_running("the teardown"):
         machine.stop()
         if purge:
@@ -106,8 +113,8 @@ def stop_ssh_hosts(fleet: FleetFile, *, purge: bool, yes: bool) -> list[str]:
 def list_other_members(connections: Connections, running: Sequence[str]) -> list[str]:
     """Return the names of the reachable members for which the file has no SSH login."""
     with suppress(SteadError):
-        for entry in running[:1]:
-            state = connections.open_member(entry).send(GetFleet())
+        if running:
+            state = connections.open_member(running[0]).send(GetFleet())
             listed = {connections.open_member(other).member_id for other in running}
             return [
                 host.name
@@ -153,6 +160,8 @@ def remove_host(
         member_ids = identify_members(connections, entries, state)
         plan = [f"remove {entry} from the fleet {fleet.name} and from {file}" for entry in entries]
         confirm_plan([*plan, *teardown.describe(surveys, purge=purge)], yes=yes)
+        # The services move away first. Then the file is saved, and the hosts stop and leave the
+        # ring.
         apply_without_hosts(fleet, text, state, yes=yes)
         path = present.path.resolve()
         write_atomic(path, text.encode(), mode=path.stat().st_mode & 0o777)
