@@ -2,6 +2,15 @@
 
 The result has only specs, configurations and secrets, which are planned and rolled out like those
 that a file states. A key that the user has chosen is never replaced by an implied one.
+
+    The file or a package has         It implies
+    domains = ["shop.example"]        the routes of the service, and rules for the reverse proxy
+    a bind to a database server       an account, a database and a generated password
+    a secret such as SECRET_KEY       a generated value
+    a default port that is taken      a free port
+
+A package's *needs* are what it declares about these things. A service's *choices* are the names and
+the port that were picked for it, which are recorded so that later applies keep them.
 """
 
 from __future__ import annotations
@@ -42,6 +51,7 @@ def complete_file(
     fleet: FleetFile, declaration: Declaration, state: RingState, needs: Mapping[str, PackageNeeds]
 ) -> Completion:
     """Return the complete file. `declaration` is that of the file as it is written."""
+    # A service without its own `isolate` gets that of the fleet.
     fleet = fleet.with_specs(
         {
             name: dataclasses.replace(service.spec, isolate=declaration.protection.isolate)
@@ -103,6 +113,7 @@ def _record_choices(
     secret_names: Mapping[str, dict[str, str]],
     ports: Mapping[str, int],
 ) -> dict[str, ServiceChoices]:
+    """Return each service's earlier choices, updated with the new ones."""
     recorded = {}
     for name in sorted(inputs.fleet.services):
         earlier = inputs.get_choices(name)

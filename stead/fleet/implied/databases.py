@@ -8,6 +8,15 @@ which is stored in its own group and in the server's. No two clients can read ea
 - A Redis server has no such accounts, so it has one client. So has a server whose client is its
   administrator or holds a literal password. That login goes into the server's [application] table,
   as in a project.
+
+For example, `shop` binds `postgresql:db.default`. The group of `db` then gets
+`accounts.shop.database` and `accounts.shop.password`, and that of `shop` gets the same password as
+`postgresql.password`. The bind's name is the client's `kind`. A client `is_privileged` if it is the
+server's administrator, or holds a *literal* password, which is fixed in the application.
+
+`inputs` has the file, the ring's state and the *needs* that each package declares. A key's value is
+*stated* in the file, *stored* in the ring, or *chosen* by the user in either place. `inputs.offer`
+implies a value unless the user has chosen one.
 """
 
 from __future__ import annotations
@@ -81,6 +90,7 @@ def _imply_server(inputs: Inputs, server: str, clients: Sequence[Client]) -> Ite
 
 
 def _imply_account(inputs: Inputs, clients: Sequence[Client]) -> Iterator[Implied]:
+    """Yield the settings of one account, which all these clients share."""
     server, login = clients[0].server, clients[0].login
     if "." in login.user:
         cause = f"declares the account {login.user}, whose name must not contain a dot in a fleet"
@@ -92,6 +102,7 @@ def _imply_account(inputs: Inputs, clients: Sequence[Client]) -> Iterator[Implie
 
 
 def _refuse_collisions(inputs: Inputs, clients: Sequence[Client]) -> None:
+    """Refuse two clients with the same user or database, unless both ask to share it."""
     for first, second in combinations(clients, 2):
         are_same = first.login == second.login
         is_stated = all(
@@ -135,6 +146,7 @@ def _imply_missing_database(inputs: Inputs, client: Client) -> Implied:
 
 
 def _imply_only_login(inputs: Inputs, clients: Sequence[Client]) -> Iterator[Implied]:
+    """Yield the settings of a server that can have only one login."""
     client = max(clients, key=lambda item: item.is_privileged)
     server, kind = client.server, client.kind
     group = inputs.get_group(server)
@@ -146,6 +158,7 @@ def _imply_only_login(inputs: Inputs, clients: Sequence[Client]) -> Iterator[Imp
     if len(clients) > 1 or (others and client.is_privileged):
         raise _build_sharing_error(inputs, client, others[0])
     password_path = tuple(BACKING_SERVICES[kind].password_key.split("."))
+    # Redis has one password for everyone, so a new one would lock out the other services.
     needs_open_server = bool(others) and not BACKING_SERVICES[kind].account
     if needs_open_server and inputs.read_stored(server, password_path) is None:
         note = f"{client.service} gets no password for {server}, which {others[0]} uses without one"
@@ -187,6 +200,7 @@ def _build_sharing_error(inputs: Inputs, client: Client, other: str) -> ConfigEr
 def _imply_password(
     inputs: Inputs, clients: Sequence[Client], server_path: KeyPath
 ) -> Iterator[Implied]:
+    """Yield one generated password for the server and its clients, unless the user has one."""
     first = clients[0]
     places = [(first.server, server_path)]
     for client in clients:

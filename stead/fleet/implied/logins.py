@@ -11,6 +11,10 @@ The names are those in the client's [config] table, or else those that its packa
 generic name, such as `app` or `postgres`, is replaced with the service's name if the package allows
 that. Applications can then share a server, and none becomes its administrator. The declaration
 records these default names, and an edit that would silently change them is refused.
+
+The bind's name is the client's `kind`. A *literal* password is one that is fixed in the
+application. `inputs` has the file, the ring's state and the *needs* that each package declares. A
+key's value is *stated* in the file, *stored* in the ring, or *chosen* by the user in either place.
 """
 
 from __future__ import annotations
@@ -40,8 +44,8 @@ class Client(Struct, frozen=True, kw_only=True):
     service: str
     kind: str
     server: str
-    declared: NeededLogin
-    login: ServerLogin
+    declared: NeededLogin  # What its package asks for.
+    login: ServerLogin  # What it gets.
     default_names: tuple[str, str]  # The user and the database unless the file names others.
     is_implied: bool
 
@@ -83,6 +87,7 @@ def warn_about_variants(inputs: Inputs, clients: Sequence[Client]) -> Iterator[s
             continue
         plan = inputs.fleet.plans.get(server)
         offered = plan.text if plan is not None else ""
+        # A variant is written like `postgresql@17+vector`.
         name, *extensions = plan_name.split("+")
         version = get_major_version(Ident.parse(inputs.needs[server].release))
         is_older = version.isdecimal() and int(version) < int(name.partition("@")[2] or 0)
@@ -95,6 +100,7 @@ def warn_about_variants(inputs: Inputs, clients: Sequence[Client]) -> Iterator[s
 
 
 def is_server(inputs: Inputs, name: str, kind: str) -> bool:
+    """Return whether a service is a database server of this kind that accepts logins."""
     needs = inputs.needs.get(name)
     return needs is not None and needs.has_login_table and Ident.parse(needs.release).name == kind
 
@@ -133,6 +139,7 @@ def _build_client(inputs: Inputs, name: str, kind: str, server: str) -> Client:
 
 
 def _is_implied(inputs: Inputs, name: str, kind: str, server: str) -> bool:
+    """Return whether Stead provides a login, by the rules at the top of this module."""
     choices = inputs.get_choices(name)
     if not all(map(inputs.can_read_secrets, (name, server))):
         return False
@@ -146,6 +153,7 @@ def _is_implied(inputs: Inputs, name: str, kind: str, server: str) -> bool:
 
 
 def _choose_default_names(inputs: Inputs, name: str, kind: str) -> tuple[str, str]:
+    """Return the user and the database that a client gets unless the file names others."""
     declared, recorded = inputs.needs[name].logins[kind], inputs.get_choices(name).logins.get(kind)
     if recorded is None and inputs.read_stored(name, (kind, "password")) is None:
         return _replace_generic_names(name, declared)
@@ -167,6 +175,7 @@ def read_stored_names(
 
 
 def _replace_generic_names(service: str, declared: NeededLogin) -> tuple[str, str]:
+    """Return the names for a new login: ("app", "app") becomes ("shop", "shop")."""
     own_name = service.replace("-", "_")  # SQL accepts this name without quotes.
     user, database = declared.user, declared.database
     may_rename_database = declared.may_rename_database or database not in RESERVED_NAMES
@@ -186,6 +195,7 @@ def _check_names(inputs: Inputs, client: Client) -> None:
     if not (NAME.fullmatch(login.user) and NAME.fullmatch(login.database)):
         cause = f"{kind}.account and {kind}.database may contain only letters, digits and _ . -"
         raise ConfigError(inputs.locate(name), cause, next="correct them in its [config] table")
+    # Compare with the login that the service has had so far, perhaps under a former name.
     former = inputs.find_predecessor(name) or name
     earlier = inputs.state.fleet.declaration.needs.get(former)
     before = earlier.logins.get(kind) if earlier is not None else None

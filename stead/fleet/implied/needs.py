@@ -1,4 +1,9 @@
-"""Learn what the packages of a file need. The ring's declaration has the answer for most."""
+"""Learn what the packages of a file need. The ring's declaration has the answer for most.
+
+A package's *needs* are its database logins, its port and its own secrets, from which `stead apply`
+derives settings. A host reads them from the package. The *declaration*, the file as the ring stores
+it, keeps them, so only a new release has to be read.
+"""
 
 from __future__ import annotations
 
@@ -16,6 +21,7 @@ def fetch_needs(
 ) -> dict[str, PackageNeeds]:
     """Return the needs by service. A package that cannot be read keeps its earlier ones."""
     earlier = state.fleet.declaration.needs
+    # An older supervisor cannot read needs, and a file that implies nothing can do without them.
     if state.fleet.format < FORMAT or not (earlier or _may_imply_settings(fleet, declaration)):
         return {}
     needs = {name: earlier[name] for name in fleet.services if name in earlier}
@@ -48,6 +54,10 @@ def _may_imply_settings(fleet: FleetFile, declaration: Declaration) -> bool:
 
 
 def _is_current(needs: PackageNeeds | None, ident: str) -> bool:
+    """Return whether recorded needs can be used for a release without reading it again.
+
+    A password that is fixed in the application (`has_literal`) is never recorded.
+    """
     if needs is None or needs.release != ident:
         return False
     return not any(login.has_literal for login in needs.logins.values())

@@ -6,6 +6,10 @@ data may be encrypted with the value, so these rules keep the value that it has:
 - A service that has run without the secret does not get one, unless a new release asks for it.
 - A generated secret keeps its name, and thereby its value, also when the service is renamed.
 - Services that share a database share these secrets too.
+
+For example, the key `env.SECRET_KEY` of `shop` gets the secret `shop_secret_key`. `inputs.needs`
+lists each package's keys, and `inputs.get_choices` has the names from earlier applies. A *client*
+is a service's login on a database server.
 """
 
 from __future__ import annotations
@@ -35,6 +39,7 @@ def choose_secret_names(inputs: Inputs, clients: Sequence[Client]) -> dict[str, 
 
 
 def imply_own_secrets(inputs: Inputs, names: dict[str, dict[str, str]]) -> Iterator[Implied]:
+    """Yield one generated secret for each name, with all the keys that share it."""
     keys: dict[str, list[SecretKey]] = {}
     for service, secrets in sorted(names.items()):
         for key, name in secrets.items():
@@ -65,6 +70,11 @@ def _list_partners(service: str, clients: Sequence[Client]) -> list[str]:
 
 
 def _should_generate(inputs: Inputs, service: str, key: str) -> bool:
+    """Return whether Stead generates a key's value.
+
+    It does unless the user provides one, or the service has already run without it. `is_provided`
+    says that the service has had generated secrets from its first start.
+    """
     path, choices = tuple(key.split(".")), inputs.get_choices(service)
     if inputs.is_chosen(service, path) or not inputs.can_read_secrets(service):
         return False

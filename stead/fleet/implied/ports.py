@@ -3,6 +3,10 @@
 This applies if all of its clients learn the port from the ring: to a site, to a database server
 with generated logins, and to an isolated service that publishes nothing. The service then keeps
 that port.
+
+For example, if two new sites both default to 8000 on one host, the second gets 8001. A *site* is a
+service with `domains`. `inputs.needs` has each package's default port, `get_choices` the port that
+an earlier apply has picked, and `read_chosen` the port that the user has set.
 """
 
 from __future__ import annotations
@@ -22,6 +26,7 @@ FIRST_UNPRIVILEGED_CHOICE: Final = 8000  # This replaces a default such as 80.
 
 def choose_ports(inputs: Inputs, servers: Collection[str]) -> dict[str, int]:
     """Return the ports that replace the defaults. `servers` have generated logins."""
+    # `chosen` has the ports that Stead has picked, and `used` the port of every decided service.
     chosen, used, undecided = {}, {}, []
     for name, needs in inputs.needs.items():
         if earlier_port := inputs.get_choices(name).port:
@@ -32,6 +37,7 @@ def choose_ports(inputs: Inputs, servers: Collection[str]) -> dict[str, int]:
             undecided.append(name)
         else:
             used[name] = needs.port
+    # A replacement also avoids all default ports, which later services may want.
     defaults = {needs.port for needs in inputs.needs.values()}
     for name in sorted(undecided):
         taken, port = _list_taken_ports(inputs, name, used), inputs.needs[name].port

@@ -6,6 +6,14 @@
 - The proxy also has rules that the file cannot state, such as a site's password or those of a
   project. Its [config] table therefore owns only its own keys, unlike that of other groups.
 - `trusted-proxies` goes to the reverse proxy, and to the packages nginx and haproxy.
+
+A *site* is a service with `domains`. For `shop`, its own group gets `web.domains`, and the proxy's
+group gets rules such as `sites.shop.allow-from`. Its *allowed hosts* are variables like Django's
+ALLOWED_HOSTS. An `Implied` holds such values by group and key path.
+
+`inputs` has the file, the ring's state and the *needs* that each package declares. A key's value is
+*stated* in the file, *stored* in the ring, or *chosen* by the user in either place. `inputs.offer`
+implies a value unless the user has chosen one.
 """
 
 from __future__ import annotations
@@ -33,7 +41,10 @@ PROXY_PACKAGES: Final = (WEB_SERVER, "nginx", "haproxy")
 
 
 def split_proxy_settings(fleet: FleetFile) -> tuple[FleetFile, Implied]:
-    """Return a file with domains without the proxy's [config] table, and that table's values."""
+    """Take the proxy's [config] table out of a file, and return its keys as implied values.
+
+    As a table, it would replace the proxy's whole configuration. A file without domains keeps it.
+    """
     tables = dict(fleet.desired.config)
     table = tables.pop(ServiceGroup.parse(PROXY_GROUP), None)
     if table is None or not fleet.domains:
@@ -43,6 +54,7 @@ def split_proxy_settings(fleet: FleetFile) -> tuple[FleetFile, Implied]:
 
 
 def _iter_values(table: Mapping[str, object]) -> Iterator[tuple[KeyPath, object]]:
+    """Yield each value with its key path. A secret's reference counts as one value."""
     for key, value in table.items():
         if isinstance(value, Mapping) and set(value) != {"secret"}:
             yield from (((key, *path), item) for path, item in _iter_values(value))
@@ -84,6 +96,7 @@ def _refuse_to_strand_routes(inputs: Inputs) -> None:
 
 
 def _keep_former_restrictions(inputs: Inputs) -> Implied:
+    """Keep the `allow-from` rules of the sites that the file no longer has."""
     scope = inputs.state.fleet.declaration.config_scopes.get(PROXY_GROUP, ConfigScope())
     rules: dict[KeyPath, object] = {}
     for path in scope.implied_keys:
@@ -112,12 +125,11 @@ def _imply_site(inputs: Inputs, name: str) -> Iterator[Implied]:
     hosts = format_allowed_hosts(site.domains)
     for variable in needs.allowed_hosts if needs is not None else ():
         path = ("env", variable)
-        former_hosts = format_allowed_hosts(inputs.read_stored(name, (WEB_KEY, "domains")) or ())
-        if (
-            inputs.read_stated(name, path) is None
-            and inputs.read_chosen(name, path) == former_hosts
-        ):
-            yield Implied(values={group: {path: hosts}})  # A project has derived the same value.
+        former_value = format_allowed_hosts(inputs.read_stored(name, (WEB_KEY, "domains")) or ())
+        is_stated = inputs.read_stated(name, path) is not None
+        if not is_stated and inputs.read_chosen(name, path) == former_value:
+            # The stored value looks like the user's, but `stead up` has derived it likewise.
+            yield Implied(values={group: {path: hosts}})
         else:
             yield inputs.offer(name, {path: hosts})
 

@@ -3,6 +3,15 @@
 An *implied* key is a key of a group's configuration that Stead derives from the file, such as a
 database's account. The file owns it like a key that it states, and removes it when it no longer
 follows.
+
+`Inputs` can read a key in three ways:
+
+    read_stated   the value in the file's [config] table
+    read_stored   the value in the ring, with which the service runs now
+    read_chosen   the user's value: the stated one, or a stored one that the file does not own
+
+A package's *needs* are what it declares, such as its logins and its port. A service's *choices* are
+the names and the port that earlier applies have picked for it.
 """
 
 from __future__ import annotations
@@ -57,6 +66,7 @@ class Inputs(Struct, frozen=True, kw_only=True):
         return str(self.fleet.services[service].spec.service_group)
 
     def locate(self, service: str) -> str:
+        """Return the service's place in the file, for error messages."""
         return f"{self.fleet.source} [service.{service}]"
 
     def read_stated(self, service: str, path: KeyPath) -> Any:
@@ -75,6 +85,8 @@ class Inputs(Struct, frozen=True, kw_only=True):
         group, facts = ServiceGroup.parse(name), self.state.get_group(name)
         if (stated := self.read_stated(service, path)) is not None:
             return stated
+        # A stored value is the user's if [keep] lists it, or if the group has no [config] table and
+        # no earlier file has set the key.
         kept = self.fleet.desired.kept_key_paths.get(group, ())
         is_kept = any(path[: len(prefix)] == tuple(prefix) for prefix in kept)
         is_unowned = group not in self.fleet.desired.config and list(path) not in facts.file_keys
@@ -92,6 +104,7 @@ class Inputs(Struct, frozen=True, kw_only=True):
         return Implied(values={self.get_group(service): unset})
 
     def build_key(self, service: str, key: str) -> SecretKey:
+        """Return the place of a secret in a service's configuration, with its reading roles."""
         group = self.get_group(service)
         return SecretKey(group, key, self.fleet.reader_roles[group])
 
@@ -106,12 +119,15 @@ class Inputs(Struct, frozen=True, kw_only=True):
         return Implied(secrets={name: SecretEntry(keys=tuple(keys), is_generated=True)})
 
     def can_read_secrets(self, service: str) -> bool:
-        """Return whether a service has readers. A host that only claims its role is none."""
+        """Return whether any host could decrypt a secret of the service.
+
+        It takes a host in [hosts], or an AWS role. A role that a host only claims gives no access.
+        """
         roles = self.fleet.reader_roles[self.get_group(service)]
         return bool(self.fleet.list_hosts(roles) or self.fleet.aws_roles.keys() & roles)
 
     def get_choices(self, service: str) -> ServiceChoices:
-        """Return what earlier applies have chosen. A service that has never run is provided for."""
+        """Return what earlier applies have chosen. A new service gets generated logins."""
         declaration = self.state.fleet.declaration
         is_new = service not in declaration.services and not self.is_running(service)
         if is_new and service in self.fleet.saved:
