@@ -22,6 +22,7 @@ from supervisor.model.messages.ring import GetRingStatus
 
 def apply_locally(fleet: FleetFile, options: ApplyOptions) -> int:
     machine = LocalMachine(fleet)
+    # This also rejects an invalid file before anything is started.
     first_steps = plan_new_ring(fleet)
     if options.dry_run and machine.read_supervisor_build() is None:
         setup_step = Step("set up", LOCAL_HOST, f"start a supervisor in {machine.directory}")
@@ -38,6 +39,7 @@ def apply_locally(fleet: FleetFile, options: ApplyOptions) -> int:
     if uses_own_depot:
         fleet = replace(fleet, depot_url="")
     ring = Ring(str(machine.root.path))
+    # `setup` identifies the host and the depot, and `site` says where to build and store packages.
     setup = HostSetup(
         member_ids={LOCAL_HOST: ring.send(GetRingStatus()).member},
         depot_url=machine.depot.url if uses_own_depot else "",

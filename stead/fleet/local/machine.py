@@ -58,6 +58,8 @@ def is_server_in(directory: str, process: procfs.Stat) -> bool:
 
 
 class LocalMachine:
+    """The directory, the supervisor and the depot of one fleet on this machine."""
+
     def __init__(self, fleet: FleetFile) -> None:
         if sys.platform != "linux":
             raise UsageError(
@@ -234,12 +236,14 @@ class LocalDepot:
 
     @cached_property
     def token(self) -> str:
+        """An administrator's token, which is created from the depot's data directory."""
         return own_depot.create_token(STEAD, self._data_option, "admin", own_depot.TOKEN_LIFETIME)
 
     def add_keys(self, keys: Sequence[str]) -> None:
         asyncio.run(own_depot.add_keys(Depot(self.url, token=self.token), keys))
 
     def store(self, archives: Archives, keys: Sequence[str], channel: str = "") -> None:
+        """Upload archives, which `keys` must verify. The release may also join `channel`."""
         with TemporaryDirectory(dir=self._machine.directory) as directory:
             paths = [Path(artifact.path) for artifact in archives.artifacts]
             if archives.agent.is_remote:  # Another environment has built them.

@@ -2,6 +2,9 @@
 
 The *site* has the fleet's build machines and its depot. The builder works through an *agent*, a
 process on this machine or on one that is reached over SSH.
+
+A *target* is a platform such as `x86_64-linux`. A plan is either a directory of the user's, or
+*shipped* with Stead, like `postgresql`.
 """
 
 from __future__ import annotations
@@ -38,6 +41,11 @@ class BuildJob(Struct, frozen=True):
     hosts: Mapping[str, HostSystem]
 
     def open_builder(self, accepted: Sequence[str]) -> Builder:
+        """Return a builder for the plan, on a machine that can build for the target.
+
+        A generated plan lists the parts of the application that it omits. The build is refused
+        until the file provides them, or the user has `accepted` them with `--accept`.
+        """
         fleet, directory = self.fleet, self._provide_directory()
         source = BuildSource(
             origin=fleet.origin,
@@ -72,6 +80,7 @@ class BuildJob(Struct, frozen=True):
         return builder.build_application(force=force)
 
     def _list_provided_keys(self) -> list[str]:
+        """Return the configuration keys that the file sets for the service, secrets included."""
         group = self.fleet.services[self.service].spec.service_group
         secret_keys = [key.key for key in self.fleet.secret_keys if key.group == str(group)]
         stated = flatten(self.fleet.desired.config.get(group, {}))

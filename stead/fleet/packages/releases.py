@@ -10,6 +10,10 @@ For each plan, the first of these applies:
 
 Nothing here changes what runs. An upload only adds a release to the depot's `unstable` channel.
 A dry run uploads and builds nothing, and gives an unbuilt plan a placeholder as its release.
+
+A *plan* is a service's build recipe. A `Build` records which release was built from which hash of
+the sources, and `Records` has the builds and the keys that have signed them. The `site` gives
+access to the build machines, the depot and the hosts' copies of packages.
 """
 
 from __future__ import annotations
@@ -105,18 +109,18 @@ class ReleaseFinder:
     ) -> None:
         self._fleet, self._ring, self._state, self._site = fleet, ring, state, site
         self._systems, self._options, self._is_dry_run = systems, options, is_dry_run
-        self._earlier = add_saved_records(
+        self._records = add_saved_records(
             read_records(state.fleet.declaration, fleet.origin_keys),
             map(fleet.read_saved_record, fleet.saved),
             fleet.origin_keys,
         )
-        self._keys: dict[str, DeployerKey] = dict(self._earlier.keys)
+        self._keys: dict[str, DeployerKey] = dict(self._records.keys)
         self._sources: dict[str, Sources] = {}  # By service.
-        self._found: dict[str, Build | None] = {}  # By the hash of the sources.
+        self._builds_by_hash: dict[str, Build | None] = {}
         self._steps: list[Step] = []
         self._notes: list[str] = []
         self._drift: list[str] = []
-        self._missing: set[str] = set()
+        self._missing: set[str] = set()  # The releases that the depot lacks.
 
     def run(self) -> Releases:
         fleet, options = self._fleet, self._options
@@ -124,6 +128,7 @@ class ReleaseFinder:
             cause = f"is not a service with a plan{did_you_mean(name, fleet.plans)}"
             raise UsageError(f"--rebuild {name}", cause)
         recorded = {name: self._find_recorded(name) for name in sorted(fleet.plans)}
+        # The depot must also keep what runs now: `running` without a plan, and `previous` with one.
         running = dict(self._list_running_releases())
         candidates = [build.release for build in recorded.values() if build is not None]
         previous = self._state.fleet.declaration.list_built_releases()
@@ -146,7 +151,7 @@ class ReleaseFinder:
                 name: Ident.parse_full(build.release) if build else self._make_placeholder(name)
                 for name, build in builds.items()
             },
-            records=update_records(current, self._earlier, self._keys, fleet.origin_keys),
+            records=update_records(current, self._records, self._keys, fleet.origin_keys),
             source_paths=tuple(path for item in self._sources.values() for path in item.paths),
             steps=tuple(self._steps),
             notes=tuple(self._notes),
@@ -156,7 +161,8 @@ class ReleaseFinder:
     # --- What the fleet has
 
     def _find_recorded(self, name: str) -> Build | None:
-        builds = self._earlier.builds
+        """Return the build that the command names, or that of a service's sources, or None."""
+        builds = self._records.builds
         if release := self._options.pinned.get(name):
             for build in builds:
                 if build.release == release:
@@ -168,6 +174,7 @@ class ReleaseFinder:
         return next((build for build in builds if build.sources == key), None)
 
     def _read_sources(self, name: str) -> Sources:
+        """Hash a service's sources, once for all services with the same plan and target."""
         plan, target = self._fleet.plans[name], self._choose_target(name)
         for other, known in self._sources.items():
             if (self._fleet.plans[other], self._choose_target(other)) == (plan, target):
@@ -232,9 +239,9 @@ class ReleaseFinder:
                 raise NotFoundError(f"release {recorded.release}", cause, next=advice)
             return recorded
         key = self._sources[name].key
-        if key not in self._found:
-            self._found[key] = self._find_or_build(name, recorded)
-        return self._found[key]
+        if key not in self._builds_by_hash:
+            self._builds_by_hash[key] = self._find_or_build(name, recorded)
+        return self._builds_by_hash[key]
 
     def _find_or_build(self, name: str, recorded: Build | None) -> Build | None:
         if name in self._options.rebuilt:
@@ -270,7 +277,7 @@ class ReleaseFinder:
         archives = self._site.find_copy(release, list(self._systems[name])) if depot else None
         if depot is None or archives is None:
             return False
-        self._take(
+        self._record_step(
             Step("upload", release, f"the depot lacks it, and {archives.agent.label} has it")
         )
         if not self._is_dry_run:
@@ -279,6 +286,7 @@ class ReleaseFinder:
         return True
 
     def _promote(self, name: str, promotion: Promotion) -> Build:
+        """Return another environment's build of the same sources, and copy it to this depot."""
         key = self._sources[name].key
         build = next((item for item in promotion.records.builds if item.sources == key), None)
         if build is None:
@@ -302,13 +310,14 @@ class ReleaseFinder:
             advice = f"apply the file to {promotion.name} first"
             cause = f"is neither in this depot nor on a host of {promotion.name}"
             raise NotFoundError(f"release {build.release}", cause, next=advice)
-        self._take(Step("upload", build.release, f"{promotion.name} has it"))
+        self._record_step(Step("upload", build.release, f"{promotion.name} has it"))
         if not self._is_dry_run:
             depot.store(archives, self._list_trusted_keys())
         return build
 
     def _build(self, name: str, reason: str) -> Build | None:
-        self._take(Step("build", name, f"{reason}; plan: {self._fleet.plans[name].text}"))
+        """Build and upload a plan, and return its record, or None in a dry run."""
+        self._record_step(Step("build", name, f"{reason}; plan: {self._fleet.plans[name].text}"))
         if self._is_dry_run:
             return None
         from stead.fleet.packages import building  # Most commands build nothing.
@@ -319,6 +328,8 @@ class ReleaseFinder:
         builder = job.open_builder(self._options.accepted)
         release = job.build(builder, force=name in self._options.rebuilt)
         after = self._hash_sources(name)
+        # A first build may *pin* its downloads, by writing their versions and hashes into the plan.
+        # Any other edit during the build would record the release under the wrong hash.
         refuse_edits(name, before.list_edits(after, with_pins=False))
         is_pinned = False
         if after.files != before.files:
@@ -338,13 +349,13 @@ class ReleaseFinder:
         if is_pinned:  # A CI job discards the pins, so the commit itself must find the release too.
             self._notes.append(f"the build has pinned the downloads of {name}; commit its plan")
             unpinned = replace(build, sources=before.key)
-            self._earlier = replace(self._earlier, builds=(unpinned, *self._earlier.builds))
+            self._records = replace(self._records, builds=(unpinned, *self._records.builds))
         return build
 
     def _list_trusted_keys(self) -> list[str]:
         return [*self._fleet.origin_keys, *(key.text for key in self._keys.values())]
 
-    def _take(self, step: Step) -> None:
+    def _record_step(self, step: Step) -> None:
         self._steps.append(step)
         if not self._is_dry_run:
             say(f"{step}: {step.reason}")

@@ -3,6 +3,9 @@
 Together, they are the fleet's *site*. A build runs on the file's `builder`, or else on this machine
 if it can build for the target, or else on one of the fleet's SSH hosts. Hosts keep the archives
 that they have installed, from which a depot that has lost a release is filled again.
+
+An `Agent` is a process that works for the command, here or over SSH. A *target* is a platform such
+as `x86_64-linux`. This "site" is unrelated to a service with domains, which is also called one.
 """
 
 from __future__ import annotations
@@ -99,6 +102,7 @@ class Site(Struct, kw_only=True):
         return self.builders[target]
 
     def _log_in_to_builder(self, architecture: str, hosts: Sequence[str]) -> Ssh | None:
+        """Return the SSH connection to the build machine, or None to build on this one."""
         from stead.hosts import build, install  # Most commands build nothing.
 
         if self.fleet.builder:

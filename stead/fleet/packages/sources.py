@@ -101,37 +101,41 @@ def read_sources(
         raise
     plan = _read_plan(place)
     application, skipped = resolve(place.application), set(map(resolve, ignored))
+    # The scope has the paths that the build may read: the plan's `own` directory, the `filtered`
+    # source directories, and the paths `named` in its steps. `outputs` are left out.
     scope = find_scope(place, plan, skipped)
-    tops = {scope.own, *scope.filtered, *scope.named, *scope.links}
+    roots = {scope.own, *scope.filtered, *scope.named, *scope.links}
     if scope.reads_project or scope.unknown:
-        tops.add(scope.project)
-    tops = {top for top in tops if top.is_relative_to(scope.project) or top == scope.own}
-    found = {
+        roots.add(scope.project)
+    roots = {top for top in roots if top.is_relative_to(scope.project) or top == scope.own}
+    source_files = {
         *_list_plan_files(place),
-        *(path for top in tops for path in _list_files(top, scope.outputs)),
+        *(path for top in roots for path in _list_files(top, scope.outputs)),
     }
     for folder in plan.folders:
-        found.update(select_files(folder, application, without=list(skipped)).files)
+        source_files.update(select_files(folder, application, without=list(skipped)).files)
     secrets = locate_files(plan.image.secrets.values() if plan.image else (), application)
     # Accepting an omission edits the questions, which no build reads.
     uncounted = {*skipped, *secrets.values(), resolve(place.directory / QUESTIONS_FILE)}
-    named = {path for top in scope.named & tops for path in _walk_written(top, scope.outputs)}
+    # Named files that are not among the sources, because Git ignores them, go into the second hash.
+    named = {path for top in scope.named & roots for path in _walk_written(top, scope.outputs)}
     base = resolve(source.directory)
     return Sources(
-        files=_read_digests(found - uncounted, base),
+        files=_read_digests(source_files - uncounted, base),
         settings={**settings, **_read_variables(plan, application)},
-        local_files=_read_digests(named - found - uncounted, base),
-        paths=tuple(sorted(tops)),
+        local_files=_read_digests(named - source_files - uncounted, base),
+        paths=tuple(sorted(roots)),
         unknown=scope.unknown,
     )
 
 
 def _read_plan(place: PlanPlace) -> Plan:
+    """Read a plan. A shell plan would have to run, so only its build.toml is read."""
     if not place.is_shell:
         return read_plan(read_text(place.file), thing=str(place.file))
     text = read_optional(place.directory, "build.toml") or ""
     build = read_build_toml(text, thing=str(place.directory / "build.toml"))
-    return Plan(origin=None, name="any", version="0", build=build)  # It has to run to say more.
+    return Plan(origin=None, name="any", version="0", build=build)
 
 
 def _list_plan_files(place: PlanPlace) -> Iterator[Path]:
@@ -181,6 +185,7 @@ def _hash_file(path: Path) -> str:
 
 
 def _read_variables(plan: Plan, application: Path) -> dict[str, str]:
+    """Return the environment variables and image arguments that the build receives."""
     variables = {f"variable {name}": os.environ.get(name, "") for name in plan.build.pass_env}
     if plan.image is not None:
         values = read_values(list(plan.image.args_from_env.values()), application, os.environ)
