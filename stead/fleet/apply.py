@@ -4,6 +4,19 @@ The published revision is the only write that takes effect. The hosts carry out 
 follows from it, also if this command is interrupted. secrets/plan.py explains the few steps for
 secrets that need the operator. Each step follows from the ring's state, so running the command
 again resumes.
+
+`apply_to_ring` is the main function. These values pass through it:
+
+    fleet      the parsed file
+    ring       a client for one supervisor of the fleet
+    state      what that supervisor reports; `state.fleet` has the published declaration
+    setup      what the SSH setup has found out and done on the hosts
+    site       the machines that build and store packages, and the private network
+    releases   the release of each service that is built from source
+
+"Plan" has two meanings: `fleet.plans` are the services' build recipes, and a `FleetPlan` has the
+steps that the user confirms. A *declaration* is the file as the ring stores it, and a *revision* is
+one published declaration. `FORMAT` is the version of its format that this command needs.
 """
 
 from __future__ import annotations
@@ -79,6 +92,7 @@ def apply_fleet(fleet: FleetFile, options: ApplyOptions) -> int:
 def apply_to_ring(
     ring: Ring, fleet: FleetFile, options: ApplyOptions, setup: HostSetup, site: Site
 ) -> int:
+    """Build, plan, confirm, publish and wait, and return the exit code."""
     state = ring.fetch_state(fleet.aws_roles)
     check_references(fleet, state)
     fleet = choose_plans(prepare_backups(ring, fleet, state, options, setup), state)
@@ -89,9 +103,12 @@ def apply_to_ring(
         options = replace(options, clone=options.clone.with_sources(releases.source_paths))
     built_fleet = fleet.with_releases(releases.idents)
     plan = read_plan(ring, built_fleet, state, options, setup, releases)
+    # On the first apply, a new depot may be empty, so the services cannot be validated yet.
     lacks_packages = plan.has_unchecked_groups and setup.depot_url and not state.fleet.revision
     if lacks_packages and not (options.dry_run and fleet.plans):
         return publish_depot(ring, fleet, options, setup, site)
+    # The hosts may run a project, a single application deployed with `stead up`. The fleet
+    # takes its services over first, and then plans again.
     if running := takeover.list_running(fleet, state):
         step = takeover.plan_takeover(fleet, running)
         plan.steps[:] = [step, *(item for item in plan.steps if item.action != "adopt")]
@@ -103,6 +120,7 @@ def apply_to_ring(
             plan = read_plan(ring, built_fleet, state, options, setup, releases)
     if site.network is not None:
         plan.steps.extend(site.network.plan(plan.declaration, plan.state))
+    # If this checkout lacks the last applied commit, the first step asks to confirm undoing it.
     plan.steps[:0] = plan_undo(find_undone_revision(plan, options))
     setup = replace(setup, steps=(*setup.steps, *releases.steps))
     show_plan(plan, releases, options)
@@ -149,7 +167,8 @@ def confirm_plan(plan: FleetPlan, options: ApplyOptions) -> None:
     """Raise an error unless the plan can be carried out, and the user accepts it."""
     if plan.secrets.obstacles:
         raise joined(plan.secrets.obstacles)
-    if plan.state.fleet.format < FORMAT and len(plan.steps) > len(plan.secrets.rotations):
+    needs_revision = len(plan.steps) > len(plan.secrets.rotations)  # A rotation alone needs none.
+    if plan.state.fleet.format < FORMAT and needs_revision:
         raise build_too_old_error()
     if not options.yes:
         confirm(plan.steps, can_prompt=options.can_prompt)
@@ -158,6 +177,7 @@ def confirm_plan(plan: FleetPlan, options: ApplyOptions) -> None:
 def prepare_backups(
     ring: Ring, fleet: FleetFile, state: RingState, options: ApplyOptions, setup: HostSetup
 ) -> FleetFile:
+    """Return the file with its backup settings and their secrets filled in."""
     if not fleet.backups.place:
         return fleet
     from stead.fleet.backups.preparation import BackupPreparation  # This import is slow.
@@ -176,6 +196,7 @@ def find_releases(
     setup: HostSetup,
     site: Site,
 ) -> Releases:
+    """Find or build the release of each plan, for the architecture of its hosts."""
     declaration = placement.build_declaration(fleet, state, setup)
     validate(declaration)  # A mistake in the file must not wait for a build.
     keys = {host.member_id: key for key, host in declaration.hosts.items()}
@@ -231,17 +252,19 @@ def read_plan(
     releases: Releases,
 ) -> FleetPlan:
     """Validate the file and compare it with the ring, without changing anything."""
+    # The file as written is first completed with what its packages need, such as database logins.
     written = placement.build_declaration(fleet, state, setup, releases.records)
     needs = fetch_needs(ring, fleet, written, state)
     fleet, implied_notes = complete_file(fleet, written, state, needs)
     declaration = placement.build_declaration(fleet, state, setup, releases.records)
     revision = state.fleet.revision
-    try:
+    try:  # With `dry_run`, the supervisor only validates the declaration.
         ring.send(PublishFleet(declaration=declaration, expected_revision=revision, dry_run=True))
     except InputError as error:
         raise type(error)(fleet.source, str(error), next=error.next) from None
     notes = [*releases.notes, *implied_notes]
     drafts = build_drafts(fleet, state, notes)
+    # A *draft* is a group's new spec and configuration, and a *verdict* is a host's check of it.
     verdicts = fetch_verdicts(
         ring,
         build_removed_drafts(declaration, state) | drafts,
@@ -314,7 +337,10 @@ def publish(ring: Ring, plan: FleetPlan, options: ApplyOptions) -> int:
 
 
 def refuse_held_groups(plan: FleetPlan, revision: int) -> None:
-    """Raise the error of a wait if a part of the file is known not to apply."""
+    """Fail a command that does not wait if a part of the file stays rolled back.
+
+    Such a group is *held* until the file changes or the user passes `--retry`.
+    """
     held = [finding for finding in plan.groups.findings if finding.kind is Kind.UNDONE]
     if error := judge(f"revision {revision} of the fleet", held, lasted_s=0).build_error(0):
         raise error
@@ -344,6 +370,7 @@ def publish_depot(
 
 
 def show_result(plan: FleetPlan, setup: HostSetup, revision: int, options: ApplyOptions) -> int:
+    """Print the outcome, and return the exit code."""
     differs = bool(plan.steps or plan.drift or setup.steps or setup.failures)
     if options.as_json:
         steps = [step.to_json_row() for step in (*setup.steps, *plan.steps)]

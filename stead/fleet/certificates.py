@@ -9,6 +9,10 @@
 
 These steps precede the revision. The hosts can therefore order certificates as soon as the domains
 are routed, also if the command does not wait, and a CA that fails has changed nothing.
+
+The account at the CA and the certificates are secrets of the proxy's group, and their *readers* are
+the hosts that can decrypt them. A *contact* is the member that receives a request, and
+`inputs.sockets` are the members that the command can reach without a token.
 """
 
 from __future__ import annotations
@@ -56,8 +60,8 @@ class CertificatePlan(Struct, frozen=True, kw_only=True):
     """The steps for certificates. `contact` is the member that receives `choice`."""
 
     discard_step: Step | None = None
-    lost_keys: tuple[str, ...] = ()
-    stored_keys: tuple[str, ...] = ()
+    lost_keys: tuple[str, ...] = ()  # The secrets to discard.
+    stored_keys: tuple[str, ...] = ()  # All secrets of the proxy.
     authority_step: Step | None = None
     choice: ChooseAuthority | None = None
     contact: str = ""
@@ -80,6 +84,7 @@ def fetch_certificates(ring: Ring, inputs: Inputs) -> CertificateList:
 
 
 def plan_certificates(inputs: Inputs, listing: CertificateList) -> CertificatePlan:
+    """Plan the discards, the new readers and any new CA. `listing` has the present ones."""
     fleet, state = inputs.fleet, inputs.state
     if not needs_certificates(fleet):
         return CertificatePlan(sharings=tuple(_plan_sharings(inputs)))
@@ -106,7 +111,7 @@ def plan_certificates(inputs: Inputs, listing: CertificateList) -> CertificatePl
     readers = access.list_first_readers()
     if not readers and account is None:
         return plan  # No host of the proxy is in the ring yet.
-    rows = [row for row in listing.rows if account is not None]
+    rows = list(listing.rows) if account is not None else []
     affected = find_affected_names(rows, fleet.domains, _list_former_domains(inputs))
     renewed = (*affected.existing, *affected.of_other_services)
     reason = describe_authority(authority)
@@ -138,6 +143,7 @@ def plan_certificates(inputs: Inputs, listing: CertificateList) -> CertificatePl
 
 
 def _plan_sharings(inputs: Inputs) -> Iterator[Sharing]:
+    """Yield the proxy's hosts that must be added to each restricted certificate."""
     fleet, state = inputs.fleet, inputs.state
     secrets = state.get_group(PROXY_GROUP).secrets
     for name in sorted(iter_restricted_names(secrets)):

@@ -2,6 +2,9 @@
 
 A *verdict* is a host's report on one group of the file, such as the ports that its package would
 use. The declaration in `state` is the ring's present one, and `declaration` is the new one.
+
+A *declaration* is the file as the ring stores it, and `place_services` returns the hosts on which
+it puts each service. A *draft* is a group's spec and configuration, which a host is asked to check.
 """
 
 from __future__ import annotations
@@ -75,7 +78,11 @@ def check_references(fleet: FleetFile, state: RingState) -> None:
 
 
 def check_tables(fleet: FleetFile, state: RingState, groups: set[str]) -> None:
-    """Reject a table for an unknown group, or for a group that its service is leaving."""
+    """Reject a table for an unknown group, or for a group that its service is leaving.
+
+    `groups` are those that will have members once the file is applied.
+    """
+    # These are the groups in which the services are now. Those not in `groups` are being left.
     vacated = {state.get_declared_group(name) for name in fleet.services}
     tables = {f'config."{group}"': str(group) for group in fleet.desired.config}
     for name, secret in fleet.secrets.items():
@@ -94,7 +101,11 @@ def check_tables(fleet: FleetFile, state: RingState, groups: set[str]) -> None:
 def list_host_kinds(
     fleet: FleetFile, declaration: Declaration, state: RingState
 ) -> Iterator[tuple[str, str, list[str]]]:
-    """Yield the ID, the description and the services of one host for each set of roles."""
+    """Yield the ID, the description and the services of one host for each set of roles.
+
+    Hosts with equal roles run equal services, so one of them stands for all. A [role] table counts
+    even without a host, and then has the ID "".
+    """
     kinds = {frozenset([role]): ("", f"hosts with the role {role}") for role in fleet.roles}
     for host, held in assign_roles(declaration, state).items():
         kinds[frozenset(held)] = (host, name_hosts({host}, declaration, state)[0])
@@ -196,6 +207,7 @@ def list_replaced_services(
 
 
 def find_port_conflicts(first: GroupVerdict, second: GroupVerdict) -> set[int]:
+    """Return the ports that two services would both use on one host."""
     if set(first.listening_members).intersection(second.listening_members):
         return set()  # They already serve side by side, perhaps with different protocols.
     (address, ports), (other_address, other_ports) = find_listener(first), find_listener(second)

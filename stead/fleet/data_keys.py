@@ -1,4 +1,8 @@
-"""Parse the keys of a fleet file that concern backups and data."""
+"""Parse the keys of a fleet file that concern backups and data.
+
+In [fleet], `backup-to` is the *location* and `backup-at` the schedule. The fleet `shop` with the
+location `s3://bucket/backups` stores its backups at the *place* `s3://bucket/backups/shop.fleet`.
+"""
 
 from __future__ import annotations
 
@@ -27,8 +31,10 @@ class BackupEntry(Struct, frozen=True, kw_only=True):
 
 
 class DataEntry(Struct, frozen=True, kw_only=True):
-    is_disposable: bool = False
-    is_separate: bool = False
+    """A service's keys. `source` is its former name, whose data it takes over."""
+
+    is_disposable: bool = False  # It needs no backup, and may start empty.
+    is_separate: bool = False  # Each of its hosts may keep its own, different files.
     source: str | None = None  # `data-from`. An empty string asks for an empty start.
 
 
@@ -43,7 +49,7 @@ def parse_backups(settings: Fields) -> BackupEntry:
             advice = 'add it, as in backup-to = "s3://BUCKET/PREFIX"'
             raise FormatError(settings.subject, "has backup-at, but no backup-to", next=advice)
         return BackupEntry()
-    BackupPlace.parse(location)
+    BackupPlace.parse(location)  # This only validates it.
     if not (name := settings.text("name", "")):
         cause = "has backup-to, but no name under which to store the backups"
         raise FormatError(settings.subject, cause, next='add name = "NAME"')

@@ -1,4 +1,20 @@
-"""Describe a running ring as a fleet file that applies without a change."""
+"""Describe a running ring as a fleet file that applies without a change.
+
+This is the reverse of `stead apply`. It starts from the *declaration*, the file as the ring stores
+it, or builds one from the hosts' services if no file was ever applied. The `document` is the
+resulting TOML:
+
+    [fleet]                      export_settings
+    [service.NAME]               export_service
+    [config], [keep], [secret]   export_group
+
+- An *implied* key is one that Stead derives from the file, such as the routes for `domains`. The
+  export omits it, and writes the setting that implies it.
+- The ring stores a secret's *readers* and a group's *electors* as hosts, but the file names roles.
+  The export looks for roles with exactly those hosts. `list_pinned` returns the IDs of the hosts
+  that [hosts] gives these roles.
+- A *verdict* is a host's report on a group's package, which says which of its keys are secret.
+"""
 
 from __future__ import annotations
 
@@ -87,7 +103,9 @@ def export_declaration(ring: Ring, state: RingState, declaration: Declaration) -
     used = {
         role for table in tables for role in (*table.get("roles", ()), *table.get("electors", ()))
     }
-    for role in sorted((used ^ list_assigned_roles(declaration)) - {DEPOT_ROLE}):
+    # A role that only services or only hosts have is refused as a typo, unless it has a table.
+    one_sided_roles = used ^ list_assigned_roles(declaration)
+    for role in sorted(one_sided_roles - {DEPOT_ROLE}):
         document["role"].setdefault(role, {})
     return {name: table for name, table in document.items() if table or name == "fleet"}
 
@@ -134,7 +152,10 @@ def list_aws_roles(declaration: Declaration) -> list[str]:
 def find_roles(
     declaration: Declaration, members: set[str], usual: Collection[str], aws_roles: set[str]
 ) -> list[str]:
-    """Return roles with exactly these listed hosts and AWS roles, or else an empty list."""
+    """Return roles with exactly these listed hosts and AWS roles, or else an empty list.
+
+    The `usual` roles, such as those of the service, are preferred if they fit.
+    """
     on_aws = set(list_aws_roles(declaration))
     contained = aws_roles | {
         role
@@ -165,6 +186,7 @@ def find_reading_roles(
 def export_settings(declaration: Declaration, state: RingState) -> dict[str, object]:
     roles = list_assigned_roles(declaration)
     senders = tuple(roles.union(list_aws_roles(declaration)))
+    # A webhook that was set by hand counts as `alerts = true` if every role can read it.
     has_alerts = (
         URL_SECRET_NAME in state.get_group(SECRETS_GROUP).secrets
         and find_reading_roles(declaration, state, SECRETS_GROUP, URL_SECRET_NAME, senders)
@@ -222,6 +244,16 @@ def export_service(
     table |= {key: True for key, is_set in flags.items() if is_set}
     if declaration.protection.isolate:
         table["isolate"] = spec.isolate
+    electors = _find_elector_roles(spec, roles, declaration, state)
+    if spec.topology is Topology.LEADER and electors != roles:
+        table["electors"] = electors
+    return table
+
+
+def _find_elector_roles(
+    spec: ServiceSpec, roles: list[str], declaration: Declaration, state: RingState
+) -> list[str]:
+    """Return the roles whose hosts elect a service's leader, or an empty list if none fit."""
     voters = set(state.get_group(spec.service_group).electors)
     aws_roles = [
         role
@@ -229,19 +261,16 @@ def export_service(
         if voters & (state.list_instances([role]) | list_pinned(declaration, [role]))
     ]
     if declared := declaration.electors.get(str(spec.service_group)):
-        electors = list(declared.roles)
-    elif list_pinned(declaration, aws_roles) or not aws_roles:
-        electors = find_roles(declaration, voters, roles, set(aws_roles))
-    else:
-        matches = (
-            candidate
-            for candidate in (roles, aws_roles)
-            if choose_instances(voters, state.list_instances(candidate), state) == voters
-        )
-        electors = next(matches, [])
-    if spec.topology is Topology.LEADER and electors != roles:
-        table["electors"] = electors
-    return table
+        return list(declared.roles)
+    if list_pinned(declaration, aws_roles) or not aws_roles:
+        return find_roles(declaration, voters, roles, set(aws_roles))
+    # The voters are AWS instances. Roles fit if an apply would choose the same ones among theirs.
+    matches = (
+        candidate
+        for candidate in (roles, aws_roles)
+        if choose_instances(voters, state.list_instances(candidate), state) == voters
+    )
+    return next(matches, [])
 
 
 def export_key(
@@ -327,6 +356,7 @@ def export_group(
     if verdict.unchecked_reason or verdict.error:  # Any value may be a secret.
         warn(f"{group}: its values are omitted: {verdict.unchecked_reason or verdict.error}")
         return
+    # A secret setting is named in [keep] instead of [config], so an apply leaves its value alone.
     hidden, declared = frozenset(verdict.secret_keys), frozenset(verdict.declared_keys)
     if config and not hidden and not declared:
         warn(f"{group}: the package declares no secrets, so all its values are included")

@@ -1,4 +1,17 @@
-"""Parse a fleet file, which extends the host file with hosts, roles and secrets."""
+"""Parse a fleet file, which extends the host file with hosts, roles and secrets.
+
+    [fleet]                  Settings for the whole fleet, such as its name.
+    [hosts]                  "root@web1" = ["app"] gives a host its roles.
+    [role.app]               A role that hosts may claim themselves, such as AWS instances.
+    [service.shop]           A spec, with its `roles`, and an `ident` or a `plan` to build.
+    [config."shop.default"]  The configuration of a service group.
+    [keep]                   The configuration keys whose stored values an apply leaves alone.
+    [secret.db]              One value, which is stored under each GROUP:KEY in its `keys`.
+    [environments.staging]   Overrides for all of the above.
+
+A *host file* configures a single host, and has no hosts, roles or [secret] tables. `Fields` wraps a
+TOML table with typed getters, and its `subject` names the table in errors.
+"""
 
 from __future__ import annotations
 
@@ -181,6 +194,7 @@ class FleetFile(Struct, frozen=True, kw_only=True):
         return dict(sorted(roles.items()))
 
     def read_saved_record(self, service: str) -> ServiceRecord:
+        """Return the builds and choices that a service's newest backup has recorded."""
         record = self.saved[service].group.record
         return from_plain(record, ServiceRecord, thing=f"the backup of {service}")
 
@@ -235,6 +249,7 @@ def make_unbuilt_ident(origin: str, package: str) -> Ident:
 
 
 def is_fleet_file(document: Mapping[str, Any]) -> bool:
+    """Return whether a document is a fleet file, as opposed to a host file."""
     services = document.get("service")
     tables = services.values() if isinstance(services, Mapping) else ()
     has_roles = any(
@@ -277,6 +292,7 @@ def parse_fleet_file(
     require_known_keys(top, TABLES)
     settings = top.subtable("fleet")
     require_known_keys(settings, FLEET_KEYS)
+    # `domains` imply a reverse proxy as a further service, and a check of each site's traffic.
     document["service"] = add_proxy(get_subtables(document, "service", source), source)
     document["service"] = add_traffic_checks(document["service"])
     plans = parse_plans(document, source, path.parent)
@@ -340,6 +356,7 @@ def require_known_keys(table: Fields, known: Collection[str], page: str = "fleet
     for key in table.table:
         if key not in known:
             suggestion = did_you_mean(key, known)
+            # An option of rollouts, or a typo of one, belongs in the table `update`.
             nearest = find_nearest(key, {*known, *POLICY_KEYS}) if key not in POLICY_KEYS else key
             if "update" in known and nearest and nearest not in known:
                 suggestion = f"; did you mean update.{nearest}?"
@@ -423,6 +440,7 @@ def parse_origin(settings: Fields) -> str:
 def parse_services(
     document: Mapping[str, Any], source: str, origin: str
 ) -> tuple[DesiredHost, dict[str, ServiceEntry]]:
+    """Return the specs and configurations as a host file has them, and each service's entry."""
     tables, spec_tables = {}, {}
     for name, values in get_subtables(document, "service", source).items():
         tables[name] = Fields(values, f"{source} [service.{name}]")
@@ -474,7 +492,9 @@ def parse_alerts(settings: Fields, all_roles: Collection[str]) -> dict[str, Secr
 
 
 def parse_secret(table: Fields, group_roles: Mapping[str, tuple[str, ...]]) -> SecretEntry:
+    """Parse a [secret] table. Its readers default to the roles of each key's service."""
     keys = []
+    # An empty list is checked as one empty key, so that it gets the error below.
     for text in table.texts("keys") or [""]:
         group, _, key = text.partition(":")
         if not SECRET_KEY.fullmatch(key):

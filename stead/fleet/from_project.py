@@ -3,6 +3,10 @@
 export.py describes what runs, so that applying it changes nothing. This module then restores the
 intent: the application is built from its directory, has `domains`, and shares each password with
 its server.
+
+A *project* is a single application that `stead up` runs. Its service `shop` has servers with
+names like `shop-postgresql`. The `document` is the exported file's TOML, which these functions edit
+in place.
 """
 
 from __future__ import annotations
@@ -28,6 +32,7 @@ Document = dict[str, Any]
 
 
 def choose_role(project: Project, service: str) -> str:
+    """Return a server's role, such as `db` for `shop-postgresql`, and otherwise `web`."""
     kind = service.removeprefix(f"{project.service}-")
     return SERVER_ROLES.get(kind, kind) if kind in BACKING_SERVICES else WEB_ROLE
 
@@ -37,6 +42,7 @@ def adapt_document(document: Document, project: Project, settings: Mapping[str, 
     for name in ("config", "keep", "secret"):
         document.setdefault(name, {})
     document["fleet"] |= {**settings, **_export_settings(project, document["fleet"]["name"])}
+    # A service keeps its own `isolate` only if that differs from the fleet's.
     for table in document["service"].values():
         if table.pop("isolate", False) != settings["isolate"]:
             table["isolate"] = not settings["isolate"]
@@ -64,6 +70,7 @@ def _export_settings(project: Project, ring: str) -> dict[str, object]:
 
 
 def _adapt_application(document: Document, project: Project) -> None:
+    """Replace the application's release with `plan`, and its routes with `domains`."""
     table = document["service"][project.service]
     for key in ("ident", "channel", "bldr_url", "name"):
         table.pop(key, None)
@@ -76,13 +83,14 @@ def _adapt_application(document: Document, project: Project) -> None:
         "allow-from": list(project.allowed_networks),
         "separate-data": project.allows_separate_data,
     }
-    leading = {"plan": ".", "roles": table.pop("roles")}
-    leading |= {key: value for key, value in site.items() if value}
+    first_keys = {"plan": ".", "roles": table.pop("roles")}
+    first_keys |= {key: value for key, value in site.items() if value}
     if project.domains:
         table.setdefault(TRAFFIC_KEY, TrafficCheck.OFF.value)  # The export omits this value.
     if not project.checks_home_page:
-        leading["check-home-page"] = False
-    document["service"][project.service] = {**leading, **table}
+        first_keys["check-home-page"] = False
+    document["service"][project.service] = {**first_keys, **table}
+    # A fleet derives variables like ALLOWED_HOSTS from `domains`, so the file need not have them.
     allowed_hosts = format_allowed_hosts(routes.get("domains", ()))
     implied = [
         ("env", name)
@@ -97,6 +105,7 @@ def _adapt_proxy(document: Document, project: Project) -> None:
     """Leave the proxy's configuration out, which other projects and `stead password` change too."""
     for name in ("config", "keep"):
         document[name].pop(PROXY_GROUP, None)
+    # `domains` imply the standard proxy, so its table stays only for other settings.
     table = document["service"].get(WEB_SERVER)
     if table is not None and project.domains and table["ident"] == PROXY_PACKAGE:
         del table["ident"], table["roles"]

@@ -1,4 +1,16 @@
-"""Identify a fleet file's hosts, and compare its declaration with the ring's."""
+"""Turn a fleet file into a declaration, and plan the changes to its hosts and services.
+
+The *declaration* is the file as the ring stores it. `state.fleet.declaration` is the published one
+(`old`), and `build_declaration` returns the next one (`new`). Each `plan_*` function compares the
+two, and yields the *steps* that `stead apply` shows. A host has three names:
+
+    key         its line in [hosts], such as `root@web1` or `web1`
+    name        the hostname that it reports to the ring
+    member ID   its permanent identity, to which the declaration *pins* the key
+
+A host runs a service if it has one of the service's roles. It gets roles from [hosts], or *claims*
+them itself with `--role` or an EC2 tag.
+"""
 
 from __future__ import annotations
 
@@ -68,29 +80,29 @@ def identify_host(key: str, state: RingState) -> str:
 def build_declaration(
     fleet: FleetFile, state: RingState, setup: HostSetup, records: Records = NO_RECORDS
 ) -> Declaration:
+    """Return a file's declaration. `records` has the builds, and the keys that signed them."""
     hosts = {
         key: DeclaredHost(roles, setup.member_ids.get(key) or identify_host(key, state))
         for key, roles in sorted(fleet.hosts.items())
     }
-    keys: dict[str, str] = {}
+    keys_by_member: dict[str, str] = {}
     for key, host in hosts.items():
-        if host.member_id and keys.setdefault(host.member_id, key) != key:
+        if host.member_id and keys_by_member.setdefault(host.member_id, key) != key:
             raise ConflictError(
                 f"{fleet.source} [hosts]",
-                f"{keys[host.member_id]} and {key} are the same host",
+                f"{keys_by_member[host.member_id]} and {key} are the same host",
                 next="list it once, with all of its roles",
             )
     previous = state.fleet.declaration
     url = fleet.depot_url or setup.depot_url
     depot_host = setup.depot_host
+    # Without an SSH setup, the depot that Stead runs stays where the last revision has it.
     if not url and (fleet.list_hosts([DEPOT_ROLE]) or previous.depot_host in fleet.hosts):
         url, depot_host = previous.depot_url, previous.depot_host
     known_authority = previous.depot_authority if url == previous.depot_url else ""
     former_hosts = previous.former_hosts
     if hosts != previous.hosts:
-        secrets = (item for group in state.facts.groups.values() for item in group.secrets.values())
-        unlisted = set(state.members).union(*(secret.readers for secret in secrets)) - keys.keys()
-        former_hosts = tuple(sorted(unlisted & list_pinned(previous).union(former_hosts)))
+        former_hosts = _list_former_hosts(state, listed_ids=keys_by_member.keys())
     return Declaration(
         services={
             name: DeclaredService(service.spec.render(), service.roles)
@@ -121,7 +133,17 @@ def build_declaration(
     )
 
 
+def _list_former_hosts(state: RingState, listed_ids: Collection[str]) -> tuple[str, ...]:
+    """Return the hosts that have left the file, but are still members or can read a secret."""
+    previous = state.fleet.declaration
+    secrets = (item for group in state.facts.groups.values() for item in group.secrets.values())
+    remaining = set(state.members).union(*(secret.readers for secret in secrets))
+    once_listed = list_pinned(previous).union(previous.former_hosts)
+    return tuple(sorted(remaining.difference(listed_ids) & once_listed))
+
+
 def build_sites(fleet: FleetFile) -> dict[str, DeclaredSite]:
+    """Return the domains and checks of each service that differs from the defaults."""
     sites = {
         name: DeclaredSite(
             domains=item.site.domains,
@@ -134,6 +156,7 @@ def build_sites(fleet: FleetFile) -> dict[str, DeclaredSite]:
 
 
 def build_data(fleet: FleetFile, state: RingState) -> dict[str, DeclaredData]:
+    """Return the data settings by service. A `source` is a former name, from `data-from`."""
     previous = state.fleet.declaration
     # A rename stays declared when the file drops `data-from`, and its revert moves the data back.
     sources = {data.source: name for name, data in previous.data.items()}
@@ -177,11 +200,14 @@ def place_services(declaration: Declaration, state: RingState) -> dict[str, set[
 
 
 def name_hosts(hosts: set[str], declaration: Declaration, state: RingState) -> tuple[str, ...]:
+    """Return names to show. A host that has not joined yet has only its key."""
     unidentified = hosts & declaration.hosts.keys() - state.members.keys()
     return (*state.name_members(hosts - unidentified), *sorted(unidentified))
 
 
 def plan_settings(old: Declaration, new: Declaration) -> Iterator[Step]:
+    """Yield the steps for [fleet], for new signing keys and for the [role] tables."""
+
     def list_settings(declaration: Declaration) -> dict[str, object]:
         keys = [parse_key(text) for text in declaration.origin_keys]
         keys = [key for key in keys if str(key.key) not in declaration.deployers]
@@ -222,11 +248,15 @@ def list_untrusted_origins(old: Declaration, new: Declaration) -> list[str]:
 def plan_hosts(
     fleet: FleetFile, new: Declaration, state: RingState, setup: HostSetup
 ) -> Iterator[Step]:
+    """Yield the steps that add, remove and replace hosts, and change their roles."""
     old = state.fleet.declaration
     reader_roles = {role for key in fleet.secret_keys for role in key.roles}
     for group, roles in new.reader_roles.items():
         if state.get_group(group).secrets:
             reader_roles.update(roles)
+    # A host gets secrets if it has a reading role, and in a locked ring also permits to run
+    # services. Any member can report any hostname, so the user must confirm a host that neither SSH
+    # nor a member ID in the file has identified.
     trusted = list_pinned(new, None if state.facts.is_locked else reader_roles)
     trusted_by_name = trusted - {*new.hosts, *setup.member_ids.values()}
     for key in sorted({*old.hosts, *new.hosts}):
@@ -269,7 +299,8 @@ def plan_services(new: Declaration, state: RingState) -> Iterator[Step]:
     for name in sorted({*old.services, *new.services}):
         before, after = old_hosts.get(name, set()), new_hosts.get(name, set())
         author = authors.get(name, "")
-        leaving = before - after - (old.hosts.keys() - state.members.keys())
+        never_joined = old.hosts.keys() - state.members.keys()  # These are keys, not member IDs.
+        leaving = before - after - never_joined
         if leaving or name not in new.services:
             reason = "it will be unloaded unless it was changed by hand; its data and logs are kept"
             successor = find_successor(name, old, new)
@@ -281,6 +312,8 @@ def plan_services(new: Declaration, state: RingState) -> Iterator[Step]:
         if name not in new.services:
             continue
         spec = ServiceSpec.parse(new.services[name].spec, thing=name)
+        # A new host may already run the service: from an earlier file if it reports on it, or else
+        # because it was loaded by hand.
         loaded = (after - before).intersection(state.get_group(spec.service_group).members)
         if returning := {host for host in loaded if name in state.members[host].services}:
             yield Step("keep", name, "it is in the file again", state.name_members(returning))

@@ -2,6 +2,10 @@
 
 The modules for hosts, secrets, groups and electors each plan their part. This module puts the parts
 in the order in which they are shown, and completes the declaration that carries them out.
+
+The *declaration* is the file as the ring stores it: `old` is the published one, and `new` the next.
+A *step* is one line of the shown plan, such as `+ start shop on web1`. A *restoration* brings back
+what the ring has lost from a backup. A *bundled* package ships with Stead, as the proxy does.
 """
 
 from __future__ import annotations

@@ -1,5 +1,8 @@
 """Have a host of the ring validate a file's groups, and send it their configurations.
 
+A *draft* is a group's spec and configuration as the file would leave them. The host checks it
+against the package, and returns a *verdict*: an error, or facts such as the group's ports.
+
 A request has a size limit that the configurations of a large fleet exceed, so they go in batches.
 """
 
@@ -40,6 +43,7 @@ def fetch_verdicts(
     depot_authority: str = "",
     origin_keys: tuple[str, ...] = (),
 ) -> dict[str, GroupVerdict]:
+    """Return the verdicts by group. The other arguments say where to find the packages."""
     verdicts: dict[str, GroupVerdict] = {}
     for names in split_by_size({name: item.spec + item.config for name, item in drafts.items()}):
         batch = {name: drafts[name] for name in names}
@@ -56,6 +60,7 @@ def fetch_verdicts(
 
 
 def stage_configs(ring: Ring, configs: Mapping[str, str]) -> None:
+    """Send the host the new configurations, which the next publication names by their hashes."""
     for names in split_by_size(configs):
         ring.send(StageConfigs(texts=[configs[name] for name in names]))
 

@@ -1,4 +1,11 @@
-"""Obtain a secret's value from its variable, a backup, a generator or the operator, in order."""
+"""Obtain a secret's value from the first of these sources that has one.
+
+1. Stead itself provides the secrets for backups, such as their key.
+2. A backup has the former value of a secret that the ring has lost (`is_known`).
+3. The variable STEAD_SECRET_NAME.
+4. A generator, if the plan allows one (`may_generate`).
+5. The operator, at a prompt.
+"""
 
 from __future__ import annotations
 

@@ -1,7 +1,7 @@
 """Find the database that a fleet's service binds, its host, and the services that use it.
 
-A bind's name, such as `postgres`, is the *kind* of its server. An *entry* names a host in [hosts],
-and the *contact* is the host that receives the requests for the whole ring.
+A bind's name, such as `postgresql`, is the *kind* of its server. An *entry* names a host in
+[hosts], and the *contact* is the host that receives the requests for the whole ring.
 """
 
 from __future__ import annotations
