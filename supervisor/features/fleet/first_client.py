@@ -34,16 +34,17 @@ def complete_declaration(sent: Declaration, before: Declaration) -> Declaration:
 
 
 def read_groups(view: FleetView, declaration: Declaration) -> dict[str, WantedGroup]:
+    """Return each group with the configuration that the client has stored for it."""
     groups = {}
     for name in declaration.list_groups():
         service, version = declaration.find_service(name), declaration.config_versions.get(name)
-        named = version and view.host.group_configs.find(
+        named_config = version and view.host.group_configs.find(
             ServiceGroup.parse(name), ConfigId(version)
         )
         groups[name] = WantedGroup(
             name=name,
             spec=service.spec if service is not None else None,
-            config=(named or view.read_record(name).current_config).values_text,
+            config=(named_config or view.read_record(name).current_config).values_text,
             scope=declaration.config_scopes.get(name, ConfigScope()),
         )
     return groups
@@ -58,6 +59,7 @@ def list_reconfigured(view: FleetView, declaration: Declaration) -> list[str]:
 
 
 def choose_release(view: FleetView, wanted: WantedGroup) -> str | None:
+    """Return the release to roll out, or None to leave that to the group's hosts."""
     if wanted.spec is None:
         return None
     state = GroupState(release=None, spec=wanted.spec, config=wanted.config)

@@ -1,4 +1,15 @@
-"""Handle the requests that read a fleet: its state for a plan, its status, and its outcome."""
+"""Handle the requests that read a fleet: its state for a plan, its status, and its outcome.
+
+    GetFleet           the published file and the hosts' reports, for `stead apply` to plan with
+    GetFleetStatus     the table of `stead fleet status`
+    CheckFleetStatus   the same, after every host has tested its services and sites
+    CheckFleet         only the results of those tests
+    AwaitFleet         returns once the hosts match a revision, or have a secret's new value
+
+A `FleetView` is this host's snapshot of the fleet, so it is read again after each wait.
+`read_replaceable` returns the stored file, or an empty one if that is unreadable. A *finding* is
+one difference between the fleet and its file.
+"""
 
 from __future__ import annotations
 
@@ -134,6 +145,7 @@ async def build_status(view: FleetView, problems: Sequence[Finding]) -> FleetSta
 async def wait_for_secret(
     host: Host, location: str, request: AwaitFleet, say: ProgressCallback
 ) -> None:
+    """Wait until the readers of the secret at GROUP/KEY have its new value."""
     group, _, key = location.partition("/")
     view = FleetView(host, read_replaceable(host, ignore))
     secret = planning.inspect_group(view, ServiceGroup.parse(group)).secrets.get(key)

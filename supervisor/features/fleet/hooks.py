@@ -1,4 +1,16 @@
-"""Start the component that follows the fleet's declaration."""
+"""Create the components with which a supervisor follows the fleet's declaration.
+
+The *declaration* is the fleet file as the ring stores it. The supervisor runs each component:
+
+    Converger        loads and unloads the services of this host's roles
+    DataKeeper       guards, moves and backs up their data
+    FleetElectors    changes the hosts that elect each group's leader
+    ChangeDriver     starts and undoes the rollouts for an edit of the file
+    Publisher        holds the configurations that `stead apply` is about to publish
+    FleetSymptoms    reports lasting problems as incidents
+    ReaderFollower   changes the hosts that can decrypt each secret
+    Checker          runs the tests of `stead fleet status --check`
+"""
 
 from collections.abc import Iterator
 from functools import partial
@@ -43,6 +55,6 @@ def read_member_ports(host: Host) -> tuple[int, ...] | None:
         content = read_document(host.records).content
     except InputError:
         return None
-    if not content.id:
+    if not content.id:  # No file has been applied, or it has not reached this host yet.
         return None
     return list_member_ports(content.declaration, host.sys.member_id)

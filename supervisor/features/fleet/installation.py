@@ -62,5 +62,6 @@ class Installation:
             timer.cancel()
 
     def _report_download(self) -> None:
+        """Replace an earlier "not found" with "installing", because this attempt is taking long."""
         if self._was_missing:
             self.obstacle = build_pending(f"installing {self.spec.ident}")

@@ -1,4 +1,14 @@
-"""The requests with which `stead apply` examines a ring."""
+"""The requests with which `stead apply` examines a ring.
+
+The command sends InspectRing for the ring's *facts*, ReadNeeds to learn what its packages need, and
+CheckGroups with a *draft* of each group, for which the host returns a *verdict*.
+
+- A secret's *readers* are the hosts that can decrypt it. Its *stamp* is the time it was set.
+- AWS instances become readers through *reader rules*, which admit an IAM role, or through a *role
+  key*, a key pair that all instances of a role share.
+- A group's *electors* vote on its leader. Its *standing* says whether it matches the published
+  file, is changing to it, was rolled back, or has drifted.
+"""
 
 from msgspec import Struct
 
@@ -18,6 +28,8 @@ class SecretFacts(Struct, kw_only=True):
 
 
 class GroupFacts(Struct, kw_only=True):
+    """What the ring stores about one service group, without the values of its secrets."""
+
     members: list[str] = []  # Member IDs, like `electors`.
     serving: list[str] = []
     electors: list[str] = []
@@ -47,7 +59,7 @@ class RoleKey(Struct, kw_only=True):
 class RingFacts(Struct, kw_only=True):
     member_id: str  # The responding host.
     now: float
-    is_locked: bool
+    is_locked: bool  # Whether changes to the ring need an operator's signature.
     groups: dict[str, GroupFacts]
     has_role_key: bool = False  # Whether the responding host has one, and can look up the others.
     key_holders: list[str] = []  # The members that have any role key.
@@ -70,16 +82,18 @@ class GroupDraft(Struct, kw_only=True):
 
 
 class GroupVerdict(Struct, kw_only=True):
+    """The result of checking a draft against its package."""
+
     config: str  # The draft's configuration, with the types that the schema declares.
     error: str = ""
     unchecked_reason: str = ""  # Why the package could not be read.
     ports: list[int] = []
     default_addresses: dict[str, str] = {}  # The package's defaults for the keys with an address.
     listening_members: list[str] = []  # The members that already serve with these ports.
-    secret_keys: list[str] = []
+    secret_keys: list[str] = []  # The configuration keys that the package marks as secret.
     declared_keys: list[str] = []
     release: str | None = None  # None if the group keeps its release, or its hosts choose one.
-    edit: GroupEdit | None = None
+    edit: GroupEdit | None = None  # How the draft differs from the published file and the group.
     effects: list[str] = []  # What the responding host's member does with the configuration.
     rolled_back_version: int = 0  # Only older clients read this version of a held configuration.
 

@@ -40,6 +40,7 @@ class FleetWatch:
         self._outcome, self._due_at = ChangeOutcome(ChangeState.PENDING), -inf
 
     def observe(self) -> ChangeOutcome:
+        """Return the outcome so far, and print any new progress, at most every QUIET_WAIT_S."""
         if clock.now() >= self._due_at:
             self._outcome = self._judge()
             self._due_at = clock.now() + PAUSE_PER_HOST_S * len(self._host.ring.members)
@@ -56,12 +57,14 @@ class FleetWatch:
         document = read_document(self._host.records)
         if document.revision < self._revision:
             return ChangeOutcome(ChangeState.PENDING, subject, "has not reached this host")
+        # Two concurrent applies can get the same number, so the first ID that is seen must stay.
         self._revision_id = self._revision_id or document.content.id
         if (document.revision, document.content.id) != (self._revision, self._revision_id):
             reason = "was replaced by another change"
             return ChangeOutcome(ChangeState.SUPERSEDED, subject, reason, APPLY_AGAIN)
         self.findings = drift.list_findings(FleetView(self._host, document))
         kind, now = self.findings[0].kind if self.findings else Kind.NOTICE, clock.now()
+        # The clock starts again whenever the most important kind changes.
         self._kind_since = {kind: self._kind_since.get(kind, now)}
         return outcome.judge(subject, self.findings, now - self._kind_since[kind])
 

@@ -4,6 +4,11 @@
   group is therefore backed up once.
 - A backup is due on the schedule, and as soon as the last one lacks the current generation of the
   data, a secret or the running release.
+
+A *generation* is one line of a service's data: a restore or a move begins the next. Each host
+publishes a `BackupReport`, whose state has the backups' `place`, and the times of the last backup
+(`saved`), restore test (`tested`) and full dump (`dumped`). Its `settings_digest` identifies the
+secrets and the release in that backup.
 """
 
 from __future__ import annotations
@@ -24,6 +29,7 @@ KEYS_SERVICE: Final = "stead-backup"
 
 
 def get_key_group(service: str) -> str:
+    """Return the group with a service's backup secrets, such as `stead-backup.db`."""
     return f"{KEYS_SERVICE}.{service}"
 
 

@@ -30,7 +30,7 @@ class StepDraft(Struct, frozen=True, kw_only=True):
     """A step that has no stage yet."""
 
     step: GroupStep
-    direction: Direction
+    direction: Direction  # It decides the order relative to the groups that it binds.
     has_hosts: bool
 
 
@@ -75,6 +75,7 @@ def _has_roles(declaration: Declaration, name: str, roles: Collection[str]) -> b
 
 
 def _loses_hosts(name: str, old: Declaration, new: Declaration) -> bool:
+    """Return whether an edit removes a service, one of its roles, or one of its hosts."""
     roles = set(old.services[name].roles)
     if not _has_roles(new, name, roles):
         return True
@@ -122,6 +123,7 @@ def build_changes(
 def _add_bound_removals(
     change: Change, removals: Removals, binds: Mapping[str, frozenset[str]]
 ) -> Change:
+    """Make an earlier change retain the removed services that its groups still bind."""
     bound = {group for step in change.steps for group in binds.get(step.group, ())}
     needed = {
         name: _unite(service, change.retained_services.get(name, service))

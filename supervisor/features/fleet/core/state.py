@@ -1,4 +1,9 @@
-"""How the hosts of a fleet compare with its declaration, and who has changed it."""
+"""How the hosts of a fleet compare with its declaration, and who has changed it.
+
+The *declaration* is the fleet file as the ring stores it, and each published one is a numbered
+*revision*. A `FleetHost` is one member's report, with a `FleetService` for each of its services. A
+`GroupStatus` is one row of `stead fleet status`, whose *drift* lists the differences from the file.
+"""
 
 from enum import StrEnum
 from typing import Annotated
@@ -69,6 +74,8 @@ class Checkout(Struct, frozen=True, kw_only=True):
 
 
 class FleetRevision(Struct, kw_only=True):
+    """One entry in the history of applies."""
+
     revision: int
     by: str
     at: float
