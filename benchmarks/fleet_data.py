@@ -34,8 +34,9 @@ SERVICES = ("postgresql", "uploads")
 # A row has about 1 KiB, and compresses to half of that.
 FILL = """CREATE TABLE bulk AS SELECT id, (SELECT string_agg(md5((id * 32 + part)::text), '')
   FROM generate_series(1, 31) part) AS body FROM generate_series(1, {rows}) id"""
-RECOVER = """cd "$1" && rm -f .s.PGSQL.* && : >postgresql.auto.conf && touch recovery.signal &&
-  "$2/pg_ctl" start -s -D . -l log -t 900 -o "--listen_addresses= --unix_socket_directories=. \
+RECOVER = """cd "$1" && rm -f .s.PGSQL.* && chmod 700 . &&
+  : >postgresql.auto.conf && touch recovery.signal &&
+  "$2/pg_ctl" start -s -D . -t 900 -o "--listen_addresses= --unix_socket_directories=. \
     --restore_command=false --hot_standby=off" &&
   until tail -n 1 postmaster.pid | grep -q ready; do sleep 0.05; done && "$2/pg_ctl" stop -s -D ."""
 

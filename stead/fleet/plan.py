@@ -17,7 +17,12 @@ from msgspec import Struct, field
 from msgspec.structs import replace
 
 from stead.fleet import placement
-from stead.fleet.backups.plan import check_renames, plan_data, warn_about_missing_backups
+from stead.fleet.backups.plan import (
+    check_renames,
+    plan_data,
+    warn_about_changed_hosts,
+    warn_about_missing_backups,
+)
 from stead.fleet.backups.restoration import Restoration, plan_restorations
 from stead.fleet.certificates import CertificatePlan, plan_certificates
 from stead.fleet.checks import check_hosts, list_replaced_services, warn_about_loopback_binds
@@ -140,6 +145,7 @@ def build_plan(inputs: PlanInputs) -> FleetPlan:
             *warn_about_loopback_binds(fleet, new, state, verdicts),
             *warn_about_outages(secrets.inputs, verdicts),
             *warn_about_missing_backups(fleet, state),
+            *warn_about_changed_hosts(fleet, new, state),
         ],
     )
 

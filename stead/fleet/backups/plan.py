@@ -7,7 +7,8 @@ supervisor/features/fleet/core/data_states.py. The plan only tells the operator 
 
 from __future__ import annotations
 
-from collections.abc import Iterator
+from collections.abc import Iterator, Sequence
+from typing import Final
 
 from hart.runtime.backing_services import BACKING_SERVICES
 from stead.fleet.data_keys import format_location
@@ -21,8 +22,11 @@ from steadlib.listing import summarize_names
 from supervisor.base import clock
 from supervisor.cli.host.host_plan import diff_fields
 from supervisor.features.fleet.core.data_reports import DataStatus
+from supervisor.features.fleet.core.data_states import HOST_BOUND_PACKAGES
 from supervisor.features.fleet.core.declaration import Declaration, DeclaredData
-from supervisor.model.spec.spec import Topology
+from supervisor.model.spec.spec import ServiceSpec, Topology
+
+BOUND_REASON: Final = "it belongs to its former hosts, so it is neither moved nor restored"
 
 
 def _find_status(state: RingState, name: str) -> DataStatus | None:
@@ -108,20 +112,22 @@ def _plan_transfer(
     status, subject = _find_status(state, source), f"the data of {source or name}"
     if source == name and hosts == place_services(old, state)[name]:
         return  # The file changes nothing about that.
+    spec = fleet.services[name].spec
+    is_bound = spec.ident.name in HOST_BOUND_PACKAGES
     if status is None:
         backup = fleet.saved.get(name)
-        is_running = bool(state.get_group(fleet.services[name].spec.service_group).members)
+        is_running = bool(state.get_group(spec.service_group).members)
         if backup is not None and backup.has_data and not is_running:
             reason = f"its newest backup is of {clock.format_timestamp(backup.at)}"
-            yield Step("restore", subject, reason, targets)
+            action, reason = ("lose", BOUND_REASON) if is_bound else ("restore", reason)
+            yield Step(action, subject, reason, targets, is_removal=is_bound)
         return
     if source == name and hosts.intersection(status.holders):
         return
-    if holders := state.name_members(filter(state.is_reachable, status.holders)):
-        reason = f"it is copied from {summarize_names(holders)}, where the old copy stays"
-        if fleet.services[name].spec.topology is not Topology.LEADER:
-            reason += "; the service pauses briefly"
-        yield Step("move", subject, reason, targets)
+    if is_bound:
+        yield Step("lose", subject, BOUND_REASON, targets, is_removal=True)
+    elif holders := state.name_members(filter(state.is_reachable, status.holders)):
+        yield Step("move", subject, _describe_move(spec, holders, targets), targets)
     elif name in new.backups.services and status.saved:
         moment = clock.format_timestamp(status.saved)
         reason = f"no reachable host has it, and its newest backup is of {moment}"
@@ -129,6 +135,43 @@ def _plan_transfer(
     else:
         reason = "no reachable host has it and it has no backup, so the service will not start"
         yield Step("lose", subject, reason, targets, is_removal=True)
+
+
+def _describe_move(spec: ServiceSpec, holders: Sequence[str], targets: Sequence[str]) -> str:
+    has_leader = spec.topology is Topology.LEADER
+    sources = f"one of {summarize_names(holders)}" if len(holders) > 1 else holders[0]
+    reason = f"it is copied from {sources}, where the old copy stays"
+    if not spec.should_run:
+        return f"{reason}, but only when the service starts again"
+    if len(targets) > 1 and not has_leader:
+        return f"{reason}; only one host gets it, and the others start empty"
+    return reason if has_leader else f"{reason}; the service pauses briefly"
+
+
+def warn_about_changed_hosts(fleet: FleetFile, new: Declaration, state: RingState) -> Iterator[str]:
+    """Warn if hosts that have their own data come or go, or if a leader cannot be elected."""
+    old_hosts, new_hosts = (
+        place_services(state.fleet.declaration, state),
+        place_services(new, state),
+    )
+    for status in state.fleet.data:
+        name, hosts = status.service, new_hosts.get(status.service, set())
+        if not status.has_data or not hosts or hosts == old_hosts[name]:
+            continue
+        service = fleet.services[name]
+        electors = state.get_group(service.spec.service_group).electors
+        if electors and not any(map(state.is_reachable, electors)):
+            yield (
+                f"{name} cannot elect a leader, because none of its electors is reachable; next: "
+                "if they are lost, give it another group, which restores its backup"
+            )
+        is_replicated = service.spec.topology is Topology.LEADER
+        if is_replicated or service.data.is_disposable or hosts.isdisjoint(status.holders):
+            continue
+        if added := name_hosts(hosts - old_hosts[name], new, state):
+            yield f"each host of {name} has its own data, so {summarize_names(added)} gets none"
+        if removed := state.name_members(set(status.holders) - hosts):
+            yield f"the data of {name} on {summarize_names(removed)} stays behind"
 
 
 def list_services_with_data(fleet: FleetFile, state: RingState) -> list[str]:

@@ -26,7 +26,7 @@ from stead.fleet.data.workspace import (
 from stead.hosts.agent.root import ROOT
 from stead.hosts.backups import choice, databases, kept_packages, log_catalog
 from stead.hosts.backups.backup_catalog import Snapshot
-from stead.hosts.backups.backup_settings import StagedBackup
+from stead.hosts.backups.backup_settings import APPLICATION, StagedBackup
 from stead.hosts.backups.data_directory import Exchange
 from stead.hosts.backups.data_set import DataSet
 from stead.hosts.backups.database_backups.postgresql import DATA_SUBDIRECTORY
@@ -125,6 +125,7 @@ class Selection(msgspec.Struct, frozen=True, kw_only=True):
         return RestorePoint(
             backup_id=self.backup.id if self.backup else "",
             at=self.recovery.until if self.recovery else at,
+            host=self.backup.host if self.backup else "",
             is_from_log=self.recovery is not None,
             newest_generation=newest_generation,
         )
@@ -211,7 +212,11 @@ def _stage_selection(
             f"cannot be restored completely: {summarize_names(staged.differences)}",
             next=f"choose another, or run stead restore --service {task.service} --partial",
         )
-    if not area.get_staged_path(area.data.locate(task.service)).exists():
+    directory = area.data.locate(task.service)
+    if APPLICATION in staged.releases and not (task.kind or staged.folders):
+        directory.make_scratch(RESTORE_PURPOSE)  # A job that has never run has no directory.
+        area.get_staged_path(directory).mkdir()
+    if not area.get_staged_path(directory).exists():
         raise ConflictError(
             f"the backup of {task.service}",
             "was made with another kind of package, whose data this one cannot use",

@@ -12,11 +12,12 @@ from msgspec.structs import replace
 
 from stead.hosts.agent.root import ROOT
 from stead.hosts.backups.backup_settings import BackupSettings
-from stead.hosts.backups.data_set import CREDENTIALS_FILE, KEY_FILE, SSH_KEY_FILE, DataSet
+from stead.hosts.backups.data_set import DataSet
 from stead.hosts.backups.log_archive.host import ArchiveHost
 from stead.hosts.backups.log_rules import ServerAddress
 from stead.hosts.backups.programs import ProgramRunner
 from steadlib.files import make_dirs
+from supervisor.model.backups.backup_state import CREDENTIALS_FILE, KEY_FILE, SSH_KEY_FILE
 from supervisor.model.backups.tasks import Access, SavedGroup, ServerLogin, Task, get_private_dir
 
 

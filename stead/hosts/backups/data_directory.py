@@ -53,6 +53,7 @@ class DataDirectory(Struct, frozen=True, kw_only=True):
                 scratch=SCRATCH_ROOT / name,
                 replaced_data_dir=private_dir,
             )
+        require_own(path / WORK_DIR_NAME)
         return cls(
             name=name,
             path=path,
@@ -67,12 +68,7 @@ class DataDirectory(Struct, frozen=True, kw_only=True):
         is_inside_data = scratch_root.name == WORK_DIR_NAME
         make_dirs(self.path.parent if is_inside_data else scratch_root.parent, mode=0o755)
         make_dirs(scratch_root, mode=0o711)
-        if scratch_root.is_symlink() or scratch_root.stat().st_uid != os.geteuid():
-            raise ConflictError(
-                str(scratch_root),
-                "was not created by Stead, but Stead needs this path",
-                next="rename it",
-            )
+        require_own(scratch_root)
         make_dirs(self.scratch, mode=0o711)
         self.remove_scratch(purpose)
         directory = self.scratch / purpose
@@ -117,6 +113,13 @@ class DataDirectory(Struct, frozen=True, kw_only=True):
                         "is a mount point, so a restore cannot replace it",
                         next="unmount it during the restore",
                     )
+
+
+def require_own(path: Path) -> None:
+    """Raise ConflictError if a working directory exists, but another user has put it there."""
+    if path.is_symlink() or (path.exists() and path.stat().st_uid != os.geteuid()):
+        cause = "was not created by Stead, but Stead needs this path"
+        raise ConflictError(str(path), cause, next="rename it")
 
 
 def can_rename(source: Path, target: Path) -> bool:

@@ -12,7 +12,7 @@ import shutil
 from collections.abc import Iterator, Mapping, Sequence
 from contextlib import contextmanager
 from pathlib import Path
-from typing import Any, Final
+from typing import Any
 
 from msgspec import Struct
 from msgspec.structs import asdict, replace
@@ -25,11 +25,13 @@ from stead.hosts.backups.data_directory import DataDirectory
 from stead.hosts.backups.restic import Repository
 from steadlib.errors import NotFoundError
 from steadlib.files import write_atomic
-from supervisor.model.backups.backup_state import STATE_FILE, BackupState
-
-KEY_FILE: Final = "backup.key"
-CREDENTIALS_FILE: Final = "credentials.json"
-SSH_KEY_FILE: Final = "id_ed25519"
+from supervisor.model.backups.backup_state import (
+    CREDENTIALS_FILE,
+    KEY_FILE,
+    SSH_KEY_FILE,
+    STATE_FILE,
+    BackupState,
+)
 
 
 class DataSet(Struct, frozen=True, kw_only=True):

@@ -438,6 +438,13 @@ class LocalMember:
         has_just_resumed = self._resumed_at is not None and now < self._resumed_at + STALL_GRACE_S
         spec_mismatch, opt_out_reason = self._explain_spec_conflicts(rollout)
         has_served = service is None or service.has_served or _has_recovered(service, now)
+        is_leader = service is not None and service.handover.is_leader
+        # In a major upgrade of a database, no member can start before the leader has stopped too.
+        must_stop_with_group = service is not None and service.host.data_guard.must_stop_with_group(
+            service
+        )
+        if is_leader and must_stop_with_group:
+            is_leader = bool(self._find_serving_peers())
         return MemberInputs(
             id=bytes.fromhex(self.host.sys.member_id),
             local_state=self.local_state,
@@ -451,7 +458,7 @@ class LocalMember:
             traffic_wait=gate.wait_reason if gate is not None else "",
             has_served=has_served,
             is_failing=service is not None and service.machine.is_failing,
-            is_leader=service is not None and self._goes_last(service),
+            is_leader=is_leader,
             serving_peers=frozenset() if has_served else self._find_serving_peers(),
             is_restarting_base=self._restarts_base,
             passed_checks=self.count_passed_checks(),
@@ -476,7 +483,7 @@ class LocalMember:
             client_wait_reason=self._explain_client_wait(rollout, now),
             balancer_error=service.registration.unreachable_errors if service is not None else "",
             is_rejected_by_balancer=service is not None and service.registration.is_rejected,
-            has_migration_hooks=self._has_migration_hooks(rollout),
+            has_migration_hooks=not must_stop_with_group and (self._has_migration_hooks(rollout)),
             started_release=self.get_started_release(),
             wall_s=clock.wall(),
         )
@@ -534,13 +541,6 @@ class LocalMember:
             return False
         spec = self.find_spec(rollout.desired) or service.spec
         return not self.should_run or spec.is_job or not spec.should_run
-
-    def _goes_last(self, service: Service) -> bool:
-        """Return whether this member leads, and must let the others finish first."""
-        if not service.handover.is_leader:
-            return False
-        is_awaited = service.host.data_guard.must_stop_with_group(service)
-        return not is_awaited or bool(self._find_serving_peers())
 
     def _find_serving_peers(self) -> frozenset[MemberId]:
         return frozenset(

@@ -38,6 +38,7 @@ from supervisor.features.fleet.core.statuses import (
     build_status,
     describe_error,
 )
+from supervisor.features.fleet.data.keeper import DataKeeper
 from supervisor.features.fleet.fleet_view import FleetView
 from supervisor.features.fleet.installation import Installation
 from supervisor.features.fleet.memory import MemoryFile
@@ -204,7 +205,8 @@ class ServiceDriver:
         ):
             self._was_awaiting_step = False
             service.preparation.retry()
-        if (obstacle := service.preparation.data_obstacle) is not None and spec.should_run:
+        obstacle = self._host.parts[DataKeeper].find_obstacle(service)
+        if obstacle is not None and spec.should_run:
             if obstacle.needs_operator:
                 return build_blocked(obstacle.reason, obstacle.next_step)
             return build_pending(obstacle.reason)

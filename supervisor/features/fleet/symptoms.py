@@ -37,7 +37,7 @@ class FleetSymptoms(SymptomSource):
         host, keeper = self._host, self._host.parts[DataKeeper]
         backed_up = keeper.read_declaration().backups.services
         for name, service in host.services.items():
-            group, obstacle = service.spec.service_group, service.preparation.data_obstacle
+            group, obstacle = service.spec.service_group, keeper.find_obstacle(service)
             if obstacle is not None and obstacle.needs_operator and service.spec.should_run:
                 reason = f"{name} {obstacle.reason}"
                 yield build_join_symptom(host.sys.hostname, group, reason, obstacle.next_step)

@@ -14,7 +14,11 @@ from steadlib.messages import from_plain
 from steadlib.schedules.schedule import Schedule, due_after
 from supervisor.model.backups.log_state import LogState
 
+# The files in a data set's private directory.
 STATE_FILE: Final = "backup.json"
+KEY_FILE: Final = "backup.key"
+CREDENTIALS_FILE: Final = "credentials.json"
+SSH_KEY_FILE: Final = "id_ed25519"
 DAY_S: Final = 86_400.0
 # A backup is overdue after one more interval of its schedule, but within these limits.
 BACKUP_GRACE_MIN_S: Final = 240.0

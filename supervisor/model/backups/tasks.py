@@ -168,6 +168,7 @@ class RestorePoint(Struct, frozen=True, kw_only=True):
 
     backup_id: str
     at: float
+    host: str = ""
     is_from_log: bool = False
     has_data: bool = True
     newest_generation: int = 0

@@ -1,6 +1,7 @@
 """`stead apply` sets up a fleet's backups, and uses them for what the ring has lost."""
 
 import json
+import shutil
 import tomllib
 
 import pytest
@@ -19,7 +20,7 @@ from tests.support.sim.fleet.data_worker import (
     list_data,
     simulating_data_worker,
 )
-from tests.support.sim.fleet.fleet_files import apply, plan, refuse
+from tests.support.sim.fleet.fleet_files import add_host, apply, plan, refuse
 
 pytestmark = pytest.mark.simulation
 fleet, environ = fleet_files.fleet, fleet_files.environ
@@ -146,6 +147,105 @@ def test_a_renamed_service_must_say_what_becomes_of_its_data(fleet, worker):
     refuse(fleet, text, ConflictError.exit_code, "--yes")
     steps = plan(fleet, text.replace("[service.store]", '[service.store]\ndata-from = ""'))
     assert "move the data of db" not in steps
+
+
+def place(fleet, *hosts, code=0, **settings):
+    """Give the service to these hosts, on a host that can pass its key on."""
+    roles = {host.name: ["db"] * (host in hosts) for host in fleet.hosts}
+    service = {"ident": "t/db", "roles": ["db"], **settings}
+    file = {"fleet": {"name": "fleet", "backup-to": LOCATION}, "hosts": roles}
+    text = dumps(file | {"service": {"db": service}})
+    results = (host.stead("apply", "-", "--yes", stdin=text) for host in fleet.hosts)
+    result = next(item for item in results if item.returncode != DeniedError.exit_code)
+    assert result.returncode == code, result.stderr
+    fleet.wait(20)
+
+
+def write(fleet, host, name):
+    """Write a file, and wait until it is in a backup."""
+    get_data_dir(host, "db").mkdir(parents=True, exist_ok=True)
+    (get_data_dir(host, "db") / name).touch()
+    fleet.wait(30)
+    host.stead("fleet", "backup")
+
+
+def test_one_of_several_new_hosts_gets_the_data(fleet, worker):
+    first, *others = *fleet.hosts, add_host(fleet)
+    place(fleet, first)
+    write(fleet, first, "1")
+    place(fleet, *others)
+    assert sorted(len(list_data(host, "db")) for host in others) == [0, 1]
+
+
+@pytest.mark.parametrize("next_step", ["move", "move back", "lose"])
+def test_a_former_member_no_longer_has_the_current_data(fleet, worker, next_step):
+    former, current, new = *fleet.hosts, add_host(fleet)
+    place(fleet, former, current)
+    write(fleet, former, "1")
+    place(fleet, current)
+    write(fleet, current, "2")
+    if next_step == "lose":
+        fleet.lose_host(current)
+        fleet.wait(60)
+    target = former if next_step == "move back" else new
+    place(fleet, target)
+    assert list_data(target, "db") == {"2"}
+
+
+@pytest.mark.parametrize("is_lost", [False, True])
+def test_a_job_gets_its_data_before_its_first_run(fleet, worker, is_lost):
+    new, old = fleet.hosts
+    place(fleet, old, cron="0 0 1 1 *")
+    write(fleet, old, "1")
+    if is_lost:
+        fleet.lose_host(old)
+        fleet.wait(60)
+    place(fleet, new, cron="0 0 1 1 *")
+    assert list_data(new, "db") == {"1"}
+    assert worker.backups[f"{LOCATION}/fleet.fleet", "db"][-1].names == {"1"}
+
+
+def test_leftover_data_needs_a_decision_but_an_attached_disk_does_not(fleet, worker):
+    with_leftovers, old, with_disk = *fleet.hosts, add_host(fleet)
+    place(fleet, old)
+    write(fleet, old, "1")
+    write(fleet, with_leftovers, "9")
+    fleet.lose_host(old)
+    fleet.wait(60)
+    place(fleet, with_leftovers, code=UnavailableError.exit_code)
+    assert with_leftovers.process("db") is None
+
+    (get_data_dir(old, "db") / "2").touch()
+    shutil.copytree(get_data_dir(old, "db"), get_data_dir(with_disk, "db"))
+    place(fleet, with_disk)
+    assert list_data(with_disk, "db") == {"1", "2"}
+
+
+def test_a_replaced_directory_is_restored_and_the_former_one_is_outdated(fleet, worker):
+    host = fleet.hosts[0]
+    directory, disk = get_data_dir(host, "db"), host.root.path / "disk"
+    place(fleet, host)
+    write(fleet, host, "1")
+
+    def reboot_after(action):
+        host.power_off()
+        action()
+        host.power_on()
+        fleet.until("it serves", lambda: host.is_up and host.serves("db"))
+
+    reboot_after(lambda: directory.rename(disk))
+    assert list_data(host, "db") == {"1"}
+    write(fleet, host, "2")
+    reboot_after(lambda: (shutil.rmtree(directory), disk.rename(directory)))
+    assert list_data(host, "db") == {"1", "2"}
+
+
+def test_a_service_with_separate_data_is_restored_only_by_an_id(fleet, worker):
+    place(fleet, *fleet.hosts, **{"separate-data": True})
+    write(fleet, fleet.hosts[0], "1")
+    codes = {host.stead("fleet", "restore", "--yes").returncode for host in fleet.hosts}
+    assert ConflictError.exit_code in codes
+    assert 0 not in codes
 
 
 @pytest.mark.parametrize(

@@ -13,7 +13,7 @@ from hart.installed.tree import InstalledTree
 from stead.hosts.agent.root import ROOT
 from stead.hosts.backups import databases
 from stead.hosts.backups.backup_location import DEFAULT_LOCATION, BackupPlace
-from stead.hosts.backups.data_set import KEY_FILE, DataSet
+from stead.hosts.backups.data_set import DataSet
 from stead.hosts.backups.log_archive import server
 from stead.hosts.backups.log_archive.repository import (
     LogRepository,
@@ -24,6 +24,7 @@ from stead.hosts.backups.log_rules import ServerAddress
 from stead.hosts.backups.programs import DiskGuard, ProgramRunner
 from steadlib.errors import FormatError, NotFoundError
 from steadlib.linux.account import get_current_account
+from supervisor.model.backups.backup_state import KEY_FILE
 from supervisor.model.backups.log_state import LOG_STATE_FILE, LogState
 
 

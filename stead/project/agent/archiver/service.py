@@ -19,7 +19,6 @@ from typing import Final
 from stead.hosts.agent.control import send
 from stead.hosts.backups.backup_location import DEFAULT_LOCATION, BackupPlace
 from stead.hosts.backups.copy_server import CopyServer
-from stead.hosts.backups.data_set import KEY_FILE
 from stead.hosts.backups.log_archive.archiver import Archiver as LogArchiver
 from stead.hosts.backups.log_rules import ServerAddress
 from stead.hosts.backups.programs import run_guarded
@@ -32,6 +31,7 @@ from steadlib.cli.console import warn
 from steadlib.errors import ServiceError, SteadError
 from supervisor.features.projects.copies import HEARTBEAT_FILE, PORT_TAKEN_FILE
 from supervisor.features.projects.messages import ArchiverView, GetArchiverView
+from supervisor.model.backups.backup_state import KEY_FILE
 
 POLL_S: Final = 5.0
 # The delay after a failed first backup doubles between these limits.

@@ -16,7 +16,7 @@ from msgspec.structs import asdict
 from stead.hosts.agent.channel import Channel
 from stead.hosts.agent.commands import pack
 from stead.hosts.backups.backup_catalog import ListedBackup, describe_backup
-from stead.hosts.backups.data_set import CREDENTIALS_FILE, KEY_FILE, SSH_KEY_FILE, DataSet
+from stead.hosts.backups.data_set import DataSet
 from stead.hosts.backups.databases import SERVERS
 from stead.hosts.backups.location_access import create_ssh_key
 from stead.hosts.operations import Pack
@@ -24,6 +24,7 @@ from stead.project.agent.projects import ensure_project_dir
 from stead.project.agent_protocol import operations
 from stead.project.agent_protocol.replies import BackupStatus
 from supervisor.base import clock
+from supervisor.model.backups.backup_state import CREDENTIALS_FILE, KEY_FILE, SSH_KEY_FILE
 
 
 def open_data_set(service: str) -> DataSet:

@@ -101,7 +101,8 @@ class LocalData(Struct, frozen=True, kw_only=True, omit_defaults=True):
     Attributes:
         known: The latest generation, or None if the service has never had data.
         held: The generation of the data directory, if the service has started with it here.
-        inode: The data directory's inode at that time. Another one means another directory.
+        inode: The data directory's inode at that time, if the directory cannot be marked.
+        is_retired: Whether the service has left this host, and has continued on another one.
         staged: The token of the staged copy, once that is complete.
         has_begun_move: Whether a reachable host had newer data than any backup has.
         is_accepted: Whether an operator has allowed an empty start, which has yet to succeed.
@@ -111,11 +112,16 @@ class LocalData(Struct, frozen=True, kw_only=True, omit_defaults=True):
     known: Generation | None = None
     held: Generation | None = None
     inode: int = 0
+    is_retired: bool = False
     staged: str = ""
     has_begun_move: bool = False
     is_accepted: bool = False
     other_name: str = ""
     settings_digest: str = ""
+
+    @property
+    def holds_known(self) -> bool:
+        return self.known is not None and self.held == self.known and not self.is_retired
 
     @property
     def must_switch(self) -> bool:

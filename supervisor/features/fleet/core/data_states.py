@@ -23,6 +23,8 @@ from msgspec import Struct
 from supervisor.features.fleet.core.data_reports import Generation
 
 SQL_SERVERS: Final = ("postgresql", "mariadb")
+# The data of these packages names its host, so it is never moved or restored unasked.
+HOST_BOUND_PACKAGES: Final = ("etcd", "rabbitmq")
 
 
 class Holder(Struct, frozen=True, kw_only=True):
@@ -49,6 +51,7 @@ class Situation(Struct, frozen=True, kw_only=True):
     declares_separate_data: bool = False
     has_backups: bool = False  # Whether the file has a backup location for it.
     restores_itself: bool = False  # Whether its configuration names a backup for its own hooks.
+    is_host_bound: bool = False
     # The ring:
     known: Generation | None = None  # None if the service has never had data.
     holders: tuple[Holder, ...] = ()
@@ -57,8 +60,11 @@ class Situation(Struct, frozen=True, kw_only=True):
     # This host:
     is_assigned: bool = True
     is_running: bool = False
+    is_listed: bool = True  # A host that only claims its role gets no other host's data.
     is_empty: bool = True
     held: Generation | None = None
+    is_retired: bool = False  # Whether the service has continued elsewhere since it ran here.
+    is_unmarked: bool = False  # Whether the directory could name its generation, but does not.
     has_same_directory: bool = False  # Whether the service has last run in this very directory.
     staged: str = ""
     has_begun_move: bool = False
@@ -75,8 +81,14 @@ class Situation(Struct, frozen=True, kw_only=True):
         return [holder for holder in self.holders if holder.is_reachable]
 
     @property
+    def has_staying_holder(self) -> bool:
+        return any(holder.is_assigned for holder in self.reachable_holders)
+
+    @property
     def source(self) -> Holder | None:
         """The holder that is giving the service up, and from which the data can therefore move."""
+        if self.is_host_bound or not self.is_listed:
+            return None
         return next((item for item in self.reachable_holders if not item.is_assigned), None)
 
 
@@ -92,6 +104,7 @@ class Verdict(Enum):
     AWAIT_CONVERSION = auto()
     NO_PRIMARY = auto()  # No single member has stopped as the last primary, so none converts.
     LOST = auto()
+    UNKNOWN_DATA = auto()  # The directory has data that may be outdated, or the best there is.
     SUPERSEDED = auto()  # The data has moved on, and this host is losing the service.
 
 
@@ -111,21 +124,27 @@ def decide(seen: Situation) -> Verdict:
         return Verdict.SUPERSEDED
     if known is None:
         return _decide_for_first_start(seen)
-    if seen.is_separate and seen.reachable_holders and _may_begin_empty(seen):
+    if seen.is_separate and seen.has_staying_holder and _may_begin_empty(seen):
         return Verdict.START
     return Verdict.FETCH if seen.source is not None else _decide_without_source(seen)
 
 
 def is_outdated(seen: Situation) -> bool:
     """Return whether the directory has data that a later generation has replaced."""
-    if seen.is_empty or seen.known is None or seen.is_separate:
+    if seen.is_empty or seen.known is None:
+        return False
+    if seen.is_separate and seen.is_assigned and (seen.held is None or not seen.is_retired):
         return False
     if seen.held is not None:
-        return seen.held < seen.known
+        # The members of a group that continues know what to do with a former member's data.
+        may_rejoin = seen.has_several_hosts and seen.has_staying_holder
+        return seen.held < seen.known or (seen.is_retired and not may_rejoin)
     # Data without a record predates the records, or has been put there by an operator.
-    if seen.known.number:
-        return bool(seen.reachable_holders)
-    return not seen.is_running and not seen.is_replicated and seen.source is not None
+    if seen.known.number and seen.reachable_holders:
+        return True
+    if seen.is_running or seen.is_replicated:
+        return False
+    return seen.is_unmarked or seen.source is not None
 
 
 def _lacks_data(seen: Situation) -> bool:
@@ -144,7 +163,9 @@ def _may_begin_empty(seen: Situation) -> bool:
 
 def _decide_for_replica(seen: Situation) -> Verdict:
     if is_outdated(seen):
-        return Verdict.SET_ASIDE
+        # Only an operator discards what may be the last copy.
+        has_holder = any(holder.is_reachable for holder in seen.holders)
+        return Verdict.UNKNOWN_DATA if seen.is_retired and not has_holder else Verdict.SET_ASIDE
     if seen.is_running:
         return Verdict.START
     if seen.is_empty and seen.leader is Leader.FOUNDER:
@@ -170,7 +191,9 @@ def _decide_for_conversion(seen: Situation, own_timeline: int) -> Verdict:
 def _decide_for_first_start(seen: Situation) -> Verdict:
     """Look for a backup, because the ring may be new after the loss of all hosts."""
     is_new = not seen.has_backups or seen.has_found_no_backup or seen.has_serving_peer
-    return Verdict.START if is_new or seen.restores_itself else Verdict.RESTORE
+    return (
+        Verdict.START if is_new or seen.restores_itself or seen.is_host_bound else Verdict.RESTORE
+    )
 
 
 def _decide_without_source(seen: Situation) -> Verdict:
@@ -178,6 +201,10 @@ def _decide_without_source(seen: Situation) -> Verdict:
         return Verdict.HELD_ELSEWHERE
     if seen.restores_itself and seen.is_empty:
         return Verdict.START
+    if not seen.is_empty and seen.held is None:
+        return Verdict.UNKNOWN_DATA
+    if seen.is_host_bound:
+        return Verdict.LOST
     # The source of an interrupted move may only be rebooting.
     if seen.has_begun_move or not seen.has_backups or seen.has_found_no_backup:
         return Verdict.LOST

@@ -31,7 +31,13 @@ from supervisor.features.fleet.data.ring_view import RingView
 from supervisor.features.fleet.data.worker import Activity, run_task
 from supervisor.features.notifications.message import SECRETS_GROUP
 from supervisor.gossip.records.digest import hash16
-from supervisor.model.backups.backup_state import STATE_FILE, BackupState
+from supervisor.model.backups.backup_state import (
+    CREDENTIALS_FILE,
+    KEY_FILE,
+    SSH_KEY_FILE,
+    STATE_FILE,
+    BackupState,
+)
 from supervisor.model.backups.log_state import LAG_MAX_S, LOG_STATE_FILE, LogState
 from supervisor.model.backups.tasks import (
     ArchiveLog,
@@ -100,6 +106,7 @@ class ServiceBackups:
         self._responsible_since = 0.0  # A Unix time, or 0.
         self._digest, self._digest_since = "", 0.0
         self._manual_runs = 0
+        self._may_have_access = True  # Whether a worker may have left the key on this host.
         self.report: BackupReport | None = None
 
     def stop(self) -> None:
@@ -111,8 +118,11 @@ class ServiceBackups:
         backups = view.declaration.backups
         if service is None or self._name not in backups.services:
             self.stop()
+            if self._may_have_access and not (self._backup.is_running or self._archiver.is_running):
+                self._delete_access()
             self.report = None
             return inf
+        self._may_have_access = True
         is_responsible = has_usable_data and find_responsible(self._host, service) == view.own_id
         if not is_responsible:
             self.stop()
@@ -130,6 +140,11 @@ class ServiceBackups:
             self._backup.ensure((backups, generation), work)
         times = (max(due_at, self._backup.retry_at), self._archiver.retry_at)
         return min((time for time in times if time > clock.now()), default=inf)
+
+    def _delete_access(self) -> None:
+        for name in (KEY_FILE, CREDENTIALS_FILE, SSH_KEY_FILE):
+            (self._directory / name).unlink(missing_ok=True)
+        self._may_have_access = False
 
     async def back_up_now(
         self, view: RingView, service: Service, say: ProgressCallback, *, test: bool
@@ -237,7 +252,7 @@ class ServiceBackups:
         state, digest = self._build_report(view, service).state, self._compute_digest(view, service)
         task = BackUp(
             service=self._name,
-            kind=get_kind(service.run.prepared) if service.run.prepared else "",
+            kind=get_kind(service.run.prepared),
             location=read_location(self._host, view.declaration.backups, self._name),
             generation=(view.records.get(self._name).held or FIRST_GENERATION).number,
             group=self._collect_group(view, service),

@@ -78,6 +78,13 @@ class DataKeeper(HostPart, DataGuard):
         name = self.find_name(service)
         return None if name is None else self.find(name).admit(prepared, config)
 
+    def find_obstacle(self, service: Service) -> DataObstacle | None:
+        """Return why a service waits for its data. A job does so between its runs too."""
+        name = self.find_name(service) if service.spec.is_job else None
+        return (
+            service.preparation.data_obstacle if name is None else self.find(name).find_obstacle()
+        )
+
     def must_stop_with_group(self, service: Service) -> bool:
         data = self.read_declaration().data.get(service.name, DeclaredData())
         return data.must_replace(service.release)

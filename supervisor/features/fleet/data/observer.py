@@ -11,8 +11,8 @@ from typing import Any, Final
 from hart.runtime.backing_services import BACKING_SERVICES
 from hart.runtime.database_data import get_major_version, read_postgresql_version
 from hart.runtime.local_files import NON_DATA_ENTRIES, NOT_DATA, is_data_dir_empty
-from supervisor.api.host import Host
-from supervisor.features.fleet.core.data_states import Leader, Situation
+from supervisor.features.fleet.core.data_states import HOST_BOUND_PACKAGES, Leader, Situation
+from supervisor.features.fleet.data.directory_mark import read_mark
 from supervisor.features.fleet.data.ring_view import RingView
 from supervisor.model.lifecycle.events import UP_STATES, ServiceState
 from supervisor.model.spec.spec import Topology
@@ -22,8 +22,10 @@ from supervisor.service.instance import Service
 WAL_SEGMENT: Final = re.compile("[0-9A-F]{24}")
 
 
-def get_kind(prepared: PreparedRelease) -> str:
+def get_kind(prepared: PreparedRelease | None) -> str:
     """Return the kind of database server, or "". Habitat's packages store their data otherwise."""
+    if prepared is None:
+        return ""
     metadata = prepared.package.metadata
     is_server = metadata.ident.name in BACKING_SERVICES and metadata.strict_templates
     return metadata.ident.name if is_server else ""
@@ -33,14 +35,7 @@ def get_data_dir(service: Service) -> Path:
     return service.host.root.service(service.name) / "data"
 
 
-def read_inode(host: Host, service: str) -> int:
-    try:
-        return (host.root.service(service) / "data").stat().st_ino
-    except OSError:
-        return 0
-
-
-def has_data(service: Service, prepared: PreparedRelease) -> bool:
+def has_data(service: Service, prepared: PreparedRelease | None) -> bool:
     """Return whether a service that has started has anything to lose."""
     if kind := get_kind(prepared):
         is_cache = kind == "redis" and not (service.run.cfg or {}).get("save")
@@ -57,22 +52,27 @@ def has_data(service: Service, prepared: PreparedRelease) -> bool:
 def observe(
     view: RingView,
     service: Service,
-    prepared: PreparedRelease,
+    prepared: PreparedRelease | None,
     config: Mapping[str, Any],
     *,
     has_found_no_backup: bool,
 ) -> Situation:
+    """Return the situation. A job has no prepared release before its first run."""
     local, kind = view.records.get(view.name), get_kind(prepared)
+    mark = read_mark(get_data_dir(service))
+    marked = mark.resolve(view.known, local.held)
+    is_same_inode = bool(local.inode) and local.inode == mark.inode
     has_leader = service.spec.topology is Topology.LEADER
     serving = view.host.census.serving_members(view.group)
     own_backups = config.get("backup") if kind == "postgresql" else None
     return Situation(
         kind=kind,
-        is_replicated=has_leader and prepared.templates.uses_founder,
+        is_replicated=has_leader and prepared is not None and prepared.templates.uses_founder,
         has_several_hosts=view.has_several_hosts,
         declares_separate_data=view.settings.is_separate,
         has_backups=view.name in view.declaration.backups.services,
         restores_itself=isinstance(own_backups, Mapping) and bool(own_backups.get("restore")),
+        is_host_bound=service.spec.ident.name in HOST_BOUND_PACKAGES,
         known=view.known,
         holders=view.list_holders(),
         leader=_observe_leader(view, service) if has_leader else Leader.OTHER,
@@ -80,13 +80,18 @@ def observe(
         is_assigned=view.is_assigned(view.own_id),
         is_running=service.machine.state in UP_STATES,
         is_empty=is_data_dir_empty(get_data_dir(service)),
-        held=local.held,
-        has_same_directory=local.inode == read_inode(view.host, service.name),
+        is_listed=view.is_listed_with_role(view.own_id),
+        held=marked or local.held,
+        is_retired=local.is_retired,
+        is_unmarked=mark.is_supported and marked is None,
+        has_same_directory=marked is not None or is_same_inode,
         staged=local.staged,
         has_begun_move=local.has_begun_move,
         has_found_no_backup=has_found_no_backup,
         is_accepted=local.is_accepted,
-        timeline=_observe_timeline(view, service, prepared) if kind == "postgresql" else None,
+        timeline=_observe_timeline(view, service, prepared)
+        if prepared and kind == "postgresql"
+        else None,
     )
 
 

@@ -2,9 +2,7 @@
 
 from __future__ import annotations
 
-from typing import assert_never
-
-from msgspec.structs import replace
+from typing import Final, assert_never
 
 from steadlib.listing import summarize_names
 from supervisor.base import clock
@@ -12,14 +10,18 @@ from supervisor.features.fleet.core.data_states import Situation, Verdict
 from supervisor.model.backups.tasks import RestorePoint
 from supervisor.service.data.guard import DataObstacle
 
+NOTES_LENGTH_MAX: Final = 600  # The description is part of a fact.
+
 
 def describe_source(point: RestorePoint) -> str:
     source = "PostgreSQL's log" if point.is_from_log else f"backup {point.backup_id}"
-    return f"{source} as of {clock.format_timestamp(point.at)}"
+    host = f" of {point.host}" if point.host else ""
+    return f"{source}{host} as of {clock.format_timestamp(point.at)}"
 
 
 def describe_restore(point: RestorePoint) -> str:
-    return f"restored from {describe_source(point)}; any later writes are lost"
+    notes = f"; {summarize_names(point.notes)}"[:NOTES_LENGTH_MAX] if point.notes else ""
+    return f"restored from {describe_source(point)}; any later writes are lost{notes}"
 
 
 def describe_obstacle(
@@ -45,22 +47,14 @@ def describe_obstacle(
             return _describe_work(work, problem, advice)
         case Verdict.AWAIT_LEADER | Verdict.AWAIT_CONVERSION:
             return DataObstacle("is waiting for a leader that has the current data")
-        case Verdict.CONVERT:
-            obstacle = _describe_work("is converting its data", problem, "fix that, and retry")
-            return replace(obstacle, is_failure=bool(problem), needs_operator=False)
-        case Verdict.NO_PRIMARY:
-            reason = "cannot convert its data, because no single member has stopped as the primary"
-            return DataObstacle(reason, "stead apply --retry", is_failure=True)
+        case Verdict.CONVERT | Verdict.NO_PRIMARY:
+            return _describe_conversion(verdict, problem)
         case Verdict.SUPERSEDED:
             return DataObstacle("is stopped, because its data has moved on")
         case Verdict.HELD_ELSEWHERE:
-            advice = "start that host, or remove it from the file if it is lost"
-            if seen.reachable_holders:
-                advice = 'give the role to only one host, or replicate with topology = "leader"'
-            reason = f"does not start without its data, which is on {holders}"
-            return DataObstacle(reason, f"{advice}; {accept}", needs_operator=True)
-        case Verdict.LOST:
-            return _describe_loss(seen, service, accept)
+            return _describe_holders(seen, holders, accept)
+        case Verdict.LOST | Verdict.UNKNOWN_DATA:
+            return _describe_loss(verdict, seen, service, accept)
         case _:
             assert_never(verdict)
 
@@ -71,10 +65,37 @@ def _describe_work(work: str, problem: str, advice: str) -> DataObstacle:
     return DataObstacle(work)
 
 
-def _describe_loss(seen: Situation, service: str, accept: str) -> DataObstacle:
+def _describe_loss(verdict: Verdict, seen: Situation, service: str, accept: str) -> DataObstacle:
     reason = "has had data, but no reachable host has it and there is no backup"
     advice = f"start its former host; {accept}"
-    if seen.has_begun_move and seen.has_backups:
+    if verdict is Verdict.UNKNOWN_DATA:
+        reason = "has data on this host that may be outdated, and no reachable host has newer data"
+        advice = (
+            f"stead restore --service {service} --at latest; {accept}"
+            if seen.has_backups
+            else advice
+        )
+    elif seen.is_host_bound:
+        reason = "has had data that belongs to its former hosts, and none of them is reachable"
+    elif seen.has_begun_move and seen.has_backups:
         reason = "has lost contact with the host from which it was copying its data"
         advice = f"start that host, or run stead restore --service {service} --at latest"
     return DataObstacle(reason, advice, needs_operator=True)
+
+
+def _describe_holders(seen: Situation, holders: str, accept: str) -> DataObstacle:
+    advice = "start that host, or remove it from the file if it is lost"
+    if seen.reachable_holders and (seen.is_host_bound or not seen.is_listed):
+        advice = "give the role back, because the data cannot move to this host"
+    elif seen.reachable_holders:
+        advice = 'give the role to only one host, or replicate with topology = "leader"'
+    reason = f"does not start without its data, which is on {holders}"
+    return DataObstacle(reason, f"{advice}; {accept}", needs_operator=True)
+
+
+def _describe_conversion(verdict: Verdict, problem: str) -> DataObstacle:
+    if verdict is Verdict.NO_PRIMARY:
+        problem = "no single member has stopped as the primary"
+    if problem:
+        return DataObstacle(f"cannot convert its data: {problem}", is_failure=True)
+    return DataObstacle("is converting its data")

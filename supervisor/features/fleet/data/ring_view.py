@@ -119,7 +119,9 @@ class RingView:
                 if report.has_data_of(known):
                     yield member_id, name
             local = self.records.get(name)
-            if name != self.name and (local.held == known or local.must_switch):
+            if name != self.name and (
+                (local.held == known and not local.is_retired) or local.must_switch
+            ):
                 yield self.own_id, name
 
     def list_holders(self) -> tuple[Holder, ...]:
@@ -142,6 +144,10 @@ class RingView:
     @cached_property
     def _listed_ids(self) -> set[str]:
         return {host.member_id for host in self.declaration.hosts.values()}
+
+    def is_listed_with_role(self, member_id: str) -> bool:
+        roles = self.declaration.list_roles(member_id)
+        return self.name in self.declaration.list_services(roles)
 
     def is_assigned(self, member_id: str) -> bool:
         """Return whether a host is meant to run the service. Without a file, every host is."""

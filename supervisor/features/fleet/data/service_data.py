@@ -34,6 +34,7 @@ from supervisor.features.fleet.core.data_states import SQL_SERVERS, Situation, V
 from supervisor.features.fleet.core.releases import is_bundled
 from supervisor.features.fleet.data import observer
 from supervisor.features.fleet.data.backups import ServiceBackups, find_login, read_location
+from supervisor.features.fleet.data.directory_mark import read_mark, write_mark
 from supervisor.features.fleet.data.handover import Handover
 from supervisor.features.fleet.data.obstacles import describe_obstacle, describe_restore
 from supervisor.features.fleet.data.ring_view import RingView, Target
@@ -65,7 +66,7 @@ class ServiceData:
         self._handing_over = Activity(host, self._service_name, wake, HANDOVER_RETRY_S)
         self._handover: Handover | None = None
         self._request: CopyRequest | None = None
-        self._starting: tuple[PreparedRelease, Mapping[str, Any]] | None = None
+        self._starting: tuple[PreparedRelease | None, Mapping[str, Any]] = (None, {})
         self._has_found_no_backup = False
         self._timeline: int | None = None
         self._is_restoring = False  # Whether an operator's restore is using the staging area.
@@ -84,7 +85,7 @@ class ServiceData:
         local = view.records.get(self._name)
         return DataReport(
             known=local.known,
-            holds_known=local.known is not None and local.held == local.known,
+            holds_known=local.holds_known,
             staged=local.staged,
             timeline=self._timeline,
             request=self._request,
@@ -99,7 +100,7 @@ class ServiceData:
         """Return why the service must not start now, or None."""
         self._starting, view = (prepared, config), self._read_view()
         self._wake()
-        if (seen := self._observe(view)) is None:
+        if (seen := self._observe(view, is_starting=True)) is None:
             return None
         obstacle = self._find_obstacle(view, seen)
         if obstacle is None:
@@ -125,32 +126,45 @@ class ServiceData:
                 service.preparation.retry()
         else:
             due_at = self._step_service(view, service, seen)
-        is_usable = seen is None or self._find_obstacle(view, seen) is None
+        # Without a situation, the service has either not been prepared, or needs no protection.
+        is_usable = self._find_obstacle(view, seen) is None if seen else not self._is_guarded(view)
         backup_at = self.backups.step(view, service, has_usable_data=is_usable)
         retries = (self._transfer.retry_at, self._handing_over.retry_at)
         return min(due_at, backup_at, *(time for time in retries if time > clock.now()))
 
-    def _get_release(self) -> tuple[PreparedRelease, Mapping[str, Any]] | None:
-        if (service := self.service) is None:
-            return None
-        run = service.run
-        is_held = service.preparation.data_obstacle is not None
-        if run.prepared is None or run.rendering is None or is_held:
+    def _get_release(self) -> tuple[PreparedRelease | None, Mapping[str, Any]]:
+        """Return the release that runs or wants to start, and its configuration."""
+        service = self.service
+        if service is None or service.run.prepared is None or service.run.rendering is None:
             return self._starting
-        return run.prepared, run.rendering.context["cfg"]
+        if service.preparation.data_obstacle is not None:
+            return self._starting
+        return service.run.prepared, service.run.rendering.context["cfg"]
 
-    def _observe(self, view: RingView) -> Situation | None:
+    def _is_guarded(self, view: RingView) -> bool:
+        # The reverse proxy's files are copies of the ring's certificates.
+        is_proxy = self.service is not None and is_bundled(self.service.spec.ident)
+        return not view.settings.is_disposable and not is_proxy
+
+    def _observe(self, view: RingView, *, is_starting: bool = False) -> Situation | None:
         """Return the situation, or None if there is no service whose data needs protection."""
-        service, release = self.service, self._get_release()
-        if service is None or release is None or view.settings.is_disposable:
+        service = self.service
+        prepared, config = self._starting if is_starting else self._get_release()
+        if service is None or not self._is_guarded(view):
             return None
-        if is_bundled(service.spec.ident):
-            return None  # The reverse proxy's files are copies of the ring's certificates.
+        # A job's data must not wait for its first run, which may be days away.
+        if prepared is None and not service.spec.is_job:
+            return None
         seen = observer.observe(
-            view, service, *release, has_found_no_backup=self._has_found_no_backup
+            view, service, prepared, config, has_found_no_backup=self._has_found_no_backup
         )
         # Without a fleet file, nothing could say that other kinds of data are disposable.
         return seen if "." not in self._name or seen.kind in SQL_SERVERS else None
+
+    def find_obstacle(self) -> DataObstacle | None:
+        view = self._read_view()
+        seen = self._observe(view)
+        return None if seen is None else self._find_obstacle(view, seen)
 
     def _find_obstacle(self, view: RingView, seen: Situation) -> DataObstacle | None:
         if self._handover is not None and self._handover.is_paused:
@@ -164,9 +178,16 @@ class ServiceData:
 
     def _adopt(self, view: RingView, seen: Situation) -> None:
         """Record that the data directory belongs to the latest generation from now on."""
-        changes = {"held": seen.known or FIRST_GENERATION, "known": seen.known}
-        inode = observer.read_inode(self._host, self._service_name)
-        view.records.save(self._name, inode=inode, has_begun_move=False, **changes)
+        # A disk may know a later generation than a ring that has been set up anew.
+        held = max(filter(None, (seen.known, seen.held)), default=FIRST_GENERATION)
+        known = held if seen.known is not None or held.number else None
+        self._record_held(view, held, known=known, has_begun_move=False)
+        self._has_found_no_backup = self._has_found_no_backup and known is None
+
+    def _record_held(self, view: RingView, held: Generation | None, **changes: object) -> None:
+        directory = self._host.root.service(self._service_name) / "data"
+        inode = 0 if write_mark(directory, held) else read_mark(directory).inode
+        view.records.save(self._name, held=held, inode=inode, is_retired=False, **changes)
 
     def _step_service(self, view: RingView, service: Service, seen: Situation) -> float:
         obstacle, preparation = self._find_obstacle(view, seen), service.preparation
@@ -188,11 +209,13 @@ class ServiceData:
         return clock.now() + (WAIT_POLL_S if is_starting else POLL_S)
 
     def _note_data(self, view: RingView, service: Service, seen: Situation) -> None:
-        release = self._get_release()
-        if seen.known is None and release is not None and observer.has_data(service, release[0]):
+        prepared, _ = self._get_release()
+        if seen.known is None and observer.has_data(service, prepared):
+            self._has_found_no_backup = False
             seen = replace(seen, known=FIRST_GENERATION)
         # A running service keeps the generation and the directory with which it was admitted.
-        if seen.held is None or seen.is_separate:
+        is_recorded = view.records.get(self._name).held is not None and seen.has_same_directory
+        if not is_recorded or (seen.is_separate and seen.held != seen.known):
             self._adopt(view, seen)
         is_accepted = seen.is_accepted and service.machine.state is not ServiceState.READY
         view.records.save(self._name, known=seen.known, is_accepted=is_accepted)
@@ -206,7 +229,9 @@ class ServiceData:
         return is_idle and service.are_extra_processes_down and not service.overlap.has_old_instance
 
     def _carry_out(self, view: RingView, service: Service, seen: Situation) -> None:
-        verdict, is_held = decide(seen), service.preparation.data_obstacle is not None
+        verdict = decide(seen)
+        is_idle_job = service.spec.is_job and self._is_stopped()
+        is_held = service.preparation.data_obstacle is not None or is_idle_job
         if verdict is not Verdict.FETCH or not is_held:
             self._request = None
         match verdict:
@@ -231,6 +256,7 @@ class ServiceData:
                 | Verdict.AWAIT_LEADER
                 | Verdict.HELD_ELSEWHERE
                 | Verdict.LOST
+                | Verdict.UNKNOWN_DATA
                 | Verdict.SUPERSEDED
             ):
                 self._transfer.cancel()
@@ -244,8 +270,7 @@ class ServiceData:
             service=self._service_name, generation=known.number, has_staged_data=is_staged
         )
         former = await run_task(self._host, task)
-        inode = observer.read_inode(self._host, self._service_name)
-        view.records.save(self._name, held=known if is_staged else None, staged="", inode=inode)
+        self._record_held(view, known if is_staged else None, staged="")
         kept = f"; its former data is in {former}" if former else ""
         message = f"the data was {known.origin}{kept}"
         self._host.journal.write("service", self._service_name, message, level="warning")
@@ -257,8 +282,8 @@ class ServiceData:
         return Stage(service=self._name, kind=kind, location=location, release=self._name_release())
 
     def _name_release(self) -> str:
-        release = self._get_release()
-        return str(release[0].package.ident) if release is not None else ""
+        prepared, _ = self._get_release()
+        return str(prepared.package.ident) if prepared is not None else ""
 
     async def _stage(
         self, view: RingView, task: Stage, say: ProgressCallback
@@ -298,6 +323,9 @@ class ServiceData:
             raise NotFoundError(f"service {self._name}", cause, next="stead fleet status")
         if self._is_restoring or decide(seen) is Verdict.SWITCH:
             raise ConflictError(self._name, "is already being restored", next="stead fleet status")
+        if seen.is_separate and not wish.backup_id:
+            cause = "has other data on each host, so the newest backup may be another host's"
+            raise ConflictError(self._name, cause, next="pass an ID from stead backup --list")
         task = self._build_stage(view, seen.kind)
         login = find_login(service) if seen.is_running else None
         task = replace(
@@ -376,10 +404,16 @@ class ServiceData:
         await run_task(self._host, task)
         view.records.save(self._name, staged=offer.copy_id)
 
+    def _is_continued_elsewhere(self, view: RingView) -> bool:
+        return any(holder.is_assigned for holder in view.list_holders())
+
     def _step_handover(self, view: RingView) -> None:
         local = view.records.get(self._name)
-        is_source = local.known is not None and local.held == local.known
-        target = view.find_target() if is_source and not view.is_assigned(view.own_id) else None
+        is_leaving = local.holds_known and not view.is_assigned(view.own_id)
+        if is_leaving and self.service is None and self._is_continued_elsewhere(view):
+            view.records.save(self._name, is_retired=True)
+            is_leaving = False
+        target = view.find_target() if is_leaving else None
         if target is None:
             self._handing_over.cancel()
         else:

@@ -59,6 +59,12 @@ CASES = {
         {**HAD_DATA, "kind": "postgresql", "has_several_hosts": True, "holders": (STAYING,)},
         Verdict.HELD_ELSEWHERE,
     ),
+    "claimed role": (
+        {**HAD_DATA, "holders": (LEAVING,), "is_listed": False},
+        Verdict.HELD_ELSEWHERE,
+    ),
+    "host-bound data": ({**HAD_DATA, "is_host_bound": True, "has_backups": True}, Verdict.LOST),
+    "former standby": ({**REPLICA, **CURRENT, "is_retired": True}, Verdict.UNKNOWN_DATA),
     "new standby": ({**REPLICA, **HAD_DATA, "leader": Leader.HOLDER}, Verdict.START),
     "all members replaced": ({**REPLICA, **HAD_DATA, "leader": Leader.FOUNDER}, Verdict.LOST),
     "standby after a restore": ({**REPLICA, **OUTDATED}, Verdict.SET_ASIDE),

@@ -123,6 +123,7 @@ class DataWorker:
         assert machine.process(task.service) is None, "the data is replaced under its service"
         staged = machine.root.path / f"staged-{task.service}"
         directory = get_data_dir(machine, task.service)
+        directory.mkdir(parents=True, exist_ok=True)
         for path in directory.iterdir():
             path.unlink()
         for name in json.loads(staged.read_text()) if task.has_staged_data else ():
