@@ -6,6 +6,7 @@ The restore is compared with restic and PostgreSQL's own recovery. Requires root
 from __future__ import annotations
 
 import argparse
+import os
 import subprocess
 import sys
 import tempfile
@@ -113,6 +114,7 @@ def restore_with_peers(fleet: DataFleet) -> float:
     for piece in recovery.pieces:
         log.restic.run("restore", piece.id, f"--target={target}/log")
     for segment in (target / "log").glob("**/piece/*"):
+        os.chown(segment, os.geteuid(), os.getegid())
         segment.rename(directory / "pg_wal" / segment.name)
     command = [*get_unprivileged_prefix(), "sh", "-c", RECOVER, "sh", directory, programs]
     subprocess.run(command, check=True)

@@ -440,9 +440,7 @@ class LocalMember:
         has_served = service is None or service.has_served or _has_recovered(service, now)
         is_leader = service is not None and service.handover.is_leader
         # In a major upgrade of a database, no member can start before the leader has stopped too.
-        must_stop_with_group = service is not None and service.host.data_guard.must_stop_with_group(
-            service
-        )
+        must_stop_with_group = service is not None and _must_stop_with_group(service)
         if is_leader and must_stop_with_group:
             is_leader = bool(self._find_serving_peers())
         return MemberInputs(
@@ -483,7 +481,7 @@ class LocalMember:
             client_wait_reason=self._explain_client_wait(rollout, now),
             balancer_error=service.registration.unreachable_errors if service is not None else "",
             is_rejected_by_balancer=service is not None and service.registration.is_rejected,
-            has_migration_hooks=not must_stop_with_group and (self._has_migration_hooks(rollout)),
+            has_migration_hooks=not must_stop_with_group and self._has_migration_hooks(rollout),
             started_release=self.get_started_release(),
             wall_s=clock.wall(),
         )
@@ -737,6 +735,10 @@ class LeaderStepDown:
         if not self._has_begun and handover.is_leader and _restarts(service, destination, spec):
             self._has_begun = handover.begin("a rollout restarts the service")
         return "handing over the leadership" if self._has_begun and handover.is_in_progress else ""
+
+
+def _must_stop_with_group(service: Service) -> bool:
+    return service.host.data_guard.must_stop_with_group(service)
 
 
 def _restarts(service: Service, destination: RolloutTarget, spec: ServiceSpec) -> bool:
