@@ -22,6 +22,7 @@ change *takes it over*, as when the file edits one of its groups, or with --retr
 from __future__ import annotations
 
 from collections.abc import Iterator, Mapping
+from typing import Any
 
 from msgspec import Struct
 
@@ -46,6 +47,7 @@ from supervisor.features.fleet.core.selection import GroupEdit, Selection, Treat
 from supervisor.features.fleet.messages import GroupRequest
 from supervisor.features.fleet.planning_messages import GroupVerdict
 from supervisor.model.groups.config import hash_text
+from supervisor.model.groups.web_table import WEB_KEY, has_domains, read_web_table
 from supervisor.model.messages.config_view import KeyChange
 from supervisor.model.spec.spec import ReconcileAction, reconcile
 
@@ -159,6 +161,10 @@ def _list_remaining_findings(
     return [finding for finding in state.fleet.findings if finding.host not in resolved]
 
 
+def _list_domains(config: Mapping[str, Any], group: str) -> tuple[str, ...]:
+    return read_web_table(config[WEB_KEY], group).domains if has_domains(config) else ()
+
+
 class GroupPlanner:
     """The steps that show how a changing group differs from what it runs."""
 
@@ -202,7 +208,10 @@ class GroupPlanner:
         changes = diff_config(before, after, visibility)
         problem = "cannot be read" if facts.config is None else "differs"
         reasons = [f"version {facts.version} {problem}" if facts.version else "it has none yet"]
-        reasons += [f"effect: {effect}" for effect in verdict.effects]
+        # An effect is what happens to the process, which never sees its routes.
+        changes_routes = before.get(WEB_KEY) != after.get(WEB_KEY)
+        effects = [item for item in verdict.effects if item != "nothing" or not changes_routes]
+        reasons += [f"effect: {effect}" for effect in effects]
         drops_secret = bool(references(before).keys() - references(after).keys())
         if drops_secret:
             reasons.append("a secret is no longer used")
@@ -218,6 +227,22 @@ class GroupPlanner:
             undoes_manual_change=facts.standing in (None, Standing.DRIFTED),
             is_removal=drops_secret or self._may_drop_kept_values(group),
         )
+        yield from self._plan_removed_domains(group, before, after)
+
+    def _plan_removed_domains(
+        self, group: str, before: Mapping[str, Any], after: Mapping[str, Any]
+    ) -> Iterator[Step]:
+        """Yield a removal for each domain that a running service with `domains` stops serving."""
+        name, facts = group.partition(".")[0], self._state.get_group(group)
+        site = self._state.fleet.declaration.sites.get(name)
+        if site is None or not site.domains or not facts.members:
+            return
+        remaining = _list_domains(after, group)
+        for domain in _list_domains(before, group):
+            patterns = {domain, f"*.{domain.partition('.')[2]}", "*"}
+            if patterns.isdisjoint(remaining):
+                reason = f"{name} stops serving it"
+                yield Step("remove", f"the domain {domain}", reason, is_removal=True)
 
     def _may_drop_kept_values(self, group: str) -> bool:
         """Return whether deleting a group's [config] table may also delete values set by hand.

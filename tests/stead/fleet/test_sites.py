@@ -90,6 +90,24 @@ def test_a_new_site_gets_a_session_key_that_a_serving_one_never_had(fleet):
     apply(fleet, text, "--dry-run")
 
 
+def test_a_domain_that_is_no_longer_served_needs_confirmation(fleet):
+    def build(*domains):
+        keys = f"domains = {json.dumps(domains)}"
+        return build_file(declare(keys=keys, ident="t/plain"), settings='certificates = "none"')
+
+    fleet.publish("t/plain/1")
+    apply(fleet, build(DOMAIN), "--yes")
+    apply(fleet, build(DOMAIN, "blog.example.org"))
+    assert not any(step["removal"] for step in plan(fleet, build("*.example.org")).values())
+
+    mistyped = build("shpo.example.org", "blog.example.org")
+    steps = plan(fleet, mistyped)
+    assert [name for name in steps if steps[name]["removal"]] == [f"remove the domain {DOMAIN}"]
+    assert "effect: nothing" not in steps["configure shop.default"]["because"]
+    assert DOMAIN in refuse(fleet, mistyped, 6).stderr
+    apply(fleet, mistyped, "--yes")
+
+
 def test_a_service_that_returns_without_domains_has_no_routes(fleet):
     other = declare("blog", f'domains = ["blog.{DOMAIN}"]\n[config."blog.default"]\nport = 9000')
     apply(fleet, build_file(declare(), other), "--yes")
