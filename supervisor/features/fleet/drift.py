@@ -121,7 +121,9 @@ def _examine_group(view: FleetView, group: str) -> Iterator[Finding]:
 
 def _describe_failed_step(change: ChangeProgress, progress: StepProgress) -> str:
     cause = change.describe_failure()  # It starts with the name of the group that has failed.
-    if cause.startswith(f"{progress.step.group} "):
+    # A step that may not return is never cancelled, so its reason is its own.
+    has_own_reason = not progress.step.may_return and bool(progress.reason)
+    if has_own_reason or cause.startswith(f"{progress.step.group} "):
         return f"rolled back: {progress.reason}"
     culprit = cause.partition(" ")[0]
     # A step `is_ahead` if an unfinished earlier change had already changed the group.

@@ -378,3 +378,17 @@ def test_the_wait_lets_a_fix_reach_a_service_that_keeps_crashing(fleet):
     fleet.wait(120)
     apply(fleet, build_tiers("d2", "crash = false").replace('"2s"', '"60s"'), "--yes")
     assert serves(fleet, "web", crash=False)
+
+
+def test_the_fix_of_a_crashing_service_continues_if_another_group_fails(fleet):
+    def build(web_config, cache_config):
+        web = declare("web", web_config).replace('"2s"', '"60s"')
+        return build_file(web, declare("cache", cache_config))
+
+    apply(fleet, build("crash = true", "crash = true"), code=11)
+    fleet.wait(120)
+    result = apply(fleet, build("crash = false", 'crash = true\nword = "c2"'), "--yes", code=11)
+    fleet.wait(300)
+    assert serves(fleet, "web", crash=False)
+    assert "web.default: rolled back" not in result.stderr
+    apply(fleet, build("crash = false", "crash = false"), "--yes")

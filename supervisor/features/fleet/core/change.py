@@ -11,6 +11,7 @@ state in the group's rollout document, so a change needs no controller.
   group returns at once.
 - An addition, which starts a group that did not run, is made even if the change fails. It never
   returns.
+- The step of a group that was not working is not cancelled, and never returns either.
 - Whatever the edit removes is retained until all steps are done.
 
 A group's *base* is the release and configuration that it had before the edit, and its *good* state
@@ -123,6 +124,8 @@ class StepProgress(Struct, frozen=True, kw_only=True):
     @property
     def is_unsettled(self) -> bool:
         """Whether the group has yet to come to rest, if the change has failed."""
+        if not self.step.may_return and not self.is_rolling_back:
+            return False  # Its rollout continues, and may wait for an approval or a window.
         return self.must_return or self.state in (StepState.RUNNING, StepState.RETURNING)
 
     @property
@@ -185,7 +188,7 @@ class ChangeProgress(Struct, frozen=True):
 
     def _choose_return(self, progress: StepProgress) -> Move | None:
         if progress.state is StepState.RUNNING:
-            return Move.CANCEL
+            return Move.CANCEL if progress.step.may_return else Move.WATCH
         if progress.state is StepState.RETURNING:
             return Move.WATCH
         if progress.must_return and progress.step.is_move:

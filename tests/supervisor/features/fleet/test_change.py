@@ -117,6 +117,14 @@ def test_the_groups_of_one_stage_run_and_fail_together(state, other_state, move)
     assert progress.list_moves()["api"] is move
 
 
+@pytest.mark.parametrize("is_addition", [False, True])
+def test_a_repair_is_not_cancelled_and_delays_no_return(is_addition):
+    """Its rollout may wait for an approval or a window without end."""
+    web = {"may_return": False, "is_addition": is_addition}
+    progress = build_tiers("done failed running", web=web)
+    assert progress.list_moves() == {"web": Move.WATCH, "db": Move.RETURN}
+
+
 @pytest.mark.parametrize("state", ["waiting", "starting"])
 def test_a_group_without_hosts_delays_nothing(state):
     absent = {"has_hosts": False}
