@@ -60,6 +60,8 @@ def parse_connection_string(
             is_complete = False
     if not parts.get("host"):
         return None
+    if not address and "port" not in parts:  # The server may not have the driver's default port.
+        options.append("Port={port}" if options[0][0].isupper() else "port={port}")
     if disables_tls and "sslmode=disable" not in options:
         options.append("sslmode=disable")
     template = separator.join(options)

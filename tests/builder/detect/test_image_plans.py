@@ -493,7 +493,7 @@ def test_a_sample_that_is_more_than_the_main_database_is_asked_for(line) -> None
     "form",
     [
         "{user}:{password}@tcp({host}:{port})/{database}?parseTime=true",
-        "Server={host};Database={database};User Id={user};Password={password}",
+        "Server={host};Port={port};Database={database};User Id={user};Password={password}",
         "jdbc:mysql://{host}:{port}/{database}?user={user}&password={password}",
     ],
 )

@@ -36,7 +36,7 @@ GO = {"go.mod": "module shop\n\nrequire github.com/lib/pq v1.10.9\n"}
         (
             ".go",
             {**GO, ".env.example": 'DB_DSN="host=db sslmode=verify-full"'},
-            {"DB_DSN": "host={host} sslmode=disable"},
+            {"DB_DSN": "host={host} port={port} sslmode=disable"},
         ),
         (
             ".go",
