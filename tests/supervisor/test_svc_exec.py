@@ -24,6 +24,19 @@ OMITTED_FILES = {"config/service.json": "", "service.toml": ""}
         ("A='x y' B=2 exec web \\\n  --motd 'two\nlines'\n\n", "A='x y' B=2 exec \"$@\"\n"),
         # An `exec` inside a quoted string is left alone.
         ("export A='\nexec trap\n'\nexec web", "export A='\nexec trap\n'\nexec \"$@\"\n"),
+        # Of a final && list, only the commands that prepare the environment run again.
+        ("./manage.py migrate 2>&1 && A=1 exec web  # start\n", 'A=1 exec "$@"\n'),
+        ("migrate && \\\n  seed 'a && b' &&\n  exec web", 'exec "$@"\n'),
+        ("cd app && A=1 migrate && . ./env && exec web", 'cd app && . ./env && exec "$@"\n'),
+        ('A=$(cat "a b") && export A && exec web', 'A=$(cat "a b") && export A && exec "$@"\n'),
+        ("exec sh -c 'migrate && exec web'\n", 'exec "$@"\n'),
+        ('exec sh -c "cd /\nmigrate && exec web"\n', None),
+        ("cd app && # the code\nexec web", 'cd app && # the code\nexec "$@"\n'),
+        # It is unknown whether these commands prepare the environment.
+        ("prepare() { export A=1; }\nprepare && exec web", None),
+        ("migrate || export A=1 && exec web", None),
+        ("a; b \\\n  --flag && exec web", None),
+        ("web\n# migrate && exec web", None),
         ("exec web\necho after\n", None),
         ("web\n", None),
         ("", None),

@@ -121,8 +121,9 @@ def logs(
 )
 @host_option
 @env_option
+@click.option("--plain", is_flag=True, help="Use only the package's variables, not its run hook's.")
 @click.argument("command", nargs=-1, required=True)
-def run(command: tuple[str, ...], host: str | None, environment: str) -> int:
+def run(command: tuple[str, ...], host: str | None, environment: str, *, plain: bool) -> int:
     """Run COMMAND on one host with the application's user, directory, variables and secrets.
 
     The exit code is that of COMMAND. Options for `stead` must come before COMMAND. This is
@@ -132,7 +133,7 @@ def run(command: tuple[str, ...], host: str | None, environment: str) -> int:
     """
     with connect_hosts(environment, "stead sup run", host) as hosts:
         target = hosts.choose_running_host()
-        args = ["svc", "exec", hosts.project.service, *command]
+        args = ["svc", "exec", *(["--plain"] if plain else []), hosts.project.service, *command]
         show_equivalent_command(args, target.label)
         return target.ssh.run_attached([PROGRAM, *args])
 

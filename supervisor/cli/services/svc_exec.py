@@ -44,6 +44,26 @@ FINAL_EXEC: Final = re.compile(
     rf"^(?P<prefix>[ \t]*(?:\w+={SHELL_WORD} +)*exec) +(?!\d*[<>])(?:[^\n\\']|\\.|'[^']*')+\s*\Z",
     re.MULTILINE | re.DOTALL,
 )
+# Matches a simple command or a pipeline. It has no comment, `;`, `||` or subshell.
+COMMAND: Final = (
+    r"""(?:'[^']*'|"(?:[^"\\]|\\.)*"|\$\([^()]*\)|\\.|[<>]&|\|(?!\|)|(?<=\S)#|[^\n\\'"&|;()#])++"""
+)
+# Matches a command and its `&&`, up to the start of the next command.
+AND_COMMAND: Final = re.compile(rf"({COMMAND})&&(?:\s|\\\n)*+", re.DOTALL)
+# Matches the end of a script if it has the form `cd app && migrate && exec server`.
+FINAL_AND_LIST: Final = re.compile(
+    rf"^(?P<commands>(?:{AND_COMMAND.pattern})+)"
+    rf"(?P<prefix>(?:\w+={SHELL_WORD} +)*exec) +(?!\d*[<>]){COMMAND}(?:#[^\n]*)?\s*\Z",
+    re.MULTILINE | re.DOTALL,
+)
+ASSIGNMENTS: Final = re.compile(
+    r"""(?:\w+=(?:'[^']*'|"(?:[^"\\]|\\.)*"|\$\([^()]*\)|\\.|\S)*+\s*)*""", re.DOTALL
+)
+# The shell's builtins that change the environment of later commands.
+ENVIRONMENT_BUILTINS: Final = frozenset(
+    {".", "source", "eval", "cd", "pushd", "export", "readonly", "declare", "read", "set", "unset"}
+    | {"umask", "ulimit", "exec"}
+)
 
 
 @declare.command(
@@ -110,7 +130,8 @@ def _load_run_hook(root: Root, name: str) -> tuple[list[str], str]:
         raise UsageError(
             f"run hook of {name}",
             "is not a shell script that ends with `exec PROGRAM`",
-            next=f"stead svc exec --plain {name} COMMAND",
+            # `stead run` shows this on another machine, where `stead svc exec` does not work.
+            next="repeat the command with --plain as its first option, to skip the hook",
         )
     return shell_and_script
 
@@ -122,13 +143,36 @@ def rewrite_run_hook(hook: str) -> tuple[list[str], str] | None:
     `exec`.
     """
     shebang = SHELL_SHEBANG.match(hook)
-    final_exec = FINAL_EXEC.search(hook)
-    if shebang is None or final_exec is None:
+    start = _shorten_and_list(hook)
+    if start is None and (final_exec := FINAL_EXEC.search(hook)):
+        start = hook[: final_exec.start()] + final_exec["prefix"]
+    if shebang is None or start is None:
         return None
-    script = hook[: final_exec.start()] + final_exec["prefix"] + ' "$@"\n'
+    script = f'{start} "$@"\n'
     # Keep the command's standard error separate from its standard output.
     script = script.replace("\nexec 2>&1\n", "\n", 1)
     return shebang["shell"].split(), script
+
+
+def _shorten_and_list(hook: str) -> str | None:
+    """Return a hook that ends with `A && exec B` up to its `exec`, or None if that is unsafe.
+
+    A is kept only if it prepares the environment. A program, such as a migration, has already run
+    for the service, and cannot change the shell's environment.
+    """
+    and_list = FINAL_AND_LIST.search(hook)
+    if and_list is None:
+        return None
+    start = hook[: and_list.start()]
+    if start.rstrip().endswith(("\\", "|")):
+        return None  # The list continues an earlier line.
+    for command in map(str.strip, AND_COMMAND.findall(and_list["commands"])):
+        words = ASSIGNMENTS.sub("", command.replace("\\\n", "").strip(), count=1).split()
+        if not words or words[0] in ENVIRONMENT_BUILTINS:
+            start += f"{command} && "
+        elif re.search(rf"(?m)^\s*(?:function +)?{re.escape(words[0])} *[({{]", start):
+            return None  # A shell function may do both.
+    return start + and_list["prefix"]
 
 
 def build_popen_args(
