@@ -233,6 +233,15 @@ def adopt_plan(session: Session, generated: GeneratedPlan) -> Session:
     )
 
 
+def describe_result(result: TrialResult) -> str:
+    """Return the last line of the trial's log, which also appears as the build's progress."""
+    if result.problem:
+        return f"the program {result.problem}"
+    if result.listens:
+        return f"the program listens after {result.after_s:.1f} s"
+    return "the program opens no port"
+
+
 def warn_about_failure(session: Session, result: TrialResult) -> None:
     """Print a warning if the program didn't run, with advice on how to fix it."""
     if result.base_problem:
@@ -354,7 +363,7 @@ class Trial:
             needs=tuple(self.required_variables),
             temporary_databases=tuple(sorted(self.temporary_databases)),
         )
-        log.line(f"{self.output}\n{result}")
+        log.line(f"{self.output}\n{describe_result(result)}")
         return result
 
     def start(

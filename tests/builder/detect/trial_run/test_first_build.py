@@ -12,6 +12,7 @@ from pathlib import Path
 
 import pytest
 
+from builder.detect.application import TrialResult
 from builder.detect.folder_plan import generate_plan
 from builder.detect.trial_run import first_build, start
 from builder.execution.sandbox.host import find_bubblewrap
@@ -221,6 +222,18 @@ def test_the_trial_finds_the_option_for_the_port(
     plan = write_application(tmp_path / "shop", code + server)
     workshop.build(plan.parent, environ=os.environ)
     assert f"server.py {option}{{{{sh cfg.port}}}}" in (plan / "plan.toml").read_text()
+
+
+@pytest.mark.parametrize(
+    ("result", "line"),
+    [
+        (TrialResult(listens=True, after_s=1.25), "the program listens after 1.2 s"),
+        (TrialResult(problem="exited with code 1"), "the program exited with code 1"),
+        (TrialResult(), "the program opens no port"),
+    ],
+)
+def test_the_progress_line_describes_the_result(result: TrialResult, line: str) -> None:
+    assert first_build.describe_result(result) == line
 
 
 def test_a_failure_shows_both_ends_of_the_output(workshop, tmp_path, capsys) -> None:
