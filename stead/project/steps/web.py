@@ -7,6 +7,7 @@ from collections.abc import Collection, Mapping, Sequence
 from contextlib import suppress
 from typing import Final
 
+from hart.runtime.allowed_hosts import suggest_separator
 from stead.hosts.certificates import await_certificate, list_certificates
 from stead.hosts.confirmation import confirm_plan
 from stead.hosts.host import map_concurrently
@@ -182,5 +183,9 @@ def await_response(hosts: Hosts, host: Host, domain: str, *, uses_tls: bool) -> 
                 f"check-home-page = false in {PROJECT_FILE}"
             )
         if page_errors == PAGE_ATTEMPTS:
+            if response.status == 400:
+                config = settings.read_applied_config(host, project.group)
+                how = f"with {project.format_command('set')}"
+                next_step = suggest_separator(config, project.domains, how) + next_step
             break
     raise ServiceError(f"{domain} on {host.label}", error, next=next_step)

@@ -18,6 +18,7 @@ from typing import Any, Final
 from msgspec import Struct
 
 from hart.metafiles import port_number
+from hart.runtime.allowed_hosts import suggest_separator
 from steadlib.linux.service_user import needs_root
 from supervisor.api.host import Host
 from supervisor.features.certificates.core.documents import list_requests
@@ -201,6 +202,11 @@ class HostChecks:
                 f"stead logs {site.service}; or, if this response is intended, set "
                 f"check-home-page = false in [service.{site.service}]"
             )
+            service = self._host.services.get(site.service)
+            if response.status == 400 and service is not None:
+                how = f'in [config."{site.group}".env]'
+                hint = suggest_separator(service.run.cfg or {}, site.settings.domains, how)
+                advice = hint + advice
             return self._report(Kind.FAILED, f"{address} {error}", advice, site.service)
         return None
 

@@ -227,6 +227,14 @@ def test_a_site_that_rejects_its_requests_fails_the_apply_and_the_status(fleet, 
     assert check(fleet) == 0
 
 
+def test_the_advice_for_status_400_names_the_variable_that_stead_has_set(fleet):
+    fleet.sites.statuses["shop.default"] = 400
+    advice = apply(fleet, build_file(), "--yes", code=11).stderr
+    assert f'ALLOWED_HOSTS to "{DOMAIN},localhost,127.0.0.1"' in advice
+    fleet.sites.statuses["shop.default"] = 500
+    assert "ALLOWED_HOSTS" not in apply(fleet, build_file(), code=11).stderr
+
+
 def remove_authority(fleet):
     run(fleet.hosts[0], "certificate", "authority", PROXY_GROUP, "none")
     run(fleet.hosts[0], "certificate", "remove", PROXY_GROUP, DOMAIN)
