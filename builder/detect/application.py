@@ -357,6 +357,7 @@ class Detected(Struct, frozen=True, kw_only=True):
     health_path: str | None = None
     # The public directories of the package, keyed by URL path.
     assets: Mapping[str, str] = field(default_factory=dict)
+    static: Mapping[str, str] = field(default_factory=dict)  # Those that the program doesn't serve.
     tool_caches: tuple[str, ...] = ()  # The tool caches that are kept between builds.
     source_suffixes: tuple[str, ...] = ()  # The extensions of the source files.
     findings: tuple[Finding, ...] = ()

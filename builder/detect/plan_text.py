@@ -39,6 +39,7 @@ from builder.detect.configuration.service_entries import (
     render_data,
     render_directory_comment,
     render_listen,
+    render_static,
 )
 from builder.detect.configuration.settings import (
     Setting,
@@ -672,7 +673,7 @@ def render_plan_toml(
     if check is not None:
         lines += render_check_tables(check, deadline_s)
     if port is not None and start is not None:
-        lines += [*render_assets(detected), *EXPORTS]
+        lines += [*render_static(detected), *render_assets(detected), *EXPORTS]
     if detected.environment:
         lines += ["", "[environment.set]", *render_entries(detected.environment)]
     return "\n".join(lines) + "\n"

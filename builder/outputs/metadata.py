@@ -262,6 +262,8 @@ def render_service_toml(service: Service, image: ImageSettings | None = None) ->
         tables["connections"] = {"shared": list(shared), "processes": others}
     if service.assets:
         tables["assets"] = service.assets
+    if service.static:
+        tables["static"] = service.static
     for key, probe in (("ready", service.ready), ("health", service.health)):
         if probe is not None:
             tables[key] = build_probe_table(probe)

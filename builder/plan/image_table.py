@@ -144,6 +144,7 @@ def find_conflicts(plan: Plan) -> Iterator[Problem]:
         ("service", "listen"): (service.listen, "use ports in [image]"),
         ("service", "data"): (service.data, "use volumes or data_files in [image]"),
         ("service", "assets"): (service.assets, "use static in [image]"),
+        ("service", "static"): (service.static, "use static in [image]"),
         ("service", "ready"): (
             service.ready and service.ready.kind in ("fd", "notify"),
             "use an http, tcp or exec probe",

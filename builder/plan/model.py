@@ -107,6 +107,8 @@ class Service:
     routes: bool = False
     # The public directories of the package, keyed by URL path.
     assets: dict[str, str] = field(default_factory=dict)
+    # The directories that the reverse proxy serves in place of the program, keyed by URL path.
+    static: dict[str, str] = field(default_factory=dict)
     # The paths that the program writes in its package. Directories end with a slash.
     data: tuple[str, ...] = ()
     # Resource limits, as in service.toml.

@@ -60,6 +60,7 @@ def read_service(reader: TableReader) -> Service:
         overlap=reader.take("overlap", bool, default=False),
         routes=reader.take("routes", bool, default=False),
         assets=read_assets(reader),
+        static=read_assets(reader, "static"),
         data=read_data(reader),
         limits=read_amounts(reader, "limits", LIMITS),
         logs=read_amounts(reader, "logs", LOG_SETTINGS),
@@ -122,12 +123,12 @@ def read_listen(reader: TableReader) -> tuple[str, ...]:
     return addresses
 
 
-def read_assets(reader: TableReader) -> dict[str, str]:
-    """Parse the [service.assets] table."""
+def read_assets(reader: TableReader, key: str = "assets") -> dict[str, str]:
+    """Parse the [service.assets] or the [service.static] table."""
     try:
-        return parse_assets({"assets": reader.take("assets", dict, default={})}, subject="")
+        return parse_assets({key: reader.take(key, dict, default={})}, subject="", key=key)
     except FormatError as error:
-        reader.problem("assets", error.cause)
+        reader.problem(key, error.cause)
         return {}
 
 

@@ -1,9 +1,11 @@
-"""Open the host's directories that make up a static directory of an image."""
+"""Open the host's directories that make up a static directory of an image or a package."""
 
 from __future__ import annotations
 
+import errno
 import os
 import socket
+from collections.abc import Iterable
 from contextlib import ExitStack, suppress
 from pathlib import Path
 
@@ -31,16 +33,36 @@ def list_roots(service_dir: Path, image: ImageSettings, directory: str) -> list[
 def send_directories(
     connection: socket.socket, service_dir: Path, image: ImageSettings, url_path: str
 ) -> None:
-    """Send each directory as a read-only mount of its own, from which `..` leads nowhere."""
-    descriptors, directory = [], image.static.get(url_path, "")
+    """Send the directories behind a URL path of an image."""
+    directory = image.static.get(url_path, "")
+    roots = list_roots(service_dir, image, directory) if directory else []
+    send_locations(connection, [(root, directory) for root in roots])
+
+
+def send_locations(connection: socket.socket, locations: Iterable[tuple[Path, str]]) -> None:
+    """Send the directories that exist. Each location is a root and a path below it."""
+    descriptors = []
     with ExitStack() as stack:
-        for root in list_roots(service_dir, image, directory) if directory else ():
+        for root, directory in locations:
             with (
                 suppress(FileNotFoundError, NotADirectoryError),
                 open_below(root, directory) as opened,
             ):
-                descriptor = copy_mounts(str(opened))
-                stack.callback(os.close, descriptor)
-                make_read_only(descriptor, "", AT_EMPTY_PATH | AT_RECURSIVE)
-                descriptors.append(descriptor)
+                descriptors.append(_open_for_proxy(opened, stack))
         socket.send_fds(connection, [b"\n"], descriptors)
+
+
+def _open_for_proxy(directory: Path, stack: ExitStack) -> int:
+    """Open a directory as a read-only mount of its own, from which `..` leads nowhere."""
+    try:
+        descriptor = copy_mounts(str(directory))
+    except OSError as error:
+        if error.errno not in (errno.EPERM, errno.ENOSYS):
+            raise
+        # A supervisor that cannot copy mounts gives the proxy no private view to escape from.
+        descriptor = os.open(directory, os.O_RDONLY | os.O_DIRECTORY)
+        stack.callback(os.close, descriptor)
+        return descriptor
+    stack.callback(os.close, descriptor)
+    make_read_only(descriptor, "", AT_EMPTY_PATH | AT_RECURSIVE)
+    return descriptor

@@ -1,10 +1,11 @@
-"""Parse `[assets]` in service.toml, which locates a package's scripts and stylesheets.
+"""Parse `[assets]` and `[static]` in service.toml, which locate a package's public files.
 
 Each entry maps a URL path to a directory in the package:
 
     "/assets" = "app/dist/assets"
 
-The reverse proxy keeps serving these files for a while after their release has been replaced.
+The reverse proxy serves `[static]` in place of the application. The application serves `[assets]`
+itself, and the proxy keeps serving them for a while after their release has been replaced.
 """
 
 from __future__ import annotations
@@ -27,14 +28,16 @@ URL_PATH_PATTERN: Final = re.compile(rf"/(?:{SEGMENT_PATTERN}/?)?|(?:/{SEGMENT_P
 DIRECTORY_PATTERN: Final = re.compile(rf"{SEGMENT_PATTERN}(?:/{SEGMENT_PATTERN})*/?")
 
 
-def parse_assets(settings: Mapping[str, object], *, subject: str) -> dict[str, str]:
-    """Return the asset directories by URL path, without trailing slashes.
+def parse_assets(
+    settings: Mapping[str, object], *, subject: str, key: str = "assets"
+) -> dict[str, str]:
+    """Return the directories of the table `key` by URL path, without trailing slashes.
 
     Raise FormatError if the table is invalid.
     """
-    table = Fields(settings.get("assets", {}), f"{subject}, assets")
+    table = Fields(settings.get(key, {}), f"{subject}, {key}")
     if len(table.table) > ASSET_DIRECTORIES_MAX:
-        raise FormatError(subject, f"assets has more than {ASSET_DIRECTORIES_MAX} directories")
+        raise FormatError(subject, f"{key} has more than {ASSET_DIRECTORIES_MAX} directories")
     for path in table.table:
         if not URL_PATH_PATTERN.fullmatch(path):
             raise FormatError(subject, f'{path[:80]!r} is not a URL path, such as "/assets"')

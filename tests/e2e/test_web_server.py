@@ -666,6 +666,21 @@ def test_the_etag_of_a_compressed_response_works_in_if_match(shared_proxy: Runni
     )
 
 
+def test_the_static_directories_of_a_package_are_served(root: Root) -> None:
+    package = root.path / "pkgs/t/shop/1.0/20260101000000"
+    (package / "service.toml").write_text(f'{READY}[static]\n"/js" = "public"\n')
+    (package / "public" / "link.js").symlink_to("../private.js")
+    with running_proxy(root) as (host, port, _):
+        until_served(host, port)
+        host.until(
+            "the file is served",
+            lambda: get(port, "shop.example.org", "/js/0.js") == (200, "script 0"),
+        )
+        for path in ("missing.js", ".0.js", "../private.js", "%2e%2e/private.js", "link.js"):
+            assert get(port, "shop.example.org", f"/js/{path}")[0] == 404, path
+        assert get(port, "blog.example.org", "/js/0.js")[0] == 404
+
+
 def test_assets_of_the_previous_release_are_served_for_an_hour(root: Root) -> None:
     """Pages that were opened before an update may still request the old scripts."""
     with running_proxy(root) as (host, port, _):

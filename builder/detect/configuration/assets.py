@@ -32,6 +32,8 @@ STATIC_URL: Final = re.compile(
 STATIC_ROOT: Final = re.compile(
     r"""(?m)^STATIC_ROOT\s*=\s*(?:os\.path\.join\(|str\()?BASE_DIR\s*[,/]\s*["'](static\w*)/?["']\)?\s*(?:#.*)?$"""
 )
+# Django serves no static files in production without one of these packages.
+STATIC_MIDDLEWARE: Final = re.compile(r"(?im)^[^#\n]*\b(?:whitenoise|servestatic)\b")
 
 
 def find_framework_assets(names: Collection[str]) -> dict[str, str]:

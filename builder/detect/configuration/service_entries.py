@@ -52,6 +52,12 @@ def render_assets(detected: Detected) -> list[str]:
     return ["", header, *render_entries(detected.assets)] if detected.assets else []
 
 
+def render_static(detected: Detected) -> list[str]:
+    """Return the [service.static] table, which lists the directories that the proxy serves."""
+    header = "[service.static]  # served by the reverse proxy, if the service has domains"
+    return ["", header, *render_entries(detected.static)] if detected.static else []
+
+
 def render_data(data_paths: Sequence[DataPath]) -> list[str]:
     """Return the `data` entry for the paths that the program writes in its code directory."""
     paths = [

@@ -141,6 +141,8 @@ def detect(application: Application) -> Detected | None:
     static_steps = build_collectstatic_steps(
         application, f"{start.command} {release_command}", python_path
     )
+    is_collected = bool(static_steps) and application.has("manage.py")
+    collected = assets.find_django_assets(application) if is_collected else {}
     main_file = find_dependency_file(application, pyproject) or file
     framework = next((title for name, title in FRAMEWORKS.items() if name in dependencies), "")
     return Detected(
@@ -167,9 +169,8 @@ def detect(application: Application) -> Detected | None:
             use_python3(release) if release else infer_migration(application, start, dependencies)
         ),
         port=port,
-        assets=assets.find_django_assets(application)
-        if static_steps and application.has("manage.py")
-        else {},
+        assets=collected,
+        static={} if application.search(assets.STATIC_MIDDLEWARE, ".py") else collected,
         source_suffixes=(".py",),
         findings=tuple(findings),
         workspace=parent_workspace,

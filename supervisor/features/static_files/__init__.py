@@ -1,1 +1,1 @@
-"""Let the reverse proxy read the static directories of images."""
+"""Let the reverse proxy read the static directories of images and packages."""

@@ -1,4 +1,4 @@
-"""Give each reverse proxy a socket on which it gets the static directories of images.
+"""Give each reverse proxy a socket on which it gets the static directories of services.
 
 The proxy sends `GROUP URL_PATH`, at most twice per second for each of them. The response is one
 byte, with the descriptors of the directories.
@@ -29,8 +29,7 @@ Proxy = tuple[Path, int]  # The directory and the UID of a reverse proxy.
 
 class Hooks(FeatureHooks):
     def create_parts(self, host: Host) -> Iterator[HostPart]:
-        if host.can_switch_user:  # Only root runs images.
-            yield StaticFiles(host)
+        yield StaticFiles(host)
 
 
 class StaticFiles(HostPart):
@@ -53,10 +52,14 @@ class StaticFiles(HostPart):
                 await changes.wait_until_due()
 
     def _iter_proxies(self) -> Iterator[Proxy]:
-        for service in self._host.services.values():
-            prepared = service.run.prepared
-            if prepared and prepared.receives_routes and prepared.service_dir.exists():
-                yield prepared.service_dir, prepared.account.uid or 0
+        services = self._host.services.values()
+        releases = [service.run.prepared for service in services if service.run.prepared]
+        # Only root runs images.
+        if not self._host.can_switch_user and not any(prepared.static for prepared in releases):
+            return
+        for prepared in releases:
+            if prepared.receives_routes and prepared.service_dir.exists():
+                yield prepared.service_dir, prepared.account.uid or os.geteuid()
 
     async def _serve(self, directory: Path, uid: int) -> None:
         loop = asyncio.get_running_loop()
@@ -74,13 +77,22 @@ class StaticFiles(HostPart):
                     await self._respond(connection, group, path)
 
     async def _respond(self, connection: socket.socket, group: str, path: str) -> None:
-        from hart.image.static_directories import send_directories
+        from hart.image.static_directories import send_directories, send_locations
 
         for service in self._host.services.values():
-            prepared = (service.overlap.serving_old_run or service.run).prepared
-            if str(service.spec.service_group) == group and prepared and prepared.image_view:
-                image = prepared.image_view.image
-                await asyncio.to_thread(
-                    send_directories, connection, prepared.service_dir, image, path
-                )
-                return
+            # While two releases overlap, the pages of both need their files.
+            runs = (service.overlap.serving_old_run, service.run)
+            releases = [run.prepared for run in runs if run and run.prepared]
+            if str(service.spec.service_group) != group or not releases:
+                continue
+            if view := releases[0].image_view:
+                service_dir = releases[0].service_dir
+                await asyncio.to_thread(send_directories, connection, service_dir, view.image, path)
+            else:
+                locations = [
+                    (prepared.package.path, prepared.static[path])
+                    for prepared in releases
+                    if path in prepared.static
+                ]
+                await asyncio.to_thread(send_locations, connection, locations)
+            return

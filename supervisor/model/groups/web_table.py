@@ -67,7 +67,7 @@ class WebTable(Struct, frozen=True):
     port: int = 0
     assets: tuple[tuple[str, str], ...] = ()
     split: TrafficSplit | None = None
-    static: tuple[str, ...] = ()  # The URL paths of an image's static directories.
+    static: tuple[str, ...] = ()  # The URL paths of the static directories.
 
     def to_wire(self) -> dict[str, list[str] | int]:
         return {"domains": list(self.domains), "paths": list(self.paths), "port": self.port}

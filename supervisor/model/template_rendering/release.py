@@ -145,6 +145,8 @@ class PreparedRelease(Struct, frozen=True, kw_only=True):
     receives_routes: bool = False
     # Maps request paths to directories in the package.
     assets: Mapping[str, str] = field(default_factory=dict)
+    # The same for the directories that the reverse proxy serves in place of the program.
+    static: Mapping[str, str] = field(default_factory=dict)
     # Whether this runs alongside another instance, which uses the default log and files.
     is_second_instance: bool = False
 
@@ -312,6 +314,7 @@ def prepare_release(
         listen=parse_listen(settings, thing=source_name),
         receives_routes=Fields(settings, source_name).flag("routes", False),
         assets=parse_assets(settings, subject=source_name),
+        static=parse_assets(settings, subject=source_name, key="static"),
     )
 
 
@@ -679,7 +682,7 @@ def build_web_table(
         (path, str(prepared.package.path / directory))
         for path, directory in prepared.assets.items()
     )
-    paths = prepared.image_view.image.static if prepared.image_view else ()
+    paths = prepared.image_view.image.static if prepared.image_view else prepared.static
     static = tuple(sorted(paths, key=len, reverse=True))
     return replace(read_web_table(cfg[WEB_KEY], subject), port=port, assets=assets, static=static)
 

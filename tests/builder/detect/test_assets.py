@@ -51,3 +51,16 @@ def test_asset_directories_are_detected_for_each_framework(
         )
         == expected
     )
+
+
+@pytest.mark.parametrize(
+    ("middleware", "expected"),
+    [("", {"/static": "app/staticfiles"}), ("whitenoise.middleware.WhiteNoiseMiddleware", None)],
+)
+def test_the_proxy_serves_djangos_static_files_unless_a_middleware_does(middleware, expected):
+    settings = "STATIC_URL = 'static/'\nSTATIC_ROOT = BASE_DIR / 'staticfiles'\n"
+    files = DJANGO | {"shop/settings.py": f"{settings}MIDDLEWARE = ['{middleware}']\n"}
+    service = read_plan(generate_plan_for(files).files["plan.toml"], thing="plan.toml").service
+    tables = loads(render_service_toml(service) or "", thing="service.toml")
+    assert tables.get("static") == expected
+    assert tables["assets"] == {"/static": "app/staticfiles"}
