@@ -90,6 +90,24 @@ def test_a_new_site_gets_a_session_key_that_a_serving_one_never_had(fleet):
     apply(fleet, text, "--dry-run")
 
 
+def test_a_domain_that_is_no_longer_served_needs_confirmation(fleet):
+    def build(*domains):
+        keys = f"domains = {json.dumps(domains)}"
+        return build_file(declare(keys=keys, ident="t/plain"), settings='certificates = "none"')
+
+    fleet.publish("t/plain/1")
+    apply(fleet, build(DOMAIN), "--yes")
+    apply(fleet, build(DOMAIN, "blog.example.org"))
+    assert not any(step["removal"] for step in plan(fleet, build("*.example.org")).values())
+
+    mistyped = build("shpo.example.org", "blog.example.org")
+    steps = plan(fleet, mistyped)
+    assert [name for name in steps if steps[name]["removal"]] == [f"remove the domain {DOMAIN}"]
+    assert "effect: nothing" not in steps["configure shop.default"]["because"]
+    assert DOMAIN in refuse(fleet, mistyped, 6).stderr
+    apply(fleet, mistyped, "--yes")
+
+
 def test_a_service_that_returns_without_domains_has_no_routes(fleet):
     other = declare("blog", f'domains = ["blog.{DOMAIN}"]\n[config."blog.default"]\nport = 9000')
     apply(fleet, build_file(declare(), other), "--yes")
@@ -207,6 +225,14 @@ def test_a_site_that_rejects_its_requests_fails_the_apply_and_the_status(fleet, 
     assert check(fleet) == 12
     apply(fleet, build_file(tables, "check-home-page = false\n", routes), "--yes")
     assert check(fleet) == 0
+
+
+def test_the_advice_for_status_400_names_the_variable_that_stead_has_set(fleet):
+    fleet.sites.statuses["shop.default"] = 400
+    advice = apply(fleet, build_file(), "--yes", code=11).stderr
+    assert f'ALLOWED_HOSTS to "{DOMAIN},localhost,127.0.0.1"' in advice
+    fleet.sites.statuses["shop.default"] = 500
+    assert "ALLOWED_HOSTS" not in apply(fleet, build_file(), code=11).stderr
 
 
 def remove_authority(fleet):
