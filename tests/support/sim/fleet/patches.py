@@ -7,6 +7,7 @@ from __future__ import annotations
 
 import asyncio
 import os
+import re
 import secrets
 from collections.abc import Iterable, Iterator
 from contextlib import ExitStack, contextmanager
@@ -26,6 +27,7 @@ from supervisor.base import clock, exit_watchdog
 from supervisor.base.journal.writer import Journal
 from supervisor.base.part import HostPart
 from supervisor.features.clouds.aws import cloud
+from supervisor.features.fleet.data import observer
 from supervisor.features.metrics.sampler import Sampler
 from supervisor.features.symptoms.host_watch import HostWatch
 from supervisor.gossip.keys import identity
@@ -133,6 +135,8 @@ def patch_supervisor(fleet: Fleet) -> Iterator[None]:
         HolderClient: {"connect": connect_to_holder},
         successor: {"_wait_for_next_holder": lambda host: host.holder.hello()},
         exit_watchdog: {"in_time": lambda: asyncio.sleep(0)},
+        # The test service's readiness probe looks for this file, which is not its data.
+        observer: {"NOT_DATA": re.compile(f"up$|{observer.NOT_DATA.pattern}")},
         daemon: {
             "ControlServer": NoControlServer,
             "Depots": create_depots,
