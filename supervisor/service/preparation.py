@@ -383,8 +383,9 @@ class Preparation(ServicePart):
         service.queue_rerender()  # This stops the workers and jobs.
         if service.overlap.has_old_instance:
             await service.overlap.stop_old_instance()
-        error_type = ServiceError if obstacle.is_failure else NotYetError
-        raise error_type(f"service {service.name}", obstacle.reason, next=obstacle.next_step)
+        if obstacle.is_failure:
+            service.host.rollout_driver.on_failure(service, f"the service {obstacle.reason}")
+        raise NotYetError(f"service {service.name}", obstacle.reason, next=obstacle.next_step)
 
     def retry_if_data_is_available(self) -> None:
         leases, group = self._service.host.leases, self._service.spec.service_group

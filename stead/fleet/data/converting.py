@@ -32,6 +32,6 @@ def convert(task: Convert) -> None:
     with data.lock(), area.discard_after_failure():
         if differences := area.stage_stopped_server(writer, package):
             raise ConflictError(
-                f"the converted data of {task.service}", summarize_names(differences)
+                "the result", f"would be incomplete: {summarize_names(differences)}"
             )
     os.sync()
