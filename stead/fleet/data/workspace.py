@@ -1,4 +1,10 @@
-"""Present a fleet's service as a *data set*, the unit that the shared backup code works on."""
+"""Present a fleet's service to the backup code that projects and fleets share.
+
+This runs in the worker process, which a supervisor starts for one *task*, such as a backup. The
+shared code works on a *data set*: some services, and a private directory with their backup key. A
+task's *location* has that key, the *place* of the backups, such as `s3://bucket/shop.fleet`, and
+the credentials that give *access* to that place.
+"""
 
 from __future__ import annotations
 
@@ -22,20 +28,20 @@ from supervisor.model.backups.tasks import Access, SavedGroup, ServerLogin, Task
 
 
 class ServiceSettings(BackupSettings, kw_only=True):
-    """The `settings.json` of a service's backup. Its configuration is in the fleet file."""
+    """The `settings.json` in a service's backup, which saving.py writes and restoring.py reads."""
 
-    group: SavedGroup
-    has_data: bool
+    group: SavedGroup  # The secrets, uploaded files and certificates that the ring has stored.
+    has_data: bool  # False if the service had never written a file.
 
 
 def open_data_set(task: Task[Any], directory: Path | None = None) -> DataSet:
-    """Return the task's service, with the access to its backups if the task has a location."""
+    """Return the data set of a task's service, and write the task's key and credentials to it."""
     name = task.service
     directory = directory or get_private_dir(ROOT, name)
     make_dirs(directory, mode=0o700)
-    if task.kind:
+    if task.kind:  # A database server, such as "redis", is saved as a dump.
         data = DataSet(name=name, directory=directory, servers={task.kind: name})
-    else:
+    else:  # Any other service's data directory is saved as it is.
         data = DataSet(name=name, directory=directory, files_service=name)
     if task.location is not None:
         access = msgspec.json.decode(task.location.access, type=Access)
@@ -55,9 +61,11 @@ def get_place(task: Task[Any]) -> str:
 
 @dataclass
 class ServiceArchiveHost(ArchiveHost):
-    """The log archive of one generation of a service's data.
+    """This host as the archiver of PostgreSQL's log sees it.
 
-    A replicated server already has a login for streaming, which the archiver then uses.
+    The base class reads the place from a project's state, and creates its own database login. Here,
+    the task has the place and the generation of the data. A replicated server already has a login
+    for its standbys, whose password is in `login`, so only a single server needs a new one.
     """
 
     place: str
@@ -76,8 +84,10 @@ class ServiceArchiveHost(ArchiveHost):
         return super().read_password()
 
     def connect(self, address: ServerAddress) -> ProgramRunner:
+        # The server is on this host, but may listen on only one address. "" means loopback.
         return super().connect(replace(address, host=self.login.host if self.login else ""))
 
     def prepare_server(self, address: ServerAddress) -> None:
+        """Create the archiver's login, unless the server has one for its standbys."""
         if self.login is None or not self.login.password:
             super().prepare_server(address)

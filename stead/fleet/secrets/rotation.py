@@ -80,7 +80,11 @@ def plan_rotation(inputs: Inputs, name: str) -> Planned[RotateSecret]:
 
 
 def _check_former_keys(inputs: Inputs, name: str) -> tuple[ConflictError, ...]:
-    """Refuse a rotation that would miss a key with which a waiting or held group still runs."""
+    """Refuse a rotation that would miss a key from an earlier file.
+
+    For example, the file has renamed `db.password` to `db.secret`, but a freeze delays that change.
+    The group still reads `db.password`, which would keep the old value.
+    """
     state, keys = inputs.state, inputs.fleet.secrets[name].keys
     stamps = {facts.stamp for key in keys if (facts := inputs.find_secret(key))}
     declared = {*state.fleet.declaration.secret_names, *inputs.declaration.secret_names}
@@ -126,7 +130,12 @@ def check_reachable(inputs: Inputs, name: str) -> tuple[UnavailableError, ...]:
 
 
 def list_next_readers(inputs: Inputs, access: GroupAccess, key: SecretKey) -> frozenset[str]:
-    """Return the readers of a key's next value: those of its roles, and those added by hand."""
+    """Return the readers of a key's next value.
+
+    They are the listed hosts and AWS instances that have the key's roles, plus those present
+    readers that an operator has added by hand. The latter remain after dropping every reader that
+    got its access from the file and should lose it.
+    """
     state, declaration = inputs.state, inputs.declaration
     if (secret := inputs.find_secret(key)) is None:
         return access.list_first_readers()
@@ -139,7 +148,7 @@ def list_next_readers(inputs: Inputs, access: GroupAccess, key: SecretKey) -> fr
             dropped.add(member_id)
     # These had access through an AWS role. Those that still should are added again below.
     dropped |= list_managed_readers(inputs, access) - list_entitled_instances(inputs, access)
-    # A forgotten instance is admitted again if it returns and its role still has access.
+    # These instances are no longer in the ring. Their role admits them again if they return.
     dropped.update(reader for reader in secret.admitted if reader not in state.members)
     kept = {reader for reader in secret.readers if reader not in dropped}
     # If the group needs rules to admit AWS instances (it has a `keeper`), their author stays,
@@ -172,7 +181,7 @@ def list_diverged(inputs: Inputs, replaced: Mapping[str, frozenset[str]]) -> Ite
     `replaced` has the keys that get another value in this command, by group.
     """
     if list_running(inputs.fleet, inputs.state):
-        return  # The takeover compares the values, and the plan that follows it has the result.
+        return  # The fleet first takes over running services, which compares their values.
     for name, secret in inputs.fleet.secrets.items():
         stamps = {
             str(key): facts.stamp

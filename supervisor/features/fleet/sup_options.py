@@ -16,7 +16,9 @@ def check_settings(settings: Settings, environ: Mapping[str, str]) -> None:
     for role in settings.roles:
         validate_role(role)
     scheme = settings.ring_snapshot.partition(":")[0]
-    is_valid = scheme and re.fullmatch(rf"{scheme}://[^/\s]+/\S*[^/\s]", settings.role_key)
+    is_valid = scheme and re.fullmatch(
+        rf"{re.escape(scheme)}://[^/\s]+/\S*[^/\s]", settings.role_key
+    )
     if settings.role_key and not is_valid:
         raise UsageError(
             "--role-key",
