@@ -31,7 +31,5 @@ def convert(task: Convert) -> None:
     say(f"loading the data of {writer.ident} into {package.ident}")
     with data.lock(), area.discard_after_failure():
         if differences := area.stage_stopped_server(writer, package):
-            raise ConflictError(
-                "the result", f"would be incomplete: {summarize_names(differences)}"
-            )
+            raise ConflictError("the copy is incomplete", summarize_names(differences))
     os.sync()

@@ -61,7 +61,7 @@ def get_place(task: Task[Any]) -> str:
 
 @dataclass
 class ServiceArchiveHost(ArchiveHost):
-    """This host as the archiver of PostgreSQL's log sees it.
+    """The local host, as the archiver of PostgreSQL's log sees it.
 
     The base class reads the place from a project's state, and creates its own database login. Here,
     the task has the place and the generation of the data. A replicated server already has a login

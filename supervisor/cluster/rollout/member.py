@@ -457,6 +457,7 @@ class LocalMember:
             has_served=has_served,
             is_failing=service is not None and service.machine.is_failing,
             is_leader=is_leader,
+            is_waiting_for_data=bool(service and service.preparation.data_obstacle),
             serving_peers=frozenset() if has_served else self._find_serving_peers(),
             is_restarting_base=self._restarts_base,
             passed_checks=self.count_passed_checks(),

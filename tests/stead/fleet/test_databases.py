@@ -126,7 +126,7 @@ def test_a_client_without_hosts_needs_no_password(fleet):
 def test_the_plan_warns_if_a_client_asks_for_another_postgresql(fleet, need):
     publish_client(fleet, "shop", need)
     result = apply(fleet, build_file(declare("shop")), "--dry-run", "--json", code=12)
-    assert len(json.loads(result.stdout)["notes"]) == 1
+    assert len(json.loads(result.stdout)["notes"]) == 2  # The other one is about backups.
 
 
 def test_the_exported_file_applies_without_a_change(fleet):

@@ -61,7 +61,7 @@ In both directions:
 - A member finishes its current step before it follows a newer document. Only a rollback command or
   an alarm in the same rollout reverses the step, and the member stays active while it reverses.
   A member whose traffic check is unfinished also reverses when the rollout rolls back, so that no
-  more of its users get the errors.
+  more of its users get the errors. So does one that waits for data, which may never come.
 - Serving members wait for an unreachable member, because its state is unknown. Only a rollback
   continues without it, so that a dead host cannot keep the others on a bad release. The rollback
   first waits for twice the policy's deadline, which is long enough for a turn and its reversal.
@@ -298,7 +298,7 @@ def _decide_active_step(rollout: Rollout | None, me: MemberInputs, view: View) -
     ):
         return RolloutDecision(RolloutAction.FAIL_AND_STAY, decision.reason)
     if (
-        me.is_checking_traffic
+        (me.is_checking_traffic or me.is_waiting_for_data)
         and decision.action is RolloutAction.WAIT
         and rollout is not None
         and rollout.open

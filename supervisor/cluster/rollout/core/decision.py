@@ -154,6 +154,7 @@ class MemberInputs(Struct, frozen=True, kw_only=True):
     has_served: bool = True  # Whether the service has ever been healthy on this host, in any state.
     is_failing: bool = False  # Whether the service has stopped working and has not recovered.
     is_leader: bool = False
+    is_waiting_for_data: bool = False  # Whether the service must not start with the data it has.
     # The group's other serving members. This is empty once the service has been healthy here.
     serving_peers: frozenset[MemberId] = frozenset()
     # Whether the old and the new instance were both lost, as in a reboot, while the old one was

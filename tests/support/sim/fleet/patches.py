@@ -135,8 +135,8 @@ def patch_supervisor(fleet: Fleet) -> Iterator[None]:
         HolderClient: {"connect": connect_to_holder},
         successor: {"_wait_for_next_holder": lambda host: host.holder.hello()},
         exit_watchdog: {"in_time": lambda: asyncio.sleep(0)},
-        # The test service's readiness probe looks for this file, which is not its data.
-        observer: {"NOT_DATA": re.compile(f"up$|{observer.NOT_DATA.pattern}")},
+        # The test service reports to the tests through these files, which are not its data.
+        observer: {"NOT_DATA": re.compile(f"(up|notes)$|{observer.NOT_DATA.pattern}")},
         daemon: {
             "ControlServer": NoControlServer,
             "Depots": create_depots,
