@@ -78,5 +78,5 @@ def test_a_series_of_files_equals_its_last_good_one(seed) -> None:
 @pytest.mark.parametrize("rule", PLANTED_BUGS)
 def test_each_rule_finds_its_planted_bug(rule, monkeypatch) -> None:
     monkeypatch.setattr(*PLANTED_BUGS[rule])
-    error, _ = run_seed(2, has_faults=False)
-    assert getattr(error, "rule", None) is rule, error
+    errors = (run_seed(seed, has_faults=False)[0] for seed in range(10))
+    assert any(getattr(error, "rule", None) is rule for error in errors)

@@ -16,8 +16,14 @@ from unittest.mock import patch
 import pytest
 
 import stead
+from stead.fleet.alerts import WEBHOOK_KEY
 from supervisor.cli import options
 from supervisor.cluster.rollout.core.document import Mode
+from supervisor.features.notifications.message import (
+    SECRETS_GROUP,
+    SIGNING_SECRET_NAME,
+    URL_SECRET_NAME,
+)
 from supervisor.model.spec.spec import ServiceGroup
 from tests.support.ring.operator_keys import OperatorAccounts
 from tests.support.sim.fleet.checkers import CONVERGENCE_S, Rule, ViolationError
@@ -260,12 +266,18 @@ class FileScenario:
         isolated = self.rng.choice(fleet.hosts[1:])
         fleet.isolate(isolated)
         self._pause(30.0)
-        self._apply(self._create_edit(old), "--wait", "0", host=isolated)
+        other = self._create_edit(old)
+        self._apply(other, "--wait", "0", host=isolated)
         new = self._create_edit(old)
         self._apply(new, "--wait", "0")
         self._pause(60.0)
         fleet.heal()
         fleet.wait(30.0)
+        is_declared = WEBHOOK_KEY in read_state(fleet.hosts[0]).declaration.secret_names
+        if other.has_alerts and not (old.has_alerts or new.has_alerts or is_declared):
+            # The lost revision has stored a webhook, which the manual tells the operator to delete.
+            forget = (f"--forget={name}" for name in (URL_SECRET_NAME, SIGNING_SECRET_NAME))
+            fleet.hosts[0].stead("config", "secret-readers", SECRETS_GROUP, *forget)
         return new
 
     def _recover(self, file: FleetFile) -> None:
