@@ -262,3 +262,18 @@ def test_a_service_with_separate_data_is_restored_only_by_an_id(fleet, worker):
 def test_contradictory_keys_are_refused(service, settings):
     with pytest.raises(FormatError):
         build_file(service, fleet=settings)
+
+
+def test_a_start_in_an_emptied_directory_is_reported(fleet, worker):
+    start_with_data(fleet)
+    host = fleet.hosts[1]
+
+    def count_warnings_after_restart():
+        assert host.stead("svc", "restart", "db").returncode == 0
+        fleet.wait(10)
+        entries = json.loads(host.stead("why", "db", "--json").stdout)["entries"]
+        return sum(entry["level"] == "warning" for entry in entries)
+
+    before = count_warnings_after_restart()
+    (get_data_dir(host, "db") / "1").unlink()
+    assert count_warnings_after_restart() == before + 1

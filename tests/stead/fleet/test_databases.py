@@ -34,6 +34,7 @@ def publish_server(fleet, kind, port, *, separates_accounts=True):
     files = {
         "default.toml": DEFAULTS.replace("8080", str(port)) + "[application]\n",
         "config.schema.json": json.dumps({**schema, "additionalProperties": True}),
+        "hooks/init": "#!/bin/sh\n# GROUP_FOUNDER\ntrue\n",  # It replicates, as the real one does.
     }
     fleet.publish(f"t/{kind}/1", files)
 

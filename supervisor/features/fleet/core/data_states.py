@@ -147,12 +147,19 @@ def is_outdated(seen: Situation) -> bool:
     return seen.is_unmarked or seen.source is not None
 
 
+def is_emptied(seen: Situation) -> bool:
+    """Return whether all files are gone from the directory in which the service has had data."""
+    has_had_data = seen.known is not None and seen.has_same_directory
+    return has_had_data and seen.is_empty and not (seen.is_replicated or seen.is_accepted)
+
+
 def _lacks_data(seen: Situation) -> bool:
     if not seen.is_empty or seen.is_running:
         return False
-    # Only a SQL server's directory cannot be empty after the server has run in it.
+    # An application may delete all of its files, and Redis has none before it first saves.
+    always_has_files = seen.kind in SQL_SERVERS or (bool(seen.kind) and seen.has_backups)
     is_current = seen.held is not None and seen.known in (None, seen.held)
-    may_be_empty = seen.kind not in SQL_SERVERS or seen.known is None
+    may_be_empty = not always_has_files or seen.known is None
     return not (is_current and seen.has_same_directory and may_be_empty)
 
 

@@ -24,6 +24,12 @@ def describe_restore(point: RestorePoint) -> str:
     return f"restored from {describe_source(point)}; any later writes are lost{notes}"
 
 
+def describe_emptied_directory(seen: Situation, service: str) -> str:
+    message = "starts empty, because all files have been deleted from its data directory"
+    advice = f"; if they are needed, restore a backup from stead backup --list --service {service}"
+    return message + advice if seen.has_backups else message
+
+
 def describe_obstacle(
     verdict: Verdict, seen: Situation, problem: str, service: str, hostname: str
 ) -> DataObstacle | None:

@@ -30,13 +30,23 @@ from supervisor.features.fleet.core.data_reports import (
     Generation,
     choose_next_number,
 )
-from supervisor.features.fleet.core.data_states import SQL_SERVERS, Situation, Verdict, decide
+from supervisor.features.fleet.core.data_states import (
+    SQL_SERVERS,
+    Situation,
+    Verdict,
+    decide,
+    is_emptied,
+)
 from supervisor.features.fleet.core.releases import is_bundled
 from supervisor.features.fleet.data import observer
 from supervisor.features.fleet.data.backups import ServiceBackups, find_login, read_location
 from supervisor.features.fleet.data.directory_mark import read_mark, write_mark
 from supervisor.features.fleet.data.handover import Handover
-from supervisor.features.fleet.data.obstacles import describe_obstacle, describe_restore
+from supervisor.features.fleet.data.obstacles import (
+    describe_emptied_directory,
+    describe_obstacle,
+    describe_restore,
+)
 from supervisor.features.fleet.data.ring_view import RingView, Target
 from supervisor.features.fleet.data.worker import Activity, run_task
 from supervisor.model.backups.tasks import Convert, FetchCopy, RestorePoint, Stage, Switch
@@ -103,9 +113,13 @@ class ServiceData:
         if (seen := self._observe(view, is_starting=True)) is None:
             return None
         obstacle = self._find_obstacle(view, seen)
-        if obstacle is None:
-            self._adopt(view, seen)
-        return obstacle
+        if obstacle is not None:
+            return obstacle
+        if is_emptied(seen):
+            message = describe_emptied_directory(seen, self._name)
+            self._host.journal.write("service", self._service_name, message, level="warning")
+        self._adopt(view, seen)
+        return None
 
     def step(self, view: RingView) -> float:
         """Act once, and return the monotonic time of the next step."""

@@ -50,6 +50,16 @@ CASES = {
         {**CURRENT, "is_empty": True, "has_same_directory": True},
         Verdict.START,
     ),
+    "wiped Redis with backups": (
+        {
+            **CURRENT,
+            "kind": "redis",
+            "has_backups": True,
+            "is_empty": True,
+            "has_same_directory": True,
+        },
+        Verdict.RESTORE,
+    ),
     "wiped SQL server": (
         {**CURRENT, "kind": "mariadb", "is_empty": True, "has_same_directory": True},
         Verdict.LOST,
