@@ -271,7 +271,7 @@ def test_a_start_in_an_emptied_directory_is_reported(fleet, worker):
     def count_warnings_after_restart():
         assert host.stead("svc", "restart", "db").returncode == 0
         fleet.wait(10)
-        entries = json.loads(host.stead("why", "db", "--json").stdout)["entries"]
+        entries = json.loads(host.stead("why", "db", "--json").stdout)
         return sum(entry["level"] == "warning" for entry in entries)
 
     before = count_warnings_after_restart()
