@@ -348,13 +348,14 @@ supervisor.monitoring.notifications.core -> supervisor.features.notifications.co
 supervisor.needs -> supervisor.api.backing_services: sharing unbound
 supervisor.project -> stead.hosts: connection consent=confirmation protocol ssh survey=preflight
 supervisor.project -> stead.project: commit hosts places=local_state up wishes=desired_state
-supervisor.project -> stead.project.backups: backup_place=backup_location
+supervisor.project -> stead.hosts.backups: backup_place=backup_location
 supervisor.project -> stead.project.configuration: folder=project_directory project_file variables
 supervisor.project -> supervisor.features.projects: record
 supervisor.project -> supervisor.model.backups: backup_state
 supervisor.project.agent -> stead.hosts.agent: channel commands system
-supervisor.project.agent -> stead.project.agent: databases main projects
-supervisor.project.agent -> stead.project.agent.backup_and_restore: backups restic
+supervisor.project.agent -> stead.hosts.backups: databases restic
+supervisor.project.agent -> stead.project.agent: main projects
+supervisor.project.agent -> stead.project.agent.backup_and_restore: backups
 supervisor.project.cli -> stead.project.cli: backup deployer notify operate options settings up
 supervisor.project.steps -> stead.hosts: install
 supervisor.project.steps -> stead.project.restoring: restore

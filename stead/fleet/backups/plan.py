@@ -128,6 +128,9 @@ def _plan_transfer(
         yield Step("lose", subject, BOUND_REASON, targets, is_removal=True)
     elif holders := state.name_members(filter(state.is_reachable, status.holders)):
         yield Step("move", subject, _describe_move(spec, holders, targets), targets)
+    elif status.saved and old.backups.place != new.backups.place:
+        reason = "no reachable host has it, and its backups need the former backup-to"
+        yield Step("lose", subject, reason, targets, is_removal=True)
     elif name in new.backups.services and status.saved:
         moment = clock.format_timestamp(status.saved)
         reason = f"no reachable host has it, and its newest backup is of {moment}"

@@ -27,6 +27,7 @@ from stead.hosts.backups.location_access import BUCKET_ADVICE
 from steadlib.cli.console import warn
 from steadlib.errors import ConfigError, DeniedError, SteadError, UsageError
 from steadlib.listing import summarize_names
+from supervisor.base import clock
 from supervisor.features.fleet.core.backup_rules import get_key_group
 from supervisor.features.fleet.core.declaration import DeclaredBackups
 from supervisor.features.fleet.data.messages import InspectBackups
@@ -173,6 +174,11 @@ class BackupPreparation:
             )
             if backup := self._inspect(name, location, reader or self._choose_host(name)):
                 saved[name] = backup
+                if backup.problem:
+                    warn(
+                        f"the newest backup of {name} cannot be read ({backup.problem}), so any "
+                        f"lost secrets come from that of {clock.format_timestamp(backup.at)}"
+                    )
         return replace(fleet, provided_values=values, saved=saved)
 
     def _find_reader(self) -> str:
@@ -206,5 +212,5 @@ class BackupPreparation:
         except SteadError as error:
             error.cause += "; nothing was published"
             if self._place.kind == "bucket":
-                error.next = BUCKET_ADVICE
+                error.next = f"{BUCKET_ADVICE}; {error.next}" if error.next else BUCKET_ADVICE
             raise

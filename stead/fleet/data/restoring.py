@@ -8,9 +8,10 @@ from __future__ import annotations
 
 import os
 import tempfile
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator, Sequence
 from contextlib import contextmanager, suppress
 from dataclasses import replace
+from functools import partial
 from pathlib import Path
 from typing import Any, Final
 
@@ -38,7 +39,7 @@ from stead.hosts.backups.restic import COPIES_DIR, Repository
 from stead.hosts.backups.restore_time import LATEST, describe_moment
 from stead.hosts.backups.staging import RESTORE_PURPOSE, StagingArea
 from steadlib.cli.console import say
-from steadlib.errors import ConflictError, NotFoundError, SteadError
+from steadlib.errors import ConflictError, NotFoundError, SteadError, UnavailableError
 from steadlib.files import make_dirs
 from steadlib.listing import summarize_names
 from supervisor.base import clock
@@ -56,6 +57,7 @@ from supervisor.model.backups.tasks import (
 )
 
 EMPTY_PURPOSE: Final = "empty"
+READ_ATTEMPTS_MAX: Final = 5
 
 
 def _list_snapshots(repository: Repository) -> list[Snapshot]:
@@ -98,17 +100,43 @@ def read_newest_backup(task: ReadNewestBackup) -> NewestBackup | None:
             if not (task.dry_run or repository.is_local):
                 repository.create()
             return None
-        newest = max(snapshots, key=choice.rank_backup)
-        saved_dir, guard = repository.find_saved_dir(newest), DiskGuard(data.directory)
-        path = saved_dir / COPIES_DIR / "settings.json"
-        text = repository.download(newest.id, path, data.directory, guard).read_bytes()
-        settings = msgspec.json.decode(text, type=ServiceSettings)
-        if not task.dry_run:
-            path = saved_dir / kept_packages.DIRECTORY
-            packages = repository.download(newest.id, path, data.directory, guard)
-            for archive in packages.glob("*.hart"):  # A host verifies them when it installs them.
-                kept_packages.link(archive.name, [packages], ROOT.artifacts)
-        return NewestBackup(at=newest.at, has_data=settings.has_data, group=settings.group)
+        newest_first = sorted(snapshots, key=choice.rank_backup, reverse=True)
+        read = partial(_read_backup, task, repository, data.directory)
+        return read_first_intact(newest_first, read)
+
+
+def read_first_intact(
+    snapshots: Sequence[Snapshot], read: Callable[[Snapshot], NewestBackup]
+) -> NewestBackup:
+    """Pass over damaged backups, which would otherwise prevent the replacement of a lost host."""
+    errors: list[SteadError] = []
+    for snapshot in snapshots[:READ_ATTEMPTS_MAX]:
+        try:
+            backup = read(snapshot)
+        except (NotFoundError, UnavailableError) as error:
+            errors.append(error)
+        else:
+            return msgspec.structs.replace(backup, problem=errors[0].cause if errors else "")
+    errors[0].next = (
+        "try again; if the repository is damaged, repair it with restic, or rename its directory "
+        "to continue without its data and secrets"
+    )
+    raise errors[0]
+
+
+def _read_backup(
+    task: ReadNewestBackup, repository: Repository, target: Path, snapshot: Snapshot
+) -> NewestBackup:
+    saved_dir, guard = repository.find_saved_dir(snapshot), DiskGuard(target)
+    path = saved_dir / COPIES_DIR / "settings.json"
+    text = repository.download(snapshot.id, path, target, guard).read_bytes()
+    settings = msgspec.json.decode(text, type=ServiceSettings)
+    if not task.dry_run:
+        path = saved_dir / kept_packages.DIRECTORY
+        packages = repository.download(snapshot.id, path, target, guard)
+        for archive in packages.glob("*.hart"):  # A host verifies them when it installs them.
+            kept_packages.link(archive.name, [packages], ROOT.artifacts)
+    return NewestBackup(at=snapshot.at, has_data=settings.has_data, group=settings.group)
 
 
 # --- Staging

@@ -80,6 +80,7 @@ class NewestBackup(Struct, frozen=True, kw_only=True):
     at: float
     has_data: bool
     group: SavedGroup
+    problem: str = ""  # Why a newer backup has been passed over.
 
 
 class Task(Struct, Generic[Result_co], frozen=True, kw_only=True, tag_field="task", tag=True):

@@ -268,12 +268,27 @@ def test_a_start_in_an_emptied_directory_is_reported(fleet, worker):
     start_with_data(fleet)
     host = fleet.hosts[1]
 
-    def count_warnings_after_restart():
-        assert host.stead("svc", "restart", "db").returncode == 0
-        fleet.wait(10)
+    def count_reports_after_start():
+        assert host.stead("svc", "start", "db").returncode == 0
         entries = json.loads(host.stead("why", "db", "--json").stdout)
-        return sum(entry["level"] == "warning" for entry in entries)
+        return sum("starts empty" in entry["because"] for entry in entries)
 
-    before = count_warnings_after_restart()
-    (get_data_dir(host, "db") / "1").unlink()
-    assert count_warnings_after_restart() == before + 1
+    host.stead("svc", "stop", "db")
+    assert count_reports_after_start() == 0
+    host.stead("svc", "stop", "db")
+    for path in get_data_dir(host, "db").iterdir():
+        path.unlink()
+    assert count_reports_after_start() == 1
+
+
+def test_the_plan_promises_no_restore_from_a_former_location(fleet, worker):
+    start_with_data(fleet)
+    fleet.lose_host(fleet.hosts[1])
+    fleet.wait(60)
+
+    def list_data_actions(location):
+        steps = plan(fleet, render({"h1": ["web", "db"]}, {"backup-to": location}))
+        return [step["act"] for step in steps.values() if step["subject"] == "the data of db"]
+
+    assert list_data_actions(LOCATION) == ["restore"]
+    assert list_data_actions(f"{LOCATION}-new") == ["lose"]

@@ -30,6 +30,7 @@ from supervisor.cluster.rollout.proposer import Proposer
 from supervisor.features.clouds.aws.cloud import AwsCloud
 from supervisor.features.events.recorder import Recorder
 from supervisor.features.firewall.driver import Firewall
+from supervisor.features.fleet.data.keeper import DataKeeper
 from supervisor.features.metrics.sampler import Sampler
 from supervisor.features.private_network.tunnel import Tunnel
 from supervisor.gossip.engine.core.node import Node
@@ -131,7 +132,9 @@ class FakeHost:
             table.REQUIRED_ROLES,
         )
         self.parts = HostParts()
-        self.parts.extend([Recorder(self.host, self.rollouts), Sampler(self.host)])
+        self.parts.extend(
+            [Recorder(self.host, self.rollouts), Sampler(self.host), DataKeeper(self.host)]
+        )
         self.aws = Aws(self.environ)
         self.clouds = Clouds(self.environ, {"aws": AwsCloud(self.aws)})
         sources = Sources(clouds=self.clouds, environ=self.environ, read_ring_secret=str)

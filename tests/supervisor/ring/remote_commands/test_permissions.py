@@ -24,6 +24,7 @@ def test_commands_that_expose_host_secrets_are_local_only() -> None:
         "remote",
         "backup",
         "restore",
+        "data inspect",
         "group documents",
         "group versions",
         "ring snapshot save",
