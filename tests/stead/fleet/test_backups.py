@@ -292,3 +292,14 @@ def test_the_plan_promises_no_restore_from_a_former_location(fleet, worker):
 
     assert list_data_actions(LOCATION) == ["restore"]
     assert list_data_actions(f"{LOCATION}-new") == ["lose"]
+
+
+def test_a_corrected_location_is_searched_again(fleet, worker):
+    start_with_data(fleet)
+    fleet.lose_host(fleet.hosts[1])
+    fleet.wait(60)
+    hosts = {"h1": ["web", "db"]}
+    mistaken = render(hosts, {"backup-to": f"{LOCATION}-new"})
+    apply(fleet, mistaken, "--yes", code=UnavailableError.exit_code)
+    apply(fleet, render(hosts), "--yes")
+    assert list_data(fleet.hosts[0], "db") == {"1"}

@@ -104,8 +104,7 @@ def observe_restore(host: Host, name: str) -> ChangeOutcome:
     holders = [
         key for key, item in reports.items() if item.holds_known and item.known == view.known
     ]
-    obstacle = service.preparation.data_obstacle if service is not None else None
-    if obstacle is not None:
+    if (obstacle := keeper.find(name).find_obstacle()) is not None:
         state = ChangeState.FAILED if obstacle.needs_operator else ChangeState.PENDING
         return ChangeOutcome(state, subject, obstacle.reason, obstacle.next_step)
     must_serve = service is not None and service.spec.should_run and not service.spec.is_job

@@ -77,7 +77,7 @@ class ServiceData:
         self._handover: Handover | None = None
         self._request: CopyRequest | None = None
         self._starting: tuple[PreparedRelease | None, Mapping[str, Any]] = (None, {})
-        self._has_found_no_backup = False
+        self._empty_place: str | None = None  # The location in which no backup was found.
         self._timeline: int | None = None
         self._is_restoring = False  # Whether an operator's restore is using the staging area.
         self._stop_requested_at = -inf
@@ -169,8 +169,9 @@ class ServiceData:
         # A job's data must not wait for its first run, which may be days away.
         if prepared is None and not service.spec.is_job:
             return None
+        has_found_no_backup = self._empty_place == view.declaration.backups.place
         seen = observer.observe(
-            view, service, prepared, config, has_found_no_backup=self._has_found_no_backup
+            view, service, prepared, config, has_found_no_backup=has_found_no_backup
         )
         # Without a fleet file, nothing could say that other kinds of data are disposable.
         return seen if "." not in self._name or seen.kind in SQL_SERVERS else None
@@ -196,7 +197,8 @@ class ServiceData:
         held = max(filter(None, (seen.known, seen.held)), default=FIRST_GENERATION)
         known = held if seen.known is not None or held.number else None
         self._record_held(view, held, known=known, has_begun_move=False)
-        self._has_found_no_backup = self._has_found_no_backup and known is None
+        if known is not None:
+            self._empty_place = None
 
     def _record_held(self, view: RingView, held: Generation | None, **changes: object) -> None:
         directory = self._host.root.service(self._service_name) / "data"
@@ -225,7 +227,7 @@ class ServiceData:
     def _note_data(self, view: RingView, service: Service, seen: Situation) -> None:
         prepared, _ = self._get_release()
         if seen.known is None and observer.has_data(service, prepared):
-            self._has_found_no_backup = False
+            self._empty_place = None
             seen = replace(seen, known=FIRST_GENERATION)
         # A running service keeps the generation and the directory with which it was admitted.
         is_recorded = view.records.get(self._name).held is not None and seen.has_same_directory
@@ -324,7 +326,7 @@ class ServiceData:
         point = await self._stage(view, replace(self._build_stage(view, seen.kind), at=inf), ignore)
         is_stateless = point is not None and not (point.has_data or point.newest_generation)
         if point is None or (is_stateless and seen.known is None):
-            self._has_found_no_backup = True
+            self._empty_place = view.declaration.backups.place
         else:
             self._begin_generation(describe_restore(point), point.newest_generation)
 
