@@ -32,7 +32,7 @@ EXPIRED_IDS_MAX: Final = (
 )
 REPAIR_ADVICE: Final = (
     "if files are damaged, replace them with those of an intact copy, or set a different "
-    "backup-to in stead.toml and run stead up"
+    "backup-to and deploy again"
 )
 
 
