@@ -264,8 +264,36 @@ def test_contradictory_keys_are_refused(service, settings):
         build_file(service, fleet=settings)
 
 
-def test_a_start_in_an_emptied_directory_is_reported(fleet, worker):
-    start_with_data(fleet)
+@pytest.mark.parametrize(
+    ("remedy", "names"),
+    [(("fleet", "restore", "--yes"), {"1"}), (("svc", "accept-data", "db"), set())],
+)
+def test_an_emptied_service_with_backups_waits_for_a_decision(fleet, worker, remedy, names):
+    host = fleet.hosts[0]
+    place(fleet, host)
+    write(fleet, host, "1")
+
+    def reboot():
+        host.power_off()
+        host.power_on()
+        fleet.wait(180)
+
+    for path in get_data_dir(host, "db").iterdir():
+        path.unlink()
+    reboot()
+    assert host.process("db") is None
+    assert host.stead("fleet", "status", "--check").returncode == 12
+    assert json.loads(host.stead("incident", "list", "--json").stdout)["incidents"]
+
+    assert host.stead(*remedy).returncode == 0
+    fleet.wait(30)
+    reboot()
+    assert host.serves("db")
+    assert list_data(host, "db") == names
+
+
+def test_a_start_in_an_emptied_directory_without_backups_is_reported(fleet, worker):
+    apply(fleet, start_with_data(fleet).replace(f'backup-to = "{LOCATION}"', ""), "--yes")
     host = fleet.hosts[1]
 
     def count_reports_after_start():

@@ -102,6 +102,7 @@ class LocalData(Struct, frozen=True, kw_only=True, omit_defaults=True):
         known: The latest generation, or None if the service has never had data.
         held: The generation of the data directory, if the service has started with it here.
         inode: The data directory's inode at that time, if the directory cannot be marked.
+        has_had_files: Whether the directory has been seen with files since it last started empty.
         is_retired: Whether the service has left this host, and has continued on another one.
         staged: The token of the staged copy, once that is complete.
         has_begun_move: Whether a reachable host had newer data than any backup has.
@@ -112,6 +113,7 @@ class LocalData(Struct, frozen=True, kw_only=True, omit_defaults=True):
     known: Generation | None = None
     held: Generation | None = None
     inode: int = 0
+    has_had_files: bool = False
     is_retired: bool = False
     staged: str = ""
     has_begun_move: bool = False

@@ -66,6 +66,7 @@ class Situation(Struct, frozen=True, kw_only=True):
     is_retired: bool = False  # Whether the service has continued elsewhere since it ran here.
     is_unmarked: bool = False  # Whether the directory could name its generation, but does not.
     has_same_directory: bool = False  # Whether the service has last run in this very directory.
+    has_had_files: bool = False  # Whether this host has seen files in that directory.
     staged: str = ""
     has_begun_move: bool = False
     has_found_no_backup: bool = False
@@ -105,6 +106,7 @@ class Verdict(Enum):
     NO_PRIMARY = auto()  # No single member has stopped as the last primary, so none converts.
     LOST = auto()
     UNKNOWN_DATA = auto()  # The directory has data that may be outdated, or the best there is.
+    EMPTIED = auto()  # Either the service or an accident has deleted all of its files.
     SUPERSEDED = auto()  # The data has moved on, and this host is losing the service.
 
 
@@ -119,7 +121,9 @@ def decide(seen: Situation) -> Verdict:
     if seen.is_replicated:
         return _decide_for_replica(seen)
     if not is_outdated(seen) and not _lacks_data(seen):
-        return Verdict.START
+        # A restore could bring back files that the service has deleted, such as finished jobs.
+        is_doubtful = is_emptied(seen) and seen.has_backups and not seen.is_running
+        return Verdict.EMPTIED if is_doubtful else Verdict.START
     if not seen.is_assigned:
         return Verdict.SUPERSEDED
     if known is None:
@@ -149,7 +153,7 @@ def is_outdated(seen: Situation) -> bool:
 
 def is_emptied(seen: Situation) -> bool:
     """Return whether all files are gone from the directory in which the service has had data."""
-    has_had_data = seen.known is not None and seen.has_same_directory
+    has_had_data = seen.has_had_files and seen.has_same_directory
     return has_had_data and seen.is_empty and not (seen.is_replicated or seen.is_accepted)
 
 

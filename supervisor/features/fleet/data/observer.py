@@ -85,6 +85,7 @@ def observe(
         is_retired=local.is_retired,
         is_unmarked=mark.is_supported and marked is None,
         has_same_directory=marked is not None or is_same_inode,
+        has_had_files=local.has_had_files,
         staged=local.staged,
         has_begun_move=local.has_begun_move,
         has_found_no_backup=has_found_no_backup,

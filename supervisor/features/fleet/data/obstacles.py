@@ -24,12 +24,6 @@ def describe_restore(point: RestorePoint) -> str:
     return f"restored from {describe_source(point)}; any later writes are lost{notes}"
 
 
-def describe_emptied_directory(seen: Situation, service: str) -> str:
-    message = "starts empty, because all files have been deleted from its data directory"
-    advice = f"; if they are needed, restore a backup from stead backup --list --service {service}"
-    return message + advice if seen.has_backups else message
-
-
 def describe_obstacle(
     verdict: Verdict, seen: Situation, problem: str, service: str, hostname: str
 ) -> DataObstacle | None:
@@ -59,7 +53,7 @@ def describe_obstacle(
             return DataObstacle("is stopped, because its data has moved on")
         case Verdict.HELD_ELSEWHERE:
             return _describe_holders(seen, holders, accept)
-        case Verdict.LOST | Verdict.UNKNOWN_DATA:
+        case Verdict.LOST | Verdict.UNKNOWN_DATA | Verdict.EMPTIED:
             return _describe_loss(verdict, seen, service, accept)
         case _:
             assert_never(verdict)
@@ -80,6 +74,11 @@ def _describe_loss(verdict: Verdict, seen: Situation, service: str, accept: str)
             f"stead restore --service {service} --at latest; {accept}"
             if seen.has_backups
             else advice
+        )
+    elif verdict is Verdict.EMPTIED:
+        reason = "has had data, but all files have been deleted from its data directory"
+        advice = (
+            f"run stead restore --service {service} with an ID from stead backup --list; {accept}"
         )
     elif seen.is_host_bound:
         reason = "has had data that belongs to its former hosts, and none of them is reachable"

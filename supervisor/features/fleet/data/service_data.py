@@ -42,11 +42,7 @@ from supervisor.features.fleet.data import observer
 from supervisor.features.fleet.data.backups import ServiceBackups, find_login, read_location
 from supervisor.features.fleet.data.directory_mark import read_mark, write_mark
 from supervisor.features.fleet.data.handover import Handover
-from supervisor.features.fleet.data.obstacles import (
-    describe_emptied_directory,
-    describe_obstacle,
-    describe_restore,
-)
+from supervisor.features.fleet.data.obstacles import describe_obstacle, describe_restore
 from supervisor.features.fleet.data.ring_view import RingView, Target
 from supervisor.features.fleet.data.worker import Activity, run_task
 from supervisor.model.backups.tasks import Convert, FetchCopy, RestorePoint, Stage, Switch
@@ -116,7 +112,7 @@ class ServiceData:
         if obstacle is not None:
             return obstacle
         if is_emptied(seen):
-            message = describe_emptied_directory(seen, self._name)
+            message = "starts empty, because all files have been deleted from its data directory"
             self._host.journal.write("service", self._service_name, message, level="warning")
         self._adopt(view, seen)
         return None
@@ -196,7 +192,10 @@ class ServiceData:
         # A disk may know a later generation than a ring that has been set up anew.
         held = max(filter(None, (seen.known, seen.held)), default=FIRST_GENERATION)
         known = held if seen.known is not None or held.number else None
-        self._record_held(view, held, known=known, has_begun_move=False)
+        has_had_files = seen.has_had_files and not seen.is_empty
+        self._record_held(
+            view, held, known=known, has_begun_move=False, has_had_files=has_had_files
+        )
         if known is not None:
             self._empty_place = None
 
@@ -214,7 +213,7 @@ class ServiceData:
         if obstacle is None:
             if seen.is_running or service.spec.is_job:
                 self._note_data(view, service, seen)
-                return clock.now() + FIRST_DATA_POLL_S if seen.known is None else inf
+                return inf if seen.has_had_files else clock.now() + FIRST_DATA_POLL_S
             return inf
         if self._is_stopped():
             return clock.now() + WAIT_POLL_S
@@ -226,7 +225,8 @@ class ServiceData:
 
     def _note_data(self, view: RingView, service: Service, seen: Situation) -> None:
         prepared, _ = self._get_release()
-        if seen.known is None and observer.has_data(service, prepared):
+        has_data = seen.has_had_files or observer.has_data(service, prepared)
+        if seen.known is None and has_data:
             self._empty_place = None
             seen = replace(seen, known=FIRST_GENERATION)
         # A running service keeps the generation and the directory with which it was admitted.
@@ -234,7 +234,10 @@ class ServiceData:
         if not is_recorded or (seen.is_separate and seen.held != seen.known):
             self._adopt(view, seen)
         is_accepted = seen.is_accepted and service.machine.state is not ServiceState.READY
-        view.records.save(self._name, known=seen.known, is_accepted=is_accepted)
+        has_had_files = seen.has_had_files or (has_data and not seen.is_empty)
+        view.records.save(
+            self._name, known=seen.known, is_accepted=is_accepted, has_had_files=has_had_files
+        )
 
     def _is_stopped(self) -> bool:
         """Return whether no process uses the data, and none can start without being admitted."""
@@ -273,6 +276,7 @@ class ServiceData:
                 | Verdict.HELD_ELSEWHERE
                 | Verdict.LOST
                 | Verdict.UNKNOWN_DATA
+                | Verdict.EMPTIED
                 | Verdict.SUPERSEDED
             ):
                 self._transfer.cancel()
@@ -286,7 +290,7 @@ class ServiceData:
             service=self._service_name, generation=known.number, has_staged_data=is_staged
         )
         former = await run_task(self._host, task)
-        self._record_held(view, known if is_staged else None, staged="")
+        self._record_held(view, known if is_staged else None, staged="", has_had_files=False)
         kept = f"; its former data is in {former}" if former else ""
         message = f"the data was {known.origin}{kept}"
         self._host.journal.write("service", self._service_name, message, level="warning")

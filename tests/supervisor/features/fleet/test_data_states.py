@@ -16,6 +16,7 @@ HAD_DATA = {"known": FIRST_GENERATION}
 OUTDATED = {"known": LATER, "held": FIRST_GENERATION, "is_empty": False}
 REPLICA = {"kind": "postgresql", "is_replicated": True, "has_several_hosts": True}
 CURRENT = {**HAD_DATA, "held": FIRST_GENERATION, "is_empty": False}
+EMPTIED = {**CURRENT, "is_empty": True, "has_same_directory": True, "has_had_files": True}
 
 
 def stopped_peer(timeline):
@@ -46,8 +47,11 @@ CASES = {
     "staged": ({**OUTDATED, "staged": "token"}, Verdict.SWITCH),
     "other staged copy": ({**OUTDATED, "staged": "other"}, Verdict.LOST),
     "unmounted disk": ({**CURRENT, "is_empty": True}, Verdict.LOST),
-    "deleted its own files": (
-        {**CURRENT, "is_empty": True, "has_same_directory": True},
+    "deleted its own files": (EMPTIED, Verdict.START),
+    "emptied, with backups": ({**EMPTIED, "has_backups": True}, Verdict.EMPTIED),
+    "emptied while it runs": ({**EMPTIED, "has_backups": True, "is_running": True}, Verdict.START),
+    "still without files": (
+        {**EMPTIED, "has_backups": True, "has_had_files": False},
         Verdict.START,
     ),
     "wiped Redis with backups": (
