@@ -103,11 +103,14 @@ def fetch_copy(task: FetchCopy) -> None:
     with data.lock():
         # Only an earlier copy of the same move may be continued.
         scratch, move_id = directory.scratch / RESTORE_PURPOSE, _identify_move(task.key)
-        if read_optional(scratch / "move-id", limit=KIB) != move_id:
+        is_first = read_optional(scratch / "move-id", limit=KIB) != move_id
+        if is_first:
             (directory.make_scratch(RESTORE_PURPOSE) / "move-id").write_bytes(move_id)
         staged = scratch / "data"
+        # To update a file, restic checks each block that it keeps and each one that it fetches.
+        # Reading the file once more would only prolong the pause.
         source.run(
-            *("restore", "--no-cache", "--no-lock", "--verify", "--quiet"),
+            *("restore", "--no-cache", "--no-lock", "--quiet", *(["--verify"] if is_first else [])),
             *("--overwrite=if-changed", "--delete", *list_label_options(staged)),
             *(f"--target={staged}", f"{task.copy_id}:{task.path}"),
             guard=DiskGuard(scratch),

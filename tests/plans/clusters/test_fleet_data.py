@@ -9,6 +9,7 @@ from steadlib.errors import ConflictError, DeniedError, UnavailableError, UsageE
 from supervisor.base import clock
 from tests.support.fleet.namespaces import find_namespace_obstacle
 from tests.support.plans.data_fleet import start_data_fleet
+from tests.support.plans.packages import build_released_plan
 
 pytestmark = [
     pytest.mark.network,
@@ -140,3 +141,29 @@ def test_a_fleet_that_has_lost_all_hosts_is_rebuilt_from_its_file_and_its_key(tm
         print(f"lost {len(written.keys() - rows)} writes of the last {lost_s:.1f} s")
         fleet.command("fleet", "status", "--check")
         fleet.apply("--dry-run")
+
+
+def test_a_backup_of_the_released_postgresql_plan_is_restored_into_a_new_fleet(tmp_path):
+    table = {"repository": str(tmp_path / "repository"), "password": "safe"}
+    released = {"postgresql": build_released_plan("postgresql", "251fe427")}
+    (tmp_path / "old").mkdir()
+    with start_data_fleet(tmp_path / "old", "postgresql", releases=released) as fleet:
+        del fleet.file["fleet"]["backup-to"]
+        fleet.file["config"]["postgresql.default"]["backup"] = table
+        fleet.add_host(0, "db")
+        fleet.apply()
+        with fleet.writing("postgresql"):
+            fleet.await_writes("postgresql")
+        fleet.command("svc", "run-once", "postgresql", "--process=backup", "--", "now")
+        rows = fleet.list_rows()
+
+    (tmp_path / "new").mkdir()
+    with start_data_fleet(tmp_path / "new", "postgresql") as fleet:
+        fleet.replicate()
+        fleet.file["config"]["postgresql.default"]["backup"] = table | {"restore": "latest"}
+        for number in range(3):
+            fleet.add_host(number, "db")
+        fleet.apply()
+        for number in fleet.hosts:
+            assert fleet.list_rows(on=number) == rows
+        fleet.await_backup("postgresql")

@@ -4,6 +4,7 @@ All hosts see the same directory as their backup location. The clients number th
 """
 
 import os
+import subprocess
 import sys
 import threading
 from contextlib import ExitStack, contextmanager, suppress
@@ -27,6 +28,7 @@ from tests.support.plans.cluster import RING_KEY
 from tests.support.plans.cluster_clients import request
 from tests.support.plans.packages import build_archives, build_plan, install_archives
 from tests.support.plans.three_tier import DEPOT_PORT, OUTSIDE, ThreeTiers
+from tests.support.supervisor.real_supervisor import STEAD
 
 HOST_COUNT = 9  # One of them has the depot and the clients.
 UPLOADS_PORT = 8070
@@ -83,10 +85,10 @@ def build_uploads():
 class DataFleet(ThreeTiers):
     """The fleet. `acknowledged` has the time of each successful write, by client and number."""
 
-    def __init__(self, base, stack, services):
-        self.base, self.stack, self.name = base, stack, "postgresql"
+    def __init__(self, base, stack, services, releases):
+        self.base, self.stack, self.name = base, stack, services[0]
         self.keys = Workshop(base).keys
-        self.releases = {
+        self.releases = releases or {
             name: build_uploads() if name == "uploads" else build_plan(name) for name in services
         }
         self.provide_restic()
@@ -150,19 +152,29 @@ class DataFleet(ThreeTiers):
         counts = self.hosts[number].send_command("ring status")["counts"]
         return (counts["alive"], counts["suspect"]) == (len(self.hosts), 0)
 
+    def list_variables(self, number):
+        root = self.root(min(self.hosts) if number is None else number)
+        state_dir = self.base / "state"
+        return {**self.variables, "STEAD_ROOT": str(root.path), "XDG_STATE_HOME": str(state_dir)}
+
+    def start_command(self, *arguments):
+        print(f"$ stead {' '.join(arguments)} &", flush=True)
+        environ = os.environ | self.list_variables(None)
+        return subprocess.Popen([*STEAD, *arguments], env=environ, stdin=subprocess.DEVNULL)
+
     def command(self, *arguments, code=0, on=None):
-        root = self.root(min(self.hosts) if on is None else on)
-        variables = {**self.variables, "STEAD_ROOT": str(root.path)}
-        variables["XDG_STATE_HOME"] = str(self.base / "state")
-        result = stead(*arguments, env=variables, timeout=1200)
+        result = stead(*arguments, env=self.list_variables(on), timeout=1200)
         print(f"$ stead {' '.join(arguments)}\n{result.out}{result.err}", flush=True)
         assert result.code == code, self.describe()
         return result
 
-    def apply(self, *options, code=0, on=None):
+    def write_file(self):
         path = self.base / "fleet.toml"
         path.write_text(dumps({name: table for name, table in self.file.items() if table}))
-        return self.command("apply", str(path), "--yes", *options, code=code, on=on)
+        return str(path)
+
+    def apply(self, *options, code=0, on=None):
+        return self.command("apply", self.write_file(), "--yes", *options, code=code, on=on)
 
     def read_data_status(self, service):
         return next(row for row in self.ask("fleet status")["data"] if row["service"] == service)
@@ -250,9 +262,9 @@ class DataFleet(ThreeTiers):
 
 
 @contextmanager
-def start_data_fleet(base, *services):
+def start_data_fleet(base, *services, releases=None):
     with ExitStack() as stack:
-        fleet = DataFleet(base, stack, services)
+        fleet = DataFleet(base, stack, services, releases)
         try:
             yield fleet
         finally:

@@ -12,6 +12,8 @@ from dataclasses import replace
 from pathlib import Path
 from tempfile import TemporaryDirectory
 
+import pytest
+
 from hart.archive.package_format import PackageFormat
 from hart.ident import Ident
 from hart.installed.tree import InstalledPackage, InstalledTree
@@ -23,6 +25,7 @@ from tests.support.build_cache import build_once
 from tests.support.builder.workshop import Workshop
 from tests.support.paths import PROJECT
 from tests.support.release_builds import BUILDER_SOURCES, COMPILER_CACHE, SOURCES, describe_inputs
+from tests.support.released.releases import GIT
 
 
 def share_downloads(root: Root) -> None:
@@ -76,6 +79,21 @@ def build_plan(name: str) -> list[Path]:
         lambda workshop: workshop.build(PROJECT / "plans" / name).ident,
         sources=SOURCES if name == "stead" else [f"plans/{name}"],
     )
+
+
+def build_released_plan(name: str, release: str) -> list[Path]:
+    """Return the archives of a plan as an earlier release of Stead has shipped it."""
+    archive = subprocess.run(
+        [*GIT, "archive", release, f"plans/{name}"], capture_output=True, check=False
+    )
+    if archive.returncode != 0:
+        pytest.skip(f"this checkout does not have the history up to {release}")
+
+    def build(workshop: Workshop) -> Ident:
+        subprocess.run(["tar", "-xC", workshop.base], input=archive.stdout, check=True)
+        return workshop.build(workshop.base / "plans" / name).ident
+
+    return build_archives(f"{name}-{release}", build)
 
 
 def install_archives(archives: Sequence[Path], root: Root, keys: KeyCache) -> InstalledPackage:
