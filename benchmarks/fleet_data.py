@@ -124,7 +124,8 @@ def restore_with_peers(fleet: DataFleet) -> float:
 
 def measure_restore(fleet: DataFleet) -> None:
     fleet.command("fleet", "backup", on=1)  # This also waits for the first backups.
-    fleet.await_log()
+    with fleet.writing("postgresql"):  # The log of an idle server is not saved.
+        fleet.await_log()
     peer_s, started_at = restore_with_peers(fleet), time.monotonic()
     for service in SERVICES:
         fleet.command("fleet", "restore", f"--service={service}", "--at=latest", "--yes", on=1)
