@@ -347,7 +347,7 @@ def make_host(resources: HostResources) -> Host:
     firewalls = (feature.create_firewall(resources, sync) for feature in load_features())
     rollouts = ObservedRollouts(resources, sync.leases)
     proposer = Proposer(resources, sync, rollouts)
-    lifecycle = create_lifecycle(resources, sync, rollouts)
+    lifecycle = create_lifecycle(resources, sync)
     host: Host = Host(
         **vars(resources),
         secrets=create_secrets(resources),
@@ -385,14 +385,12 @@ def find_service_group(host: HostResources, name: str) -> str:
     return str(service.spec.service_group) if service is not None else ""
 
 
-def create_lifecycle(
-    host: HostResources, sync: CensusSync, rollouts: ObservedRollouts
-) -> InstanceLifecycle:
+def create_lifecycle(host: HostResources, sync: CensusSync) -> InstanceLifecycle:
     """Create the cloud lifecycle handler, or a no-op handler without --auto-scaling."""
     if not host.settings.auto_scaling:
         return InstanceLifecycle()
     cloud = host.clouds.get_provider(Feature.LIFECYCLE, "auto-scaling")
-    return cloud.lifecycle(host, sync, rollouts, host.stop_requests.put_nowait)
+    return cloud.lifecycle(host, sync, host.stop_requests.put_nowait)
 
 
 def create_secrets(host: HostResources) -> Secrets:

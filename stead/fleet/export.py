@@ -34,6 +34,7 @@ from stead.fleet.data_keys import format_location
 from stead.fleet.electors import choose_instances
 from stead.fleet.fleet_file import HOST, NAME, to_variable
 from stead.fleet.placement import list_pinned
+from stead.fleet.reboot_keys import list_reboot_settings
 from stead.fleet.ring import Ring, RingState
 from stead.fleet.secrets.inputs import render_rule
 from stead.fleet.sites import TRAFFIC_KEY
@@ -201,6 +202,7 @@ def export_settings(declaration: Declaration, state: RingState) -> dict[str, obj
         "certificates": declaration.certificates,
         "backup-to": format_location(place) if (place := declaration.backups.place) else "",
         "backup-at": declaration.backups.schedule,
+        **list_reboot_settings(declaration.reboots),
     }
     exported: dict[str, object] = {key: value for key, value in settings.items() if value}
     protection = declaration.protection

@@ -40,6 +40,7 @@ from stead.fleet.data_keys import (
 )
 from stead.fleet.environments import select_environment
 from stead.fleet.plan_source import PlanSource, parse_plan
+from stead.fleet.reboot_keys import REBOOT_KEYS, parse_reboots
 from stead.fleet.sites import (
     SITE_KEYS,
     SiteEntry,
@@ -65,7 +66,11 @@ from supervisor.cli.host.host_plan import (
     parse_tables,
 )
 from supervisor.features.fleet.core.backup_rules import is_key_group
-from supervisor.features.fleet.core.declaration import DeclaredBackups, ServiceChoices
+from supervisor.features.fleet.core.declaration import (
+    DeclaredBackups,
+    DeclaredReboots,
+    ServiceChoices,
+)
 from supervisor.features.fleet.core.depot_access import DEPOT_ROLE
 from supervisor.features.fleet.core.needs import PackageNeeds
 from supervisor.features.fleet.core.service_record import ServiceRecord
@@ -89,6 +94,7 @@ FLEET_KEYS: Final = (
     *("name", "origin", "depot", "builder", "origin_keys", "users", "alerts"),
     *("isolate", "private-network", "certificates", "certificates-trust", "trusted-proxies"),
     *BACKUP_KEYS,
+    *REBOOT_KEYS,
 )
 # These keys are not in a spec.
 PLACEMENT_KEYS: Final = ("plan", "roles", "electors", *SITE_KEYS, *DATA_KEYS)
@@ -153,6 +159,7 @@ class FleetFile(Struct, frozen=True, kw_only=True):
     trusted_cas: str = ""  # The certificates that verify the server of that CA.
     trusted_proxies: tuple[str, ...] | None = None
     backups: BackupEntry = BackupEntry()
+    reboots: DeclaredReboots = DeclaredReboots()
     hosts: dict[str, tuple[str, ...]]  # The roles of each host.
     roles: dict[str, dict[str, object]]  # The [role] tables.
     aws_roles: dict[str, AwsRole]
@@ -328,6 +335,7 @@ def parse_fleet_file(
         trusted_cas=read_trusted_cas(settings, path.parent),
         trusted_proxies=parse_trusted_proxies(settings),
         backups=parse_backups(settings),
+        reboots=parse_reboots(settings),
         hosts=hosts,
         roles=roles,
         aws_roles=parse_aws_roles(top, settings.text("name", "")),

@@ -22,9 +22,10 @@ from msgspec.structs import replace
 from hart.keys.format import parse_key
 from stead.fleet.alerts import find_withdrawn_webhook
 from stead.fleet.configuration import build_scopes
-from stead.fleet.fleet_file import FleetFile
+from stead.fleet.fleet_file import LOCAL_HOST, FleetFile
 from stead.fleet.postgresql_versions import find_upgrade
 from stead.fleet.protection import choose_protection
+from stead.fleet.reboot_keys import list_reboot_settings
 from stead.fleet.records import NO_RECORDS, Records
 from stead.fleet.ring import RingState
 from stead.fleet.steps import Step
@@ -35,6 +36,7 @@ from supervisor.features.fleet.core.declaration import (
     Declaration,
     DeclaredData,
     DeclaredHost,
+    DeclaredReboots,
     DeclaredService,
     DeclaredSite,
 )
@@ -121,6 +123,8 @@ def build_declaration(
         sites=build_sites(fleet),
         data=build_data(fleet, state),
         backups=fleet.declared_backups,
+        # A laptop's environment inherits the window, but must never be rebooted.
+        reboots=DeclaredReboots() if LOCAL_HOST in fleet.hosts else fleet.reboots,
         certificates=fleet.certificates,
         needs={name: needs.without_literals() for name, needs in fleet.needs.items()},
         choices=fleet.choices,
@@ -218,6 +222,7 @@ def plan_settings(old: Declaration, new: Declaration) -> Iterator[Step]:
             "isolate": declaration.protection.isolate or None,
             "private-network": declaration.protection.private_network or None,
             "certificates": declaration.certificates or None,
+            **list_reboot_settings(declaration.reboots),
         }
 
     if changes := tuple(diff_fields(list_settings(old), list_settings(new))):

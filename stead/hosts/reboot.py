@@ -6,7 +6,6 @@ Before a host reboots, its services take their turns to restart, so that the reb
 
 from __future__ import annotations
 
-import re
 import time
 from collections.abc import Callable, Sequence
 from contextlib import ExitStack, suppress
@@ -27,6 +26,7 @@ from steadlib.errors import (
     SteadError,
     UnavailableError,
 )
+from steadlib.linux.reboots import READ_INHIBITORS, blocks_shutdown
 from steadlib.polling import poll_until
 from steadlib.spelling import did_you_mean
 from supervisor.model.messages.supervisor import ReserveTurns
@@ -34,12 +34,6 @@ from supervisor.model.messages.supervisor import ReserveTurns
 POLL_S: Final = 1.0
 # `ufw limit ssh` blocks a client for as long as it opens six connections in 30 seconds.
 RECONNECT_S: Final = 7.0
-# This prints what programs currently block, such as `s "shutdown:sleep"`. APT blocks shutdowns
-# while it installs. `systemctl reboot` either ignores that, or also refuses if anyone is logged in.
-READ_INHIBITORS: Final = (
-    "busctl get-property org.freedesktop.login1 /org/freedesktop/login1 "
-    "org.freedesktop.login1.Manager BlockInhibited || true"
-)
 
 
 class RebootedHosts(Struct, kw_only=True):
@@ -162,7 +156,7 @@ def reserve_turns(hosts: RebootedHosts, host: HostConnection, timeout_s: float) 
 
 def require_no_inhibitor(ssh: Ssh) -> None:
     """Raise ConflictError if a program on the host must not be interrupted."""
-    if re.search(r'(?m)^s "[^"]*\bshutdown\b', ssh.run(READ_INHIBITORS)):
+    if blocks_shutdown(ssh.run(READ_INHIBITORS)):
         raise ConflictError(
             ssh.login.label,
             "runs a program that blocks a reboot, such as a package upgrade",

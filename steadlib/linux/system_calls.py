@@ -9,6 +9,7 @@ from __future__ import annotations
 import ctypes
 import os
 import signal
+import time
 
 LIBC = ctypes.CDLL(None, use_errno=True)
 
@@ -17,6 +18,8 @@ SYS_PIDFD_SEND_SIGNAL = 424
 SYS_PIDFD_OPEN = 434
 SYS_PIDFD_GETFD = 438
 MFD_CLOEXEC = 1
+TFD_TIMER_ABSTIME = 1
+TIMER_MARGIN_NS = 1000
 TIME_ERROR = 5  # adjtimex(2) returns this state if the clock is not synchronized.
 
 
@@ -45,6 +48,19 @@ def memfd_create(name: str) -> int:
     if hasattr(os, "memfd_create"):
         return os.memfd_create(name)
     return call_libc("memfd_create", name.encode(), MFD_CLOEXEC)
+
+
+def create_boot_timer() -> int:
+    """Return a non-blocking, close-on-exec timer descriptor on CLOCK_BOOTTIME."""
+    return call_libc("timerfd_create", time.CLOCK_BOOTTIME, os.O_NONBLOCK | os.O_CLOEXEC)
+
+
+def set_timer(fd: int, expires_at: float) -> None:
+    """Make a timer descriptor readable at a time on its clock, or never if that is 0."""
+    # The margin keeps the timer from expiring just before `expires_at` through rounding.
+    total_ns = int(expires_at * 1e9) + TIMER_MARGIN_NS if expires_at else 0
+    setting = (ctypes.c_long * 4)(0, 0, *divmod(total_ns, 10**9))  # A `struct itimerspec`.
+    call_libc("timerfd_settime", fd, TFD_TIMER_ABSTIME, bytes(setting), 0)
 
 
 def is_clock_synchronized() -> bool | None:

@@ -41,15 +41,15 @@ ANNOUNCE_MAX_S: Final = 1.0  # The longest wait for the other hosts, under the s
 
 async def hand_over(host: Host) -> None:
     """Prepare for the next supervisor if the holder is being replaced by another version."""
-    successor = await _wait_for_next_holder(host)
-    if successor is None:
+    next_holder = await _wait_for_next_holder(host)
+    if next_holder is None or (successor := next_holder.info) is None:
         return
     for feature in load_features():
         feature.announce_exit(host, "its supervisor is being upgraded; services keep running")
     host.ring.announce_pause()
     host.leases.renew_all()
     await asyncio.sleep(min(host.ring.propagation_s, ANNOUNCE_MAX_S))
-    host.leases.pause()
+    host.leases.pause(next_holder)
     _update_service_records(host, successor)
     for feature in load_features():
         await feature.before_upgrade(host)
@@ -78,8 +78,8 @@ def _update_service_records(host: Host, successor: HolderInfo) -> None:
             service.records.save(inputs=inputs, former={**differing_digests, **run_record.former})
 
 
-async def _wait_for_next_holder(host: Host) -> HolderInfo | None:
-    """Wait for the re-executed holder and return its info, or None if there is none."""
+async def _wait_for_next_holder(host: Host) -> HolderClient | None:
+    """Wait for the re-executed holder and return a connection, or None if there is none."""
     old_holder = host.holder.info
     deadline = clock.now() + SUCCESSOR_WAIT_S
     while old_holder is not None and clock.now() < deadline and procfs.is_alive(old_holder.pid):
@@ -88,6 +88,6 @@ async def _wait_for_next_holder(host: Host) -> HolderInfo | None:
                 client = await HolderClient.connect(host.settings.holder_socket)
                 info = await client.hello()
                 # A holder's `upgrade_count` changes when it re-executes itself.
-                return info if info.upgrade_count != old_holder.upgrade_count else None
+                return client if info.upgrade_count != old_holder.upgrade_count else None
         await asyncio.sleep(POLL_S)
     return None

@@ -12,6 +12,8 @@ A lock on the `LOCK` file ensures that only one holder uses a state directory. T
 supervisor and restarts it after any crash. If the holder itself is killed, the services keep
 running and the next holder adopts them.
 
+The holder kills the processes of a leader whose lease has expired (see `deadlines.py`).
+
 On SIGINT or SIGTERM, the holder asks the supervisor to stop all services. After a second signal or
 a timeout, the holder stops them itself, and a third signal kills them immediately. SIGHUP is
 forwarded to the supervisor.
@@ -50,6 +52,7 @@ from steadlib.linux.system_calls import LIBC
 from steadlib.version import VERSION
 from supervisor.holder import protocol, state_format, upgrade
 from supervisor.holder.cgroup_setup import find_site
+from supervisor.holder.deadlines import Deadlines
 from supervisor.holder.loop import Loop
 from supervisor.holder.orphans import Orphans
 from supervisor.holder.process_table import ProcessTable, RefusedError
@@ -121,6 +124,7 @@ class Holder:
             self._orphans,
         )
         self._processes.adopt_all(handover.fds)
+        self._deadlines = Deadlines(self._loop, handover.deadlines)
         self._server = HolderServer(
             f"{state_dir}/holder.sock",
             self._loop,
@@ -150,6 +154,9 @@ class Holder:
             if self._exit_code is not None and self._try_finish_shutdown(now):
                 return self._exit_code
             self._loop.wait(self._compute_timeout_s(now))
+            # The requests come first, because one of them may have moved a deadline.
+            for service in self._deadlines.take_expired():
+                self._processes.kill_former_leader(service)
 
     def _try_finish_shutdown(self, now: float) -> bool:
         """Kill the remaining processes once that is due, and return whether the holder can exit."""
@@ -185,6 +192,7 @@ class Holder:
             version=self._next_version,
             upgrade_count=self._handover.upgrade_count + 1,
             fds=fds,
+            deadlines=self._deadlines.by_service,
         )
         # Restore the original limit, because the new version passes its initial limit to children.
         _, hard_limit = resource.getrlimit(resource.RLIMIT_NOFILE)
@@ -305,14 +313,7 @@ class Holder:
             case "attached":
                 self._supervisor.note_attached()
             case "start":
-                if self._exit_code is not None:
-                    raise RefusedError("the holder is shutting down")
-                return {
-                    "held": self._processes.start(
-                        _require_string(message["service"]),
-                        protocol.parse_start_request(message["start"]),
-                    )
-                }
+                return {"held": self._start_process(message)}
             case "signal":
                 return {"sent": self._send_signal(message)}
             case "list":
@@ -331,6 +332,8 @@ class Holder:
                     by=_require_string(message["by"]),
                     former=_require_string(message["former"]),
                 )
+            case "deadline":
+                self._set_deadline(_require_string(message["service"]), message["until"])
             case "shutdown":
                 self._begin_shutdown(
                     exit_code=0, now=time.monotonic(), supervisor_grace_s=SUPERVISOR_EXIT_TIMEOUT_S
@@ -341,6 +344,12 @@ class Holder:
                 raise RefusedError(f"unknown request: {kind}")
         return {}
 
+    def _start_process(self, message: Mapping[str, object]) -> dict[str, object]:
+        if self._exit_code is not None:
+            raise RefusedError("the holder is shutting down")
+        request = protocol.parse_start_request(message["start"])
+        return self._processes.start(_require_string(message["service"]), request)
+
     def _send_signal(self, message: Mapping[str, object]) -> bool:
         service = _require_string(message["service"])
         start_id = _require_string(message["start_id"])
@@ -348,6 +357,12 @@ class Holder:
         if type(signum) is not int or not 0 <= signum < signal.NSIG:
             raise RefusedError("no such signal")
         return self._processes.signal(service, start_id, signum, group=message["group"] is True)
+
+    def _set_deadline(self, service: str, until: object) -> None:
+        if until is None or protocol.is_deadline(until):
+            self._deadlines.set(service, until)
+        else:
+            raise RefusedError("until must be a time or null")
 
     def _list_sockets(self, service: str) -> Reply:
         listeners, are_duplicates = self._processes.get_listeners(service)

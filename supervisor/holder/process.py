@@ -43,6 +43,7 @@ NO_PIDFD = -1  # The value of `pidfd` when no pidfd is open.
 BACKGROUND_JOB_AGE_S = 5.0
 # The same limit for a process with its own session. `pg_ctl start` waits this long for the server.
 DAEMON_AGE_S = 60.0
+LEASE_MESSAGE = "it still acted as the leader after its lease had expired"
 BACKGROUND_MESSAGE = (
     "the program went to the background; run it in the foreground (nginx: daemon off)"
 )
@@ -62,6 +63,7 @@ class ChildProcess:
     orphan_finder: Orphans = field(default_factory=Orphans)  # Shared by all instances.
     exited_at: float = 0.0  # A monotonic time by which the process had exited.
     was_signalled: bool = False  # Whether the holder has been asked to signal the process.
+    has_outlived_lease: bool = False  # Whether the holder has killed it for that reason.
 
     def __post_init__(self) -> None:
         if self.is_child:
@@ -91,12 +93,11 @@ class ChildProcess:
         cause = self.cgroup.describe_oom()
         if cause and signum != signal.SIGKILL:
             cause = f"the kernel killed one of its processes: {cause}"
+        cause_code = CauseCode.OUT_OF_MEMORY if cause else ""
+        if self.has_outlived_lease:
+            cause, cause_code = LEASE_MESSAGE, CauseCode.LEASE_EXPIRED
         self.record = as_exited(
-            self.record,
-            code=code,
-            signal=signum,
-            cause=cause,
-            cause_code=CauseCode.OUT_OF_MEMORY if cause else "",
+            self.record, code=code, signal=signum, cause=cause, cause_code=cause_code
         )
         if code == 0 and not cause and not self.was_signalled and self._has_daemon():
             held = replace(

@@ -31,7 +31,7 @@ from supervisor.holder.log_writer import LogPipe, allowed_in_pipes, make_pipe, p
 from supervisor.holder.loop import Loop
 from supervisor.holder.orphans import Orphans
 from supervisor.holder.own_ports import OwnPorts, SeccompFdChannel, duplicate_listeners
-from supervisor.holder.process import NO_PIDFD, ChildProcess, adopt
+from supervisor.holder.process import LEASE_MESSAGE, NO_PIDFD, ChildProcess, adopt
 from supervisor.holder.processtree import get_cgroup_name, iter_instance_pids
 from supervisor.holder.protocol import (
     SERVICE_NAME,
@@ -430,6 +430,14 @@ class ProcessTable:
         for process in self._processes.values():
             if process.running:
                 process.send(signum, group=True)
+
+    def kill_former_leader(self, service: str) -> None:
+        """Kill all processes of a service, including those that have left their sessions."""
+        for name, process in self._processes.items():
+            if name.partition(".")[0] == service and process.running:
+                process.has_outlived_lease = True
+                process.kill_all()
+                self._log_message(f"{name}: killed pid {process.pid}, because {LEASE_MESSAGE}")
 
     def kill_and_remove_all(self) -> None:
         """Kill all remaining processes and remove them from the table."""

@@ -43,6 +43,9 @@ The requests and their replies are:
         Make a new instance the current one during a zero-downtime update. The process `by`,
         such as `web._next`, and its sockets are renamed to `service`, such as `web`. The
         previous instance is renamed to `former`.
+    deadline {service, until} -> {}
+        Kill the service's processes at the time `until` on CLOCK_BOOTTIME, unless another
+        request moves that time first, or clears it with null. This enforces a leader's lease.
     shutdown {} -> {}
         Report that all services are stopped. The holder kills any remaining processes and
         exits with 0.
@@ -65,7 +68,7 @@ import re
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field, fields
 from enum import StrEnum
-from typing import Any, Literal, TypedDict
+from typing import Any, Literal, TypedDict, TypeGuard
 
 from steadlib.errors import ErrorCode, ServiceError, UnavailableError
 from steadlib.limits import LOG_KEEP, LOG_KEEP_MIN, LOG_RATE, READY_FD_MAX
@@ -78,6 +81,7 @@ LIST_MARGIN = 1024  # The bytes reserved for the other fields of a `list` reply.
 # The maximum text lengths that are tried in turn until up to HOLDER_SERVICES_MAX processes fit in
 # one line.
 LIST_TEXT_LIMITS = (300, 100, 0)
+DEADLINE_MAX = 2**32  # In seconds since the boot.
 # See hart/runtime/resource_limits.py for the units.
 LIMIT_NAMES = ("memory", "cpu", "pids", "nofile", "core")
 # Service names are used as file names, so they must not contain a slash or start with a dot.
@@ -141,6 +145,7 @@ class CauseCode(StrEnum):
 
     OUT_OF_MEMORY = "oom"
     BACKGROUND = "background"
+    LEASE_EXPIRED = "lease"
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -183,6 +188,7 @@ class RequestFields(TypedDict, total=False):
     by: str  # The name of the new instance that is promoted.
     former: str  # The name that the old instance gets.
     program: str  # The Python interpreter to upgrade to.
+    until: float | None
 
 
 class SupervisorState(TypedDict):
@@ -434,6 +440,10 @@ def parse_start_request(value: object) -> StartRequest:
         "own_ports",
     )
     return request
+
+
+def is_deadline(value: object) -> TypeGuard[float]:
+    return isinstance(value, float) and 0 < value < DEADLINE_MAX
 
 
 def parse_limits(value: object) -> dict[str, float]:

@@ -26,6 +26,8 @@ from contextlib import suppress
 from dataclasses import dataclass, field, replace
 from typing import Final, NoReturn
 
+from supervisor.holder.protocol import is_deadline
+
 # The timeout for the new version's `--check`. An interpreter normally starts in 0.1 seconds.
 HOLDER_CHECK_S: Final = 10.0
 MODULE_ARGS = ("-P", "-m", "supervisor.holder.main")
@@ -47,13 +49,14 @@ class HandoverState:
     """The state that the holder passes to its next version across exec.
 
     `python` and `version` are the new holder's interpreter and version. `upgrade_count` is the
-    number of upgrades that this process has gone through.
+    number of upgrades that this process has gone through. deadlines.py describes `deadlines`.
     """
 
     python: str = ""
     version: str = ""
     upgrade_count: int = 0
     fds: Mapping[str, int] = field(default_factory=dict)
+    deadlines: Mapping[str, float] = field(default_factory=dict)
 
     def to_json(self) -> str:
         """Serialize the state as JSON."""
@@ -63,6 +66,7 @@ class HandoverState:
                 "version": self.version,
                 "turn": self.upgrade_count,
                 "fds": dict(self.fds),
+                "deadlines": dict(self.deadlines),
             }
         )
 
@@ -85,11 +89,14 @@ def parse_handover(text: str) -> HandoverState:
     turn = value.get("turn")
     fds = value.get("fds")
     named_fds = fds.items() if isinstance(fds, dict) else ()
+    deadlines = value.get("deadlines")
+    named_times = deadlines.items() if isinstance(deadlines, dict) else ()
     return HandoverState(
         python=python if isinstance(python, str) else "",
         version=version if isinstance(version, str) else "",
         upgrade_count=turn if type(turn) is int and turn >= 0 else 0,
         fds={name: fd for name, fd in named_fds if type(fd) is int and fd > 2},
+        deadlines={name: at for name, at in named_times if is_deadline(at)},
     )
 
 

@@ -241,6 +241,16 @@ class InstanceLifecycle(HostPart):
         """The time allowed for stopping all services, in seconds."""
         return STOP_ALL_TIMEOUT_S
 
+    @property
+    def departure_wait_reason(self) -> str:
+        """What this host is waiting for before it is terminated."""
+        return ""
+
+    @property
+    def departure_problem(self) -> str:
+        """What this host has given up in order to leave in time."""
+        return ""
+
     def get_rollout_wait_reason(self, _: ServiceGroup) -> str:
         """Return why this host's turn in a rollout must wait, or "" if it can begin."""
         return ""
@@ -323,13 +333,10 @@ class Cloud(Protocol):
     @property
     def secrets(self) -> SecretStore: ...
 
-    def lifecycle(
-        self, host: Any, sync: Any, rollouts: Any, stop: Callable[[str], None]
-    ) -> InstanceLifecycle:
+    def lifecycle(self, host: Any, sync: Any, stop: Callable[[str], None]) -> InstanceLifecycle:
         """Create this host's lifecycle. Calling `stop(reason)` shuts the supervisor down.
 
-        The other arguments have types from higher layers: `HostResources`, `Sync` and
-        `ObservedRollouts`.
+        The other arguments have types from higher layers: `HostResources` and `CensusSync`.
         """
         ...
 

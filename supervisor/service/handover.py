@@ -30,6 +30,7 @@ class Handover:
         self._service = service
         self._deadline = -inf
         self._postponed: ServiceEvent | None = None
+        self.is_giving_up = False  # Whether the service is about to leave this host for good.
 
     @property
     def is_leader(self) -> bool:

@@ -51,7 +51,7 @@ class Turn(ServicePart):
 
     @property
     def is_reserved(self) -> bool:
-        """Whether the service wants or holds a turn for a reboot or an operator's restart."""
+        """Whether the service wants or holds a turn for a departure or an operator's restart."""
         return bool(self._reservation_cause)
 
     @property
@@ -72,6 +72,18 @@ class Turn(ServicePart):
             return ""
         cause = self._cause or self._reservation_cause
         return f"{cause}; waiting for a turn: {self._state.wait_reason}"
+
+    @property
+    def blocker(self) -> str:
+        """What the last decision was waiting for."""
+        return self._state.wait_reason
+
+    @property
+    def is_cluster(self) -> bool:
+        """Whether the group is a rolling one whose templates name its peers."""
+        service, prepared = self._service, self._service.run.prepared
+        names_peers = prepared is not None and prepared.templates.uses_peers
+        return service.spec.strategy is Strategy.ROLLING and names_peers
 
     @property
     def is_stalled(self) -> bool:
@@ -101,7 +113,7 @@ class Turn(ServicePart):
             self._decide()
 
     def reserve(self, cause: str = REBOOT_CAUSE) -> bool:
-        """Request a turn for a reboot or a restart, and return whether the service may stop now.
+        """Request a turn for a departure or a restart, and return whether the service may stop now.
 
         The turn is kept while the service continues to run, and is still held after the reboot.
         """
@@ -192,9 +204,7 @@ class Turn(ServicePart):
             members=self._members,
             rebooting=[member for member in rebooting if member.group == group],
             inactive=service.host.sync.render_census.inactive.get(str(group), ()),
-            is_cluster=service.spec.strategy is Strategy.ROLLING
-            and service.run.prepared is not None
-            and service.run.prepared.templates.uses_peers,
+            is_cluster=self.is_cluster,
             electors=service.host.leases.list_elector_ids(group) if self.is_reserved else (),
             policy=service.spec.policy,
             now=clock.now(),

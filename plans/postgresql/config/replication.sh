@@ -297,6 +297,10 @@ catch_up() {
 promote() {
   confirmations=$(count_confirmations) system=$(read_system_id .)
   switch_to_leader
+  # The group has given up on a majority of its electors since this server last had a leader.
+  if [ -n "${GROUP_RECOVERY_TERM:-}" ] && is_true "$term < $GROUP_RECOVERY_TERM"; then
+    touch "$var/accept-data-loss"
+  fi
   if [ "$confirmations" != 0 ]; then
     catch_up "$confirmations" || return
     # No commit may precede the record of the term.

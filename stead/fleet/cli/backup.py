@@ -192,7 +192,12 @@ def restore(
     confirm_plan(steps, yes=yes)
     if moment is None:  # A newer backup may have been made while the operator was reading.
         request = replace(request, backup_id=point.backup_id)
-    point = ring.send_to(host, replace(request, wait_s=RESTORE_WAIT_S))
+    try:
+        point = ring.send_to(host, replace(request, wait_s=RESTORE_WAIT_S))
+    except UnavailableError as error:
+        advice = f"unless stead why {name} shows a restore, repeat it or choose another backup"
+        error.next = f"{error.next}; {advice}" if error.next else advice
+        raise
     for note in point.notes:
         warn(note)
     if as_json:

@@ -105,6 +105,9 @@ def build_environment_tables() -> dict[str, Schema]:
         "trusted-proxies": describe(TEXTS, "The networks of the load balancers or CDN in front"),
         "backup-to": describe(text, "The bucket, SFTP server or directory for the backups"),
         "backup-at": describe(text, "The schedule of the backups as a cron expression, or never"),
+        "reboot-at": describe(text, "The start of the window for reboots as a cron expression"),
+        "reboot-window": describe(text, "The length of that window, such as 2h"),
+        "reboot-single-instances": describe(flag, "Whether a reboot may take a whole service down"),
     }
     aws = {
         **dict.fromkeys(("account", "iam_role", "instance_type"), text),

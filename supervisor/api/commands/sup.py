@@ -16,6 +16,8 @@ from supervisor.api.commands.handlers import handler
 from supervisor.api.host import Host
 from supervisor.base import clock
 from supervisor.base.control.client import ProgressCallback
+from supervisor.cluster.departure.driver import Departure
+from supervisor.cluster.departure.rules import Absence
 from supervisor.model.lifecycle.events import ServiceState
 from supervisor.model.messages.supervisor import (
     GetSupervisorStatus,
@@ -78,32 +80,27 @@ async def term(host: Host, request: Terminate, say: ProgressCallback) -> Termina
 
 @handler()
 async def reserve_turns(host: Host, request: ReserveTurns, say: ProgressCallback) -> None:
-    """Wait until all services hold a turn, or raise ConflictError and give the turns back.
-
-    Every host reserves in the order of the groups, so that two hosts never wait for each other.
-    """
+    """Wait until the host may reboot, or raise ConflictError and give the turns back."""
+    departure = Departure(host.leases, Absence.REBOOT)
     try:
-        await _await_turns(host, request, say)
+        await _await_departure(host, departure, request.wait_s, say)
     except (ConflictError, asyncio.CancelledError):  # The client may have gone.
-        for service in host.services.values():
-            service.turn.cancel_reservation()
+        departure.cancel()
         raise
 
 
-async def _await_turns(host: Host, request: ReserveTurns, say: ProgressCallback) -> None:
-    deadline = clock.now() + request.wait_s
-    quiet_until = clock.now() + QUIET_WAIT_S
-    reason = ""
+async def _await_departure(
+    host: Host, departure: Departure, wait_s: float, say: ProgressCallback
+) -> None:
+    began_at, reported = clock.now(), None
     while True:
         refuse_while_stopping(host)
-        services = sorted(host.services.values(), key=lambda item: str(item.spec.service_group))
-        waiting = next((service for service in services if not service.turn.reserve()), None)
-        if waiting is None:
+        if (obstacle := departure.advance()) is None:
             return
-        if clock.now() >= deadline:
-            cause = waiting.turn.wait_reason or "is waiting for a turn"
-            raise ConflictError(f"service {waiting.name}", cause, next=f"stead why {waiting.name}")
-        if waiting.turn.wait_reason not in ("", reason) and clock.now() >= quiet_until:
-            reason = waiting.turn.wait_reason
-            say(f"{waiting.name}: {reason}")
+        if clock.now() >= began_at + wait_s:
+            name = obstacle.group.service
+            raise ConflictError("the reboot", f"is blocked by {obstacle}", next=f"stead why {name}")
+        if obstacle != reported and clock.now() >= began_at + QUIET_WAIT_S:
+            reported = obstacle
+            say(str(obstacle))
         await asyncio.sleep(POLL_S)

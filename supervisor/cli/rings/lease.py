@@ -6,12 +6,14 @@ group's electorate, the hosts that vote.
 
 from __future__ import annotations
 
+import sys
+
 import click
 
-from steadlib.cli import declare
-from steadlib.cli.console import show_fields, show_json, show_rows
+from steadlib.cli import declare, questions
+from steadlib.cli.console import say, show_fields, show_json, show_rows, warn
 from steadlib.cli.options import json_option, root_option
-from steadlib.errors import UsageError
+from steadlib.errors import ConflictError, UsageError
 from steadlib.messages import to_plain
 from supervisor.cli.options import seconds_option, send
 from supervisor.model.messages.lease import (
@@ -20,6 +22,7 @@ from supervisor.model.messages.lease import (
     ListElections,
     PinLeader,
     PromoteLeader,
+    RecoverElection,
     SetElectorate,
     StepDown,
 )
@@ -94,6 +97,39 @@ def electorate(group: str, hosts: tuple[str, ...], root: str | None, as_json: bo
     Example:  stead lease electorate db.default h1 h2 h3
     """
     show_election(send(root, SetElectorate(group=group, hosts=list(hosts))), as_json=as_json)
+
+
+@declare.command(
+    "lease recover",
+    "Elect a leader although most electors are lost",
+    scope="ring",
+    affects_others=True,
+    synonyms="force quorum majority",
+)
+@click.argument("group")
+@root_option
+@click.option("--yes", "-y", is_flag=True, help="Confirm that the unreachable electors are lost.")
+@wait_option
+@json_option
+def recover(group: str, root: str | None, yes: bool, wait_s: float | None, as_json: bool) -> None:
+    """Replace the unreachable majority of GROUP's electors with its remaining members.
+
+    Make sure first that those hosts are off. If they are only cut off, they keep their own leader.
+    No data is deleted, but writes that only the lost hosts have are missing afterwards.
+    """
+    reply = send(root, RecoverElection(group=group))
+    if reply.lost:
+        lost = ", ".join(reply.lost)
+        say(f"lost electors: {lost}")
+        say(f"new electors: {', '.join(reply.electors)}")
+        warn(f"if {lost} are only cut off, {reply.election.group} gets two leaders")
+        if not yes and not (sys.stdin.isatty() and questions.confirm("are these hosts off?")):
+            advice = "make sure that those hosts are off, and run the command again with --yes"
+            raise ConflictError("the recovery", "was not confirmed", next=advice)
+        reply = send(root, RecoverElection(group=group, lost=reply.lost, wait_s=wait_s))
+    else:
+        say(f"{reply.election.group} has a quorum, so there is nothing to recover")
+    show_election(reply.election, as_json=as_json)
 
 
 @declare.command(

@@ -12,7 +12,8 @@ writes) and determines each group's leader.
 - The token of a held lease is revalidated on every use.
 - A leader hands over before a planned stop (see service/handover.py), and if its host is at risk of
   termination (see core/eligibility.py). Without a successor, it releases the lease once it is down.
-- An upgrade of the supervisor keeps the leases and votes (see paused_leases.py).
+- An upgrade or a crash of the supervisor keeps the leases and votes (see paused_leases.py).
+- The holder process kills a service that outlives its lease (see enforcement.py).
 """
 
 from __future__ import annotations
@@ -21,40 +22,40 @@ import asyncio
 from contextlib import suppress
 from copy import copy
 from functools import partial
-from pathlib import Path
-from random import Random
 from typing import TYPE_CHECKING, Final
 
 from hart.runtime.local_files import is_data_dir_empty
-from steadlib.errors import InputError, SteadError
-from steadlib.files import make_dirs, read_optional, write_atomic
-from steadlib.wire import decode, encode
+from steadlib.errors import SteadError
 from supervisor.base import clock
 from supervisor.base.condition import ChangeWatch
 from supervisor.base.part import HostPart
 from supervisor.cluster.lease import paused_leases
+from supervisor.cluster.lease.candidates import build_local_candidate, build_remote_candidate
 from supervisor.cluster.lease.core import documents, founding
 from supervisor.cluster.lease.core.eligibility import (
-    LeaderCandidate,
+    explain_impairment,
     explain_ineligibility,
     find_successors,
+    is_failed,
     is_ready,
     is_stopped_permanently,
 )
 from supervisor.cluster.lease.core.leader_view import LeaderView
 from supervisor.cluster.lease.core.lease import (
     Electorate,
-    Lease,
     LeaseOrders,
     Snapshot,
     find_missing_for_quorum,
 )
+from supervisor.cluster.lease.enforcement import Enforcement
+from supervisor.cluster.lease.local_elector import LocalElector
 from supervisor.gossip.messages import MemberId
-from supervisor.model.groups.at_risk import hosts_at_risk, read_risk_reason
-from supervisor.model.groups.census import GroupMember
+from supervisor.holder.client.connection import HolderClient
+from supervisor.model.groups.at_risk import hosts_at_risk, is_leaving, read_risk_reason
+from supervisor.model.groups.census import Census
 from supervisor.model.groups.fact_view import read_host_fact
-from supervisor.model.lifecycle.events import BACKOFF_STATES, UP_STATES, ServiceHealth, ServiceState
-from supervisor.model.spec.spec import ServiceGroup, Topology
+from supervisor.model.lifecycle.events import BACKOFF_STATES, UP_STATES, ServiceState
+from supervisor.model.spec.spec import ServiceGroup
 from supervisor.model.timeline.core.entry import EntryKind
 from supervisor.ring import permits
 from supervisor.service.error_isolation import LoopErrorBoundary
@@ -67,66 +68,7 @@ if TYPE_CHECKING:
 SUITABILITY_INTERVAL_S: Final = 10.0  # The interval between runs of the suitability hook.
 POLL_INTERVAL_S = 1.0
 ELECTION_POLL_S = 0.1
-PROMISE_MAX = 64  # The maximum size of a promise file in bytes. It holds one number.
 INITIAL_SYNC_TIMEOUT_S: Final = 60.0
-
-
-class LocalElector:
-    """The lease state for a group in which this host is an elector."""
-
-    def __init__(
-        self, directory: Path, group: ServiceGroup, me: MemberId, electorate: Electorate
-    ) -> None:
-        self.group = group
-        self.path = directory / str(group)
-        self.voting_error = ""  # The reason why this host cannot vote, if any.
-        self.abstains = False
-        saved = self._read_promise()
-        self.lease = Lease(
-            me,
-            electorate,
-            promised=saved or 0,
-            now=clock.now(),
-            rng=Random(me),  # noqa: S311  It is used only for jitter.
-            fresh=saved is None,
-        )
-        self.published: Snapshot | None = None
-        self.held_token: int | None = None  # The token of the lease that this host holds.
-
-    def _read_promise(self) -> int | None:
-        """Return the last promised round, or None if this host has never voted.
-
-        If the file is corrupt, the host abstains from all further votes.
-        """
-        try:
-            data = read_optional(self.path, limit=PROMISE_MAX)
-            if data is None:
-                return None
-            value = decode(data, thing=str(self.path))
-        except InputError:
-            value = None
-        if type(value) is not int or value < 0:
-            self.voting_error = (
-                f"cannot read {self.path}, so this host no longer votes; next: "
-                "replace this host with stead lease electorate"
-            )
-            self.abstains = True
-            return 0
-        return value
-
-    def save_promise(self) -> bool:
-        """Write the promise to disk and return whether the snapshot may be published."""
-        promised = self.lease.state.promised
-        if self.published is not None and self.published.promised == promised:
-            return True
-        try:
-            make_dirs(self.path.parent, mode=0o700)
-            write_atomic(self.path, encode(promised), mode=0o600)
-        except (SteadError, OSError) as error:
-            self.voting_error = f"this host cannot vote: {error}"
-            return False
-        self.voting_error = ""
-        return True
 
 
 class Leases(HostPart):
@@ -148,9 +90,14 @@ class Leases(HostPart):
         # The leases that this host keeps although it is at risk of termination.
         self._kept_at_risk: set[ServiceGroup] = set()
         self._is_paused = False
+        self._enforcement = Enforcement(host, self.local_electors)
         self._error_boundary = LoopErrorBoundary(host, "leader election")
 
     # Queries
+
+    @property
+    def census(self) -> Census:
+        return self._sync.census
 
     def facts(self) -> dict[str, bytes]:
         """Return this member's lease snapshots as ring facts."""
@@ -184,6 +131,11 @@ class Leases(HostPart):
 
     def electorate(self, group: ServiceGroup) -> Electorate | None:
         return documents.read_electorate(self.host.records.get(documents.electorate_key(group)))
+
+    def get_recovery_term(self, group: ServiceGroup) -> int:
+        """Return the first token since the group has last recovered its majority, or 0."""
+        electorate = self.electorate(group)
+        return electorate.first_token if electorate is not None else 0
 
     def count_electors(self, group: ServiceGroup) -> int:
         return len(self.list_elector_ids(group))
@@ -252,7 +204,8 @@ class Leases(HostPart):
             names = ", ".join(self.get_member_name(member) for member in missing)
             verb = "is" if len(missing) == 1 else "are"
             return (
-                f"no quorum: {names} {verb} unreachable, and {electorate.majority} votes are needed"
+                f"no quorum: {names} {verb} unreachable, and {electorate.majority} votes are "
+                f"needed; if they are lost for good: stead lease recover {group}"
             )
         if pin := self.orders(group).pinned:
             suffix = (
@@ -287,7 +240,7 @@ class Leases(HostPart):
 
     def _find_possible_data_hosts(self, group: ServiceGroup) -> list[MemberId] | None:
         """Return the other hosts that may have data, or None if this host does not lead."""
-        token, electorate, census = self.token(group), self.electorate(group), self._sync.census
+        token, electorate, census = self.token(group), self.electorate(group), self.census
         if token is None or electorate is None:
             return None
         members = (*census.members(group), *census.inactive.get(str(group), ()))
@@ -299,7 +252,7 @@ class Leases(HostPart):
         """Return why an empty member can neither create nor copy the data, or an empty string."""
         hosts = self._find_possible_data_hosts(group)
         if hosts is None:
-            leader = self._sync.census.leader(group)
+            leader = self.census.leader(group)
             return "" if leader is not None and leader.serving else "the leader is not serving yet"
         return f"{', '.join(map(self.get_member_name, hosts))} may have it" if hosts else ""
 
@@ -315,18 +268,21 @@ class Leases(HostPart):
             elector.lease.renew(clock.now(), self.snapshots(elector.lease.electorate, group))
         self.host.changed.notify_all()
 
-    def pause(self) -> None:
-        """Stop voting, and save the leases for the next supervisor."""
+    def pause(self, next_holder: HolderClient) -> None:
+        """Stop voting, and pass the leases on to the next holder and the next supervisor."""
         self._is_paused = True
+        self._enforcement.send_all(next_holder)
+        self._save_leases()
+
+    def _save_leases(self) -> bool:
+        """Return whether the next supervisor will find either the present state or none."""
         leases = {
             str(group): elector.lease.pause()
             for group, elector in self.local_electors.items()
             if not elector.abstains
         }
-        if leases:
-            saved = paused_leases.PausedLeases(self.host.holder.identity, clock.now(), leases)
-            with suppress(SteadError, OSError):  # The next supervisor then abstains for a while.
-                paused_leases.save(self.host.root.sup, saved)
+        saved = paused_leases.PausedLeases(self.host.holder.identity, clock.now(), leases)
+        return not leases or paused_leases.save(self.host.root.sup, saved)
 
     def resume(self) -> None:
         """Continue with the leases that the previous supervisor has saved, if any."""
@@ -341,6 +297,7 @@ class Leases(HostPart):
                 elector.published = paused.state
                 elector.held_token = elector.lease.get_held_token(now)
                 self.local_electors[group] = elector
+        self._save_leases()
 
     # The main loop
 
@@ -356,6 +313,7 @@ class Leases(HostPart):
                     with self._error_boundary.guard(group.service), suppress(SteadError, OSError):
                         is_electing |= self._update_lease(group)
             with self._error_boundary.guard("leases"), suppress(SteadError, OSError):
+                self._enforcement.update()
                 self.update_leaders()
                 for group in self._leader_views:
                     if (service := self._find_service(group)) is not None:
@@ -363,10 +321,9 @@ class Leases(HostPart):
             if not self.local_electors and not self._leader_views:  # No group has an electorate.
                 await changes.wait_until_due()
                 continue
+            is_urgent = is_electing or self._enforcement.is_demoting
             with suppress(TimeoutError):
-                async with asyncio.timeout(
-                    ELECTION_POLL_S if is_electing else self._next_check_s()
-                ):
+                async with asyncio.timeout(ELECTION_POLL_S if is_urgent else self._next_check_s()):
                     await self.host.changed.wait()
 
     def _next_check_s(self) -> float:
@@ -440,7 +397,11 @@ class Leases(HostPart):
         saved_lease = copy(elector.lease)
         candidate = build_local_candidate(service)
         at_risk = hosts_at_risk(self.host.records, electorate.members)
-        handover_reason = self._find_handover_reason(group, electorate, at_risk)
+        impairment = explain_impairment(candidate)
+        handover_reason = self._find_handover_reason(group, electorate, at_risk, impairment)
+        if self.token(group) and is_failed(candidate):
+            elector.lease.failed_at = now
+        is_giving_up = service is not None and service.handover.is_giving_up
         try:
             elector.lease.update(
                 now,
@@ -455,12 +416,13 @@ class Leases(HostPart):
                 release_now=bool(handover_reason) or is_stopped_permanently(candidate),
                 at_risk=at_risk,
                 is_empty=self.is_host_empty(group),
+                is_last_resort=bool(impairment) or is_giving_up,
             )
         except Exception:
             elector.lease = saved_lease  # Discard the partial update. A held lease will expire.
             raise
         if elector.lease.state != elector.published:
-            if elector.save_promise():
+            if elector.save_promise() and self._save_leases():
                 elector.published = elector.lease.state
                 self._sync.publish()
             else:
@@ -486,7 +448,7 @@ class Leases(HostPart):
         reason = permits.explain_missing_permit(self.host.ring, group)
         if not reason or service.spec.is_job or service.preparation.awaits_permit:
             return reason
-        census = self._sync.census
+        census = self.census
         others = {
             bytes.fromhex(member.sys.member_id)
             for member in (*census.members(group), *census.inactive.get(group, ()))
@@ -512,13 +474,26 @@ class Leases(HostPart):
         host.local_timeline.record(clock.wall(), EntryKind.LEADER, change, group=str(group))
 
     def _find_handover_reason(
-        self, group: ServiceGroup, electorate: Electorate, at_risk: frozenset[MemberId]
+        self,
+        group: ServiceGroup,
+        electorate: Electorate,
+        at_risk: frozenset[MemberId],
+        impairment: str,
     ) -> str:
         """Return the reason to hand the lease to a successor, or an empty string to keep it."""
-        if self.own_member_id not in at_risk or self.token(group) is None:
+        if impairment and self.token(group):
+            votes = self.snapshots(electorate, group)
+            successors = self.find_successors(group, electorate)
+            if any(not votes[member].is_last_resort for member in successors):
+                return impairment
+        # A host that is leaving hands over in its turn.
+        is_urgent = self.own_member_id in at_risk and not is_leaving(
+            self.host.records, self.own_member_id
+        )
+        if not is_urgent or self.token(group) is None:
             self._kept_at_risk.discard(group)
             return ""
-        if self._find_successors(group, electorate):
+        if self.find_successors(group, electorate):
             self._kept_at_risk.discard(group)
             return read_risk_reason(self.host.records, self.own_member_id)
         if group not in self._kept_at_risk:
@@ -536,7 +511,7 @@ class Leases(HostPart):
         Return the time by which a successor should have been elected, or None if the lease is kept.
         """
         electorate = self.electorate(group)
-        if not electorate or not self.token(group) or not self._find_successors(group, electorate):
+        if not electorate or not self.token(group) or not self.find_successors(group, electorate):
             return None
         lease = self.local_electors[group].lease
         lease.release(reason, clock.now())
@@ -544,7 +519,7 @@ class Leases(HostPart):
         self.update_leaders()
         return lease.cooldown_until
 
-    def _find_successors(self, group: ServiceGroup, electorate: Electorate) -> list[MemberId]:
+    def find_successors(self, group: ServiceGroup, electorate: Electorate) -> list[MemberId]:
         return find_successors(
             self.own_member_id,
             electorate,
@@ -561,7 +536,7 @@ class Leases(HostPart):
         reachable = self.host.ring.get_responsive_member_ids()
         candidates = {
             bytes.fromhex(peer.sys.member_id): build_remote_candidate(peer, is_job=is_job)
-            for peer in self._sync.census.reachable_members(group)
+            for peer in self.census.reachable_members(group)
         }
         return [
             member
@@ -617,7 +592,7 @@ class Leases(HostPart):
                 is_live_peer = (
                     leader_id != self.own_member_id and leader_id in self.get_live_members()
                 )
-                if is_live_peer and not self._has_restarted(leader_id, group):
+                if is_live_peer:
                     leaders[str(group)] = leader_id.hex(), token
         if leaders != self._leaders:
             previous = self._leaders
@@ -630,46 +605,3 @@ class Leases(HostPart):
                 if previous.get(name) != leaders.get(name):
                     service.retry_or_rerender()
             self._sync.notify_services_soon()
-
-    def _has_restarted(self, member: MemberId, group: ServiceGroup) -> bool:
-        """Return whether a member has restarted, and so lost its lease, since publishing it."""
-        ring_member = self.host.ring.members.get(member)
-        record = read_host_fact(self.host.records, member, documents.fact_name(group))
-        # A fact's major version is the generation of its writer, which increases on each restart.
-        return (
-            ring_member is not None
-            and record is not None
-            and record.version.major < ring_member.generation
-            and clock.now() >= ring_member.paused_until
-        )
-
-
-def build_remote_candidate(member: GroupMember, *, is_job: bool) -> LeaderCandidate:
-    """Build the candidate for another host's service.
-
-    An unrecognized state from a newer version is treated as down.
-    """
-    state = ServiceState(member.state) if member.state in set(ServiceState) else ServiceState.DOWN
-    health = (
-        ServiceHealth(member.health)
-        if member.health in set(ServiceHealth)
-        else ServiceHealth.UNKNOWN
-    )
-    return LeaderCandidate(state=state, health=health, is_job=is_job)
-
-
-def build_local_candidate(service: Service | None) -> LeaderCandidate | None:
-    if service is None:
-        return None
-    should_run = (
-        service.spec.should_run and not service.is_unloading and not service.host.shutdown_reason
-    )
-    is_declared = service.host.rollout_driver.is_fleet_group(service.spec.service_group)
-    return LeaderCandidate(
-        state=service.machine.state,
-        should_run=should_run,
-        health=service.machine.health,
-        is_job=service.job is not None,
-        holds_lease=service.handover.is_leader,
-        is_standalone=is_declared and service.spec.topology is not Topology.LEADER,
-    )

@@ -6,24 +6,27 @@ must have adopted the previous change. This ensures that it knows about an earli
 and that no two changes overlap.
 
 An elector that is merely unreachable or stopped is kept, because it may return.
-core/elector_replacement.py chooses the successor from the group's other members.
+core/elector_replacement.py chooses the successor from the group's other members. If the cloud has
+terminated a majority, there is no leader, and core/recovery.py applies.
 """
 
 from __future__ import annotations
 
+from contextlib import suppress
 from typing import TYPE_CHECKING, Final
 
 from steadlib.errors import SteadError
 from supervisor.base import clock
 from supervisor.base.condition import sleep_until_tick
 from supervisor.base.part import HostPart
-from supervisor.cluster.lease.core import documents
-from supervisor.cluster.lease.core.elector_replacement import choose_next_electors
 from supervisor.cluster.lease.core.lease import find_lagging_electors
-from supervisor.gossip.engine.core.record_exchange import has_left
+from supervisor.cluster.lease.electorate_changes import (
+    explain_departure,
+    find_next_electors,
+    write_electorate,
+)
+from supervisor.cluster.lease.recovery import is_automatic_writer, plan_recovery, recover
 from supervisor.gossip.messages import MemberId
-from supervisor.gossip.record_types import departed_key
-from supervisor.model.groups.at_risk import read_risk_reason
 from supervisor.model.spec.spec import ServiceGroup
 from supervisor.service.error_isolation import LoopErrorBoundary
 
@@ -32,9 +35,7 @@ if TYPE_CHECKING:
     from supervisor.service.host_interfaces import HostPort
 
 CHECK_INTERVAL_S: Final = 2.0  # The interval at which a leader checks for electors to replace.
-# An electorate's revision number holds its record's version above this many low bits (see
-# `documents.revision_number`).
-RECORD_VERSION_SHIFT: Final = 24
+CLOUD_QUERY_S: Final = 15.0  # The interval between attempts to recover a group.
 
 
 class Electors(HostPart):
@@ -48,6 +49,7 @@ class Electors(HostPart):
         # For each group that this host leads, the lease's fencing token and when the term began.
         self._terms: dict[ServiceGroup, tuple[int, float]] = {}
         self._last_message = ""
+        self._next_query_at = 0.0
         self._error_boundary = LoopErrorBoundary(host, "replacing electors")
 
     async def run(self) -> None:
@@ -58,6 +60,9 @@ class Electors(HostPart):
             for group in self._terms:
                 with self._error_boundary.guard(group.service):
                     await self._check_group(group)
+            for group in self._leases.groups():
+                with self._error_boundary.guard(group.service), suppress(SteadError, OSError):
+                    await self._recover_if_terminated(group)
 
     def _update_terms(self) -> None:
         """Record the groups that this host leads. A new token starts a new term."""
@@ -81,62 +86,43 @@ class Electors(HostPart):
         token, since = self._terms[group]
         if electorate is None or clock.now() < since + electorate.acceptor_duration_s:
             return
-        leaving = {
-            member: reason
-            for member in electorate.members
-            if (reason := self._explain_departure(member))
-        }
-        if not leaving:
+        leases = self._leases
+        members = find_next_electors(leases, group, electorate, leases.own_member_id)
+        if members is None or leases.token(group) != token:
             return
-        if find_lagging_electors(electorate, self._leases.snapshots(electorate, group)):
+        if find_lagging_electors(electorate, leases.snapshots(electorate, group)):
             return  # The previous change has not been adopted yet.
-        zones = {
-            bytes.fromhex(peer.sys.member_id): peer.sys.zone
-            for peer in self._host.census.members(group)
-        }
-        eligible = [
-            peer
-            for peer in self._leases.eligible_members(group)
-            if not read_risk_reason(self._host.records, peer)
-        ]
-        members = choose_next_electors(
-            electorate, self._leases.own_member_id, leaving=leaving, eligible=eligible, zones=zones
-        )
-        if members is None or self._leases.token(group) != token:
-            return
+        message = self._describe_change(electorate.members, members)
         try:
-            body = documents.encode_electorate(members, electorate.lease_s)
-            record_version = electorate.revision >> RECORD_VERSION_SHIFT
-            await self._host.ring.put(documents.electorate_key(group), body, expect=record_version)
+            await write_electorate(leases, group, members, size=electorate.full_size)
         except (SteadError, OSError) as error:
             message = f"cannot replace an elector: {error}"
-        else:
-            message = self._describe_change(electorate.members, members, leaving)
         if message != self._last_message:
             self._last_message = message
             self._host.journal.write("lease", group.service, message, group=str(group))
 
-    def _explain_departure(self, member: MemberId) -> str:
-        """Return why an elector will no longer vote, or an empty string if it will."""
-        if member == self._leases.own_member_id:
-            return read_risk_reason(self._host.records, member)
-        ring_member = self._host.ring.members.get(member)
-        records = self._host.records
-        if ring_member is None:
-            return "the host is no longer known to the ring"
-        if has_left(records.get(departed_key(member)), ring_member.generation):
-            return "the host has left the ring"
-        return read_risk_reason(records, member)
-
-    def _describe_change(
-        self,
-        before: tuple[MemberId, ...],
-        after: tuple[MemberId, ...],
-        leaving: dict[MemberId, str],
-    ) -> str:
+    def _describe_change(self, before: tuple[MemberId, ...], after: tuple[MemberId, ...]) -> str:
         name_of = self._leases.get_member_name
-        if added := set(after) - set(before):
-            member, reason = next(iter(leaving.items()))
-            return f"added elector {name_of(added.pop())} to replace {name_of(member)}: {reason}"
-        (removed,) = set(before) - set(after)
-        return f"removed elector {name_of(removed)}: {leaving[removed]}"
+        reasons = {member: explain_departure(self._leases.host, member) for member in before}
+        if removed := next((member for member in before if member not in after), None):
+            return f"removed elector {name_of(removed)}: {reasons[removed]}"
+        addition = f"added elector {name_of(after[-1])}"
+        if departing := next((member for member in before if reasons[member]), None):
+            return f"{addition} to replace {name_of(departing)}: {reasons[departing]}"
+        return f"{addition}, because the electorate had shrunk"
+
+    async def _recover_if_terminated(self, group: ServiceGroup) -> None:
+        leases, ring = self._leases, self._host.ring
+        if leases.leader(group) is not None or ring.departure_reason or self._host.shutdown_reason:
+            return
+        plan = plan_recovery(leases, group)
+        if plan is None or clock.now() < plan.safe_at:
+            return
+        if not is_automatic_writer(leases, group, plan) or clock.now() < self._next_query_at:
+            return
+        # Instances that this host does not reach may have replaced the terminated electors.
+        self._next_query_at = clock.now() + CLOUD_QUERY_S
+        await ring.recheck_missing_hosts(waits_for_launching=True)
+        if not ring.missing_instances_reason and plan == plan_recovery(leases, group):
+            self._next_query_at = 0.0
+            await recover(leases, group, plan, is_requested=False)

@@ -1,9 +1,9 @@
-"""Carry this host's leases and votes from one supervisor to the next during an upgrade.
+"""Carry this host's leases and votes over an upgrade or a crash of its supervisor.
 
-To the other electors, an upgrade then looks like a suspended process, which the algorithm
+To the other electors, either then looks like a suspended process, which the algorithm
 tolerates. That is safe only if nothing has voted on this host in the meantime:
 
-- The old supervisor stops voting before it saves the state.
+- A supervisor saves the state before it publishes a vote, or else deletes the file.
 - The new supervisor deletes the file before it uses the state.
 - The state expires before a supervisor that ignores the file would vote again.
 - The holder process must be the same, so that the saved times refer to the same clock.
@@ -12,6 +12,7 @@ tolerates. That is safe only if nothing has voted on this host in the meantime:
 from __future__ import annotations
 
 from collections.abc import Mapping
+from contextlib import suppress
 from pathlib import Path
 from typing import Final
 
@@ -34,8 +35,17 @@ class PausedLeases(Struct, frozen=True):
     by_group: dict[str, PausedLease]
 
 
-def save(directory: Path, leases: PausedLeases) -> None:
-    write_atomic(directory / FILE_NAME, encode(to_plain(leases)), mode=0o600)
+def save(directory: Path, leases: PausedLeases) -> bool:
+    """Replace or else delete the saved leases. Return False if outdated ones may remain."""
+    path = directory / FILE_NAME
+    with suppress(SteadError, OSError):
+        # The leases are void after a reboot, so they need not reach the disk.
+        write_atomic(path, encode(to_plain(leases)), mode=0o600, durable=False)
+        return True
+    with suppress(OSError):
+        path.unlink(missing_ok=True)
+        return True
+    return False
 
 
 def take(directory: Path, holder: str, now: float) -> Mapping[str, PausedLease]:
@@ -47,7 +57,7 @@ def take(directory: Path, holder: str, now: float) -> Mapping[str, PausedLease]:
         path.unlink()
         saved = from_plain(decode(data, thing=str(path)), PausedLeases, thing=str(path))
     except (SteadError, OSError):
-        return {}  # The electors then abstain, as they do after a crash.
+        return {}  # The electors then abstain, as they do after a reboot.
     if not holder or saved.holder != holder:
         return {}
     return {

@@ -69,8 +69,8 @@ def read(record: Record | None) -> Freeze | None:
     )
 
 
-def describe_freeze(records: RecordReader, group: ServiceGroup, wall_s: float) -> str:
-    """Describe the freeze that applies to a group, or return "" if there is none."""
+def describe_freeze(records: RecordReader, group: ServiceGroup | None, wall_s: float) -> str:
+    """Describe the freeze that applies to a group or the whole ring, or return ""."""
     for scope, name in ((None, "everything"), (group, str(group))):
         freeze = read(records.get(key_of(scope)))
         if freeze is not None and (not freeze.until or wall_s < freeze.until):

@@ -22,7 +22,8 @@ from supervisor.base import clock
 from supervisor.base.condition import sleep_until_tick
 from supervisor.base.part import HostPart
 from supervisor.cluster.lease.core import documents
-from supervisor.cluster.lease.core.lease import find_lagging_electors, next_lease_s
+from supervisor.cluster.lease.core.lease import find_lagging_electors
+from supervisor.cluster.lease.electorate_changes import explain_departure, write_electorate
 from supervisor.features.fleet.core import electors
 from supervisor.features.fleet.core.declaration import DeclaredElectors
 from supervisor.features.fleet.core.document import Document, read_document
@@ -38,10 +39,6 @@ from supervisor.features.fleet.core.outcome import Finding
 from supervisor.features.fleet.core.state import Convergence
 from supervisor.features.fleet.fleet_view import FleetView
 from supervisor.gossip.concurrency.versions import read_current
-from supervisor.gossip.engine.core.record_exchange import has_left
-from supervisor.gossip.presets import PRESETS
-from supervisor.gossip.record_types import departed_key
-from supervisor.model.groups.at_risk import read_risk_reason
 from supervisor.model.spec.spec import ServiceGroup
 from supervisor.ring import permits
 from supervisor.service.error_isolation import LoopErrorBoundary
@@ -115,13 +112,9 @@ class FleetElectors(HostPart):
         previous = host.leases.electorate(group)
         if previous is None and declared.are_instances and host.ring.missing_instances_reason:
             return  # The instances that this ring lacks may be the other side of a partition.
-        members = tuple(bytes.fromhex(member) for member in sorted(write.members))
-        lease_s = next_lease_s(previous, PRESETS[host.settings.ring.preset].lease_s)
-        body = documents.encode_electorate(members, lease_s)
+        members = [bytes.fromhex(member) for member in sorted(write.members)]
         try:
-            await host.ring.put(
-                documents.electorate_key(group), body, expect=read_version(host, group)
-            )
+            await write_electorate(host.leases, group, members)
         except (SteadError, OSError) as error:
             message = f"cannot change the electors: {error}"
             if message == self._last_messages.get(str(group)):
@@ -133,16 +126,12 @@ class FleetElectors(HostPart):
         host.journal.write("lease", group.service, message, group=str(group))
 
 
-def read_version(host: Host, group: ServiceGroup) -> int:
-    """Return the version of a group's electorate document, or 0 if there is none."""
-    record = host.records.get(documents.electorate_key(group))
-    return record.version.major if record is not None else 0
-
-
 def read_electorate(host: Host, group: ServiceGroup, declared: DeclaredElectors) -> ElectorateState:
     members = frozenset(host.leases.list_elector_ids(group))
     departing = frozenset(
-        member for member in members.union(declared.members) if is_departing(host, member)
+        member
+        for member in members.union(declared.members)
+        if explain_departure(host, bytes.fromhex(member))
     )
     electorate = host.leases.electorate(group)
     document = read_current(host.records, documents.electorate_key(group))
@@ -161,14 +150,6 @@ def read_electorate(host: Host, group: ServiceGroup, declared: DeclaredElectors)
         leader=leader[0] if leader is not None else "",
         departing=departing,
     )
-
-
-def is_departing(host: Host, member_id: str) -> bool:
-    """Return whether a group's leader would replace this host as an elector."""
-    member = host.ring.members.get(bytes.fromhex(member_id))
-    if member is None or has_left(host.records.get(departed_key(member.id)), member.generation):
-        return True
-    return bool(read_risk_reason(host.records, member.id))
 
 
 def build_ring_view(view: FleetView, group: ServiceGroup, electorate: ElectorateState) -> RingView:

@@ -10,6 +10,7 @@ The *declaration* is the fleet file as the ring stores it. The supervisor runs e
     FleetSymptoms    reports lasting problems as incidents
     ReaderFollower   changes the hosts that can decrypt each secret
     Checker          runs the tests of `stead fleet status --check`
+    Rebooter         reboots the host for patches during the file's window
 """
 
 from collections.abc import Iterator
@@ -27,6 +28,7 @@ from supervisor.features.fleet.core.document import read_document
 from supervisor.features.fleet.data.keeper import DataKeeper
 from supervisor.features.fleet.electors import FleetElectors
 from supervisor.features.fleet.publisher import Publisher
+from supervisor.features.fleet.rebooter import Rebooter
 from supervisor.features.fleet.secrets.follower import ReaderFollower
 from supervisor.features.fleet.symptoms import FleetSymptoms
 
@@ -47,6 +49,7 @@ class Hooks(FeatureHooks):
         yield FleetSymptoms(host, converger)
         yield ReaderFollower(host)
         yield Checker(host)
+        yield Rebooter(host, converger.memory)
 
 
 def read_member_ports(host: Host) -> tuple[int, ...] | None:

@@ -19,8 +19,8 @@ from supervisor.api.commands.services import admission
 from supervisor.api.host import Host
 from supervisor.base import clock
 from supervisor.base.control.client import ProgressCallback, ignore
+from supervisor.cluster.lease.electorate_changes import read_version
 from supervisor.cluster.rollout.freeze import describe_freeze
-from supervisor.features.fleet import electors
 from supervisor.features.fleet.core.comparison import Standing
 from supervisor.features.fleet.core.declared_keys import (
     KeyPath,
@@ -100,7 +100,7 @@ def inspect_group(view: FleetView, group: ServiceGroup) -> GroupFacts:
         members=[member.sys.member_id for member in host.census.members(group)],
         serving=list_settled(host, group),
         electors=[member.hex() for member in electorate.members] if electorate else [],
-        electorate_version=electors.read_version(host, group) if electorate else 0,
+        electorate_version=read_version(host, group) if electorate else 0,
         secrets=inspect_secrets(host, group),
         excluded=list_excluded(host, str(group)),
         rules=rules_text,

@@ -14,7 +14,7 @@ begin.
 from __future__ import annotations
 
 from collections.abc import Collection
-from typing import assert_never
+from typing import Final, assert_never
 
 from msgspec.structs import replace
 
@@ -23,6 +23,8 @@ from supervisor.api.commands.services.svc import load_admitted
 from supervisor.api.commands.services.svc_wait import StartWatch
 from supervisor.api.host import Host
 from supervisor.base.control.client import ignore
+from supervisor.cluster.departure.driver import Departure, Obstacle
+from supervisor.cluster.departure.rules import Absence
 from supervisor.cluster.rollout.core.decision import RolloutAction
 from supervisor.cluster.rollout.core.target import RolloutTarget
 from supervisor.features.fleet import service_observer
@@ -46,7 +48,10 @@ from supervisor.features.fleet.withdrawal import Withdrawal
 from supervisor.features.symptoms.waits import redact_reason
 from supervisor.model.groups.change_outcome import ChangeState
 from supervisor.ring.permits import lacks_permit
+from supervisor.service.instance import Service
 from supervisor.service.manager import reconcile_all
+
+LOST_ROLE_REASON: Final = "the service is leaving this host"
 
 
 class ServiceDriver:
@@ -56,6 +61,7 @@ class ServiceDriver:
         self._host, self._name, self._memory = host, name, memory
         self._installation: Installation | None = None
         self._withdrawal: Withdrawal | None = None
+        self._departure: Departure | None = None
         self._was_awaiting_step = False
 
     @property
@@ -88,13 +94,16 @@ class ServiceDriver:
         return replace(status, version=record.pin, job_release=job_release)
 
     def end_tasks(self, *, except_for: Action = Action.NONE) -> None:
-        """Cancel the background installation and the wait for clients, unless still needed."""
+        """Cancel the background installation and the departure, unless still needed."""
         if self._installation is not None and except_for is not Action.LOAD:
             self._installation.cancel()
             self._installation = None
         if self._withdrawal is not None and except_for is not Action.UNLOAD:
             self._withdrawal.cancel()
             self._withdrawal = None
+        if self._departure is not None and except_for is not Action.UNLOAD:
+            self._departure.cancel()
+            self._departure = None
 
     def _update_memory(self, view: FleetView, *, is_assigned: bool) -> None:
         """Forget a service that is gone, or note that the present revision assigns it."""
@@ -236,17 +245,29 @@ class ServiceDriver:
         return build_status(Convergence.FAILED, redact_reason(service, member.decision.reason))
 
     def _unload(self, view: FleetView) -> FleetService | None:
-        """Unload the service once its clients have left, or at once if its port is needed."""
+        """Unload the service in its turn and without clients, or at once if its port is needed."""
         service = self._host.services.get(self._name)
         if service is not None and self._name not in view.content.replaced_services:
-            self._withdrawal = self._withdrawal or Withdrawal(service)
             is_moving = service_observer.has_other_hosts(view, self._name)
+            if is_moving and (obstacle := self._advance_departure(view, service)):
+                return build_pending(f"waiting for {obstacle.concern.value}: {obstacle.reason}")
+            self._withdrawal = self._withdrawal or Withdrawal(service)
             if not self._withdrawal.is_complete(view.declaration.services, is_moving=is_moving):
                 return None
         self._log("is no longer declared for this host; its data and logs are kept")
         self._host.specs.remove(self._name)
         reconcile_all(self._host)
         return build_pending("unloading")
+
+    def _advance_departure(self, view: FleetView, service: Service) -> Obstacle | None:
+        self._departure = self._departure or Departure(
+            self._host.leases, Absence.LOST_ROLE, LOST_ROLE_REASON, only=service.spec.service_group
+        )
+        self._departure.expects_replica = any(
+            status.state is Convergence.PENDING and not status.is_blocked
+            for status in view.list_statuses(self._name)
+        )
+        return self._departure.advance()
 
     def _log(self, text: str) -> None:
         self._host.journal.write("spec", self._name, text)

@@ -38,6 +38,7 @@ class Wait(Struct, frozen=True, kw_only=True):
     topic: str
     reason: str
     next_step: str
+    deadline_s: float = WAIT_DEADLINE_S
 
 
 def describe_service_wait(service: Service) -> str:
@@ -85,7 +86,7 @@ class WaitWatch:
                 next_step=wait.next_step,
             )
             for key, wait in waits.items()
-            if (waited_s := now - self._began_at[key]) >= WAIT_DEADLINE_S
+            if (waited_s := now - self._began_at[key]) >= wait.deadline_s
         ]
 
     def _list_waits(self) -> Iterator[Wait]:
@@ -101,4 +102,13 @@ class WaitWatch:
         if reason := self._lifecycle.wait_reason:
             yield Wait(
                 group=RING_GROUP, topic="launch", reason=reason, next_step=f"{command} svc status"
+            )
+        problem = self._lifecycle.departure_problem
+        if reason := problem or self._lifecycle.departure_wait_reason:
+            yield Wait(
+                group=RING_GROUP,
+                topic="departure",
+                reason=reason,
+                next_step="stead events",
+                deadline_s=0.0 if problem else WAIT_DEADLINE_S,
             )

@@ -273,6 +273,15 @@ class HolderClient:
         """
         await self._request("promote", service=service, by=by, former=former)
 
+    def set_deadline(self, service: str, until: float | None) -> None:
+        """Have the holder kill a service at a time of `clock.now()`, or never if that is None.
+
+        The reply is ignored. An older holder refuses, and a holder that hangs is no reason to
+        disconnect from it while the supervisor can still renew the lease.
+        """
+        with suppress(UnavailableError):
+            self._connection.send("deadline", {"service": service, "until": until})
+
     async def shutdown(self) -> None:
         """Ask the holder to exit. Call this after stopping all services.
 
@@ -358,19 +367,22 @@ class _HolderProtocol(asyncio.Protocol):
         assert isinstance(transport, asyncio.Transport)
         self._transport = transport
 
+    def send(self, kind: str, fields: protocol.RequestFields) -> int:
+        """Write a request, and return its ID."""
+        if self._transport is None or self._transport.is_closing():
+            raise holder_unavailable(self._close_reason)
+        self._transport.write(protocol.encode_request(self._last_id + 1, kind, fields))
+        self._last_id += 1
+        return self._last_id
+
     def request(
         self, kind: str, fields: protocol.RequestFields
     ) -> asyncio.Future[dict[str, object]]:
-        if self._transport is None or self._transport.is_closing():
-            raise holder_unavailable(self._close_reason)
-        request_id = self._last_id + 1
+        request_id = self.send(kind, fields)
         loop = asyncio.get_running_loop()
-        line = protocol.encode_request(request_id, kind, fields)
         reply: asyncio.Future[dict[str, object]] = loop.create_future()
         reply.add_done_callback(lambda _: self._pending.pop(request_id, None))
-        self._last_id = request_id
         self._pending[request_id] = _Request(kind, reply, loop.time())
-        self._transport.write(line)
         if self._reply_timer is None:
             self._reply_timer = loop.call_later(HOLDER_REPLY_S, self._check_reply_time)
         return reply

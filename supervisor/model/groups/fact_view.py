@@ -35,6 +35,8 @@ HOST_FACTS: Final = frozenset(
         ),
         # These are reports to people. A host must be able to report that it has no permit.
         *("events", "findings", "notifications", "release-report", "troubles"),
+        # This can only delay the reboots of other hosts.
+        "reboot",
         # A reader asks AWS before it acts on these.
         *("targets", "unhealthy-targets"),
         # These are read only from the hosts in an electorate or in a project's record. An elector

@@ -153,7 +153,9 @@ def _has_shut_down_in_turn(member: GroupMember) -> bool:
     It counts as restarting until the deadline, and then as departed. A failed member has no process
     to stop, so its host can depart before it has published the state DOWN.
     """
-    if _get_step(member) is TurnStep.FAILED and not member.is_removed:
+    if member.is_removed:
+        return False  # It will not return.
+    if _get_step(member) is TurnStep.FAILED:
         return True
     return _get_step(member) in HELD_STEPS and member.state == ServiceState.DOWN
 

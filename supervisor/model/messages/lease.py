@@ -60,6 +60,22 @@ class SetElectorate(GroupRequest[Election], tag="lease electorate"):
     hosts: list[str] = []
 
 
+class RecoveredElection(Struct, kw_only=True):
+    """The electors that a recovery gives up, and the new ones. Both are empty if none is needed."""
+
+    lost: list[str]
+    electors: list[str]
+    election: Election
+
+
+class RecoverElection(GroupRequest[RecoveredElection], tag="lease recover", kw_only=True):
+    """Replace a lost majority. Without `lost`, the confirmed names, nothing is changed."""
+
+    required_role = OperatorRole.ADMINISTER
+    lost: list[str] | None = None
+    wait_s: Duration | None = None
+
+
 class LeaderChange(GroupRequest[Election], kw_only=True):
     required_role = OperatorRole.OPERATE
     wait_s: Duration | None = None

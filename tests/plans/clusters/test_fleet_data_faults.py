@@ -5,7 +5,7 @@ the fault strikes before Stead has seen the result.
 """
 
 import subprocess
-from contextlib import contextmanager
+from contextlib import contextmanager, suppress
 from itertools import count
 
 import pytest
@@ -95,6 +95,11 @@ def test_a_move_survives_a_power_failure_at_each_step(fleet, victim):
     assert step > 5
 
 
+def run_restore(fleet):
+    with fleet.start_command(*RESTORE) as command:
+        return command.wait(240)
+
+
 def start_with_backup(fleet):
     """Return the uploads that are in the newest backup, and those that the host has."""
     fleet.add_host(0, "files")
@@ -121,6 +126,8 @@ def test_a_restore_survives_an_interruption_at_each_step(fleet, victim):
                 command.kill()
         if victim == "host":
             fleet.boot(0)
+        else:  # The host continues, and refuses another restore meanwhile.
+            fleet.until("a restore succeeds", lambda: run_restore(fleet) == 0)
         fleet.until("it serves", lambda: fleet.service_status(0)["state"] == "ready")
         assert fleet.list_uploads(0) in (saved, current)
     fleet.command(*RESTORE)
@@ -129,12 +136,14 @@ def test_a_restore_survives_an_interruption_at_each_step(fleet, victim):
 
 
 def test_a_damaged_repository_or_a_full_disk_changes_nothing(fleet):
+    (disk := fleet.root(0).path).mkdir()
+    subprocess.run(["mount", "-t", "tmpfs", "-o", "size=64m", "disk", disk], check=True)
+    fleet.stack.callback(subprocess.run, ["umount", "--lazy", disk], check=True)
     saved, current = start_with_backup(fleet)
     pid = fleet.service_status(0)["pid"]
 
     def require_failure():
-        with fleet.start_command(*RESTORE) as command:
-            assert command.wait(240) not in (0, SteadError.exit_code)
+        assert run_restore(fleet) not in (0, SteadError.exit_code)
         assert (fleet.list_uploads(0), fleet.service_status(0)["pid"]) == (current, pid)
 
     packs = {path: path.read_bytes() for path in fleet.base.glob("backups/*/uploads/data/*/*")}
@@ -144,12 +153,11 @@ def test_a_damaged_repository_or_a_full_disk_changes_nothing(fleet):
     for path, content in packs.items():
         path.write_bytes(content)
 
-    scratch = fleet.root(0).path / "scratch"
-    subprocess.run(["mount", "-t", "tmpfs", "-o", "size=4k", "full", scratch], check=True)
-    try:
-        require_failure()
-    finally:
-        subprocess.run(["umount", scratch], check=True)
+    with suppress(OSError), (disk / "filler").open("wb", buffering=0) as filler:
+        while True:
+            filler.write(bytes(65536))
+    require_failure()
+    (disk / "filler").unlink()
 
     fleet.command(*RESTORE)
     assert fleet.list_uploads(0) == saved

@@ -9,6 +9,7 @@ ACTIONS = {
     "RecordLifecycleActionHeartbeat",
     "DescribeLifecycleHooks",
     "DescribeAutoScalingInstances",
+    "DescribeAutoScalingGroups",
     "DescribeScalingActivities",
     "DescribeInstanceRefreshes",
 }
@@ -44,6 +45,7 @@ class FakeScalingGroup:
         self.activities: list[dict[str, str]] = []
         self.refreshes: list[dict[str, str]] = []
         self.heartbeat_s = heartbeat_s
+        self.desired_capacity = 0  # By default, no terminated instance is replaced.
         aws.rules.append(self.answer)
 
     def launch(self, instance: str, imds: MetadataService, **location: str) -> None:
@@ -122,6 +124,15 @@ class FakeScalingGroup:
         state = self.states.get(instance, "").removesuffix(" (back)")
         row = {"InstanceId": instance, "AutoScalingGroupName": "fleet", "LifecycleState": state}
         return {"AutoScalingInstances": [row] if instance in self.states else []}
+
+    def DescribeAutoScalingGroups(self, _: dict[str, str]) -> dict[str, object]:
+        instances = [
+            {"InstanceId": instance, "LifecycleState": state}
+            for instance, state in self.states.items()
+            if state != "Terminated" and not state.startswith("Warmed")
+        ]
+        group = {"DesiredCapacity": self.desired_capacity, "Instances": instances}
+        return {"AutoScalingGroups": [{"AutoScalingGroupName": "fleet", **group}]}
 
     def DescribeScalingActivities(self, _: dict[str, str]) -> dict[str, object]:
         return {"Activities": self.activities}

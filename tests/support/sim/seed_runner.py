@@ -4,7 +4,10 @@ from __future__ import annotations
 
 import argparse
 import multiprocessing
+import sys
+import traceback
 from collections.abc import Callable
+from functools import partial
 
 MAX_DETAILED_FAILURES = 3  # If more seeds fail, each gets only one line.
 
@@ -50,3 +53,23 @@ def main(
     report = describe_failure(options.seed)
     print(report or run_seed(options.seed))
     return int(bool(report))
+
+
+def describe_failure(module, run_seed, seed):
+    """Describe a seed's violation, or return "". `run_seed` returns that and the log."""
+    if (error := run_seed(seed)[0]) is None:
+        return ""
+    place = traceback.extract_tb(error.__traceback__)[-1]
+    summary = str(error).partition("\n")[0][:200] or f"{place.name}: {place.line}"
+    return f"seed {seed}: {summary}\nreplay: python -m {module} --seed {seed}"
+
+
+def run_histories(module, description, run_seed):
+    """Run the seeds that the command line selects. For a single one, print its log."""
+    options = create_parser(module, description).parse_args(sys.argv[1:])
+    if options.seed is None:
+        sys.exit(run_many(options, partial(describe_failure, module, run_seed)))
+    failure, lines = run_seed(options.seed)
+    print("\n".join(lines))
+    if failure is not None:
+        raise failure

@@ -59,6 +59,7 @@ class SimulatedHolder:
         self._held: dict[str, HeldProcess] = {}
         self._programs: dict[str, Program] = {}  # by start id
         self._events = asyncio.Queue[HolderEvent]()
+        self.deadlines: dict[str, float | None] = {}
 
     def connect(self) -> None:
         """Attach to a new supervisor, which has a new event loop."""
@@ -122,6 +123,9 @@ class SimulatedHolder:
         assert replaced is None or not replaced.running
         held = {names.get(name, name): process for name, process in self._held.items()}
         self._held = {name: replace(process, service=name) for name, process in held.items()}
+
+    def set_deadline(self, service: str, until: float | None) -> None:
+        self.deadlines[service] = until
 
     def is_alive(self, pid: int) -> bool:
         return any(held.pid == pid and held.running for held in self._held.values())

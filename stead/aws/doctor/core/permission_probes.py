@@ -113,6 +113,8 @@ def build_monitoring_parameters(operation: str, ring: str) -> Mapping[str, objec
 def build_autoscaling_parameters(operation: str, group: str) -> Mapping[str, object]:
     if operation == "DescribeAutoScalingInstances":
         return {"InstanceIds": [UNUSED_INSTANCE_ID]}
+    if operation == "DescribeAutoScalingGroups":
+        return {"AutoScalingGroupNames": [group]}
     parameters = {"AutoScalingGroupName": group}
     if operation in ("CompleteLifecycleAction", "RecordLifecycleActionHeartbeat"):
         parameters |= {"LifecycleHookName": UNUSED_NAME, "InstanceId": UNUSED_INSTANCE_ID}

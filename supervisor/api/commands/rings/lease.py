@@ -5,12 +5,15 @@ A lease is the time-limited right to lead a group. Each new leader gets a higher
 and the general rules in table.py apply.
 
 - The first electorate (the set of voting members) is accepted as given. After that it can change by
-  only one member at a time, and only once a majority has adopted the previous change.
+  only one member at a time, and only once a majority has adopted the previous change. The
+  exception is a *recovery*, for which the operator confirms that a majority is lost.
 - *Orders* are instructions for a leader, such as to step down, and are stored as ring documents.
   The leader acts on them when it receives them.
 """
 
 from __future__ import annotations
+
+import asyncio
 
 from msgspec.structs import replace
 
@@ -23,24 +26,26 @@ from supervisor.base import clock
 from supervisor.base.control import progress
 from supervisor.base.control.client import ProgressCallback
 from supervisor.cluster.lease.core import documents
+from supervisor.cluster.lease.core.documents import REVISION_HASH_BITS
 from supervisor.cluster.lease.core.lease import (
     NO_MEMBER,
     LeaseOrders,
     find_lagging_electors,
-    next_lease_s,
 )
+from supervisor.cluster.lease.electorate_changes import write_electorate
+from supervisor.cluster.lease.recovery import plan_recovery, recover
 from supervisor.gossip.messages import MemberId
-from supervisor.gossip.presets import PRESETS
 from supervisor.model.groups.at_risk import read_risk_reason
 from supervisor.model.messages.lease import (
     Election,
     Elections,
     Elector,
     GetElection,
-    LeaderChange,
     ListElections,
     PinLeader,
     PromoteLeader,
+    RecoveredElection,
+    RecoverElection,
     SetElectorate,
     StepDown,
 )
@@ -48,11 +53,8 @@ from supervisor.model.spec.spec import ServiceGroup
 from supervisor.ring.lookup import find_member
 from supervisor.ring.write_retry import retry_on_stale_write
 
-# An electorate's `revision` combines two numbers: `(version << REVISION_HASH_BITS) | hash`. The
-# version counts the changes to its document. The hash of the content tells apart concurrent writes
-# of the same version.
-REVISION_HASH_BITS = 24
 NO_TOKEN = 0  # Lower than the token of any leader.
+SUSPICION_S = 30.0  # The ring gives up on a silent host within this time.
 
 
 @handler()
@@ -141,15 +143,7 @@ async def elect(host: Host, request: SetElectorate, say: ProgressCallback) -> El
         return describe_election(host, group)
     if previous is not None:
         check_electorate_change(host, group, members)
-    body = documents.encode_electorate(
-        members, next_lease_s(previous, PRESETS[host.settings.ring.preset].lease_s)
-    )
-    await host.ring.put(
-        documents.electorate_key(group),
-        body,
-        expect=previous.revision >> REVISION_HASH_BITS if previous is not None else 0,
-        requested=True,
-    )
+    await write_electorate(host.leases, group, members, is_requested=True)
     host.journal.write(
         "lease", group.service, f"electorate set to {len(members)} members", group=str(group)
     )
@@ -185,6 +179,48 @@ def check_electorate_change(host: Host, group: ServiceGroup, members: tuple[Memb
         )
 
 
+@handler(allows_empty_group=True)
+async def recover_election(
+    host: Host, request: RecoverElection, say: ProgressCallback
+) -> RecoveredElection:
+    """Give a group new electors in place of a lost majority, and wait for its leader."""
+    group, leases = resolve_group(host, request.group), host.leases
+    if leases.electorate(group) is None:
+        raise NotFoundError(f"electorate of {group}", leases.explain_no_leader(group))
+    if leases.has_quorum(group):  # The hosts that have just failed are only suspected.
+        await host.changed.wait_until(lambda: not is_quorum_in_doubt(host, group), SUSPICION_S)
+    if (plan := plan_recovery(leases, group)) is None:
+        return RecoveredElection(lost=[], electors=[], election=describe_election(host, group))
+    if not plan.electors:
+        advice = "load the service on a host, or give its role to one, and run the command again"
+        raise ConflictError(str(group), "is not loaded on any reachable host", next=advice)
+    lost, electors = (
+        [leases.get_member_name(member) for member in members]
+        for members in (plan.lost, plan.electors)
+    )
+    if request.lost is None:
+        return RecoveredElection(
+            lost=lost, electors=electors, election=describe_election(host, group)
+        )
+    if (remaining_s := plan.safe_at - clock.now()) > 0:
+        say(f"waiting {remaining_s:.0f} s until the last lease has expired")
+        await asyncio.sleep(remaining_s)
+    if request.lost != lost or plan_recovery(leases, group) != plan:
+        cause = "has changed since you confirmed, so nothing was done"
+        raise ConflictError(f"electorate of {group}", cause, next="run the command again")
+    await recover(leases, group, plan, is_requested=True)
+    if leases.orders(group).pinned in plan.lost:
+        await store_orders(host, group, LeaseOrders())
+    election = await wait_for_new_leader(host, group, NO_TOKEN, request.wait_s, say)
+    return RecoveredElection(lost=lost, electors=electors, election=election)
+
+
+def is_quorum_in_doubt(host: Host, group: ServiceGroup) -> bool:
+    electorate = host.leases.electorate(group)
+    is_missed = electorate is not None and bool(host.leases.missing_electors(electorate))
+    return is_missed and host.leases.has_quorum(group)
+
+
 @handler()
 async def step_down(host: Host, request: StepDown, say: ProgressCallback) -> Election:
     group = resolve_group(host, request.group)
@@ -194,7 +230,7 @@ async def step_down(host: Host, request: StepDown, say: ProgressCallback) -> Ele
         raise build_pinned_error(host, group, pinned)
     # An order to step down names the current token, so that it does not apply to later leaders.
     await store_orders(host, group, replace(host.leases.orders(group), step_down_token=token))
-    return await wait_for_new_leader(host, group, token, request, say)
+    return await wait_for_new_leader(host, group, token, request.wait_s, say)
 
 
 @handler()
@@ -221,7 +257,7 @@ async def promote(host: Host, request: PromoteLeader, say: ProgressCallback) -> 
     await store_orders(
         host, group, LeaseOrders(pinned=pinned, preferred_successor=member, step_down_token=token)
     )
-    election = await wait_for_new_leader(host, group, token, request, say)
+    election = await wait_for_new_leader(host, group, token, request.wait_s, say)
     name = host.leases.get_member_name(member)
     if election.leader != name and request.wait_s != 0:
         raise ConflictError(
@@ -287,7 +323,7 @@ async def pin(host: Host, request: PinLeader, say: ProgressCallback) -> Election
     leader_id, token = _get_leader(host, group)
     if leader_id == member:
         return describe_election(host, group)
-    return await wait_for_new_leader(host, group, token, request, say)
+    return await wait_for_new_leader(host, group, token, request.wait_s, say)
 
 
 async def store_orders(host: Host, group: ServiceGroup, orders: LeaseOrders) -> None:
@@ -299,10 +335,10 @@ async def store_orders(host: Host, group: ServiceGroup, orders: LeaseOrders) -> 
 
 
 async def wait_for_new_leader(
-    host: Host, group: ServiceGroup, token: int, request: LeaderChange, say: ProgressCallback
+    host: Host, group: ServiceGroup, token: int, wait_s: float | None, say: ProgressCallback
 ) -> Election:
     """Wait for a new leader to be elected and return the election status."""
-    wait_s = 3 * get_lease_duration_s(host, group) if request.wait_s is None else request.wait_s
+    wait_s = 3 * get_lease_duration_s(host, group) if wait_s is None else wait_s
 
     def has_new_leader() -> bool:
         leader_id, current_token = _get_leader(host, group)

@@ -6,7 +6,7 @@ member/<id>/lease/<service.group>/leader
     One elector's vote, as a Snapshot (see lease.py).
 group/<service.group>/electorate
     The voting members: {"members": [id]} or {"electors": [id], "lease_s": number}.
-    The record's revision is the electorate's revision.
+    It may also have "size" and "first_token". The record's revision is the electorate's revision.
 group/<service.group>/lease
     The operator's orders: {"pin": id or empty, "favour": id or empty, "down": token}. See
     LeaseOrders.
@@ -39,6 +39,7 @@ LEASE_MAX_S: Final = 3600.0  # A longer wait for the next leader would be imprac
 LEASE_NAME = "leader"
 FACT_PREFIX = "lease/"
 MEMBER_ID_BYTES: Final = 16
+REVISION_HASH_BITS: Final = 24  # See `revision_number`.
 INTEGER_FIELDS = ("electorate", "round", "token", "promised", "accepted", "holder_token", "suits")
 
 
@@ -68,6 +69,7 @@ def encode_snapshot(snapshot: Snapshot) -> bytes:
             "holder_token": snapshot.holder_token,
             "suits": snapshot.suits,
             **({"empty": True} if snapshot.is_empty else {}),
+            **({"last": True} if snapshot.is_last_resort else {}),
         }
     )
 
@@ -113,6 +115,7 @@ def _parse_snapshot(value: object, subject: str) -> Snapshot:
         holder_token=value["holder_token"],
         suits=value["suits"],
         is_empty=value.get("empty") is True,
+        is_last_resort=value.get("last") is True,
     )
 
 
@@ -124,15 +127,19 @@ def _is_member_id(value: object) -> bool:
     return isinstance(value, bytes) and len(value) == MEMBER_ID_BYTES
 
 
-def encode_electorate(members: tuple[MemberId, ...], lease_s: float = LEASE_S) -> bytes:
+def encode_electorate(
+    members: tuple[MemberId, ...], lease_s: float = LEASE_S, *, size: int = 0, first_token: int = 0
+) -> bytes:
     """Encode an electorate.
 
     With a custom lease duration, the `members` key is omitted. Older versions read only that key,
     and must not vote using the default duration.
     """
+    numbers = {"size": size, "first_token": first_token}
+    optional = {name: number for name, number in numbers.items() if number}
     if lease_s == LEASE_S:
-        return encode({"members": list(members)})
-    return encode({"electors": list(members), "lease_s": lease_s})
+        return encode({"members": list(members), **optional})
+    return encode({"electors": list(members), "lease_s": lease_s, **optional})
 
 
 def read_electorate(record: Record | None) -> Electorate | None:
@@ -153,7 +160,10 @@ def read_electorate(record: Record | None) -> Electorate | None:
         return None
     if not all(map(_is_member_id, members)) or len(set(members)) != len(members):
         return None
-    return Electorate(revision_number(record), tuple(members), lease_s)
+    size, first_token = value.get("size", 0), value.get("first_token", 0)
+    if not (_is_valid_number(size) and _is_valid_number(first_token)):
+        return None
+    return Electorate(revision_number(record), tuple(members), lease_s, size, first_token)
 
 
 def revision_number(record: Record) -> int:
@@ -162,8 +172,9 @@ def revision_number(record: Record) -> int:
     Two hosts can write different revisions with the same record version. Their content hashes give
     them different numbers, so all members choose the same one.
     """
-    # The low 24 bits come from the content hash, and the higher bits hold the record's version.
-    return record.version.major << 24 | int.from_bytes(content_hash(record)[:3], "big")
+    # The low bits come from the content hash, and the higher bits hold the record's version.
+    digest = content_hash(record)[: REVISION_HASH_BITS // 8]
+    return record.version.major << REVISION_HASH_BITS | int.from_bytes(digest, "big")
 
 
 def encode_orders(orders: LeaseOrders) -> bytes:

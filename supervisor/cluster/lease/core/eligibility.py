@@ -12,6 +12,9 @@ If the leader's host is at risk of termination, the lease moves only to an elect
 immediately, because a leader at risk is better than none. That elector must be reachable, must not
 be at risk itself, must have voted for the current lease, and must have a ready service. A lease
 that is pinned to this host does not move.
+
+A host is *impaired* if its service keeps failing or its disk is full. It comes last in elections,
+and as the leader, it hands over as soon as an elector that is not impaired can lead.
 """
 
 from __future__ import annotations
@@ -34,6 +37,8 @@ class LeaderCandidate(Struct, frozen=True, kw_only=True):
     is_job: bool = False  # Whether the service is a job, which is down between runs.
     holds_lease: bool = False
     is_standalone: bool = False  # Whether a fleet file declares the service without a leader.
+    keeps_failing: bool = False
+    has_full_disk: bool = False  # Whether the service cannot write to its data directory.
 
 
 def explain_ineligibility(candidate: LeaderCandidate | None) -> str:
@@ -60,6 +65,15 @@ def explain_ineligibility(candidate: LeaderCandidate | None) -> str:
     ):
         return "the service is down"
     return ""
+
+
+def explain_impairment(candidate: LeaderCandidate | None) -> str:
+    """Return why the host should lead only if no other one can, or an empty string."""
+    if candidate is None:
+        return ""
+    if candidate.has_full_disk:
+        return "the disk with the service's data is full or read-only"
+    return "the service keeps failing" if candidate.keeps_failing else ""
 
 
 def is_ready(candidate: LeaderCandidate) -> bool:
@@ -105,3 +119,11 @@ def find_successors(
         and elector in voters
     ]
     return candidates if orders.pinned != leader else []
+
+
+def is_failed(candidate: LeaderCandidate | None) -> bool:
+    """Return whether the service is crashing or unhealthy, as opposed to being stopped."""
+    if candidate is None or not candidate.should_run or candidate.is_job:
+        return False
+    has_crashed = candidate.state in BACKOFF_STATES or candidate.keeps_failing
+    return has_crashed or candidate.health is ServiceHealth.UNHEALTHY

@@ -24,6 +24,8 @@ harm.
   the expiry because it calls `get_held_token` before acting. However, a virtual machine's clock may
   stop while the hypervisor pauses it, so such a holder can consider its lease valid for up to one
   more lease duration.
+- The holder stops relying on its lease DEMOTION_FRACTION earlier than that. In the time between,
+  its service must stop acting as the leader, or it is killed (see ../enforcement.py).
 - An acceptor may accept a round that it did not promise, provided that it has promised no later
   round, because a majority has promised that round.
 - A restarted acceptor has forgotten what it accepted, so it does not vote until every lease must
@@ -31,7 +33,7 @@ harm.
   of their version and preset, and later electorates keep that duration.
 - An electorate changes by one member at a time, and only after a majority has adopted the previous
   electorate. Majorities of successive electorates therefore overlap. An acceptor keeps what it has
-  promised and accepted when it adopts a new electorate.
+  promised and accepted when it adopts a new electorate. recovery.py describes the one exception.
 
 The algorithm guarantees that each token has at most one holder. It does not guarantee that only one
 process believes it holds the lease, so any resource that the leader writes to must check the token.
@@ -41,6 +43,7 @@ from __future__ import annotations
 
 from collections.abc import Mapping
 from enum import StrEnum
+from math import inf
 from random import Random
 from typing import Final
 
@@ -53,6 +56,11 @@ from supervisor.gossip.messages import MemberId
 # The tolerated difference between two hosts' clock rates. Quartz drifts by 0.0001, and heavily
 # loaded virtual machines drift more.
 LEASE_DRIFT: Final = 0.05
+# The time that a service has to give up its role after a failed renewal, as a fraction of the lease
+# duration.
+DEMOTION_FRACTION: Final = 1 / 10
+# How long a member comes last in elections after it has failed as the leader.
+FAILURE_MEMORY_S: Final = 300.0
 # The timeout for a round, as a fraction of the lease duration. On a wide area network, 5 s is four
 # gossip rounds.
 ROUND_TIMEOUT_FRACTION: Final = 1 / 4
@@ -100,14 +108,28 @@ class Snapshot(Struct, frozen=True, kw_only=True):
     holder_token: int = 0
     suits: int = 0
     is_empty: bool = False  # Whether the host has none of the service's data (see founding.py).
+    is_last_resort: bool = False  # Whether it leads only if no other elector does.
 
 
 class Electorate(Struct, frozen=True):
-    """The declared voting members, whether alive or not, and the lease duration."""
+    """The declared voting members, whether alive or not, and the lease duration.
+
+    Attributes:
+        size: The number of members to which the leader restores it, or 0 if that is not recorded.
+        first_token: The lowest token since the last recovery of a lost majority, or 0.
+    """
 
     revision: int
     members: tuple[MemberId, ...]
     lease_s: float = LEASE_S
+    size: int = 0
+    first_token: int = 0
+
+    @property
+    def full_size(self) -> int:
+        """The intended number of members. An unrecorded even number includes one successor."""
+        count = len(self.members)
+        return self.size or (count if count % 2 else count - 1)
 
     @property
     def majority(self) -> int:
@@ -116,7 +138,7 @@ class Electorate(Struct, frozen=True):
     @property
     def holder_duration_s(self) -> float:
         """The duration that a holder can rely on, measured by its own clock."""
-        return self.lease_s * (1 - LEASE_DRIFT)
+        return self.lease_s * (1 - LEASE_DRIFT - DEMOTION_FRACTION)
 
     @property
     def acceptor_duration_s(self) -> float:
@@ -196,6 +218,7 @@ class Lease:
         # Why this host cannot lead, and since when.
         self.ineligible_reason = ""
         self.ineligible_since = 0.0
+        self.failed_at = -inf  # When this member last lost the lease through a fault of its own.
         self.at_risk: frozenset[MemberId] = frozenset()  # The electors that may soon be terminated.
         # The reason for the current state, for users.
         self.status_reason = "this host has just started"
@@ -227,6 +250,11 @@ class Lease:
     def renew_at(self) -> float:
         return self.held_until - self.electorate.holder_duration_s / 2
 
+    @property
+    def demotion_deadline(self) -> float:
+        """The time at which the held lease may have expired for the other electors."""
+        return self.held_until + self._fraction_to_s(DEMOTION_FRACTION)
+
     def _fraction_to_s(self, fraction: float) -> float:
         """Convert a fraction of the lease duration to seconds."""
         return self.electorate.lease_s * fraction
@@ -243,6 +271,8 @@ class Lease:
             return
         self.electorate = electorate
         self.state = replace(self.state, electorate=electorate.revision)
+        if self._is_holding and self.state.token < electorate.first_token:
+            self._lose_lease("the group has recovered without this host", now)
         if self._is_requesting:
             self._abandon_round("the electorate has changed", now)
 
@@ -264,19 +294,28 @@ class Lease:
         release_now: bool = False,
         at_risk: frozenset[MemberId] = frozenset(),
         is_empty: bool = False,
+        is_last_resort: bool = False,
     ) -> None:
         """Advance the state machine using the other electors' snapshots.
 
         `alive` holds the members that the ring considers alive. `ineligible_reason` is the reason
         why this host cannot lead, and `release_now` means that this will not change soon. The
-        electors in `at_risk` lead only if no other elector can.
+        electors in `at_risk` lead only if no other elector can, and so does this one with
+        `is_last_resort`.
         """
         snapshots = self._drop_implausible_snapshots(snapshots)
-        self.state = replace(self.state, suits=suitability, is_empty=is_empty)
         self._record_ineligibility(now, ineligible_reason, release_now=release_now)
         self.at_risk = at_risk
         if self._is_holding and now >= self.held_until:
+            if not find_missing_for_quorum(self.electorate, alive):
+                self.failed_at = now
             self._lose_lease("the lease has expired", now)
+        self.state = replace(
+            self.state,
+            suits=suitability,
+            is_empty=is_empty,
+            is_last_resort=is_last_resort or now < self.failed_at + FAILURE_MEMORY_S,
+        )
         self._expire_accepted_lease(now, snapshots)
         if self.me not in self.electorate.members:
             self.status_reason = "this host is not an elector"
@@ -482,12 +521,13 @@ class Lease:
 
         last_token = max(vote.token for vote in votes.values())
 
-        def priority(member: MemberId) -> tuple[bool, bool, bool, int, MemberId]:
+        def priority(member: MemberId) -> tuple[bool, bool, bool, bool, int, MemberId]:
             vote = self.state if member == self.me else votes.get(member)
             return (
                 vote is not None and vote.phase in (Phase.PREPARE, Phase.PROPOSE),
                 member not in self.at_risk,
                 member == orders.preferred_successor,
+                vote is None or not vote.is_last_resort,
                 vote.suits if vote is not None else 0,
                 member,
             )
@@ -510,6 +550,7 @@ class Lease:
         If `token` is 0, the round number becomes the token.
         """
         highest_round = max((max(vote.promised, vote.round) for vote in votes.values()), default=0)
+        highest_round = max(highest_round, self.electorate.first_token - 1)
         self.round_started_at = now
         self.state = replace(self.state, phase=Phase.PREPARE, round=highest_round + 1, token=token)
         self.status_reason = f"this host is requesting the lease in round {highest_round + 1}"

@@ -10,7 +10,7 @@ from functools import cached_property
 
 from steadlib.clouds.aws.client import Aws
 from steadlib.clouds.aws.secrets import read_secret
-from supervisor.cluster.rollout.observed import ObservedRollouts
+from supervisor.cluster.census_sync import CensusSync
 from supervisor.features.clouds.aws.balancers.entries import AwsBalancers
 from supervisor.features.clouds.aws.checks import read_facts
 from supervisor.features.clouds.aws.cloudwatch import AwsAlarms, CloudWatchLogs
@@ -25,7 +25,6 @@ from supervisor.features.clouds.aws.txt_records import Route53TxtRecords
 from supervisor.features.notifications.targets import Send
 from supervisor.model.aws_role import RoleSession
 from supervisor.service.host import HostResources
-from supervisor.service.host_interfaces import CensusSyncPort
 
 
 class AwsSecrets:
@@ -74,12 +73,11 @@ class AwsCloud:
     def lifecycle(
         self,
         host: HostResources,
-        sync: CensusSyncPort,
-        rollouts: ObservedRollouts,
+        sync: CensusSync,
         stop: Callable[[str], None],
     ) -> AutoScaling:
         """Return the handler for this instance's Auto Scaling and Spot events."""
-        return AutoScaling(self.aws, host, sync, rollouts, stop)
+        return AutoScaling(self.aws, host, sync, stop)
 
     def log_sink(self, destination: str) -> CloudWatchLogs:
         """Return a writer for the CloudWatch log group named `destination`."""

@@ -13,6 +13,7 @@ from typing import Final
 from hart.installed.c_library import get_host_glibc, get_host_glibcxx
 from steadlib.linux import procfs
 from steadlib.linux.needrestart import NEEDRESTART_PATH
+from steadlib.linux.reboots import is_reboot_due
 from supervisor.features.doctor.capabilities.messages import Firewall, HostCapabilities
 
 UNIT_FILES: Final = ("etc/systemd/system/stead.service", "usr/lib/systemd/system/stead.service")
@@ -48,7 +49,7 @@ def probe_host(root: Path = Path("/")) -> HostCapabilities:
         firewall=Firewall(name=name) if (name := find_firewall(root)) else None,
         c_library=get_host_glibc(),
         cxx_library=get_host_glibcxx(),
-        is_reboot_due=(root / "run/reboot-required").exists() or has_newer_kernel(root),
+        is_reboot_due=is_reboot_due(root),
     )
 
 
@@ -67,18 +68,6 @@ def read_program_label(unit: str) -> str:
             # A context has the form USER:ROLE:TYPE:LEVEL.
             return os.getxattr(program[1], "security.selinux").decode().split(":")[2]
     return ""
-
-
-def has_newer_kernel(root: Path) -> bool:
-    """Return whether a kernel has been installed since the host booted.
-
-    Only Debian and Ubuntu create /run/reboot-required, and only with certain packages installed.
-    """
-    boot_time = re.search(rb"(?m)^btime (\d+)$", procfs.read_proc_file(f"{root}/proc/stat"))
-    with suppress(OSError):
-        install_times = [kernel.stat().st_ctime for kernel in root.glob("boot/vmlinuz-*")]
-        return boot_time is not None and max(install_times, default=0) > int(boot_time[1])
-    return False
 
 
 def find_replaced_library(pids: Iterable[int]) -> str:

@@ -12,6 +12,7 @@ configurations and secrets are stored in separate documents, to which it only re
 
 from collections.abc import Iterable
 from functools import lru_cache
+from typing import Final
 
 from msgspec import Struct
 
@@ -19,6 +20,8 @@ from hart.ident import Ident
 from steadlib.limits import SERVICES_MAX
 from supervisor.features.fleet.core.needs import PackageNeeds
 from supervisor.model.spec.spec import ServiceSpec
+
+REBOOT_WINDOW_S: Final = 7200.0
 
 
 @lru_cache(maxsize=2 * SERVICES_MAX)
@@ -137,6 +140,14 @@ class DeclaredBackups(Struct, frozen=True, kw_only=True, omit_defaults=True):
     services: tuple[str, ...] = ()
 
 
+class DeclaredReboots(Struct, frozen=True, kw_only=True, omit_defaults=True):
+    """When the hosts may reboot for patches. core/reboots.py has the rules."""
+
+    schedule: str = ""  # A cron expression for the start of each window. Empty means never.
+    window_s: float = REBOOT_WINDOW_S
+    includes_single_instances: bool = False  # Whether a reboot may take a whole service down.
+
+
 class Declaration(Struct, frozen=True, kw_only=True, omit_defaults=True):
     """A whole fleet. A *group* is written SERVICE.GROUP, as in `shop.default`."""
 
@@ -154,6 +165,7 @@ class Declaration(Struct, frozen=True, kw_only=True, omit_defaults=True):
     sites: dict[str, DeclaredSite] = {}  # By service.
     data: dict[str, DeclaredData] = {}  # By service.
     backups: DeclaredBackups = DeclaredBackups()
+    reboots: DeclaredReboots = DeclaredReboots()
     certificates: str = ""  # The certificate authority, if the file names one.
     needs: dict[str, PackageNeeds] = {}  # By service. Only `stead apply` reads these two.
     choices: dict[str, ServiceChoices] = {}

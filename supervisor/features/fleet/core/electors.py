@@ -32,6 +32,7 @@ from collections.abc import Collection, Mapping
 from typing import Final
 
 from msgspec import Struct
+from msgspec.structs import replace
 
 from steadlib.limits import LEASE_ELECTORS_MAX
 from steadlib.listing import summarize_names
@@ -122,7 +123,8 @@ def decide(
     if not electorate.members:
         return _decide_first(wanted, ring)
     if not _has_deciding_side(wanted, electorate.members, ring.reachable):
-        return _wait_for_hosts(electorate.members - ring.reachable, ring)
+        advice = "start those hosts; if they are lost, run stead lease recover, and apply again"
+        return replace(_wait_for_hosts(electorate.members - ring.reachable, ring), next_step=advice)
     if not electorate.is_adopted:
         return Wait("waiting for a majority to adopt the previous change")
     return _decide_change(wanted, electorate, ring)

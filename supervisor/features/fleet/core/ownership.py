@@ -58,6 +58,8 @@ class Memory(Struct, frozen=True, kw_only=True, omit_defaults=True):
     services: dict[str, Managed] = {}
     done_changes: tuple[str, ...] = ()  # The IDs of the latest changes that it has seen succeed.
     rejections: dict[str, str] = {}  # Why Stead 0.4.0 has undone a spec, by the ID of its change.
+    rebooted_at: float = 0.0  # The Unix time of its last reboot in a window.
+    rebooted_from: str = ""  # The ID of the boot before that, until the host is healthy again.
 
     def is_ahead_of(self, content: Content) -> bool:
         return content.id in self.ancestry[1:]

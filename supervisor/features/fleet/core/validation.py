@@ -65,6 +65,9 @@ def _validate_data(declaration: Declaration) -> None:
             validate_service_name(data.source)
     if declaration.backups.schedule:
         schedule.read({"cron": declaration.backups.schedule}, SUBJECT)
+    if declaration.reboots.schedule:
+        schedule.read({"cron": declaration.reboots.schedule}, SUBJECT)
+        schedule.read_duration(declaration.reboots.window_s, SUBJECT)
 
 
 def _validate_electors(declaration: Declaration) -> None:

@@ -111,12 +111,13 @@ async def use_default_features(aws: Aws, _: Any) -> None:
     cloud, host = AwsCloud(aws), SimpleNamespace()
     await aws.list_instances([{"Name": "tag:ring", "Values": ["prod"]}])
     # These calls do not use the host, so an empty stub is enough.
-    group = AutoScaling(aws, host, host, host, lambda _: None)  # type: ignore[arg-type]
+    group = AutoScaling(aws, host, host, lambda _: None)  # type: ignore[arg-type]
     group._target_state = "InService"
     (hook,) = await group._fetch_hooks(LAUNCHING)
     await group._send_heartbeats([hook])
     await group._fetch_last_failure_time()
     await group._describe_refresh()
+    await group._expects_replacement()
     await group._complete_hook(hook, LaunchAction.CONTINUE)
     await cloud.alarms.read(["errors"])
     await cloud.secrets.read("aws-sm", "stead/prod/password")

@@ -20,7 +20,7 @@ from supervisor.features.clouds.aws.identity import admit
 from supervisor.features.clouds.aws.join.core.rule_matching import HostIdentity, ProofKind
 from supervisor.features.clouds.aws.join.core.selector import GROUP_TAG
 from supervisor.features.clouds.aws.scaling.auto_scaling import LAUNCHING, TERMINATING
-from supervisor.features.clouds.aws.scaling.core.notices import TARGET_STATE_PATH
+from supervisor.features.clouds.aws.scaling.core.notices import SPOT_ACTION_PATH, TARGET_STATE_PATH
 from supervisor.ring.admission.core.rules import JoinRules
 from tests.support.sim.fleet import balancer
 from tests.support.sim.fleet.balancer import Balancer
@@ -46,6 +46,7 @@ class Instance:
     target_state: str = "InService"
     iam_role: str = ROLE
     roles_tag: str | None = None
+    spot_notice: str | None = None
 
 
 class Account:
@@ -56,6 +57,7 @@ class Account:
         self.instances: dict[str, Instance] = {}  # By host name.
         self.outages: set[str] = set()
         self.is_refreshing = False  # Whether an instance refresh is in progress.
+        self.desired_capacity = 0  # By default, no terminated instance is replaced.
         self.snapshot = b""
         self._snapshot_version = 0
         self.role_keys: dict[str, bytes] = {}  # The other objects, by key.
@@ -156,6 +158,14 @@ class Account:
                     if instance.id in request["InstanceIds"]
                 ]
                 return {"AutoScalingInstances": states}
+            case "DescribeAutoScalingGroups":
+                instances = [
+                    {"InstanceId": instance.id, "LifecycleState": instance.lifecycle_state}
+                    for instance in self.instances.values()
+                    if instance.state == "running"
+                ]
+                details = {"DesiredCapacity": self.desired_capacity, "Instances": instances}
+                return {"AutoScalingGroups": [group | details]}
             case "DescribeLifecycleHooks":
                 timeouts = {"HeartbeatTimeout": 900, "GlobalTimeout": 90000}
                 hooks = [
@@ -228,6 +238,8 @@ class Client:
     async def get(self, path: str) -> str | None:
         if path == "meta-data/tags/instance/stead-roles":
             return self._instance.roles_tag
+        if path == SPOT_ACTION_PATH:
+            return self._instance.spot_notice
         return self._instance.target_state if path == TARGET_STATE_PATH else None
 
     async def close(self) -> None: ...

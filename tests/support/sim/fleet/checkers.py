@@ -54,6 +54,7 @@ class Rule(StrEnum):
     REST = "rest"
     FORMER_LEADER = "former leader"
     HANDOVER = "handover"
+    ONE_LEADER = "one leader"
     UPGRADE = "upgrade"
     PERMITS = "permits"
     ADMISSION = "admission"

@@ -10,8 +10,7 @@ python -m tests.support.sim.fleet.data_seeds --count 100 --jobs 2
 python -m tests.support.sim.fleet.data_seeds --seed 17
 """
 
-import sys
-import traceback
+from functools import partial
 from itertools import count
 from random import Random
 from unittest.mock import patch
@@ -203,20 +202,7 @@ def run_seed(seed):
     return None, fleet.log
 
 
-def describe_failure(seed):
-    if (error := run_seed(seed)[0]) is None:
-        return ""
-    place = traceback.extract_tb(error.__traceback__)[-1]
-    summary = str(error).partition("\n")[0][:200] or f"{place.name}: {place.line}"
-    return f"seed {seed}: {summary}\nreplay: python -m {MODULE} --seed {seed}"
-
+describe_failure = partial(seed_runner.describe_failure, MODULE, run_seed)
 
 if __name__ == "__main__":
-    parser = seed_runner.create_parser(MODULE, "Move and lose a service's data, under faults.")
-    options = parser.parse_args(sys.argv[1:])
-    if options.seed is None:
-        sys.exit(seed_runner.run_many(options, describe_failure))
-    failure, lines = run_seed(options.seed)
-    print("\n".join(lines))
-    if failure is not None:
-        raise failure
+    seed_runner.run_histories(MODULE, "Move and lose a service's data, under faults.", run_seed)

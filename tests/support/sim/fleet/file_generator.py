@@ -167,6 +167,9 @@ class FleetFile:
         if self.may_have_backups and (self.users or self.depot_url):
             settings["backup-to"] = f"{LOCATION}/{len(self.users)}"
             settings["backup-at"] = "@daily" if self.depot_url else "0 * * * *"
+        if self.has_alerts:
+            settings |= {"reboot-at": "@weekly", "reboot-window": f"{1 + len(self.users)}h"}
+            settings["reboot-single-instances"] = bool(self.depot_url)
         settings["certificates"] = "none"  # test_sites.py has those that wait for certificates.
         document: dict[str, Any] = {
             "fleet": {"name": RING, "alerts": self.has_alerts, **settings},

@@ -175,14 +175,29 @@ class Fleet:
         self.hosts.append(host)
         return host
 
-    def remove_host(self, host: FleetHost) -> None:
-        """Terminate a host as its Auto Scaling group does: it drains, stops and leaves the ring."""
+    def remove_host(self, *hosts: FleetHost) -> None:
+        """Terminate hosts as their Auto Scaling group does: they drain, stop and leave the ring."""
+        for host in hosts:
+            self.announce_termination(host)
+        self.await_termination(*hosts)
+
+    def announce_termination(self, host: FleetHost) -> None:
         self.note(host.name, "is being terminated")
         host.is_shutting_down = True
         instance = self.aws.instances[host.name]
         instance.target_state, instance.lifecycle_state = "Terminated", "Terminating:Wait"
-        self.until(f"{host.name} has shut down", lambda: not host.is_powered, within_s=1800)
-        self.lose_host(host)
+
+    def await_termination(self, *hosts: FleetHost) -> None:
+        remaining = list(hosts)
+        while remaining:
+            self.until(
+                f"one of {remaining} has shut down",
+                lambda: not all(host.is_powered for host in remaining),
+                within_s=2000,
+            )
+            for host in [host for host in remaining if not host.is_powered]:
+                self.lose_host(host)
+                remaining.remove(host)
 
     def lose_host(self, host: FleetHost) -> None:
         """Terminate a host without notice."""

@@ -52,6 +52,9 @@ class FleetHost(SimulatedHost):
         self.is_shutting_down = False  # Whether the machine was told to shut down or terminate.
         self.is_broken = False  # Whether `web` fails on this machine, whatever Stead does.
         self.boot_count = 0
+        self.needs_reboot = False
+        self._is_rebooting = False
+        self.boot_s: float | None = 30.0  # The time until it returns from a reboot, if it does.
         self.holder = RecordingHolder(
             fleet.world, self.name, on_start=fleet.record_start, on_stop=fleet.record_stop
         )
@@ -126,6 +129,12 @@ class FleetHost(SimulatedHost):
 
         self.fleet.world.after(loop.restart_s, start_successor)
 
+    def hang_supervisor(self, duration_s: float) -> None:
+        """Suspend the supervisor. The holder and the services keep running."""
+        self.fleet.note(self.name, f"has its supervisor suspended for {duration_s:.0f} s")
+        self.loops[-1].hang()
+        self.fleet.world.after(duration_s, self.loops[-1].wake)
+
     def upgrade(self, pause_s: float = RESTART_S) -> None:
         """Replace the holder. The next supervisor starts `pause_s` after this one has exited."""
         if self.is_up:
@@ -138,6 +147,11 @@ class FleetHost(SimulatedHost):
         self.fleet.note(self.name, "is told to shut down")
         self.is_shutting_down = True
         self.internals.stop_requests.put_nowait("the machine is shutting down")
+
+    def reboot(self) -> None:
+        """Do what `systemctl reboot` does."""
+        self.shut_down()
+        self.needs_reboot, self._is_rebooting = False, True
 
     def restart(self) -> None:
         """Shut down in an orderly way, boot again, and wait for the supervisor."""
@@ -178,6 +192,9 @@ class FleetHost(SimulatedHost):
             self.kill_supervisor()
         else:
             self.power_off()
+            if self._is_rebooting and self.boot_s is not None:
+                self.fleet.world.after(self.boot_s, self.power_on)
+            self._is_rebooting = False
 
     def _run(self, work: Coroutine[Any, Any, T]) -> T:
         loop = self.loops[-1]

@@ -62,12 +62,28 @@ class ProcessLoop(asyncio.BaseEventLoop):
         self._get_disk_delay = get_disk_delay
         self._frozen_tasks: set[asyncio.Task[Any]] = set()
         self._missed: list[Callback] = []  # The callbacks that were due after the kill.
+        self._delayed: list[Callback] | None = None  # The callbacks that are due during a hang.
 
     def kill(self) -> None:
         """Stop without running any cleanup code, as after SIGKILL."""
         self.is_killed = True
+        self._missed += self._delayed or []
+        self._delayed = None
         # The garbage collector would run the `finally` blocks of unreferenced tasks.
         self._frozen_tasks = asyncio.all_tasks(self)
+
+    @property
+    def is_hanging(self) -> bool:
+        return self._delayed is not None
+
+    def hang(self) -> None:
+        """Run no callback until `wake`, as after SIGSTOP."""
+        self._delayed = self._delayed or []
+
+    def wake(self) -> None:
+        delayed, self._delayed = self._delayed or [], None
+        for handle in delayed:
+            self.world.at(self.world.now, self._run_handle, handle)
 
     def dispose(self) -> None:
         """Cancel all tasks at the end of the simulation, ignoring their errors."""
@@ -134,6 +150,9 @@ class ProcessLoop(asyncio.BaseEventLoop):
             return
         if self.is_killed:
             self._missed.append(handle)
+            return
+        if self._delayed is not None:
+            self._delayed.append(handle)
             return
         asyncio._set_running_loop(self)
         try:

@@ -14,12 +14,14 @@ from contextlib import ExitStack, contextmanager
 from hashlib import blake2b
 from pathlib import Path
 from random import Random
+from types import SimpleNamespace
 from typing import TYPE_CHECKING, Any, Final, cast
 from unittest.mock import patch
 
 from msgspec.structs import replace
 from nacl.bindings import crypto_box, crypto_box_NONCEBYTES, crypto_scalarmult_base
 
+from steadlib.linux import reboots
 from supervisor import daemon
 from supervisor.api import successor
 from supervisor.api.host import Host
@@ -27,6 +29,7 @@ from supervisor.base import clock, exit_watchdog
 from supervisor.base.journal.writer import Journal
 from supervisor.base.part import HostPart
 from supervisor.features.clouds.aws import cloud
+from supervisor.features.fleet import rebooter
 from supervisor.features.fleet.data import observer
 from supervisor.features.metrics.sampler import Sampler
 from supervisor.features.symptoms.host_watch import HostWatch
@@ -85,8 +88,19 @@ async def connect_to_holder(_: Path) -> Any:
     return holder
 
 
+async def connect_to_next_holder(host: Host) -> Any:
+    info = await host.holder.hello()
+    return SimpleNamespace(info=info, set_deadline=host.holder.set_deadline)
+
+
 async def run_hook(*arguments: Any, **options: Any) -> Any:
     return await get_loop().machine.holder.run_hook(*arguments, **options)
+
+
+async def run_system_command(script: str) -> str:
+    if script == rebooter.REBOOT_COMMAND:
+        get_loop().machine.reboot()
+    return ""
 
 
 def start_parts(host: Host, parts: Iterable[HostPart]) -> None:
@@ -133,7 +147,9 @@ def patch_supervisor(fleet: Fleet) -> Iterator[None]:
         },
         cloud: {"open_cloud": lambda _: aws.open_cloud(fleet.aws, get_loop().machine.name)},
         HolderClient: {"connect": connect_to_holder},
-        successor: {"_wait_for_next_holder": lambda host: host.holder.hello()},
+        successor: {"_wait_for_next_holder": connect_to_next_holder},
+        reboots: {"is_reboot_due": lambda: get_loop().machine.needs_reboot},
+        rebooter: {"run_command": run_system_command},
         exit_watchdog: {"in_time": lambda: asyncio.sleep(0)},
         # The test service reports to the tests through these files, which are not its data.
         observer: {"NOT_DATA": re.compile(f"(up|notes)$|{observer.NOT_DATA.pattern}")},

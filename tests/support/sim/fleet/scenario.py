@@ -137,6 +137,7 @@ class Scenario:
             self._begin(self._upgrade_all)
         if self.setup.has_leader and self.setup.survives_host_loss:
             self._begin(self._stop_leader)
+            self._begin(self._hang_leader)
         if self.setup.lasting_fault == "dead host" and self.setup.survives_host_loss:
             self._abandon_host()
         elif self.setup.lasting_fault == "broken member":
@@ -508,6 +509,17 @@ class Scenario:
         leader = find_leader(self.fleet)
         restart = partial(leader.send_command, "restart", name="web", in_turn=True, wait_s=300)
         check_handover(leader, self.rng.choice((leader.restart, restart)))
+        self._converge()
+
+    def _hang_leader(self) -> None:
+        check_rest(self.fleet, self.operator.latest)
+        leader = find_leader(self.fleet)
+        process = leader.process()
+        leader.hang_supervisor(AFTERMATH_S)
+        self.fleet.wait(AFTERMATH_S - 1)
+        if process.ended_at is None:
+            raise ViolationError(Rule.ONE_LEADER, f"{leader} has outlived its lease")
+        self.fleet.wait(2)
         self._converge()
 
     def _abandon_host(self) -> None:

@@ -13,6 +13,7 @@ from pathlib import Path
 from signal import SIGKILL, SIGTERM
 from typing import Any, Final
 
+from supervisor.base import clock
 from supervisor.holder.client.connection import Lost
 from supervisor.holder.protocol import HeldProcess, StartRequest
 from tests.support.sim.world import World
@@ -59,6 +60,7 @@ class Process:
     config: Mapping[str, Any]
     files: Mapping[str, bytes]
     started_at: float
+    term: int = 0  # The fencing token with which it was started, if it leads.
     ended_at: float | None = None
 
     @property
@@ -93,6 +95,17 @@ class RecordingHolder(SimulatedHolder):
     def disconnect(self) -> None:
         self._events.put_nowait(Lost(reason="the holder has closed the connection"))
 
+    def set_deadline(self, service: str, until: float | None) -> None:
+        super().set_deadline(service, until)
+        if until is not None:
+            self._world.after(max(0.0, until - clock.now()), self._enforce, service, until)
+
+    def _enforce(self, service: str, until: float) -> None:
+        if self.deadlines.get(service) == until:
+            for held in list(self._held.values()):
+                if held.service.partition(".")[0] == service:
+                    self._record_exit(held, None, SIGKILL)
+
     async def notify_attached(self) -> None: ...
 
     async def shutdown(self) -> None:
@@ -113,6 +126,7 @@ class RecordingHolder(SimulatedHolder):
             config=rendered,
             files=read_group_files(directory),
             started_at=self._world.now,
+            term=int(request.env.get("LEADER_TERM", 0)),
         )
         self._processes[held.start_id] = process
         self._on_start(process)
@@ -122,6 +136,7 @@ class RecordingHolder(SimulatedHolder):
         for process in self._processes.values():
             process.ended_at = self._world.now
         self._processes.clear()
+        self.deadlines.clear()
         self.identity = f"{self._world.now} 1 1"
         super().lose_power()
 

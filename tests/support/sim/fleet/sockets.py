@@ -163,7 +163,8 @@ class NetworkLoop(ProcessLoop):
             connected.set_result(True)
 
     def frame(self, number: int, data: bytes) -> None:
-        self.run_now(self.transports[number].protocol.data_received, data)
+        transport = self.transports[number]  # A hung process has yet to attach its protocol.
+        self.run_now(lambda: transport.protocol.data_received(data))
 
     def closed(self, number: int) -> None:
         self.transports[number].lose_connection()

@@ -4,8 +4,9 @@ A new host completes its Auto Scaling group's launch lifecycle hook once its ser
 core/launch.py). A host that enters a warm pool does the same (see warm_pool.py). Stead handles only
 hooks whose names start with `stead-`, because the others belong to other software.
 
-When the instance is about to be terminated (see core/notices.py), the services are drained and
-stopped in order, the host leaves the ring permanently, and the termination hook is completed.
+When the instance is about to be terminated (see core/notices.py), the host waits for its turn and
+its successors (see termination.py). The services are then drained and stopped in order, the host
+leaves the ring permanently, and the termination hook is completed.
 
 After a rebalance recommendation, the host keeps serving but tells the ring that it is at risk, so
 that other hosts take over the duties that only one member performs (see groups/at_risk.py). If the
@@ -20,6 +21,7 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Awaitable, Callable
+from contextlib import suppress
 from functools import partial
 from math import inf
 from typing import TYPE_CHECKING, Any, Final
@@ -43,16 +45,19 @@ from supervisor.features.clouds.aws.scaling.core.launch import (
 )
 from supervisor.features.clouds.aws.scaling.core.notices import (
     REBALANCE_PATH,
+    SCALE_IN_STOP_S,
     SPOT_ACTION_PATH,
     TARGET_STATE_PATH,
     TERMINATED_STATES,
     WARM_POOL_STATES,
     PendingShutdown,
     describe_risk,
+    expects_instance,
     parse_shutdown,
 )
 from supervisor.features.clouds.aws.scaling.core.refresh import describe_active_refresh
 from supervisor.features.clouds.aws.scaling.refresh_freeze import RefreshFreeze
+from supervisor.features.clouds.aws.scaling.termination import Termination
 from supervisor.features.clouds.aws.scaling.warm_pool import WarmPool
 from supervisor.gossip.discovery.source import BACKOFF, ErrorReporter
 from supervisor.model.cloud import InstanceLifecycle
@@ -63,10 +68,9 @@ from supervisor.ring import permits
 
 if TYPE_CHECKING:
     from supervisor.base.journal.writer import Level
-    from supervisor.cluster.rollout.observed import ObservedRollouts
+    from supervisor.cluster.census_sync import CensusSync
     from supervisor.model.spec.spec import ServiceGroup
     from supervisor.service.host import HostResources
-    from supervisor.service.host_interfaces import CensusSyncPort
 
 # The polling interval for termination notices, as recommended by AWS. Polling needs no API calls.
 NOTICE_POLL_S: Final = 5.0
@@ -106,17 +110,19 @@ class AutoScaling(InstanceLifecycle):
         self,
         aws: Aws,
         host: HostResources,
-        sync: CensusSyncPort,
-        rollouts: ObservedRollouts,
+        sync: CensusSync,
         stop: Callable[[str], None],
     ) -> None:
         self._aws = aws
         self._host = host
         self._sync = sync
         self._stop = stop
-        self._refresh_freeze = RefreshFreeze(host, rollouts, self._describe_refresh)
+        self._refresh_freeze = RefreshFreeze(host, self._describe_refresh)
         self._pool = WarmPool(host, sync)
         self._pending_shutdown: PendingShutdown | None = None
+        self._termination: Termination | None = None
+        self._is_terminating = asyncio.Event()
+        self._stop_deadline = inf  # The time at which a Spot notice no longer lets services run.
         # The reason why this host may be terminated soon, or an empty string.
         self.risk_reason = ""
         # The target lifecycle state set by the Auto Scaling group.
@@ -133,6 +139,7 @@ class AutoScaling(InstanceLifecycle):
                 self._repeat(self.poll_notices, "notices", retry_delay_s=NOTICE_POLL_S),
                 name="notices of AWS",
             )
+            tasks.create_task(self._leave(), name="departure")
             tasks.create_task(
                 self._repeat(self._handle_transition, "lifecycle hooks", retry_delay_s=BACKOFF),
                 name="lifecycle hooks",
@@ -191,18 +198,26 @@ class AutoScaling(InstanceLifecycle):
     @property
     def stop_timeout_s(self) -> float:
         """The number of seconds available for stopping all services."""
-        return (
-            self._pending_shutdown.stop_timeout_s
-            if self._pending_shutdown is not None
-            else STOP_ALL_TIMEOUT_S
-        )
+        if self._pending_shutdown is None:
+            return STOP_ALL_TIMEOUT_S
+        return min(self._pending_shutdown.stop_timeout_s, self._stop_deadline - clock.now())
+
+    @property
+    def departure_wait_reason(self) -> str:
+        return self._termination.wait_reason if self._termination is not None else ""
+
+    @property
+    def departure_problem(self) -> str:
+        return self._termination.problem if self._termination is not None else ""
 
     def facts(self) -> dict[str, bytes]:
         """Return the at-risk record to publish to the ring, if this host is at risk."""
+        if (shutdown := self._pending_shutdown) is not None and shutdown.is_permanent:
+            return {at_risk.FACT_NAME: encode_risk_fact(shutdown.reason, is_leaving=True)}
         return {at_risk.FACT_NAME: encode_risk_fact(self.risk_reason)} if self.risk_reason else {}
 
     async def poll_notices(self) -> None:
-        """Poll the metadata service, and stop the supervisor on the first shutdown notice."""
+        """Poll the metadata service, and begin to leave on the first shutdown notice."""
         metadata = self._aws.metadata
         spot_notice = await metadata.get(SPOT_ACTION_PATH)
         target_state = await metadata.get(TARGET_STATE_PATH)
@@ -210,19 +225,53 @@ class AutoScaling(InstanceLifecycle):
         if target_state != self._target_state:
             self._target_state = target_state
             self._target_changed.set()
-        shutdown = None
-        if self._pending_shutdown is None:
-            shutdown = parse_shutdown(spot_notice, target_state, clock.wall())
-        if shutdown is not None:
-            if shutdown.can_wait and (
-                delay_reason := await self._refresh_freeze.get_shutdown_delay_reason()
-            ):
-                self._log(delay_reason)
-            else:
-                self._pending_shutdown = shutdown
-                self._stop(shutdown.reason)
+        shutdown, pending = (
+            parse_shutdown(spot_notice, target_state, clock.wall()),
+            self._pending_shutdown,
+        )
+        # A Spot notice overrides the patience of a lifecycle hook.
+        if shutdown is not None and (pending is None or pending.can_wait > shutdown.can_wait):
+            self._begin_shutdown(shutdown)
         self._update_risk(describe_risk(recommendation))
         await self._read_roles()
+
+    def _begin_shutdown(self, shutdown: PendingShutdown) -> None:
+        if self._pending_shutdown is not None:  # The Auto Scaling group still terminates it.
+            shutdown = replace(shutdown, is_permanent=True)
+        self._pending_shutdown = shutdown
+        if not shutdown.can_wait:
+            self._stop_deadline = clock.now() + shutdown.stop_timeout_s
+        if self._termination is None:
+            self._termination = Termination(self._sync.leases, shutdown, self._expects_replacement)
+        self._termination.limit(shutdown.leave_timeout_s)
+        self._log(f"leaving: {shutdown.reason}")
+        self._sync.publish()
+        self._is_terminating.set()
+
+    async def _leave(self) -> None:
+        """Wait for a shutdown notice, prepare the services, and stop the supervisor."""
+        await self._is_terminating.wait()
+        assert self._termination is not None
+        assert self._pending_shutdown is not None
+        if self._pending_shutdown.can_wait:
+            with suppress(SteadError):  # If the hook expires, the system shuts the supervisor down.
+                hooks = await self._fetch_hooks(TERMINATING)
+                held_s = min((hook.global_timeout_s for hook in hooks), default=0.0)
+                self._termination.limit(held_s - SCALE_IN_STOP_S)
+        await self._sync.wait_for_initial_sync(NOTICE_POLL_S)
+        await self._termination.run()
+        self._stop(self._pending_shutdown.reason)
+
+    async def _expects_replacement(self) -> bool:
+        """Return whether a new instance is coming. The role of an older stack may not ask that."""
+        with suppress(SteadError):
+            response = await self._aws.call(
+                "autoscaling",
+                "DescribeAutoScalingGroups",
+                AutoScalingGroupNames=[self._scaling_group],
+            )
+            return any(map(expects_instance, response["AutoScalingGroups"]))
+        return False
 
     async def _read_roles(self) -> None:
         """Read the tag once. It is absent unless the instance allows tags in its metadata."""

@@ -6,8 +6,6 @@ then checks again. A freeze set by an operator is never overwritten.
 
 If AWS does not respond, the update proceeds, because instance refreshes are rare. Rollbacks and
 rollouts started with --now are never delayed.
-
-The decision logic is in core/refresh.py.
 """
 
 from __future__ import annotations
@@ -18,15 +16,12 @@ from contextlib import suppress
 from typing import TYPE_CHECKING, Final
 
 from steadlib.compat import legacy_text
-from steadlib.errors import ConflictError, SteadError
+from steadlib.errors import ConflictError
 from supervisor.base import clock
 from supervisor.cluster.rollout import freeze
-from supervisor.cluster.rollout.core.steps import ACTIVE_STEPS
-from supervisor.features.clouds.aws.scaling.core.refresh import explain_shutdown_delay
 from supervisor.model.spec.spec import ServiceGroup
 
 if TYPE_CHECKING:
-    from supervisor.cluster.rollout.observed import ObservedRollouts
     from supervisor.service.host import HostResources
 
 # How long rollouts proceed without checking after a query to AWS has failed.
@@ -47,17 +42,13 @@ class RefreshFreeze:
     def __init__(
         self,
         host: HostResources,
-        rollouts: ObservedRollouts,
         describe_refresh: Callable[[], Awaitable[str]],
     ) -> None:
         self._host = host
-        self._rollouts = rollouts
         self._describe_refresh = describe_refresh
         self._allowed_until = float("-inf")
         self._waiting_groups: set[ServiceGroup] = set()
         self._check_requested = asyncio.Event()
-        # The refresh that is replacing this host, and the time at which it was detected.
-        self._replacing_refresh: tuple[str, float] | None = None
 
     def get_rollout_wait_reason(self, group: ServiceGroup) -> str:
         """Return why this host's update must wait, or an empty string if it can start."""
@@ -102,41 +93,3 @@ class RefreshFreeze:
             await self._host.ring.put(
                 key, new_freeze.body(), expect=record.version.major if record is not None else 0
             )
-
-    async def get_shutdown_delay_reason(self) -> str:
-        """Return why this terminating host must keep serving, or an empty string if it may stop."""
-        groups = (service.spec.service_group for service in self._host.services.values())
-        rolling_groups = [group for group in groups if self._has_active_rollout(group)]
-        if not rolling_groups:
-            return ""
-        if self._replacing_refresh is None:
-            try:
-                self._replacing_refresh = await self._describe_refresh(), clock.now()
-            except SteadError:
-                # This error is reported when the same query is made before an update.
-                self._replacing_refresh = "", clock.now()
-        refresh, since = self._replacing_refresh
-        return explain_shutdown_delay(
-            refresh,
-            {name for group in rolling_groups for name in self._list_updating_hosts(group)},
-            clock.now() - since,
-        )
-
-    def _has_active_rollout(self, group: ServiceGroup) -> bool:
-        rollout = self._rollouts.get_rollout(group)
-        return rollout is not None and rollout.open
-
-    def _list_updating_hosts(self, group: ServiceGroup) -> list[str]:
-        """Return the names of the other hosts that the group's rollout is updating now."""
-        rollout = self._rollouts.get_rollout(group)
-        reports = self._rollouts.view(group).reports
-        if rollout is None:
-            return []
-        names = []
-        for member in rollout.roster:
-            if member.id.hex() == self._host.sys.member_id:
-                continue
-            report = reports.get(member.id)
-            if report is not None and report.step in ACTIVE_STEPS:
-                names.append(member.name)
-        return names

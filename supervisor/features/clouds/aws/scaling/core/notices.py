@@ -16,8 +16,9 @@ instance counts as a new host.
 from __future__ import annotations
 
 import json
+from collections.abc import Mapping
 from datetime import datetime
-from typing import Final
+from typing import Any, Final
 
 from msgspec import Struct
 
@@ -30,6 +31,10 @@ SPOT_RESERVE_S: Final = 20.0
 SPOT_STOP_MIN_S: Final = 5.0
 # The time for stopping the services while a lifecycle hook holds the instance.
 SCALE_IN_STOP_S: Final = 900.0
+# The longest wait before that for the turn and for a replacement, which must launch and copy data.
+SCALE_IN_LEAVE_S: Final = 1800.0
+SPOT_LEAVE_S: Final = 50.0  # The same for a Spot notice.
+SPOT_DRAIN_MIN_S: Final = 45.0  # The part of a Spot notice that such a wait leaves for the drain.
 SPOT_ACTION_PATH: Final = "meta-data/spot/instance-action"
 REBALANCE_PATH: Final = "meta-data/events/recommendations/rebalance"
 TARGET_STATE_PATH: Final = "meta-data/autoscaling/target-lifecycle-state"
@@ -42,15 +47,17 @@ TERMINATED_STATES: Final = frozenset({"Terminated", "Warmed:Terminated", ROOT_VO
 class PendingShutdown(Struct, frozen=True, kw_only=True):
     """A pending shutdown of this host by AWS.
 
-    `stop_timeout_s` is the time available for stopping the services. `is_permanent` is true if the
-    instance will not return. `can_wait` is true if the shutdown may be delayed until other hosts
-    are ready.
+    `leave_timeout_s` is the longest wait for the other hosts, and `stop_timeout_s` the time for
+    stopping the services. `is_permanent` is true if the instance will not return. `can_wait` is
+    true if a lifecycle hook may hold the instance. Otherwise, the wait counts against
+    `stop_timeout_s`.
     """
 
     reason: str
     stop_timeout_s: float
     is_permanent: bool
     can_wait: bool = False
+    leave_timeout_s: float = 0.0
 
 
 def parse_shutdown(
@@ -76,9 +83,22 @@ def parse_shutdown(
             reason=reason,
             stop_timeout_s=SCALE_IN_STOP_S,
             is_permanent=True,
-            can_wait=target_state != "Warmed:Terminated",
+            can_wait=True,
+            leave_timeout_s=0.0 if target_state == "Warmed:Terminated" else SCALE_IN_LEAVE_S,
         )
     return None
+
+
+def expects_instance(scaling_group: Mapping[str, Any]) -> bool:
+    """Return whether a group from DescribeAutoScalingGroups is launching an instance, or will."""
+    instances = scaling_group["Instances"]
+    if any(instance["LifecycleState"].startswith("Pending") for instance in instances):
+        return True
+    if any(item["ProcessName"] == "Launch" for item in scaling_group.get("SuspendedProcesses", ())):
+        return False
+    in_service = (item for item in instances if item["LifecycleState"] == "InService")
+    capacity = sum(int(instance.get("WeightedCapacity", 1)) for instance in in_service)
+    return capacity < int(scaling_group["DesiredCapacity"])
 
 
 def describe_risk(recommendation: str | None) -> str:
@@ -109,8 +129,10 @@ def _parse_spot_notice(text: str, wall_s: float) -> PendingShutdown | None:
         raise FormatError("spot notice", f"cannot be read: {text[:200]!r}") from None
     if action not in ("terminate", "stop"):
         return None
+    stop_timeout_s = max(SPOT_STOP_MIN_S, remaining_s - SPOT_RESERVE_S)
     return PendingShutdown(
         reason=f"EC2 will interrupt this Spot Instance at {time}: {action}",
-        stop_timeout_s=max(SPOT_STOP_MIN_S, remaining_s - SPOT_RESERVE_S),
+        stop_timeout_s=stop_timeout_s,
+        leave_timeout_s=max(0.0, min(SPOT_LEAVE_S, stop_timeout_s - SPOT_DRAIN_MIN_S)),
         is_permanent=action == "terminate",
     )

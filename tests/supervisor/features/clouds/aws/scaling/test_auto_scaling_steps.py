@@ -61,7 +61,9 @@ class FakeHost:
         self.ring = SimpleNamespace(depart=self.depart, lock=SimpleNamespace(is_locked=False))
         self.services = {}
         self.sync = SimpleNamespace(
-            publish=lambda: self.actions.append(f"publish {', '.join(self.scaling.facts())}")
+            publish=lambda: self.actions.append(f"publish {', '.join(self.scaling.facts())}"),
+            leases=SimpleNamespace(host=self, local_electors={}),
+            wait_for_initial_sync=lambda _: asyncio.sleep(0),
         )
         self.changed = SimpleNamespace(notify_all=lambda: None)
         self.journal = SimpleNamespace(
@@ -69,7 +71,7 @@ class FakeHost:
         )
         self.services = {}
         self.scaling = AutoScaling(
-            self.aws, self, self.sync, None, lambda reason: self.actions.append(f"stop: {reason}")
+            self.aws, self, self.sync, lambda reason: self.actions.append(f"stop: {reason}")
         )
 
     async def get(self, path):
@@ -104,8 +106,12 @@ class FakeHost:
         """Poll for notices twice, run the shutdown steps, and return the recorded actions."""
 
         async def main():
-            await self.scaling.poll_notices()
-            await self.scaling.poll_notices()
+            try:
+                await self.scaling.poll_notices()
+                await self.scaling.poll_notices()
+            finally:
+                if self.scaling._is_terminating.is_set():
+                    await self.scaling._leave()
             await self.scaling.close()
 
         asyncio.run(main())
@@ -122,6 +128,7 @@ def test_scaled_in_host_stops_leaves_the_ring_and_completes_its_hook():
     host = FakeHost()
     host.values[TARGET_STATE_PATH] = "Terminated"
     assert host.poll_and_close() == [
+        "publish at-risk",
         "stop: its Auto Scaling group is terminating this instance",
         "depart",
         "CompleteLifecycleAction stead-terminating",
@@ -133,7 +140,8 @@ def test_a_spot_instance_that_is_only_stopped_stays_a_member():
     host = FakeHost()
     host.values[SPOT_ACTION_PATH] = '{"action": "stop", "time": "2026-01-01T00:00:00Z"}'
     assert host.poll_and_close() == [
-        "stop: EC2 will interrupt this Spot Instance at 2026-01-01T00:00:00Z: stop"
+        "publish ",
+        "stop: EC2 will interrupt this Spot Instance at 2026-01-01T00:00:00Z: stop",
     ]
 
 
@@ -166,9 +174,9 @@ def test_services_that_are_still_being_loaded_are_not_ready(tmp_path):
 def test_host_shuts_down_despite_a_missing_permission(refused):
     host = FakeHost(refused=refused)
     host.values[TARGET_STATE_PATH] = "Terminated"
-    assert host.poll_and_close()[1:] == ["depart"]
+    assert host.poll_and_close()[2:] == ["depart"]
     assert (
-        "cannot notify the Auto Scaling group that this host has stopped" in host.journal_lines[0]
+        "cannot notify the Auto Scaling group that this host has stopped" in host.journal_lines[-1]
     )
 
 
@@ -201,4 +209,4 @@ def test_malformed_recommendation_does_not_hide_a_termination_notice():
     host.values |= {REBALANCE_PATH: "<html>", TARGET_STATE_PATH: "Terminated"}
     with pytest.raises(FormatError):
         host.poll_and_close()
-    assert host.actions == ["stop: its Auto Scaling group is terminating this instance"]
+    assert host.actions[-1] == "stop: its Auto Scaling group is terminating this instance"

@@ -1,0 +1,88 @@
+"""Read from the ring what a change of an electorate depends on, and write the new electorate."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from typing import TYPE_CHECKING
+
+from supervisor.cluster.lease.core import documents
+from supervisor.cluster.lease.core.elector_replacement import choose_next_electors
+from supervisor.cluster.lease.core.lease import Electorate, next_lease_s
+from supervisor.gossip.engine.core.record_exchange import has_left
+from supervisor.gossip.messages import MemberId
+from supervisor.gossip.presets import PRESETS
+from supervisor.gossip.record_types import departed_key
+from supervisor.model.groups.at_risk import is_leaving, read_risk_reason
+from supervisor.model.spec.spec import ServiceGroup
+
+if TYPE_CHECKING:
+    from supervisor.cluster.lease.driver import Leases
+    from supervisor.service.host import HostResources
+
+
+def read_version(host: HostResources, group: ServiceGroup) -> int:
+    """Return the version of a group's electorate document, or 0 if there is none."""
+    record = host.records.get(documents.electorate_key(group))
+    return record.version.major if record is not None else 0
+
+
+async def write_electorate(
+    leases: Leases,
+    group: ServiceGroup,
+    members: Sequence[MemberId],
+    *,
+    size: int = 0,
+    first_token: int = 0,
+    is_requested: bool = False,
+) -> None:
+    """Replace the electorate that this host knows now. Its lease duration and first token stay."""
+    host, previous = leases.host, leases.electorate(group)
+    body = documents.encode_electorate(
+        tuple(members),
+        next_lease_s(previous, PRESETS[host.settings.ring.preset].lease_s),
+        size=size,
+        first_token=max(first_token, previous.first_token if previous is not None else 0),
+    )
+    key, version = documents.electorate_key(group), read_version(host, group)
+    await host.ring.put(key, body, expect=version, requested=is_requested)
+
+
+def explain_absence(host: HostResources, member: MemberId) -> str:
+    """Return why a host is no longer a member of the ring, or an empty string if it is one."""
+    if member.hex() == host.sys.member_id:
+        return ""
+    if (ring_member := host.ring.members.get(member)) is None:
+        return "the host is no longer known to the ring"
+    if has_left(host.records.get(departed_key(member)), ring_member.generation):
+        return "the host has left the ring"
+    return ""
+
+
+def explain_departure(host: HostResources, member: MemberId) -> str:
+    """Return why the leader replaces an elector, or an empty string if it does not."""
+    return explain_absence(host, member) or read_risk_reason(host.records, member)
+
+
+def is_lost(host: HostResources, member: MemberId) -> bool:
+    """Return whether a host has left the ring, or is certain to."""
+    return bool(explain_absence(host, member)) or is_leaving(host.records, member)
+
+
+def find_next_electors(
+    leases: Leases, group: ServiceGroup, electorate: Electorate, leader: MemberId
+) -> tuple[MemberId, ...] | None:
+    """Return the electors after the leader's next change, or None if it has none to make."""
+    host = leases.host
+    leaving = [member for member in electorate.members if explain_departure(host, member)]
+    if not leaving and len(electorate.members) >= electorate.full_size:
+        return None
+    zones = {
+        bytes.fromhex(peer.sys.member_id): peer.sys.zone for peer in leases.census.members(group)
+    }
+    eligible = [
+        peer for peer in leases.eligible_members(group) if not read_risk_reason(host.records, peer)
+    ]
+    lost = [member for member in leaving if is_lost(host, member)]
+    return choose_next_electors(
+        electorate, leader, leaving=leaving, eligible=eligible, zones=zones, lost=lost
+    )

@@ -1,0 +1,75 @@
+"""Hold this host's state as an elector of one group, and keep its promise on disk."""
+
+from __future__ import annotations
+
+from pathlib import Path
+from random import Random
+from typing import Final
+
+from steadlib.errors import InputError, SteadError
+from steadlib.files import make_dirs, read_optional, write_atomic
+from steadlib.wire import decode, encode
+from supervisor.base import clock
+from supervisor.cluster.lease.core.lease import Electorate, Lease, Snapshot
+from supervisor.gossip.messages import MemberId
+from supervisor.model.spec.spec import ServiceGroup
+
+PROMISE_MAX: Final = 64  # The maximum size of a promise file in bytes. It holds one number.
+
+
+class LocalElector:
+    """The lease state for a group in which this host is an elector."""
+
+    def __init__(
+        self, directory: Path, group: ServiceGroup, me: MemberId, electorate: Electorate
+    ) -> None:
+        self.group = group
+        self.path = directory / str(group)
+        self.voting_error = ""  # The reason why this host cannot vote, if any.
+        self.abstains = False
+        saved = self._read_promise()
+        self.lease = Lease(
+            me,
+            electorate,
+            promised=saved or 0,
+            now=clock.now(),
+            rng=Random(me),  # noqa: S311  It is used only for jitter.
+            fresh=saved is None,
+        )
+        self.published: Snapshot | None = None
+        self.held_token: int | None = None  # The token of the lease that this host holds.
+
+    def _read_promise(self) -> int | None:
+        """Return the last promised round, or None if this host has never voted.
+
+        If the file is corrupt, the host abstains from all further votes.
+        """
+        try:
+            data = read_optional(self.path, limit=PROMISE_MAX)
+            if data is None:
+                return None
+            value = decode(data, thing=str(self.path))
+        except InputError:
+            value = None
+        if type(value) is not int or value < 0:
+            self.voting_error = (
+                f"cannot read {self.path}, so this host no longer votes; next: "
+                "replace this host with stead lease electorate"
+            )
+            self.abstains = True
+            return 0
+        return value
+
+    def save_promise(self) -> bool:
+        """Write the promise to disk and return whether the snapshot may be published."""
+        promised = self.lease.state.promised
+        if self.published is not None and self.published.promised == promised:
+            return True
+        try:
+            make_dirs(self.path.parent, mode=0o700)
+            write_atomic(self.path, encode(promised), mode=0o600)
+        except (SteadError, OSError) as error:
+            self.voting_error = f"this host cannot vote: {error}"
+            return False
+        self.voting_error = ""
+        return True

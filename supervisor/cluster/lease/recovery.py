@@ -1,0 +1,102 @@
+"""Give a group whose majority of electors is lost a new electorate (see core/recovery.py)."""
+
+from __future__ import annotations
+
+from typing import TYPE_CHECKING
+
+from msgspec import Struct
+
+from steadlib.listing import summarize_names
+from supervisor.base import clock
+from supervisor.cluster.lease.core import documents, recovery
+from supervisor.cluster.lease.core.lease import Electorate
+from supervisor.cluster.lease.electorate_changes import write_electorate
+from supervisor.gossip.engine.core.record_exchange import is_terminated
+from supervisor.gossip.messages import MemberId
+from supervisor.model.groups.at_risk import is_leaving
+from supervisor.model.groups.fact_view import read_host_fact
+from supervisor.model.spec.spec import ServiceGroup
+from supervisor.model.timeline.core.entry import EntryCode, EntryKind
+
+if TYPE_CHECKING:
+    from supervisor.cluster.lease.driver import Leases
+
+
+class RecoveryPlan(Struct, frozen=True, kw_only=True):
+    """`safe_at` is the monotonic time by which a lease from the lost electors has expired."""
+
+    electorate: Electorate
+    lost: tuple[MemberId, ...]
+    electors: tuple[MemberId, ...]  # Empty if no reachable host has the service.
+    safe_at: float
+
+
+def list_group_hosts(leases: Leases, group: ServiceGroup) -> list[MemberId]:
+    """Return the hosts that have a group's service loaded, those that serve it first."""
+    census = leases.census
+    members = (*census.members(group), *census.inactive.get(str(group), ()))
+    ordered = sorted(members, key=lambda item: (not item.serving, item.awaits_data))
+    return [bytes.fromhex(member.sys.member_id) for member in ordered if not member.is_removed]
+
+
+def plan_recovery(leases: Leases, group: ServiceGroup) -> RecoveryPlan | None:
+    """Return the plan, or None unless most of the group's electors are known to be down."""
+    host, electorate = leases.host, leases.electorate(group)
+    if electorate is None or leases.has_quorum(group):
+        return None
+    reachable = leases.get_live_members()
+    lost = tuple(member for member in electorate.members if member not in reachable)
+    members = [member for member in list_group_hosts(leases, group) if member in reachable]
+    members.sort(key=lambda member: is_leaving(host.records, member))
+    known = filter(None, map(host.ring.members.get, lost))
+    lost_at = max((member.health_changed_at for member in known), default=0.0)
+    return RecoveryPlan(
+        electorate=electorate,
+        lost=lost,
+        electors=recovery.choose_electors(electorate, reachable, members) if members else (),
+        safe_at=lost_at + electorate.acceptor_duration_s,
+    )
+
+
+def is_automatic_writer(leases: Leases, group: ServiceGroup, plan: RecoveryPlan) -> bool:
+    host = leases.host
+    hosts = list_group_hosts(leases, group)
+    known = filter(None, map(host.ring.members.get, (*plan.lost, *hosts)))
+    writer = recovery.find_automatic_writer(
+        plan.electorate,
+        hosts,
+        terminated={member.id for member in known if is_terminated(host.records, member)},
+        reachable=host.ring.get_responsive_member_ids() | {leases.own_member_id},
+    )
+    return writer == leases.own_member_id
+
+
+async def recover(
+    leases: Leases, group: ServiceGroup, plan: RecoveryPlan, *, is_requested: bool
+) -> None:
+    host, rounds = leases.host, [plan.electorate.first_token]
+    for member in (*plan.electorate.members, *plan.electors):
+        fact = read_host_fact(host.records, member, documents.fact_name(group))
+        if (vote := documents.read_snapshot(fact)) is not None:
+            rounds += [vote.promised, vote.round]
+    await write_electorate(
+        leases,
+        group,
+        plan.electors,
+        size=plan.electorate.full_size,
+        first_token=recovery.choose_first_token(rounds, clock.wall()),
+        is_requested=is_requested,
+    )
+    lost, electors = (
+        summarize_names([leases.get_member_name(member) for member in members])
+        for members in (plan.lost, plan.electors)
+    )
+    source = "an operator has confirmed" if is_requested else "the cloud has terminated them"
+    text = f"has made {electors} the electors, because {lost} are lost: {source}"
+    host.journal.write(
+        "lease", group.service, f"this host {text}", level="warning", group=str(group)
+    )
+    host.local_timeline.record(
+        clock.wall(), EntryKind.LEADER, text, group=str(group), code=EntryCode.PROBLEM
+    )
+    host.changed.notify_all()
