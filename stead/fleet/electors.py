@@ -22,10 +22,10 @@ from typing import Final
 from msgspec import Struct
 
 from stead.fleet.fleet_file import FleetFile
-from stead.fleet.placement import list_pinned
+from stead.fleet.placement import list_pinned, place_services
 from stead.fleet.ring import RingState
 from stead.fleet.steps import Step
-from steadlib.errors import LimitError
+from steadlib.errors import ConflictError, LimitError
 from steadlib.limits import LEASE_ELECTORS_MAX
 from supervisor.features.fleet.core.declaration import Declaration, DeclaredElectors
 from supervisor.features.fleet.core.electors import differs
@@ -57,6 +57,8 @@ def plan_electors(fleet: FleetFile, declaration: Declaration, state: RingState) 
     for name, service in sorted(fleet.services.items()):
         group = str(service.spec.service_group)
         previous = state.fleet.declaration.electors.get(group)
+        if service.spec.topology is not Topology.LEADER:
+            require_leader_to_stay(name, group, declaration, state)
         if not service.electors:
             if previous is not None:
                 reason = "the file no longer declares them, so they stay as they are"
@@ -66,6 +68,11 @@ def plan_electors(fleet: FleetFile, declaration: Declaration, state: RingState) 
             continue
         choice = choose_electors(fleet, name, declaration, state)
         plan.notes.extend(choice.notes)
+        if lacks_majority(group, state) and not is_electorate_unused(group, state):
+            plan.notes.append(
+                f"{group} cannot elect a leader, because most of its electors are unreachable; "
+                f"next: if they are lost, run stead lease recover {group}"
+            )
         if not choice.members:
             if previous is not None:
                 plan.electors[group] = previous
@@ -75,11 +82,41 @@ def plan_electors(fleet: FleetFile, declaration: Declaration, state: RingState) 
             members=tuple(sorted(choice.members)),
             are_instances=choice.are_instances,
             base_version=state.get_group(group).electorate_version,
+            is_base_unused=is_electorate_unused(group, state),
         )
         plan.electors[group] = declared
         if step := plan_change(group, previous, declared, state):
             plan.steps.append(step)
     return plan
+
+
+def lacks_majority(group: str, state: RingState) -> bool:
+    electors = state.get_group(group).electors
+    return bool(electors) and 2 * sum(map(state.is_reachable, electors)) <= len(electors)
+
+
+def is_electorate_unused(group: str, state: RingState) -> bool:
+    """Return whether a group has kept an electorate from the time when it had a leader."""
+    running = state.fleet.declaration.find_service(group)
+    if running is None or state.fleet.open_changes or not state.get_group(group).electors:
+        return False
+    return running.parse().topology is not Topology.LEADER
+
+
+def require_leader_to_stay(name: str, group: str, new: Declaration, state: RingState) -> None:
+    """Refuse to end replication and to remove the leader at once, which leaves only standbys."""
+    facts, running = state.get_group(group), state.fleet.declaration.find_service(group)
+    has_data = any(item.service == name and item.has_data for item in state.fleet.data)
+    if running is None or running.parse().topology is not Topology.LEADER or not has_data:
+        return
+    hosts = place_services(new, state)[name]
+    if facts.leader and facts.leader not in hosts and not hosts.isdisjoint(facts.members):
+        (leader,) = state.name_members([facts.leader])
+        raise ConflictError(
+            f"service {name}",
+            f"would lose its leader on {leader} and its topology at once",
+            next="apply the change of its hosts first, and then that of its topology",
+        )
 
 
 def plan_change(
@@ -140,7 +177,7 @@ def choose_electors(
 def choose_among_instances(group: str, instances: set[str], state: RingState) -> Choice:
     current = set(state.get_group(group).electors)
     wanted = choose_instances(current, instances, state)
-    if reason := explain_delay(current, wanted, state):
+    if reason := explain_delay(group, current, wanted, state):
         return Choice(notes=(f"the electors of {group} are not set, because {reason}",))
     notes = []
     if set(filter(state.is_reachable, wanted)) - instances:
@@ -167,11 +204,11 @@ def choose_instances(current: set[str], instances: set[str], state: RingState) -
     return set(ranked if len(ranked) % 2 else ranked[:-1])
 
 
-def explain_delay(current: set[str], wanted: set[str], state: RingState) -> str:
+def explain_delay(group: str, current: set[str], wanted: set[str], state: RingState) -> str:
     """Return why instances cannot become the electors now, or an empty string."""
     if not wanted:
         return "no instance of its roles is running; apply the file again when they are"
-    if current and 2 * sum(map(state.is_reachable, current)) <= len(current):
+    if lacks_majority(group, state):
         return "no majority of the present ones is reachable"
     # The two sides of a partition would each choose their own first electorate.
     if not current and (reason := state.facts.missing_hosts_reason):

@@ -162,12 +162,6 @@ def warn_about_changed_hosts(fleet: FleetFile, new: Declaration, state: RingStat
         if not status.has_data or not hosts or hosts == old_hosts[name]:
             continue
         service = fleet.services[name]
-        electors = state.get_group(service.spec.service_group).electors
-        if electors and not any(map(state.is_reachable, electors)):
-            yield (
-                f"{name} cannot elect a leader, because none of its electors is reachable; next: "
-                "if they are lost, give it another group, which restores its backup"
-            )
         is_replicated = service.spec.topology is Topology.LEADER
         if is_replicated or service.data.is_disposable or hosts.isdisjoint(status.holders):
             continue

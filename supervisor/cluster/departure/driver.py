@@ -56,6 +56,7 @@ class Departure:
         self._began_at = clock.now()
         self._peers: dict[ServiceGroup, set[str]] = {}
         self._shrunk_at: dict[ServiceGroup, float] = {}
+        self._served_at: dict[ServiceGroup, float] = {}
         self._reserved: set[ServiceGroup] = set()
 
     @property
@@ -126,8 +127,10 @@ class Departure:
         if not peers >= self._peers.get(group, set()):
             self._shrunk_at[group] = clock.now()
         self._peers[group] = peers
+        if any(member.serving for member in members):
+            self._served_at[group] = clock.now()
         standing = Standing(
-            is_serving=any(member.serving for member in members),
+            is_serving=clock.now() < self._served_at.get(group, self._began_at) + rules.OUTAGE_S,
             has_staying_member=any(not is_lost(host, bytes.fromhex(peer)) for peer in peers),
             is_replicated=service is not None and is_replica(service),
             expects_replica=self.expects_replica,

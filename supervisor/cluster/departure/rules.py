@@ -45,12 +45,13 @@ GIVE_UP_BEFORE_S: Final = {
 # The time in which replicas notice that a member has gone, and hosts that were told to leave
 # together learn of each other. A successor would otherwise wait for the member that has gone.
 SETTLE_S: Final = 10.0
+OUTAGE_S: Final = 60.0  # An election and the restarts that follow it take less time.
 
 
 class Standing(Struct, frozen=True, kw_only=True):
     """The place of the leaving host in one group."""
 
-    is_serving: bool = True  # Whether any member serves.
+    is_serving: bool = True  # False once no member has served for OUTAGE_S.
     has_staying_member: bool = True
     is_replicated: bool = False  # Whether this host has a replica, of a leader or in a cluster.
     expects_replica: bool = False  # Whether a new member is on its way.

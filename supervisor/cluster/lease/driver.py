@@ -90,6 +90,7 @@ class Leases(HostPart):
         # The leases that this host keeps although it is at risk of termination.
         self._kept_at_risk: set[ServiceGroup] = set()
         self._is_paused = False
+        self._started_at = clock.now()
         self._enforcement = Enforcement(host, self.local_electors)
         self._error_boundary = LoopErrorBoundary(host, "leader election")
 
@@ -131,6 +132,11 @@ class Leases(HostPart):
 
     def electorate(self, group: ServiceGroup) -> Electorate | None:
         return documents.read_electorate(self.host.records.get(documents.electorate_key(group)))
+
+    def get_renewal(self, group: ServiceGroup) -> float | None:
+        """Return a value that changes with each renewal of a group's lease, or None without one."""
+        view = self._leader_views.get(group)
+        return view.expires_at if view is not None and self.leader(group) else None
 
     def get_recovery_term(self, group: ServiceGroup) -> int:
         """Return the first token since the group has last recovered its majority, or 0."""
@@ -289,9 +295,7 @@ class Leases(HostPart):
         host, now = self.host, clock.now()
         for name, paused in paused_leases.take(host.root.sup, host.holder.identity, now).items():
             group = ServiceGroup.parse(name)
-            elector = LocalElector(
-                host.settings.leases_dir, group, self.own_member_id, paused.electorate
-            )
+            elector = self._create_elector(group, paused.electorate)
             if elector.lease.state.promised == paused.state.promised:
                 elector.lease.resume(paused)
                 elector.published = paused.state
@@ -369,6 +373,10 @@ class Leases(HostPart):
                 groups.append(group)
         return groups
 
+    def _create_elector(self, group: ServiceGroup, electorate: Electorate) -> LocalElector:
+        directory = self.host.settings.leases_dir
+        return LocalElector(directory, group, self.own_member_id, electorate, self._started_at)
+
     def _update_lease(self, group: ServiceGroup) -> bool:
         """Update one lease and return whether a round is in progress."""
         electorate = self.electorate(group)
@@ -377,9 +385,7 @@ class Leases(HostPart):
             return False
         elector = self.local_electors.get(group)
         if elector is None:
-            elector = self.local_electors[group] = LocalElector(
-                self.host.settings.leases_dir, group, self.own_member_id, electorate
-            )
+            elector = self.local_electors[group] = self._create_elector(group, electorate)
         if elector.abstains:
             return False
         elector.lease.adopt_electorate(electorate, now)

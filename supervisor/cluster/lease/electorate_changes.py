@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Sequence
 from typing import TYPE_CHECKING
 
+from supervisor.base import clock
 from supervisor.cluster.lease.core import documents
 from supervisor.cluster.lease.core.elector_replacement import choose_next_electors
 from supervisor.cluster.lease.core.lease import Electorate, next_lease_s
@@ -66,6 +67,17 @@ def explain_departure(host: HostResources, member: MemberId) -> str:
 def is_lost(host: HostResources, member: MemberId) -> bool:
     """Return whether a host has left the ring, or is certain to."""
     return bool(explain_absence(host, member)) or is_leaving(host.records, member)
+
+
+def may_abstain(host: HostResources, member: MemberId, electorate: Electorate) -> bool:
+    """Return whether a host has returned so recently that it may not vote yet.
+
+    Adding it would raise the majority, and could cost the leader its lease.
+    """
+    known = host.ring.members.get(member)
+    if known is None or known is host.ring.members.me:
+        return False
+    return clock.now() < known.health_changed_at + electorate.acceptor_duration_s
 
 
 def find_next_electors(

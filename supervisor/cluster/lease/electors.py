@@ -23,9 +23,15 @@ from supervisor.cluster.lease.core.lease import find_lagging_electors
 from supervisor.cluster.lease.electorate_changes import (
     explain_departure,
     find_next_electors,
+    may_abstain,
     write_electorate,
 )
-from supervisor.cluster.lease.recovery import is_automatic_writer, plan_recovery, recover
+from supervisor.cluster.lease.recovery import (
+    is_automatic_writer,
+    measure_wait_s,
+    plan_recovery,
+    recover,
+)
 from supervisor.gossip.messages import MemberId
 from supervisor.model.spec.spec import ServiceGroup
 from supervisor.service.error_isolation import LoopErrorBoundary
@@ -90,6 +96,9 @@ class Electors(HostPart):
         members = find_next_electors(leases, group, electorate, leases.own_member_id)
         if members is None or leases.token(group) != token:
             return
+        added = set(members).difference(electorate.members)
+        if any(may_abstain(leases.host, member, electorate) for member in added):
+            return
         if find_lagging_electors(electorate, leases.snapshots(electorate, group)):
             return  # The previous change has not been adopted yet.
         message = self._describe_change(electorate.members, members)
@@ -116,7 +125,7 @@ class Electors(HostPart):
         if leases.leader(group) is not None or ring.departure_reason or self._host.shutdown_reason:
             return
         plan = plan_recovery(leases, group)
-        if plan is None or clock.now() < plan.safe_at:
+        if plan is None or measure_wait_s(leases, plan):
             return
         if not is_automatic_writer(leases, group, plan) or clock.now() < self._next_query_at:
             return

@@ -18,10 +18,18 @@ PROMISE_MAX: Final = 64  # The maximum size of a promise file in bytes. It holds
 
 
 class LocalElector:
-    """The lease state for a group in which this host is an elector."""
+    """The lease state for a group in which this host is an elector.
+
+    `started_at` is the start of this supervisor, since which the host has forgotten no vote.
+    """
 
     def __init__(
-        self, directory: Path, group: ServiceGroup, me: MemberId, electorate: Electorate
+        self,
+        directory: Path,
+        group: ServiceGroup,
+        me: MemberId,
+        electorate: Electorate,
+        started_at: float,
     ) -> None:
         self.group = group
         self.path = directory / str(group)
@@ -32,7 +40,7 @@ class LocalElector:
             me,
             electorate,
             promised=saved or 0,
-            now=clock.now(),
+            now=clock.now() if saved is None else started_at,
             rng=Random(me),  # noqa: S311  It is used only for jitter.
             fresh=saved is None,
         )

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from math import inf
 from typing import TYPE_CHECKING
 
 from msgspec import Struct
@@ -12,7 +13,7 @@ from supervisor.cluster.lease.core import documents, recovery
 from supervisor.cluster.lease.core.lease import Electorate
 from supervisor.cluster.lease.electorate_changes import write_electorate
 from supervisor.gossip.engine.core.record_exchange import is_terminated
-from supervisor.gossip.messages import MemberId
+from supervisor.gossip.messages import MemberHealth, MemberId
 from supervisor.model.groups.at_risk import is_leaving
 from supervisor.model.groups.fact_view import read_host_fact
 from supervisor.model.spec.spec import ServiceGroup
@@ -23,12 +24,9 @@ if TYPE_CHECKING:
 
 
 class RecoveryPlan(Struct, frozen=True, kw_only=True):
-    """`safe_at` is the monotonic time by which a lease from the lost electors has expired."""
-
     electorate: Electorate
     lost: tuple[MemberId, ...]
     electors: tuple[MemberId, ...]  # Empty if no reachable host has the service.
-    safe_at: float
 
 
 def list_group_hosts(leases: Leases, group: ServiceGroup) -> list[MemberId]:
@@ -40,22 +38,29 @@ def list_group_hosts(leases: Leases, group: ServiceGroup) -> list[MemberId]:
 
 
 def plan_recovery(leases: Leases, group: ServiceGroup) -> RecoveryPlan | None:
-    """Return the plan, or None unless most of the group's electors are known to be down."""
+    """Return the plan, or None unless most of the group's electors do not respond."""
     host, electorate = leases.host, leases.electorate(group)
-    if electorate is None or leases.has_quorum(group):
+    if electorate is None or not (lost := tuple(leases.missing_electors(electorate))):
         return None
-    reachable = leases.get_live_members()
-    lost = tuple(member for member in electorate.members if member not in reachable)
+    reachable = host.ring.get_responsive_member_ids()
     members = [member for member in list_group_hosts(leases, group) if member in reachable]
     members.sort(key=lambda member: is_leaving(host.records, member))
-    known = filter(None, map(host.ring.members.get, lost))
-    lost_at = max((member.health_changed_at for member in known), default=0.0)
     return RecoveryPlan(
         electorate=electorate,
         lost=lost,
         electors=recovery.choose_electors(electorate, reachable, members) if members else (),
-        safe_at=lost_at + electorate.acceptor_duration_s,
     )
+
+
+def measure_wait_s(leases: Leases, plan: RecoveryPlan) -> float:
+    """Return the time until any lease that the lost electors have granted has expired."""
+    known = filter(None, map(leases.host.ring.members.get, plan.lost))
+    times = (
+        clock.now() if member.health is MemberHealth.ALIVE else member.health_changed_at
+        for member in known  # A host that hears nobody is slow to suspect the others.
+    )
+    lost_at = max(times, default=-inf)
+    return max(0.0, lost_at + plan.electorate.acceptor_duration_s - clock.now())
 
 
 def is_automatic_writer(leases: Leases, group: ServiceGroup, plan: RecoveryPlan) -> bool:
@@ -66,7 +71,7 @@ def is_automatic_writer(leases: Leases, group: ServiceGroup, plan: RecoveryPlan)
         plan.electorate,
         hosts,
         terminated={member.id for member in known if is_terminated(host.records, member)},
-        reachable=host.ring.get_responsive_member_ids() | {leases.own_member_id},
+        reachable=host.ring.get_responsive_member_ids(),
     )
     return writer == leases.own_member_id
 

@@ -23,7 +23,12 @@ from supervisor.base.condition import sleep_until_tick
 from supervisor.base.part import HostPart
 from supervisor.cluster.lease.core import documents
 from supervisor.cluster.lease.core.lease import find_lagging_electors
-from supervisor.cluster.lease.electorate_changes import explain_departure, write_electorate
+from supervisor.cluster.lease.core.recovery import choose_first_token
+from supervisor.cluster.lease.electorate_changes import (
+    explain_departure,
+    read_version,
+    write_electorate,
+)
 from supervisor.features.fleet.core import electors
 from supervisor.features.fleet.core.declaration import DeclaredElectors
 from supervisor.features.fleet.core.document import Document, read_document
@@ -113,8 +118,9 @@ class FleetElectors(HostPart):
         if previous is None and declared.are_instances and host.ring.missing_instances_reason:
             return  # The instances that this ring lacks may be the other side of a partition.
         members = [bytes.fromhex(member) for member in sorted(write.members)]
+        first_token = choose_first_token((), clock.wall()) if write.is_fresh_start else 0
         try:
-            await write_electorate(host.leases, group, members)
+            await write_electorate(host.leases, group, members, first_token=first_token)
         except (SteadError, OSError) as error:
             message = f"cannot change the electors: {error}"
             if message == self._last_messages.get(str(group)):
@@ -144,6 +150,7 @@ def read_electorate(host: Host, group: ServiceGroup, declared: DeclaredElectors)
     leader = host.leases.leader(group)
     return ElectorateState(
         members=members,
+        version=read_version(host, group),
         manual_version=last_manual_version,
         # An electorate is adopted once a majority of its members votes under this version of it.
         is_adopted=not find_lagging_electors(electorate, host.leases.snapshots(electorate, group)),

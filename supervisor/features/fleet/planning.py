@@ -101,6 +101,7 @@ def inspect_group(view: FleetView, group: ServiceGroup) -> GroupFacts:
         serving=list_settled(host, group),
         electors=[member.hex() for member in electorate.members] if electorate else [],
         electorate_version=read_version(host, group) if electorate else 0,
+        leader=leader[0] if (leader := host.leases.leader(group)) else "",
         secrets=inspect_secrets(host, group),
         excluded=list_excluded(host, str(group)),
         rules=rules_text,

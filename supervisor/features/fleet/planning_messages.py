@@ -34,6 +34,7 @@ class GroupFacts(Struct, kw_only=True):
     serving: list[str] = []
     electors: list[str] = []
     electorate_version: int = 0
+    leader: str = ""
     secrets: dict[str, SecretFacts] = {}
     excluded: list[str] = []  # The removed readers.
     rules: str = ""  # The reader rules, and the ID of the member that wrote them.

@@ -51,7 +51,7 @@ class Rebooter(SymptomSource):
         self._host, self._memory = host, memory
         self._queued: RebootReport | None = None
         self._queued_at = self._unhealthy_at = clock.now()
-        self._departure = Departure(host.leases, Absence.REBOOT, "the host reboots for patches")
+        self._departure: Departure | None = None
         self._awaited: dict[str, AwaitedHost] = {}  # The ring forgets a stopped host after an hour.
         self._wait_reason = self._problem = ""
 
@@ -78,7 +78,7 @@ class Rebooter(SymptomSource):
             await self._watch_own_reboot()
         elif start is None or not self._is_due(view.declaration, start):
             self._queued = None
-            self._departure.cancel()
+            self._cancel_departure()
         elif reason := await self._find_wait_reason(view):
             self._log(f"the host needs a reboot, and waits: {reason}")
         else:
@@ -126,9 +126,15 @@ class Rebooter(SymptomSource):
         if not reason and system.blocks_shutdown(await run_command(system.READ_INHIBITORS)):
             reason = "a program blocks it, such as a package upgrade"
         if reason:
-            self._departure.cancel()
+            self._cancel_departure()
             return reason
+        self._departure = self._departure or Departure(host.leases, Absence.REBOOT)
         return str(self._departure.advance() or "")
+
+    def _cancel_departure(self) -> None:
+        if self._departure is not None:
+            self._departure.cancel()
+            self._departure = None
 
     def _describe_running_job(self) -> str:
         for service in self._host.services.values():
@@ -205,7 +211,7 @@ class Rebooter(SymptomSource):
         self._problem = f"the host needs a reboot, but {REBOOT_COMMAND} {cause}"
         self._log(self._problem)
         self._memory.save(rebooted_from="")
-        self._departure.cancel()
+        self._cancel_departure()
 
     async def _watch_own_reboot(self) -> None:
         memory, host = self._memory.current, self._host

@@ -6,6 +6,7 @@ import pytest
 from msgspec.structs import replace
 
 from stead.fleet.ring import Ring
+from steadlib.errors import ConflictError
 from supervisor.features.fleet.messages import PublishFleet
 from supervisor.model.spec.spec import ServiceGroup
 from tests.support.sim.fleet import declarations
@@ -175,3 +176,51 @@ def test_a_declaration_of_an_older_release_needs_no_step(fleet):
     revision = declarations.apply(h1, stored)
     result = json.loads(apply(fleet, text, "--json").stdout)
     assert (result["steps"], result["revision"]) == ([], revision)
+
+
+def without_leader(text):
+    return text.partition('\ntopology = "leader"')[0]
+
+
+def test_an_electorate_that_was_lost_while_it_was_unused_is_replaced(fleet, hosts):
+    new, lost = hosts[:2]
+    apply(fleet, build_file([lost]), "--yes")
+    token = lost.internals.leases.token(GROUP)
+    apply(fleet, without_leader(build_file([lost])), "--yes")
+    lost.power_off()
+    fleet.hosts.remove(lost)
+    fleet.wait(60)
+    apply(fleet, without_leader(build_file([new])), "--yes")
+
+    apply(fleet, build_file([new]), "--yes")
+
+    assert new.internals.leases.token(GROUP) > token
+
+
+def test_replication_does_not_end_together_with_the_leaders_role(fleet, hosts):
+    apply(fleet, build_file(hosts[:3]), "--yes")
+    for host in hosts[:3]:
+        (host.root.service("db") / "data/rows").touch()
+    fleet.wait(30)
+    follower = next(host for host in hosts[:3] if host is not find_leader(hosts))
+
+    refuse(fleet, without_leader(build_file([follower])), ConflictError.exit_code, "--yes")
+
+    apply(fleet, build_file([follower]), "--yes")
+    apply(fleet, without_leader(build_file([follower])), "--yes")
+
+
+def test_a_lost_majority_is_recovered_and_then_replaced_in_the_file(fleet, hosts):
+    survivor, *lost = hosts[:3]
+    new = [hosts[3], add_host(fleet)]
+    apply(fleet, build_file(hosts[:3]), "--yes")
+    for host in lost:
+        host.power_off()
+        fleet.hosts.remove(host)
+    fleet.wait(60)
+
+    run(survivor, "lease", "recover", str(GROUP), "--yes")
+    assert find_leader([survivor])
+    apply(fleet, build_file([survivor, *new]), "--yes")
+
+    assert list_electors(survivor) == sorted(host.name for host in (survivor, *new))

@@ -30,7 +30,8 @@ def start(fleet, settings=WINDOW, *, has_single_instance=False):
     if has_single_instance:
         hosts["h1"].append("db")
         services["db"] = {"ident": "t/db", "roles": ["db"]}
-    text = dumps({"fleet": {"name": "fleet", **settings}, "hosts": hosts, "service": services})
+    file = {"fleet": {"name": "fleet", **settings}, "hosts": hosts, "service": services}
+    text = dumps(file | {"config": {"web.default": {"port": 8081}}})
     apply(fleet, text, "--yes")
     for host in fleet.hosts:
         host.needs_reboot = True

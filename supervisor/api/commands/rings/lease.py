@@ -33,7 +33,7 @@ from supervisor.cluster.lease.core.lease import (
     find_lagging_electors,
 )
 from supervisor.cluster.lease.electorate_changes import write_electorate
-from supervisor.cluster.lease.recovery import plan_recovery, recover
+from supervisor.cluster.lease.recovery import RecoveryPlan, measure_wait_s, plan_recovery, recover
 from supervisor.gossip.messages import MemberId
 from supervisor.model.groups.at_risk import read_risk_reason
 from supervisor.model.messages.lease import (
@@ -54,7 +54,6 @@ from supervisor.ring.lookup import find_member
 from supervisor.ring.write_retry import retry_on_stale_write
 
 NO_TOKEN = 0  # Lower than the token of any leader.
-SUSPICION_S = 30.0  # The ring gives up on a silent host within this time.
 
 
 @handler()
@@ -187,9 +186,7 @@ async def recover_election(
     group, leases = resolve_group(host, request.group), host.leases
     if leases.electorate(group) is None:
         raise NotFoundError(f"electorate of {group}", leases.explain_no_leader(group))
-    if leases.has_quorum(group):  # The hosts that have just failed are only suspected.
-        await host.changed.wait_until(lambda: not is_quorum_in_doubt(host, group), SUSPICION_S)
-    if (plan := plan_recovery(leases, group)) is None:
+    if (plan := await await_recovery_plan(host, group)) is None:
         return RecoveredElection(lost=[], electors=[], election=describe_election(host, group))
     if not plan.electors:
         advice = "load the service on a host, or give its role to one, and run the command again"
@@ -202,7 +199,7 @@ async def recover_election(
         return RecoveredElection(
             lost=lost, electors=electors, election=describe_election(host, group)
         )
-    if (remaining_s := plan.safe_at - clock.now()) > 0:
+    if remaining_s := measure_wait_s(leases, plan):
         say(f"waiting {remaining_s:.0f} s until the last lease has expired")
         await asyncio.sleep(remaining_s)
     if request.lost != lost or plan_recovery(leases, group) != plan:
@@ -211,14 +208,26 @@ async def recover_election(
     await recover(leases, group, plan, is_requested=True)
     if leases.orders(group).pinned in plan.lost:
         await store_orders(host, group, LeaseOrders())
-    election = await wait_for_new_leader(host, group, NO_TOKEN, request.wait_s, say)
+    last_token = leases.get_recovery_term(group) - 1
+    election = await wait_for_new_leader(host, group, last_token, request.wait_s, say)
     return RecoveredElection(lost=lost, electors=electors, election=election)
 
 
-def is_quorum_in_doubt(host: Host, group: ServiceGroup) -> bool:
-    electorate = host.leases.electorate(group)
-    is_missed = electorate is not None and bool(host.leases.missing_electors(electorate))
-    return is_missed and host.leases.has_quorum(group)
+async def await_recovery_plan(host: Host, group: ServiceGroup) -> RecoveryPlan | None:
+    """Return the plan, or None once a majority has renewed the lease.
+
+    Hosts that have just failed still count as reachable, so only a renewal proves a quorum.
+    """
+    leases, renewal = host.leases, host.leases.get_renewal(group)
+
+    def is_decided() -> bool:
+        is_renewed = leases.get_renewal(group) not in (None, renewal)
+        return is_renewed or plan_recovery(leases, group) is not None
+
+    if not await host.changed.wait_until(is_decided, 2 * get_lease_duration_s(host, group)):
+        cause = f"reaches a majority of its electors, but has {leases.explain_no_leader(group)}"
+        raise ConflictError(str(group), cause, next=f"stead lease status {group}")
+    return plan_recovery(leases, group)
 
 
 @handler()

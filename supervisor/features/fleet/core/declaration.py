@@ -51,6 +51,7 @@ class DeclaredElectors(Struct, frozen=True, kw_only=True, omit_defaults=True):
     # elector with another instance is then no difference from the file.
     are_instances: bool = False
     base_version: int = 0  # The version of the electorate to which the file was applied, if any.
+    is_base_unused: bool = False  # Whether the service had no leader then, so nobody had a lease.
 
 
 class ConfigScope(Struct, frozen=True, kw_only=True, omit_defaults=True):

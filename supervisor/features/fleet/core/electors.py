@@ -14,6 +14,7 @@ The hosts do not follow the declared electors in these cases:
 
 The first electorate has exactly the declared members. All of them, and a majority of the ring, must
 be reachable and have this revision, so that only one side of a partition can create one.
+The same goes for one that has lost its majority while the service had no leader.
 
 After that, the electorate changes by one member at a time. Each change requires that a majority has
 adopted the previous one, and that the writer reaches a majority. The order is:
@@ -46,6 +47,7 @@ class ElectorateState(Struct, frozen=True, kw_only=True):
     """A group's stored electorate. Hosts are given by their member IDs."""
 
     members: frozenset[str] = frozenset()  # Empty if the group has no electorate.
+    version: int = 0
     manual_version: int = 0  # The last version of the document that an operator has written.
     is_adopted: bool = True  # Whether a majority of the members votes under this version.
     leader: str = ""
@@ -72,6 +74,7 @@ class Write(Struct, frozen=True):
 
     members: frozenset[str]
     reason: str
+    is_fresh_start: bool = False  # Whether its members may not know the earlier tokens.
 
 
 class HandOver(Struct, frozen=True):
@@ -123,6 +126,11 @@ def decide(
     if not electorate.members:
         return _decide_first(wanted, ring)
     if not _has_deciding_side(wanted, electorate.members, ring.reachable):
+        if declared.is_base_unused and electorate.version == declared.base_version:
+            decision = _decide_first(wanted, ring)
+            return (
+                replace(decision, is_fresh_start=True) if isinstance(decision, Write) else decision
+            )
         advice = "start those hosts; if they are lost, run stead lease recover, and apply again"
         return replace(_wait_for_hosts(electorate.members - ring.reachable, ring), next_step=advice)
     if not electorate.is_adopted:

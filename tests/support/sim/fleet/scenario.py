@@ -22,6 +22,8 @@ from tests.support.sim.fleet.checkers import (
     PackageChecker,
     RegressionChecker,
     RollbackChecker,
+    Rule,
+    ViolationError,
     await_convergence,
     await_service_after_boot,
     check_rest,
