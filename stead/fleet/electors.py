@@ -17,6 +17,7 @@ proved its role with the role's shared key.
 
 from __future__ import annotations
 
+from collections.abc import Collection
 from typing import Final
 
 from msgspec import Struct
@@ -68,7 +69,8 @@ def plan_electors(fleet: FleetFile, declaration: Declaration, state: RingState) 
             continue
         choice = choose_electors(fleet, name, declaration, state)
         plan.notes.extend(choice.notes)
-        if lacks_majority(group, state) and not is_electorate_unused(group, state):
+        electors = state.get_group(group).electors
+        if lacks_majority(electors, state) and not is_electorate_unused(group, state):
             plan.notes.append(
                 f"{group} cannot elect a leader, because most of its electors are unreachable; "
                 f"next: if they are lost, run stead lease recover {group}"
@@ -90,8 +92,7 @@ def plan_electors(fleet: FleetFile, declaration: Declaration, state: RingState) 
     return plan
 
 
-def lacks_majority(group: str, state: RingState) -> bool:
-    electors = state.get_group(group).electors
+def lacks_majority(electors: Collection[str], state: RingState) -> bool:
     return bool(electors) and 2 * sum(map(state.is_reachable, electors)) <= len(electors)
 
 
@@ -110,12 +111,12 @@ def require_leader_to_stay(name: str, group: str, new: Declaration, state: RingS
     if running is None or running.parse().topology is not Topology.LEADER or not has_data:
         return
     hosts = place_services(new, state)[name]
-    if facts.leader and facts.leader not in hosts and not hosts.isdisjoint(facts.members):
-        (leader,) = state.name_members([facts.leader])
+    keeps_standby = any(map(state.is_reachable, hosts.intersection(facts.members)))
+    if facts.leader not in hosts and (facts.leader or keeps_standby):
         raise ConflictError(
             f"service {name}",
-            f"would lose its leader on {leader} and its topology at once",
-            next="apply the change of its hosts first, and then that of its topology",
+            "would lose its topology while none of its hosts leads, and stay a standby",
+            next="change only its hosts first, and remove the topology once one of them leads",
         )
 
 
@@ -177,7 +178,7 @@ def choose_electors(
 def choose_among_instances(group: str, instances: set[str], state: RingState) -> Choice:
     current = set(state.get_group(group).electors)
     wanted = choose_instances(current, instances, state)
-    if reason := explain_delay(group, current, wanted, state):
+    if reason := explain_delay(current, wanted, state):
         return Choice(notes=(f"the electors of {group} are not set, because {reason}",))
     notes = []
     if set(filter(state.is_reachable, wanted)) - instances:
@@ -204,11 +205,11 @@ def choose_instances(current: set[str], instances: set[str], state: RingState) -
     return set(ranked if len(ranked) % 2 else ranked[:-1])
 
 
-def explain_delay(group: str, current: set[str], wanted: set[str], state: RingState) -> str:
+def explain_delay(current: set[str], wanted: set[str], state: RingState) -> str:
     """Return why instances cannot become the electors now, or an empty string."""
     if not wanted:
         return "no instance of its roles is running; apply the file again when they are"
-    if lacks_majority(group, state):
+    if lacks_majority(current, state):
         return "no majority of the present ones is reachable"
     # The two sides of a partition would each choose their own first electorate.
     if not current and (reason := state.facts.missing_hosts_reason):

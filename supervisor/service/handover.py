@@ -32,6 +32,9 @@ class Handover:
         self._postponed: ServiceEvent | None = None
         self.is_giving_up = False  # Whether the service is about to leave this host for good.
 
+    def set_giving_up(self, *, is_giving_up: bool) -> None:
+        self.is_giving_up = is_giving_up
+
     @property
     def is_leader(self) -> bool:
         """Whether this is the main process of a service that leads its group."""

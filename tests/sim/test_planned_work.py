@@ -194,12 +194,14 @@ def test_leader_that_never_returns_from_its_upgrade_is_replaced(fleet):
     assert len(successor.internals.census.serving_members(GROUP)) == 2
 
 
-def test_lease_is_resumed_only_by_the_supervisor_that_follows_the_upgrade(fleet):
+def test_lease_is_resumed_only_under_the_same_holder(fleet):
     leader = find_leader(fleet)
-    leader.upgrade()
-    fleet.wait(5)
-    assert read_leader(leader) == leader.name
+    for replace_supervisor in (leader.upgrade, leader.kill_supervisor):
+        replace_supervisor()
+        fleet.wait(5)
+        assert read_leader(leader) == leader.name
     leader.kill_supervisor()
+    leader.holder.identity = "another holder"
     fleet.wait(5)
     assert not read_leader(leader)
 

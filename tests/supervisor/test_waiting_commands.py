@@ -63,6 +63,7 @@ NOT_IN_TABLE = {
     "down": "It waits for running jobs before its change.",
     "aws bootstrap": "tests/stead/aws/test_bootstrap.py has its rows, which need real processes.",
     "sup upgrade": "test_upgrade.py has its rows, which need a real holder.",
+    "lease recover": "tests/sim/test_departures.py has its rows, which need a lost majority.",
 }
 
 

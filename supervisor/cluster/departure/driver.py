@@ -39,7 +39,7 @@ class Departure:
     """One departure of the host, or with `only`, of one group's service.
 
     Call `advance` repeatedly, and stop the services once it returns None. The turns last until
-    then, or until `cancel`. The caller sets `expects_replica` while a replacement is on its way.
+    then, or until `cancel`.
     """
 
     def __init__(
@@ -52,7 +52,6 @@ class Departure:
     ) -> None:
         self._leases, self._host = leases, leases.host
         self._absence, self._reason, self._only = absence, reason, only
-        self.expects_replica = False
         self._began_at = clock.now()
         self._peers: dict[ServiceGroup, set[str]] = {}
         self._shrunk_at: dict[ServiceGroup, float] = {}
@@ -63,16 +62,26 @@ class Departure:
     def has_replica(self) -> bool:
         return any(map(is_replica, self._list_services().values()))
 
-    def advance(self, concerns: Collection[Concern] = rules.ORDER) -> Obstacle | None:
-        """Take the steps that are possible, and return the first of these concerns that remains."""
+    def advance(
+        self, concerns: Collection[Concern] = rules.ORDER, *, expects_replica: bool = False
+    ) -> Obstacle | None:
+        """Take the steps that are possible, and return the first of these concerns that remains.
+
+        `expects_replica` says that a new member is on its way.
+        """
         services = self._list_services()
         for group, service in services.items():
-            service.handover.is_giving_up = self._absence is not Absence.REBOOT
+            service.handover.set_giving_up(is_giving_up=self._absence is not Absence.REBOOT)
             if group in self._reserved:
                 service.turn.reserve(self._reason)  # A reservation expires unless it is repeated.
         electing = self._leases.local_electors if self._only is None else ()
         groups = sorted({*services, *electing}, key=str)
-        standings = {group: self._observe(group, services.get(group)) for group in groups}
+        standings = {
+            group: replace(
+                self._observe(group, services.get(group)), expects_replica=expects_replica
+            )
+            for group in groups
+        }
         for concern in concerns:
             for group, standing in standings.items():
                 if reason := self._check(concern, standing, services.get(group)):
@@ -82,7 +91,7 @@ class Departure:
     def cancel(self) -> None:
         for service in self._list_services().values():
             if not service.is_unloading:
-                service.handover.is_giving_up = False
+                service.handover.set_giving_up(is_giving_up=False)
                 service.turn.cancel_reservation(self._reason)
 
     def _list_services(self) -> dict[ServiceGroup, Service]:
@@ -133,7 +142,6 @@ class Departure:
             is_serving=clock.now() < self._served_at.get(group, self._began_at) + rules.OUTAGE_S,
             has_staying_member=any(not is_lost(host, bytes.fromhex(peer)) for peer in peers),
             is_replicated=service is not None and is_replica(service),
-            expects_replica=self.expects_replica,
             stable_s=clock.now() - max(self._began_at, self._shrunk_at.get(group, -inf)),
             has_leader=leases.leader(group) is not None,
             is_leader=service is not None and service.handover.is_leader,

@@ -20,7 +20,6 @@ from __future__ import annotations
 
 import asyncio
 from contextlib import suppress
-from copy import copy
 from functools import partial
 from typing import TYPE_CHECKING, Final
 
@@ -43,6 +42,7 @@ from supervisor.cluster.lease.core.eligibility import (
 from supervisor.cluster.lease.core.leader_view import LeaderView
 from supervisor.cluster.lease.core.lease import (
     Electorate,
+    Lease,
     LeaseOrders,
     Snapshot,
     find_missing_for_quorum,
@@ -296,10 +296,7 @@ class Leases(HostPart):
         for name, paused in paused_leases.take(host.root.sup, host.holder.identity, now).items():
             group = ServiceGroup.parse(name)
             elector = self._create_elector(group, paused.electorate)
-            if elector.lease.state.promised == paused.state.promised:
-                elector.lease.resume(paused)
-                elector.published = paused.state
-                elector.held_token = elector.lease.get_held_token(now)
+            if elector.resume(paused):
                 self.local_electors[group] = elector
         self._save_leases()
 
@@ -400,40 +397,31 @@ class Leases(HostPart):
         is_up = service is not None and service.machine.state in UP_STATES
         suitability = self.suitability.get(group, 0) if is_up else 0
         self._schedule_suitability_hook(group, service, now)
-        saved_lease = copy(elector.lease)
         candidate = build_local_candidate(service)
         at_risk = hosts_at_risk(self.host.records, electorate.members)
         impairment = explain_impairment(candidate)
         handover_reason = self._find_handover_reason(group, electorate, at_risk, impairment)
         if self.token(group) and is_failed(candidate):
-            elector.lease.failed_at = now
+            elector.lease.note_failure(now)
         is_giving_up = service is not None and service.handover.is_giving_up
-        try:
-            elector.lease.update(
-                now,
-                self.snapshots(electorate, group),
-                self.orders(group),
-                suitability=suitability,
-                alive=self.get_live_members(),
-                ineligible_reason=handover_reason
-                or explain_ineligibility(candidate)
-                or self._explain_missing_data(service, electorate)
-                or self._explain_missing_permit(service, electorate),
-                release_now=bool(handover_reason) or is_stopped_permanently(candidate),
-                at_risk=at_risk,
-                is_empty=self.is_host_empty(group),
-                is_last_resort=bool(impairment) or is_giving_up,
-            )
-        except Exception:
-            elector.lease = saved_lease  # Discard the partial update. A held lease will expire.
-            raise
-        if elector.lease.state != elector.published:
-            if elector.save_promise() and self._save_leases():
-                elector.published = elector.lease.state
-                self._sync.publish()
-            else:
-                # A vote that is not on disk must not count, even locally.
-                elector.lease = saved_lease
+        update = partial(
+            Lease.update,
+            now=now,
+            snapshots=self.snapshots(electorate, group),
+            orders=self.orders(group),
+            suitability=suitability,
+            alive=self.get_live_members(),
+            ineligible_reason=handover_reason
+            or explain_ineligibility(candidate)
+            or self._explain_missing_data(service, electorate)
+            or self._explain_missing_permit(service, electorate),
+            release_now=bool(handover_reason) or is_stopped_permanently(candidate),
+            at_risk=at_risk,
+            is_empty=self.is_host_empty(group),
+            is_last_resort=bool(impairment) or is_giving_up,
+        )
+        if elector.vote(update, self._save_leases):
+            self._sync.publish()
 
     def _explain_missing_data(self, service: Service | None, electorate: Electorate) -> str:
         if service is None or not service.preparation.awaits_data:
@@ -464,10 +452,9 @@ class Leases(HostPart):
 
     def _record_held_token(self, elector: LocalElector, now: float) -> None:
         """Remember this host's token, and log when the host gains or loses the lease."""
-        token = elector.lease.get_held_token(now)
-        if token == elector.held_token:
+        if not elector.refresh_token(now):
             return
-        elector.held_token = token
+        token = elector.held_token
         change = (
             f"is the leader (token {token})"
             if token is not None

@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+from collections.abc import Callable
+from copy import copy
 from pathlib import Path
 from random import Random
 from typing import Final
@@ -10,7 +12,7 @@ from steadlib.errors import InputError, SteadError
 from steadlib.files import make_dirs, read_optional, write_atomic
 from steadlib.wire import decode, encode
 from supervisor.base import clock
-from supervisor.cluster.lease.core.lease import Electorate, Lease, Snapshot
+from supervisor.cluster.lease.core.lease import Electorate, Lease, PausedLease, Snapshot
 from supervisor.gossip.messages import MemberId
 from supervisor.model.spec.spec import ServiceGroup
 
@@ -68,7 +70,39 @@ class LocalElector:
             return 0
         return value
 
-    def save_promise(self) -> bool:
+    def resume(self, paused: PausedLease) -> bool:
+        """Continue with a previous supervisor's state, unless the host has promised more since."""
+        if self.lease.state.promised != paused.state.promised:
+            return False
+        self.lease.resume(paused)
+        self.published, self.held_token = paused.state, self.lease.get_held_token(clock.now())
+        return True
+
+    def vote(self, update: Callable[[Lease], None], save_leases: Callable[[], bool]) -> bool:
+        """Update the lease, and return whether there is a new snapshot to publish.
+
+        An update that fails or cannot be saved is discarded. A held lease then expires.
+        """
+        previous = copy(self.lease)
+        try:
+            update(self.lease)
+        except Exception:
+            self.lease = previous
+            raise
+        if self.lease.state == self.published:
+            return False
+        if not (self._save_promise() and save_leases()):
+            self.lease = previous  # A vote that is not on disk must not count, even locally.
+            return False
+        self.published = self.lease.state
+        return True
+
+    def refresh_token(self, now: float) -> bool:
+        """Update `held_token`, and return whether it has changed."""
+        previous, self.held_token = self.held_token, self.lease.get_held_token(now)
+        return previous != self.held_token
+
+    def _save_promise(self) -> bool:
         """Write the promise to disk and return whether the snapshot may be published."""
         promised = self.lease.state.promised
         if self.published is not None and self.published.promised == promised:

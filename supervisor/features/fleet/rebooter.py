@@ -11,11 +11,11 @@ from msgspec import Struct
 
 from steadlib.errors import InputError, ServiceError, SteadError
 from steadlib.limits import KIB
-from steadlib.linux import reboots as system
+from steadlib.linux.reboots import READ_INHIBITORS, blocks_shutdown, is_reboot_due
 from steadlib.listing import summarize_names
 from supervisor.api.host import Host
 from supervisor.base import clock
-from supervisor.base.condition import sleep_until_tick
+from supervisor.base.condition import ChangeWatch, sleep_until_tick
 from supervisor.cluster.departure.driver import Departure
 from supervisor.cluster.departure.rules import Absence
 from supervisor.cluster.rollout.freeze import describe_freeze
@@ -62,7 +62,12 @@ class Rebooter(SymptomSource):
 
     async def run(self) -> None:
         host = self._host
+        changes = ChangeWatch(host.sync.services_notified)
         while not host.shutdown_reason:
+            changes.consume_if_due()
+            if not self._has_work():
+                await changes.wait_until_due()
+                continue
             await sleep_until_tick(CHECK_INTERVAL_S)
             if host.sync.is_initial_sync_complete and not host.shutdown_reason:
                 facts = self.facts()
@@ -70,6 +75,12 @@ class Rebooter(SymptomSource):
                     await self._step(FleetView(host, read_document(host.records)))
                 if facts != self.facts():
                     host.sync.publish()
+
+    def _has_work(self) -> bool:
+        with suppress(InputError):
+            if read_document(self._host.records).content.declaration.reboots.schedule:
+                return True
+        return bool(self.facts() or self._awaited)
 
     async def _step(self, view: FleetView) -> None:
         start = reboots.find_window_start(view.declaration.reboots, clock.wall())
@@ -87,7 +98,7 @@ class Rebooter(SymptomSource):
     def _is_due(self, declaration: Declaration, window_start: float) -> bool:
         if self._memory.current.rebooted_at >= window_start:
             return False
-        if not system.is_reboot_due():
+        if not is_reboot_due():
             self._problem = ""
             return False
         if reason := self._explain_exclusion(declaration):
@@ -123,7 +134,7 @@ class Rebooter(SymptomSource):
             host.sys.member_id, self._queued, queued_s, self._observe(view)
         )
         reason = reason or self._describe_running_job()
-        if not reason and system.blocks_shutdown(await run_command(system.READ_INHIBITORS)):
+        if not reason and blocks_shutdown(await run_command(READ_INHIBITORS)):
             reason = "a program blocks it, such as a package upgrade"
         if reason:
             self._cancel_departure()

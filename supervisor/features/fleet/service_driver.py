@@ -263,11 +263,11 @@ class ServiceDriver:
         self._departure = self._departure or Departure(
             self._host.leases, Absence.LOST_ROLE, LOST_ROLE_REASON, only=service.spec.service_group
         )
-        self._departure.expects_replica = any(
+        expects_replica = any(
             status.state is Convergence.PENDING and not status.is_blocked
             for status in view.list_statuses(self._name)
         )
-        return self._departure.advance()
+        return self._departure.advance(expects_replica=expects_replica)
 
     def _log(self, text: str) -> None:
         self._host.journal.write("spec", self._name, text)

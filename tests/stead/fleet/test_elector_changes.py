@@ -204,7 +204,8 @@ def test_replication_does_not_end_together_with_the_leaders_role(fleet, hosts):
     fleet.wait(30)
     follower = next(host for host in hosts[:3] if host is not find_leader(hosts))
 
-    refuse(fleet, without_leader(build_file([follower])), ConflictError.exit_code, "--yes")
+    for host in (follower, hosts[3]):
+        refuse(fleet, without_leader(build_file([host])), ConflictError.exit_code, "--yes")
 
     apply(fleet, build_file([follower]), "--yes")
     apply(fleet, without_leader(build_file([follower])), "--yes")

@@ -273,9 +273,7 @@ def test_supervisor_upgrade_restarts_worker_only_if_template_inputs_changed(
 
 
 def test_only_process_using_leader_term_waits_for_new_election(root: Root) -> None:
-    """A restarted supervisor cannot acquire the leader lease until its previous lease has
-    expired.
-    """
+    """A supervisor whose holder has been replaced must wait until its lease has expired."""
     install_app(root, V1, **{"hooks/process-worker": "#!/bin/sh\nexec work --term $LEADER_TERM\n"})
     with simulated(root, in_ring=True) as host:
         host.stub_hook("app.worker", "run", RUNS_FOREVER)
@@ -287,7 +285,8 @@ def test_only_process_using_leader_term_waits_for_new_election(root: Root) -> No
             by="me",
         )
         host.until("all processes are up", lambda: get_states(host) == ALL_UP)
-        host.kill_supervisor()
+        with host.without_supervisor():
+            host.holder.identity = "another holder"
         host.until("the worker waits", lambda: get_states(host)["worker"] == "waiting")
         assert "waiting for a leader" in get_processes(host)["worker"]["because"]
         host.until("all processes are up", lambda: get_states(host) == ALL_UP)

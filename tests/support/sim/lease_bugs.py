@@ -122,7 +122,7 @@ def check_clock_drift() -> None:
             for other in IDS[1:]:
                 update_elector(leases, other, true_time * rates[other], IDS[1:])
             if all(not leases[other].state.accepted for other in IDS[1:]):
-                if leases[IDS[0]].get_held_token(true_time * rates[IDS[0]]) is not None:
+                if true_time * rates[IDS[0]] < leases[IDS[0]].demotion_deadline:
                     raise lease_seeds.SeedError(
                         0, "one holder", "others may gain a lease that is still held", []
                     )

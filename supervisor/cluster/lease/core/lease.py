@@ -276,6 +276,10 @@ class Lease:
         if self._is_requesting:
             self._abandon_round("the electorate has changed", now)
 
+    def note_failure(self, now: float) -> None:
+        """Make this member come last in the next elections."""
+        self.failed_at = now
+
     def renew(self, now: float, snapshots: Mapping[MemberId, Snapshot]) -> None:
         """Begin to renew a held lease ahead of time."""
         if self.get_held_token(now) and not self._is_requesting:
@@ -308,7 +312,7 @@ class Lease:
         self.at_risk = at_risk
         if self._is_holding and now >= self.held_until:
             if not find_missing_for_quorum(self.electorate, alive):
-                self.failed_at = now
+                self.note_failure(now)
             self._lose_lease("the lease has expired", now)
         self.state = replace(
             self.state,

@@ -67,7 +67,8 @@ def _describe_work(work: str, problem: str, advice: str) -> DataObstacle:
 
 def _describe_loss(verdict: Verdict, seen: Situation, service: str, accept: str) -> DataObstacle:
     reason = "has had data, but no reachable host has it and there is no backup"
-    advice = f"start its former host; {accept}"
+    remedy = ", or revert a change of backup-to" if seen.has_backups else ""
+    advice = f"start its former host{remedy}; {accept}"
     if verdict is Verdict.UNKNOWN_DATA:
         reason = "has data on this host that may be outdated, and no reachable host has newer data"
         advice = (

@@ -21,7 +21,6 @@ from unittest.mock import patch
 from msgspec.structs import replace
 from nacl.bindings import crypto_box, crypto_box_NONCEBYTES, crypto_scalarmult_base
 
-from steadlib.linux import reboots
 from supervisor import daemon
 from supervisor.api import successor
 from supervisor.api.host import Host
@@ -148,8 +147,10 @@ def patch_supervisor(fleet: Fleet) -> Iterator[None]:
         cloud: {"open_cloud": lambda _: aws.open_cloud(fleet.aws, get_loop().machine.name)},
         HolderClient: {"connect": connect_to_holder},
         successor: {"_wait_for_next_holder": connect_to_next_holder},
-        reboots: {"is_reboot_due": lambda: get_loop().machine.needs_reboot},
-        rebooter: {"run_command": run_system_command},
+        rebooter: {
+            "is_reboot_due": lambda: get_loop().machine.needs_reboot,
+            "run_command": run_system_command,
+        },
         exit_watchdog: {"in_time": lambda: asyncio.sleep(0)},
         # The test service reports to the tests through these files, which are not its data.
         observer: {"NOT_DATA": re.compile(f"(up|notes)$|{observer.NOT_DATA.pattern}")},

@@ -44,6 +44,7 @@ class Termination:
         self._departure = Departure(leases, absence, shutdown.reason)
         self._deadline = inf
         self.wait_reason = self.problem = ""
+        self._expects_replica = False
         self._queried_at = self._gave_up_at = -inf
 
     def limit(self, timeout_s: float) -> None:
@@ -55,7 +56,8 @@ class Termination:
             concerns = rules.list_concerns(self._deadline - clock.now())
             if Concern.REPLACEMENT in concerns:
                 await self._query_replacement()
-            if (obstacle := self._departure.advance(concerns)) is None:
+            obstacle = self._departure.advance(concerns, expects_replica=self._expects_replica)
+            if obstacle is None:
                 break
             if str(obstacle) != self.wait_reason:
                 self.wait_reason = str(obstacle)
@@ -70,7 +72,7 @@ class Termination:
 
     async def _query_replacement(self) -> None:
         if self._departure.has_replica and clock.now() >= self._queried_at + QUERY_S:
-            self._departure.expects_replica = await self._expects_replacement()
+            self._expects_replica = await self._expects_replacement()
             self._queried_at = clock.now()
 
     def _give_up(self) -> None:

@@ -18,6 +18,7 @@ from msgspec.structs import replace
 from steadlib.limits import LEASE_S
 from supervisor.cluster.lease.core.leader_view import find_lease_holder
 from supervisor.cluster.lease.core.lease import (
+    DEMOTION_FRACTION,
     JITTER_FRACTION,
     LEASE_DRIFT,
     ROUND_TIMEOUT_FRACTION,
@@ -38,7 +39,8 @@ def test_lease_expires_on_the_holder_before_any_acceptor() -> None:
     """The margin is twice the allowed clock drift."""
     election = ElectorGroup()
     election.grant(IDS[0], now=10.0)
-    expires_at = 10.0 + LEASE_S * (1 - LEASE_DRIFT)
+    assert election.leases[IDS[0]].demotion_deadline == 10.0 + LEASE_S * (1 - LEASE_DRIFT)
+    expires_at = 10.0 + LEASE_S * (1 - LEASE_DRIFT - DEMOTION_FRACTION)
     assert election.leases[IDS[0]].get_held_token(now=expires_at - 0.01) is not None
     assert election.leases[IDS[0]].get_held_token(now=expires_at) is None
     assert election.update_elector(

@@ -133,15 +133,15 @@ def test_an_early_renewal_outbids_all_rounds_and_keeps_its_token(field):
 
 def test_a_lease_outlasts_a_failed_renewal_until_it_expires():
     lease = acquire()
-    assert [update(lease, now) for now in (109.4, 109.5)] == [Phase.HOLD, Phase.PREPARE]
+    assert [update(lease, now) for now in (108.4, 108.5)] == [Phase.HOLD, Phase.PREPARE]
     lease.adopt_electorate(Electorate(2, IDS), 110)
     assert_mentions(lease.status_reason)
-    assert (lease.state.phase, lease.get_held_token(118.9), lease.next_request_at) == (
+    assert (lease.state.phase, lease.get_held_token(116.9), lease.next_request_at) == (
         Phase.HOLD,
         1,
         111.5,
     )
-    assert [update(lease, now) for now in (119, 119.9, 120)] == [
+    assert [update(lease, now) for now in (117, 117.9, 120)] == [
         Phase.IDLE,
         Phase.IDLE,
         Phase.PREPARE,

@@ -7,50 +7,24 @@ import asyncio
 from contextlib import suppress
 from types import SimpleNamespace
 
-import pytest
-
 from steadlib.errors import DeniedError
 from supervisor.base import clock
 from supervisor.cluster.rollout import freeze
-from supervisor.cluster.rollout.core.steps import RolloutStep
 from supervisor.features.clouds.aws.scaling.refresh_freeze import RefreshFreeze
 from supervisor.model.spec.spec import ServiceGroup
 
 WEB = ServiceGroup.parse("web.default")
-ME, OTHER = bytes([1]) * 16, bytes([2]) * 16
 
 
 class FakeHost:
-    """One of two hosts in a rollout.
+    """A host in a rollout. `refresh` describes the active refresh; None makes the call fail."""
 
-    `refresh` describes the active refresh; None makes the AWS call fail. `step` is the other host's
-    rollout step.
-    """
-
-    def __init__(
-        self, refresh="instance refresh 1", *, has_rollout=True, step=RolloutStep.PREPARED
-    ):
+    def __init__(self, refresh="instance refresh 1"):
         self.documents, self.query_count, self.refresh = {}, 0, refresh
-        self.sys = SimpleNamespace(member_id=ME.hex())
-        self.services = {"web": SimpleNamespace(spec=SimpleNamespace(service_group=WEB))}
         self.records = self.ring = self
         self.is_locked = False
         self.rollout_wakeup = asyncio.Event()
-        rollout = SimpleNamespace(
-            open=has_rollout,
-            roster=[SimpleNamespace(id=ME, name="me"), SimpleNamespace(id=OTHER, name="other")],
-        )
-        view = SimpleNamespace(
-            reports={
-                ME: SimpleNamespace(step=RolloutStep.SWITCHING),
-                OTHER: SimpleNamespace(step=step),
-            }
-        )
-        self.refreshes = RefreshFreeze(
-            self,
-            SimpleNamespace(get_rollout=lambda _: rollout, view=lambda _: view),
-            self.describe_refresh,
-        )
+        self.refreshes = RefreshFreeze(self, self.describe_refresh)
 
     def get(self, key):
         return self.documents.get(key)
@@ -112,28 +86,3 @@ def test_operator_freeze_is_not_overwritten():
         body=body, version=SimpleNamespace(major=4)
     )
     assert host.try_update()[2].startswith("web.default is frozen by ana")
-
-
-def test_refresh_shutdown_waits_until_the_other_host_has_updated():
-    host = FakeHost(step=RolloutStep.SWITCHING)
-    assert (
-        asyncio.run(host.refreshes.get_shutdown_delay_reason())
-        == "instance refresh 1 is waiting for a rollout to finish updating other"
-    )
-    assert asyncio.run(host.refreshes.get_shutdown_delay_reason())
-    assert host.query_count == 1
-
-
-@pytest.mark.parametrize("refresh", ["", None])
-def test_a_host_that_is_scaled_in_stops_at_once(refresh):
-    assert (
-        asyncio.run(
-            FakeHost(refresh, step=RolloutStep.SWITCHING).refreshes.get_shutdown_delay_reason()
-        )
-        == ""
-    )
-
-
-def test_aws_is_not_queried_without_a_rollout():
-    host = FakeHost(has_rollout=False)
-    assert (asyncio.run(host.refreshes.get_shutdown_delay_reason()), host.query_count) == ("", 0)

@@ -56,7 +56,7 @@ def test_auto_scaling_termination_is_a_permanent_shutdown():
     )
     assert shutdown.can_wait is True
     # An instance in a warm pool serves no requests, so it has no reason to wait.
-    assert parse_shutdown(None, "Warmed:Terminated", NOW_S).can_wait is False
+    assert parse_shutdown(None, "Warmed:Terminated", NOW_S).leave_timeout_s == 0
 
 
 def test_root_volume_replacement_is_treated_as_a_termination():
