@@ -53,7 +53,7 @@ GROUP, PASSWORD = "postgresql.default", "benchmark"
 INTERVAL_S, TIMEOUT_S = 0.05, 2  # libpq's shortest connection timeout is 2 s.
 PR_SET_CHILD_SUBREAPER = 36
 STEAD = str(Path(sys.executable).with_name("stead"))
-GOALS = {"handover": 0.5, "freeze": 0.7}  # The longest gaps, relative to Patroni's.
+GOALS = {"handover": 0.33, "freeze": 0.7}  # The longest gaps, relative to Patroni's.
 
 
 def log(text: str) -> None:
@@ -174,20 +174,20 @@ class Stead(Cluster):
             [STEAD, *arguments], env=environ, input=stdin, text=True, stderr=subprocess.STDOUT
         )
 
-    def boot(self, host: str) -> None:
+    def boot(self, host: str, *extra_options: str) -> None:
         address = ADDRESSES[host]
         options = [f"--peer={peer}:9638" for peer in ADDRESSES.values() if peer != address]
         options += [f"--listen-gossip={address}:9638", f"--sys-ip-address={address}"]
         options += [f"--hostname={host}", "--ring=bench", "--http-disable", "--no-mdns"]
-        self.spawn(host, [STEAD, "sup", "run", *options])
+        self.spawn(host, [STEAD, "sup", "run", *options, *extra_options])
 
-    def create(self) -> None:
+    def create(self, *first_host_options: str) -> None:
         key = generate_ring_key("bench", "20260101000000")
         for host, address in ADDRESSES.items():
             KeyCache(Root(self.base / host).keys).store(key)
             (directory := self.base / host / "user/postgresql/config").mkdir(parents=True)
             (directory / "user.toml").write_text(f'listen = "{address}"\n{self.settings}')
-            self.boot(host)
+            self.boot(host, *(first_host_options if host == "h1" else ()))
         for host in ADDRESSES:
             self.run(host, "sup", "status", "--wait=60")
         for name in ("replication_password", "superuser_password"):
@@ -325,7 +325,7 @@ def measure(name: str, args: argparse.Namespace) -> dict[str, list[float]]:
                     cluster.boot(host)
                     pause_s = 21.0  # A restarted elector does not vote for this long.
                 until("the members are ready", cluster.is_ready)
-                # Both systems renew the lease every 10 s, so vary the position in that cycle.
+                # Both systems renew the lease about every 10 s, so vary the position in that cycle.
                 time.sleep(pause_s + random_source.uniform(0, 10))
                 gaps[event].append(run_trial(cluster, writer, event))
         except subprocess.CalledProcessError as error:
@@ -347,6 +347,17 @@ def measure(name: str, args: argparse.Namespace) -> dict[str, list[float]]:
     return gaps
 
 
+def enter_namespaces(*, is_inside: bool) -> None:
+    """Run this program again with `--inside`, in a network namespace that has only loopback."""
+    if not is_inside:
+        build_plan("postgresql")  # The first build downloads PostgreSQL.
+        # Killed servers leave shared memory behind, which disappears with the namespaces.
+        setup = 'ip link set lo up && mount -t tmpfs tmpfs /dev/shm && exec "$@" --inside'
+        command = ["sh", "-c", setup, "sh", sys.executable, *sys.argv]
+        os.execvp("unshare", ["unshare", "--net", "--ipc", "--mount", *command])  # noqa: S606
+    signal.signal(signal.SIGTERM, lambda *_: sys.exit(1))  # Unwind, so that the hosts are killed.
+
+
 def main() -> None:
     parser = argparse.ArgumentParser(
         description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter
@@ -361,13 +372,7 @@ def main() -> None:
         parser.error(f"unknown system: {', '.join(unknown)}")
     if "patroni" in args.systems and not all(map(shutil.which, ("patroni", "etcd"))):
         sys.exit("the comparison requires patroni and etcd on PATH")
-    if not args.inside:
-        build_plan("postgresql")  # The first build downloads PostgreSQL.
-        # Killed servers leave shared memory behind, which disappears with the namespaces.
-        setup = 'ip link set lo up && mount -t tmpfs tmpfs /dev/shm && exec "$@" --inside'
-        command = ["sh", "-c", setup, "sh", sys.executable, *sys.argv]
-        os.execvp("unshare", ["unshare", "--net", "--ipc", "--mount", *command])  # noqa: S606
-    signal.signal(signal.SIGTERM, lambda *_: sys.exit(1))  # Unwind, so that the hosts are killed.
+    enter_namespaces(is_inside=args.inside)
     gaps = {name: measure(name, args) for name in args.systems}
     if "stead" in gaps and "patroni" in gaps:
         for event, samples in gaps["stead"].items():

@@ -32,12 +32,12 @@ DEADLINE_S = 240  # One step can include several elections or restarts.
 class Lab:
     """A service group. `hosts` maps the number of each running host to its supervisor."""
 
-    def __init__(self, program, base, stack):
+    def __init__(self, program, base, stack, host_count=4):
         self.program, self.base, self.stack = program, base, stack
         self.name, self.group = program.name, f"{program.name}.default"
         self.archives, self.keys = build_plan(self.name), Workshop(base).keys
         stack.enter_context(loopback_only())
-        self.network = stack.enter_context(network(4))
+        self.network = stack.enter_context(network(host_count))
         self.hosts, self.writers, self.cluster_ids = {}, [], set()
         self.password = "first"
         self.numbers, self.acknowledged = count(), []
@@ -61,7 +61,7 @@ class Lab:
     def list_peers(self, number):
         return [peer for peer in range(3) if peer != number]
 
-    def boot(self, number):
+    def boot(self, number, *extra_options, **settings):
         address = self.network.address
         options = [f"--peer={address(peer)}:9638" for peer in self.list_peers(number)]
         options += [f"--listen-gossip={address(number)}:9638", "--ring=prod", "--http-disable"]
@@ -70,7 +70,7 @@ class Lab:
         options += ["--service-min-backoff-period=1", "--service-max-backoff-period=60"]
         within = (*self.network.within(number), *get_unprivileged_prefix())
         self.hosts[number] = self.stack.enter_context(
-            run_supervisor(self.root(number), *options, within=within)
+            run_supervisor(self.root(number), *options, *extra_options, within=within, **settings)
         )
 
     def crash(self, number):

@@ -55,7 +55,7 @@ def test_all_hosts_are_replaced_and_no_request_fails(tmp_path: Path, aws: AwsPro
             web.scaling.refreshes[0]["Status"] = "Successful"
         assert traffic.report.failed[:9] == [], len(traffic.report.failed)
         assert traffic.report.succeeded > 0
-        assert traffic.report.max_unavailable == 1
+        assert traffic.report.max_unavailable <= 1  # The turn waits for a replacement that starts.
         assert {endpoint[0] for endpoint in web.balancer.serving()} == {
             host.root.path.name for host in new_hosts
         }

@@ -1,0 +1,114 @@
+"""What PostgreSQL's client sees when its hosts leave, hang or are lost. `-s` shows the pauses."""
+
+import os
+import signal
+import time
+from contextlib import suppress
+
+import pytest
+
+from supervisor.base import clock
+from tests.support.fleet.namespaces import find_namespace_obstacle
+from tests.support.plans.cluster_clients import CLIENT_ERRORS
+from tests.support.plans.data_fleet import start_data_fleet
+from tests.support.plans.scaling_cluster import start_scaling_cluster
+
+pytestmark = [
+    pytest.mark.network,
+    pytest.mark.timeout(1500),
+    pytest.mark.skipif(bool(skip_reason := find_namespace_obstacle()), reason=skip_reason),
+]
+# A lost lease, or a successor that waits for a member that has gone, takes at least this long.
+FAILOVER_S = 8.0
+HANG_S = float(os.environ.get("STEAD_TEST_HANG_S", "45"))
+
+
+def require_no_failover(lab, since, title):
+    lab.verify()
+    print(f"{title}: writes paused for at most {lab.measure_pause(since):.2f} s")
+    assert lab.measure_pause(since) < FAILOVER_S, lab.describe()
+
+
+@pytest.mark.parametrize("pair", ["leader and elector", "two electors", "leader and other"])
+def test_five_hosts_shrink_to_three_and_are_then_refreshed(tmp_path, pair):
+    with start_scaling_cluster(tmp_path, 5, is_synchronous=True) as lab:
+        leader = lab.find_leader()
+        electors = sorted({0, 1, 2} - {leader})
+        numbers = {
+            "leader and elector": (leader, electors[0]),
+            "two electors": electors,
+            "leader and other": (leader, 4),
+        }[pair]
+        began_at = clock.now()
+        lab.terminate(*numbers)
+        lab.await_termination(*numbers)
+        require_no_failover(lab, began_at, pair)
+        if pair != "leader and elector":
+            return
+
+        began_at, lab.scaling.desired_capacity = clock.now(), 3
+        for new, old in enumerate(list(lab.hosts), start=5):
+            lab.terminate(old)
+            lab.add_host(new)
+            lab.load(new)
+            lab.await_termination(old)
+        require_no_failover(lab, began_at, "refresh")
+
+
+def test_a_hung_supervisor_leaves_one_primary_and_a_killed_one_restarts_nothing(tmp_path):
+    with start_scaling_cluster(tmp_path, 3, is_synchronous=False) as lab:
+        former = lab.find_leader()
+        pids = [lab.service_status(number)["pid"] for number in lab.hosts]
+        os.kill(lab.hosts[former].send_command("sup status")["pid"], signal.SIGKILL)
+        time.sleep(25)
+        assert [lab.service_status(number)["pid"] for number in lab.hosts] == pids
+
+        supervisor, writes = lab.hosts[former].send_command("sup status")["pid"], []
+        os.kill(supervisor, signal.SIGSTOP)
+        resume_at = clock.now() + HANG_S
+        while clock.now() < resume_at:
+            for number in lab.hosts:
+                with suppress(*CLIENT_ERRORS):
+                    lab.call_client(number, "write", -1)
+                    writes.append(number == former)
+            time.sleep(0.05)
+        os.kill(supervisor, signal.SIGCONT)
+
+        assert writes == sorted(writes, reverse=True)
+        assert set(writes) == {True, False}
+        lab.until_all("are healthy", lab.is_healthy)
+
+
+@pytest.mark.parametrize(("count", "is_synchronous"), [(3, False), (4, True)])
+def test_one_command_recovers_two_lost_electors_and_one_returns(tmp_path, count, is_synchronous):
+    with start_scaling_cluster(tmp_path, count, is_synchronous=is_synchronous) as lab:
+        leader = lab.find_leader()
+        for number in (leader, min({0, 1, 2} - {leader})):
+            lab.crash(number)
+
+        lab.run("lease", "recover", lab.group, "--yes")
+
+        lab.wait_for_writes()
+        lab.boot(leader)
+        lab.until_all("are healthy", lab.is_healthy)
+        assert lab.find_leader() != leader
+        assert lab.network.address(leader) not in {server for _, _, server in lab.writes[-5:]}
+
+
+def test_the_leader_loses_its_role_in_the_file(tmp_path):
+    with start_data_fleet(tmp_path, "postgresql") as fleet:
+        del fleet.file["fleet"]["backup-to"]
+        fleet.replicate()
+        settings = {"synchronous_standby_names": "ANY 1 (*)"}
+        fleet.file["config"]["postgresql.default"]["settings"] = settings
+        for number in range(5):
+            fleet.add_host(number, "db")
+        fleet.apply()
+        leaving = {fleet.find_leader(), (fleet.find_leader() + 1) % 5}
+        with fleet.writing("postgresql"):
+            fleet.file["hosts"] |= {f"h{number}": [] for number in leaving}
+            fleet.apply(on=min(fleet.hosts.keys() - leaving))
+            fleet.await_writes("postgresql")
+        print(f"writes paused for at most {fleet.measure_pause('postgresql'):.2f} s")
+        assert fleet.measure_pause("postgresql") < FAILOVER_S
+        assert fleet.acknowledged["postgresql"].keys() <= fleet.list_rows()
