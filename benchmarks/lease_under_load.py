@@ -4,8 +4,8 @@
 
 Requires root. The cluster is that of failover.py, and `--load` processes keep the CPUs busy. No
 host fails, so every change of the fencing token is a false failover. The leader's supervisor is
-upgraded every ten minutes, beginning with the second one. `--short` uses the 8-second lease of
-`--network local`, but keeps the ring's other timing. The run ends at the first failover.
+upgraded after one minute, and then every ten. `--short` uses the 8-second lease of `--network
+local`, but keeps the ring's other timing. The run ends at the first failover.
 """
 
 from __future__ import annotations
@@ -20,12 +20,13 @@ from contextlib import ExitStack, suppress
 from pathlib import Path
 from tempfile import TemporaryDirectory
 
+from benchmarks.failover import enter_namespaces
+
 sys.path.insert(0, str(Path(__file__).resolve().parents[1]))
 
 from benchmarks.failover import ADDRESSES, GROUP, Stead, find_leader, log, until
 from benchmarks.quick import parse_arguments
 from benchmarks.report.figure import record
-from tests.support.network_isolation import loopback_only
 
 POLL_S = 20.0
 FIRST_UPGRADE_S, UPGRADE_INTERVAL_S = 60.0, 600.0
@@ -67,9 +68,10 @@ def main() -> None:
     parser.add_argument("--short", action="store_true")
     parser.add_argument("--minutes", type=float, default=60)
     parser.add_argument("--load", type=int, default=10)
+    parser.add_argument("--inside", action="store_true", help=argparse.SUPPRESS)
     options = parse_arguments(parser, minutes=0.5, load=1)
+    enter_namespaces(is_inside=options.inside)
     with ExitStack() as stack:
-        stack.enter_context(loopback_only())
         cluster = Stead(Path(stack.enter_context(TemporaryDirectory(prefix="stead-lease-"))))
         stack.callback(lambda: [cluster.kill(host) for host in ADDRESSES if host in cluster.hosts])
         create_cluster(cluster, is_short=options.short)

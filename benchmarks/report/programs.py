@@ -84,6 +84,7 @@ PROGRAMS: Final = {
         "Log archive of PostgreSQL", "benchmarks/restore/log_archive.py", long=True
     ),
     "failover": Program("Failover of PostgreSQL", "benchmarks/failover.py", long=True),
+    "lease-under-load": Program("Leases under load", "benchmarks/lease_under_load.py", long=True),
     # These stress tests add nothing to the results page. They fail if an invariant is violated.
     "kill-loops": Program("Recovery from killed processes", "benchmarks/kill_loops.py", long=True),
     "interruptions": Program("Changes under load", "benchmarks/interruptions.py", long=True),
