@@ -12,10 +12,15 @@ from supervisor.cluster.lease import candidates
 from supervisor.model.spec.spec import ServiceGroup
 from tests.support.sim.fleet.fleet import simulated_fleet
 from tests.support.sim.fleet.leaders import ROLE, LeaderChecker
+from tests.support.sim.fleet.locked_ring import lock, people
 from tests.support.sim.fleet.operator import GROUP
 from tests.support.sim.fleet.patches import get_loop
 from tests.support.sim.fleet.planned_work import find_leader, read_leader
-from tests.support.supervisor.simulated_programs import fails
+from tests.support.sim.fleet.service import PEERS, extend_config
+from tests.support.supervisor.real_supervisor import RECONFIGURE
+from tests.support.supervisor.simulated_programs import Program, fails
+
+__all__ = ["people"]  # A fixture.
 
 pytestmark = pytest.mark.simulation
 HANDOVER_S = 3.0  # The test service restarts to become the leader.
@@ -27,12 +32,12 @@ def fleet(tmp_path):
         yield fleet
 
 
-def start(fleet, count, electors=3):
-    fleet.publish("t/web/1", ROLE)
+def start(fleet, count, files=ROLE):
+    fleet.publish("t/web/1", files)
     fleet.load("t/web", strategy="rolling", topology="leader")
     fleet.add_hosts(count)
     fleet.wait(5)
-    names = [host.name for host in fleet.hosts[:electors]]
+    names = [host.name for host in fleet.hosts[:3]]
     assert fleet.hosts[0].stead("lease", "electorate", GROUP, *names).returncode == 0
     fleet.until_serving()
     fleet.wait(30)
@@ -95,6 +100,15 @@ def test_three_hosts_shrink_to_one_and_grow_again(fleet, keeps_leader):
     fleet.wait(60)
     assert list_electors(staying) == list_names(fleet)
     assert checker.longest_gap_s <= HANDOVER_S
+
+
+@pytest.mark.parametrize("order", [1, -1])
+def test_three_hosts_shrink_to_one_in_two_steps(fleet, order):
+    checker = start(fleet, 3)
+    for host in list_followers(fleet)[::order]:
+        fleet.remove_host(host)
+        fleet.wait(60)
+    assert checker.longest_gap_s == 0
 
 
 def test_hosts_that_all_leave_do_not_wait(fleet):
@@ -171,6 +185,31 @@ def test_a_killed_supervisor_that_returns_in_time_restarts_nothing(fleet, phase_
     assert len(fleet.processes) == start_count
 
 
+def test_a_leader_that_is_cut_off_during_its_promotion_is_stopped(fleet):
+    start(fleet, 3, ROLE | {"hooks/reconfigure": RECONFIGURE})
+    host = list_followers(fleet)[0]
+    process = host.process()
+    host.stub_hook("web", "reconfigure", Program(after_s=55))
+    assert host.stead("lease", "promote", GROUP, host.name).returncode == 0
+    fleet.wait(1)
+    fleet.isolate(host)
+    fleet.wait(20)
+    assert process.ended_at is not None
+
+
+def test_a_service_that_ignores_its_role_survives_its_lease_while_it_waits_for_a_turn(fleet):
+    start(fleet, 3, extend_config(peers=PEERS)).is_suspended = True
+    fleet.wait(120)
+    leader = find_leader(fleet)
+    process = leader.process()
+    list_followers(fleet)[0].send_command("reserve turns", wait_s=120)
+    fleet.add_host()
+    fleet.wait(20)
+    leader.stead("lease", "step-down", GROUP)
+    fleet.wait(40)
+    assert leader.process() is process
+
+
 def test_a_leader_with_a_full_disk_hands_over_and_comes_last(fleet):
     checker = start(fleet, 3)
     full = find_leader(fleet)
@@ -217,8 +256,42 @@ def test_one_command_recovers_a_lost_majority(fleet, loses_leader, returning_cou
     fleet.wait(120)
     assert survivor.serves(leads="true")
     assert all(host.serves(leads="false") for host in lost[:returning_count])
+    assert not survivor.internals.leases.get_recovery_term(ServiceGroup.parse(GROUP))
     assert len(list_electors(survivor)) == (3 if returning_count == 2 else 1)
     assert len(checker.terms) == 2
+
+
+def test_a_later_electorate_that_the_survivor_has_missed_does_not_undo_a_recovery(fleet):
+    start(fleet, 4).is_suspended = True
+    leader, survivor = find_leader(fleet), list_followers(fleet)[0]
+    lost = [host for host in fleet.hosts if host is not survivor]
+    fleet.isolate(survivor)
+    for electors in (fleet.hosts, lost):
+        fleet.wait(15)
+        names = (host.name for host in electors)
+        assert leader.stead("lease", "electorate", GROUP, *names).returncode == 0
+    for host in lost:
+        host.power_off()
+    fleet.heal()
+    assert survivor.stead("lease", "recover", GROUP, "--yes").returncode == 0
+    for host in lost:
+        host.power_on()
+        fleet.wait(60)
+        assert read_leader(host) == survivor.name
+
+
+def test_a_locked_ring_is_recovered_through_any_host_despite_a_pin(people, fleet):
+    start(fleet, 3)
+    leader, (survivor, other) = find_leader(fleet), list_followers(fleet)
+    witness = fleet.add_host(load=False)
+    fleet.wait(10)
+    lock(survivor, people)
+    fleet.wait(30)
+    assert survivor.stead("lease", "pin", GROUP, leader.name).returncode == 0
+    leader.power_off()
+    other.power_off()
+    result = witness.stead("lease", "recover", GROUP, "--yes")
+    assert (result.returncode, read_leader(witness)) == (0, survivor.name), result.stderr
 
 
 def test_a_group_with_a_quorum_is_not_recovered(fleet):

@@ -139,9 +139,9 @@ class Leases(HostPart):
         return view.expires_at if view is not None and self.leader(group) else None
 
     def get_recovery_term(self, group: ServiceGroup) -> int:
-        """Return the first token since the group has last recovered its majority, or 0."""
+        """Return the first token of a recovery after which no leader has served yet, or 0."""
         electorate = self.electorate(group)
-        return electorate.first_token if electorate is not None else 0
+        return electorate.first_token if electorate and electorate.is_recovering else 0
 
     def count_electors(self, group: ServiceGroup) -> int:
         return len(self.list_elector_ids(group))

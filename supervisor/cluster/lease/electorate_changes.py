@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Sequence
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, Final
 
 from supervisor.base import clock
 from supervisor.cluster.lease.core import documents
@@ -20,6 +20,9 @@ if TYPE_CHECKING:
     from supervisor.cluster.lease.driver import Leases
     from supervisor.service.host import HostResources
 
+# A forced electorate skips this many versions, so that none that a lost elector has can replace it.
+UNSEEN_VERSIONS_MAX: Final = 1000
+
 
 def read_version(host: HostResources, group: ServiceGroup) -> int:
     """Return the version of a group's electorate document, or 0 if there is none."""
@@ -34,18 +37,27 @@ async def write_electorate(
     *,
     size: int = 0,
     first_token: int = 0,
+    is_recovering: bool | None = None,
     is_requested: bool = False,
 ) -> None:
-    """Replace the electorate that this host knows now. Its lease duration and first token stay."""
+    """Replace the electorate that this host knows now. Its lease duration stays.
+
+    A `first_token` marks an electorate that no majority has agreed to. Without one, the previous
+    value stays, as does `is_recovering`.
+    """
     host, previous = leases.host, leases.electorate(group)
+    lease_s = next_lease_s(previous, PRESETS[host.settings.ring.preset].lease_s)
+    previous = previous or Electorate(0, ())
     body = documents.encode_electorate(
         tuple(members),
-        next_lease_s(previous, PRESETS[host.settings.ring.preset].lease_s),
+        lease_s,
         size=size,
-        first_token=max(first_token, previous.first_token if previous is not None else 0),
+        first_token=max(first_token, previous.first_token),
+        is_recovering=previous.is_recovering if is_recovering is None else is_recovering,
     )
     key, version = documents.electorate_key(group), read_version(host, group)
-    await host.ring.put(key, body, expect=version, requested=is_requested)
+    revision = version + UNSEEN_VERSIONS_MAX if first_token else None
+    await host.ring.put(key, body, expect=version, revision=revision, requested=is_requested)
 
 
 def explain_absence(host: HostResources, member: MemberId) -> str:
@@ -94,6 +106,8 @@ def find_next_electors(
     eligible = [
         peer for peer in leases.eligible_members(group) if not read_risk_reason(host.records, peer)
     ]
+    reachable = host.ring.get_responsive_member_ids()
+    leaving.sort(key=lambda member: member in reachable)
     lost = [member for member in leaving if is_lost(host, member)]
     return choose_next_electors(
         electorate, leader, leaving=leaving, eligible=eligible, zones=zones, lost=lost

@@ -93,6 +93,13 @@ class Electors(HostPart):
         if electorate is None or clock.now() < since + electorate.acceptor_duration_s:
             return
         leases = self._leases
+        leader = leases.census.leader(group)
+        if electorate.is_recovering and leader is not None and leader.serving:
+            with suppress(SteadError, OSError):
+                await write_electorate(
+                    leases, group, electorate.members, size=electorate.size, is_recovering=False
+                )
+            return
         members = find_next_electors(leases, group, electorate, leases.own_member_id)
         if members is None or leases.token(group) != token:
             return

@@ -74,7 +74,10 @@ def is_demoted(service: Service, *, has_released: bool) -> bool:
 
     After a planned handover, the stop signal counts, so that a server can shut down cleanly.
     """
-    if not service.records.current.run.term:
+    # The record gets a new leader's term only once the hook that promotes it has finished.
+    rendering = service.run.rendering if service.reconfiguration.is_hook_running else None
+    is_being_promoted = rendering is not None and rendering.term != 0
+    if not service.records.current.run.term and not is_being_promoted:
         return True
     if service.machine.state is ServiceState.STOPPING:
         return has_released

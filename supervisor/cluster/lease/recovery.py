@@ -90,6 +90,7 @@ async def recover(
         plan.electors,
         size=plan.electorate.full_size,
         first_token=recovery.choose_first_token(rounds, clock.wall()),
+        is_recovering=True,
         is_requested=is_requested,
     )
     lost, electors = (

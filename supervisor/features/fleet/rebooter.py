@@ -18,6 +18,7 @@ from supervisor.base import clock
 from supervisor.base.condition import ChangeWatch, sleep_until_tick
 from supervisor.cluster.departure.driver import Departure
 from supervisor.cluster.departure.rules import Absence
+from supervisor.cluster.lease.core.lease import Electorate
 from supervisor.cluster.rollout.freeze import describe_freeze
 from supervisor.features.fleet.core import reboots
 from supervisor.features.fleet.core.declaration import Declaration
@@ -27,14 +28,18 @@ from supervisor.features.fleet.fleet_view import FleetView
 from supervisor.features.fleet.memory import MemoryFile
 from supervisor.features.symptoms.core.incidents import RING_GROUP, IncidentKind, Symptom
 from supervisor.features.symptoms.symptom_watch import SymptomSource
+from supervisor.gossip.messages import MemberId
 from supervisor.model.groups.census import ServiceFailure
 from supervisor.model.groups.fact_view import read_host_fact
 from supervisor.model.lifecycle.events import ServiceState
 from supervisor.model.timeline.core.entry import EntryKind
+from supervisor.service.instance import Service
 
 CHECK_INTERVAL_S: Final = 10.0
 COMMAND_TIMEOUT_S: Final = 60.0
+LONG_JOB_S: Final = 60.0  # For a shorter job, the host keeps its place in the queue.
 REBOOT_COMMAND: Final = "systemctl reboot"
+BUNDLED_ORIGIN: Final = "stead"
 
 
 class AwaitedHost(Struct, frozen=True):
@@ -87,21 +92,25 @@ class Rebooter(SymptomSource):
         self._watch_others(view.declaration, is_open=start is not None)
         if self._memory.current.rebooted_from:
             await self._watch_own_reboot()
-        elif start is None or not self._is_due(view.declaration, start):
+        elif start is None or not await self._is_due(view.declaration, start):
             self._queued = None
             self._cancel_departure()
-        elif reason := await self._find_wait_reason(view):
+        elif reason := self._find_wait_reason(view):
             self._log(f"the host needs a reboot, and waits: {reason}")
         else:
             await self._reboot()
 
-    def _is_due(self, declaration: Declaration, window_start: float) -> bool:
+    async def _is_due(self, declaration: Declaration, window_start: float) -> bool:
         if self._memory.current.rebooted_at >= window_start:
             return False
         if not is_reboot_due():
             self._problem = ""
             return False
-        if reason := self._explain_exclusion(declaration):
+        # A host that waits for a reason of its own must not hold up the queue.
+        reason = self._explain_exclusion(declaration) or self._describe_running_job(LONG_JOB_S)
+        if not reason and blocks_shutdown(await run_command(READ_INHIBITORS)):
+            reason = "a program blocks it, such as a package upgrade"
+        if reason:
             self._log(f"the host needs a reboot, but is skipped: {reason}")
         return not reason
 
@@ -111,20 +120,30 @@ class Rebooter(SymptomSource):
             group = service.spec.service_group
             if freeze := describe_freeze(host.records, group, clock.wall()):
                 return freeze
-            is_alone = all(
-                member.sys.member_id == host.sys.member_id or member.is_removed
-                for member in host.census.members(group)
-                if member.state != ServiceState.DOWN or not member.is_reachable
-            )
-            is_needed = service.spec.should_run and not service.spec.is_job
-            if name in declaration.services and is_needed and is_alone:
+            if service.spec.should_run and not service.spec.is_job and self._is_only_copy(service):
                 single.append(name)
+        single += [
+            group.service
+            for group, elector in host.leases.local_electors.items()
+            if is_vote_needed(elector.lease.electorate, host.leases.own_member_id)
+            and host.leases.leader(group) is not None
+        ]
         if single and not declaration.reboots.includes_single_instances:
             advice = "run stead host reboot, or set reboot-single-instances"
-            return f"it has the only instance of {summarize_names(single)}; next: {advice}"
+            return f"{summarize_names(sorted(set(single)))} would be down; next: {advice}"
         return describe_freeze(host.records, None, clock.wall())
 
-    async def _find_wait_reason(self, view: FleetView) -> str:
+    def _is_only_copy(self, service: Service) -> bool:
+        """Return whether no other host has a service. Stead's own, such as the depot, can wait."""
+        if service.spec.ident.origin == BUNDLED_ORIGIN:
+            return False
+        return all(
+            member.sys.member_id == self._host.sys.member_id or member.is_removed
+            for member in self._host.census.members(service.spec.service_group)
+            if member.state != ServiceState.DOWN or not member.is_reachable
+        )
+
+    def _find_wait_reason(self, view: FleetView) -> str:
         host = self._host
         if self._queued is None:
             is_leader = any(service.handover.is_leader for service in host.services.values())
@@ -133,9 +152,7 @@ class Rebooter(SymptomSource):
         reason = reboots.explain_wait(
             host.sys.member_id, self._queued, queued_s, self._observe(view)
         )
-        reason = reason or self._describe_running_job()
-        if not reason and blocks_shutdown(await run_command(READ_INHIBITORS)):
-            reason = "a program blocks it, such as a package upgrade"
+        reason = reason or self._describe_running_job(0.0)
         if reason:
             self._cancel_departure()
             return reason
@@ -147,10 +164,12 @@ class Rebooter(SymptomSource):
             self._departure.cancel()
             self._departure = None
 
-    def _describe_running_job(self) -> str:
+    def _describe_running_job(self, longer_than_s: float) -> str:
         for service in self._host.services.values():
             for process in (service, *service.processes.values()):
-                if process.job is not None and process.machine.state is not ServiceState.DOWN:
+                machine = process.machine
+                is_running = process.job is not None and machine.state is not ServiceState.DOWN
+                if is_running and clock.now() >= machine.state_since + longer_than_s:
                     return f"the job {process.name} is running"
         return ""
 
@@ -261,6 +280,10 @@ class Rebooter(SymptomSource):
             name, since = self._host.sys.hostname, self._memory.current.rebooted_at
             symptoms.append(build_symptom(name, self._problem, f"reboot {name} by hand", since))
         return symptoms
+
+
+def is_vote_needed(electorate: Electorate, member: MemberId) -> bool:
+    return member in electorate.members and len(electorate.members) == electorate.majority
 
 
 def build_symptom(host_name: str, reason: str, next_step: str, since: float) -> Symptom:

@@ -41,6 +41,7 @@ GROUP_SCOPES: Final[Mapping[str, tuple[str, ...]]] = {
     "certificate renew": ("certificate/*",),
     **dict.fromkeys(("file upload", "file remove"), ("file/*",)),
     "lease electorate": ("electorate",),
+    "lease recover": ("electorate", "lease"),
     **{f"lease {verb}": ("lease",) for verb in ("pin", "promote", "step-down")},
 }
 RING_SCOPES: Final[Mapping[str, tuple[str, ...]]] = {

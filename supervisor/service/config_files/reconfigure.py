@@ -152,6 +152,8 @@ class Reconfiguration(ServicePart):
             rendering = self._render(prepared, reusable_rendering)
             leaders = find_changed_bound_leaders(service, prepared, rendering)
             verdict = self._choose_action(prepared, rendering, leaders)
+            if self.has_lost_leadership and not changes_own_leader(service, rendering):
+                service.records.save(term=0)  # Its files never made it the leader.
             if not self._may_apply(verdict, rendering, leaders):
                 service.published.update()
                 return None

@@ -22,8 +22,9 @@ fleet, environ = fleet_files.fleet, fleet_files.environ
 WINDOW = {"reboot-at": "5 8 * * *", "reboot-window": "30m"}
 
 
-def start(fleet, settings=WINDOW, *, has_single_instance=False):
-    add_host(fleet)
+def start(fleet, settings=WINDOW, *, has_single_instance=False, count=3):
+    while len(fleet.hosts) < count:
+        add_host(fleet)
     fleet.publish("t/web/2", ROLE)
     hosts = {host.name: ["all"] for host in fleet.hosts}
     services = {"web": {"ident": "t/web/2", "roles": ["all"], "topology": "leader"}}
@@ -83,6 +84,12 @@ def test_nothing_reboots_without_a_window(fleet):
     start(fleet, {})
     wait_until(fleet, 10)
     assert count_reboots(fleet) == [0, 0, 0]
+
+
+def test_one_of_two_electors_does_not_reboot(fleet):
+    start(fleet, count=2)
+    wait_until(fleet, 10)
+    assert count_reboots(fleet) == [0, 0]
 
 
 def test_a_freeze_postpones_the_reboots(fleet):

@@ -6,7 +6,8 @@ member/<id>/lease/<service.group>/leader
     One elector's vote, as a Snapshot (see lease.py).
 group/<service.group>/electorate
     The voting members: {"members": [id]} or {"electors": [id], "lease_s": number}.
-    It may also have "size" and "first_token". The record's revision is the electorate's revision.
+    It may also have "size", "first_token" and "recovering". The record's revision is the
+    electorate's revision.
 group/<service.group>/lease
     The operator's orders: {"pin": id or empty, "favour": id or empty, "down": token}. See
     LeaseOrders.
@@ -128,15 +129,20 @@ def _is_member_id(value: object) -> bool:
 
 
 def encode_electorate(
-    members: tuple[MemberId, ...], lease_s: float = LEASE_S, *, size: int = 0, first_token: int = 0
+    members: tuple[MemberId, ...],
+    lease_s: float = LEASE_S,
+    *,
+    size: int = 0,
+    first_token: int = 0,
+    is_recovering: bool = False,
 ) -> bytes:
     """Encode an electorate.
 
     With a custom lease duration, the `members` key is omitted. Older versions read only that key,
     and must not vote using the default duration.
     """
-    numbers = {"size": size, "first_token": first_token}
-    optional = {name: number for name, number in numbers.items() if number}
+    extras = {"size": size, "first_token": first_token, "recovering": is_recovering}
+    optional = {name: value for name, value in extras.items() if value}
     if lease_s == LEASE_S:
         return encode({"members": list(members), **optional})
     return encode({"electors": list(members), "lease_s": lease_s, **optional})
@@ -163,7 +169,8 @@ def read_electorate(record: Record | None) -> Electorate | None:
     size, first_token = value.get("size", 0), value.get("first_token", 0)
     if not (_is_valid_number(size) and _is_valid_number(first_token)):
         return None
-    return Electorate(revision_number(record), tuple(members), lease_s, size, first_token)
+    revision, is_recovering = revision_number(record), value.get("recovering") is True
+    return Electorate(revision, tuple(members), lease_s, size, first_token, is_recovering)
 
 
 def revision_number(record: Record) -> int:

@@ -13,7 +13,7 @@ The electors are the hosts that vote on a service group's leader. Together they 
 
 from __future__ import annotations
 
-from collections.abc import Collection, Mapping
+from collections.abc import Collection, Mapping, Sequence
 
 from steadlib.limits import LEASE_ELECTORS_MAX
 from supervisor.cluster.lease.core.lease import Electorate
@@ -24,7 +24,7 @@ def choose_next_electors(
     electorate: Electorate,
     leader: MemberId,
     *,
-    leaving: Collection[MemberId],
+    leaving: Sequence[MemberId],
     eligible: Collection[MemberId],
     zones: Mapping[MemberId, str],
     lost: Collection[MemberId] = (),
@@ -32,10 +32,11 @@ def choose_next_electors(
     """Return the electors after the next change, or None if no change is needed.
 
     `eligible` holds the group members that are currently eligible to be electors. `lost` holds
-    those of the `leaving` members that will certainly not vote again.
+    those of the `leaving` members that will certainly not vote again. They are removed in the
+    order of `leaving`, which must begin with the unreachable ones.
     """
     members, is_even = electorate.members, len(electorate.members) % 2 == 0
-    departing = [member for member in members if member in leaving]
+    departing = [member for member in leaving if member in members]
     if len(members) > electorate.full_size:  # A successor has already been added.
         return _remove_first(members, departing, leader)
     candidates = [member for member in eligible if member not in members and member not in leaving]
@@ -46,7 +47,7 @@ def choose_next_electors(
             candidates, key=lambda member: (remaining_zones.count(zones.get(member, "")), member)
         )
         return (*members, successor)
-    lost_electors = [member for member in members if member in lost]
+    lost_electors = [member for member in departing if member in lost]
     if is_even or len(lost_electors) > 1:
         return _remove_first(members, lost_electors, leader)
     return None

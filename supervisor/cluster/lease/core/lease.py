@@ -117,6 +117,7 @@ class Electorate(Struct, frozen=True):
     Attributes:
         size: The number of members to which the leader restores it, or 0 if that is not recorded.
         first_token: The lowest token since the last recovery of a lost majority, or 0.
+        is_recovering: Whether no leader has served since that recovery.
     """
 
     revision: int
@@ -124,6 +125,7 @@ class Electorate(Struct, frozen=True):
     lease_s: float = LEASE_S
     size: int = 0
     first_token: int = 0
+    is_recovering: bool = False
 
     @property
     def full_size(self) -> int:

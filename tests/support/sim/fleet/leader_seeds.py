@@ -89,7 +89,7 @@ class LeaderScenario:
         hosts = self._choose_hosts(len(self.fleet.hosts) - 1)
         for host in hosts:
             self.fleet.announce_termination(host)
-            self.fleet.wait(self.rng.choice((0.0, 0.0, 3.0)))
+            self.fleet.wait(self.rng.choice((0.0, 0.0, 3.0, 60.0)))
         self._await_termination(hosts)
 
     def replace(self):
