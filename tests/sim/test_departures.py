@@ -2,13 +2,14 @@
 
 import json
 from itertools import combinations
-from unittest.mock import patch
+from unittest.mock import AsyncMock, patch
 
 import pytest
 
 from steadlib.errors import ConflictError
 from supervisor.base import clock
 from supervisor.cluster.lease import candidates
+from supervisor.cluster.lease.enforcement import FAILED_DEMOTION_S
 from supervisor.model.spec.spec import ServiceGroup
 from tests.support.sim.fleet.fleet import simulated_fleet
 from tests.support.sim.fleet.leaders import ROLE, LeaderChecker
@@ -208,6 +209,19 @@ def test_a_service_that_ignores_its_role_survives_its_lease_while_it_waits_for_a
     leader.stead("lease", "step-down", GROUP)
     fleet.wait(40)
     assert leader.process() is process
+
+
+def test_an_unhealthy_leader_that_ignores_its_stop_signal_is_killed(fleet):
+    plan = {"hooks/health-check": "#!/bin/sh\n"}
+    checker = start(fleet, 3, ROLE | plan)
+    checker.is_suspended = True
+    hung = find_leader(fleet)
+    process = hung.process()
+    hung.stub_hook("web", "health-check", fails(2))
+    with patch.object(hung.holder, "signal", AsyncMock(return_value=True)):
+        fleet.wait(120)
+    successor = find_leader(fleet).process()
+    assert successor.started_at < process.ended_at <= successor.started_at + FAILED_DEMOTION_S
 
 
 def test_a_leader_with_a_full_disk_hands_over_and_comes_last(fleet):

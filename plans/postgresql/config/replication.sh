@@ -272,6 +272,14 @@ has_enough_positions() {
 }
 collect_enough_positions() { collect_positions all; has_enough_positions "$1"; }
 
+received="greatest(pg_last_wal_receive_lsn(), pg_last_wal_replay_lsn())"
+is_behind_peer() {
+  own=$(sql -c "SELECT $received") || return 1
+  list_peers running | while read -r _ address; do
+    ask "$address" "SELECT pg_is_in_recovery() AND $received > '$own'" &
+  done | grep -q t
+}
+
 # Catch up with the other members, of which $1 may be missing.
 catch_up() {
   # Wait briefly for all that run, because one that is left out may be ahead and then cannot follow.
@@ -305,8 +313,8 @@ promote() {
     catch_up "$confirmations" || return
     # No commit may precede the record of the term.
     replicate_from "" "default_transaction_read_only = on"
-  elif [ ! -e "$var/in-place" ]; then
-    # The election could not compare this server, whose data may be days old. All may be missing.
+  elif [ ! -e "$var/in-place" ] || is_behind_peer; then
+    # The election compares earlier positions, and none of a starting server. All may be missing.
     catch_up "$(list_replicas | wc -l)" || return
   fi
   [ "$(cat "$config/role")" = leader ] && touch "$var/promoting" && is_true "pg_promote(false)"

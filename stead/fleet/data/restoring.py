@@ -234,12 +234,7 @@ def _stage_selection(
     else:
         area = replace(area, saved_dir=repository.find_saved_dir(backup))
         staged = area.stage(repository, backup.id, {task.service: task.release}, say=say)
-    if staged.differences and not task.allows_differences:
-        raise ConflictError(
-            f"the backup of {task.service}",
-            f"cannot be restored completely: {summarize_names(staged.differences)}",
-            next=f"choose another, or run stead restore --service {task.service} --partial",
-        )
+    require_complete(task, staged, backup)
     directory = area.data.locate(task.service)
     if APPLICATION in staged.releases and not (task.kind or staged.folders):
         directory.make_scratch(RESTORE_PURPOSE)  # A job that has never run has no directory.
@@ -251,6 +246,16 @@ def _stage_selection(
             next="give the service its former package, or another name",
         )
     return staged
+
+
+def require_complete(task: Stage, staged: StagedBackup, backup: Snapshot | None) -> None:
+    problems = staged.list_problems(is_complete=backup is None or backup.is_complete)
+    if (gaps := [*problems, *staged.differences]) and not task.allows_differences:
+        raise ConflictError(
+            f"the backup of {task.service}",
+            f"cannot be restored completely: {summarize_names(gaps)}",
+            next=f"choose another, or run stead restore --service {task.service} --partial",
+        )
 
 
 # --- Switching

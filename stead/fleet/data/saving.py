@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import threading
+from pathlib import Path
 from typing import Final
 
 from msgspec.structs import replace
@@ -19,6 +20,8 @@ from stead.hosts.backups.backup_settings import APPLICATION
 from stead.hosts.backups.data_set import DataSet
 from stead.hosts.backups.log_archive.archiver import Archiver, Pace
 from stead.hosts.backups.log_rules import ServerAddress
+from stead.hosts.backups.restic import Repository
+from steadlib.errors import NotFoundError
 from supervisor.base import clock
 from supervisor.model.backups.tasks import ArchiveLog, BackUp
 
@@ -32,8 +35,7 @@ def back_up(task: BackUp) -> None:
     with data.lock():
         _continue_history(data, task)
         with record_run(data, is_first=not task.has_data):
-            if not data.read_state().saved:  # A repository that vanishes later may be unmounted.
-                data.open_repository().create()
+            prepare_repository(data.open_repository(), was_used=bool(data.read_state().saved))
             package = databases.find_package(task.service, task.group.release)
             packages = {task.kind or APPLICATION: package}
             settings = ServiceSettings(
@@ -55,6 +57,18 @@ def back_up(task: BackUp) -> None:
                 f"stead --on HOST svc accept-data {task.service}",
             )
             run_steps(subject, test=task.test, is_scheduled=task.is_scheduled)
+
+
+def prepare_repository(repository: Repository, *, was_used: bool) -> None:
+    """Create a missing repository, unless it is a directory that may only be unmounted."""
+    if not (was_used and repository.is_local):
+        repository.create()
+    elif not Path(repository.address, "config").exists():
+        raise NotFoundError(
+            f"the backups in {repository.address}",
+            "no longer exist",
+            next="mount their file system; if they are lost, set backup-to to another location",
+        )
 
 
 def _continue_history(data: DataSet, task: BackUp) -> None:

@@ -46,3 +46,7 @@ class StagedBackup(BackupSettings, kw_only=True):
     version_changes: list[str] = []  # The databases that get another major version.
     replayed_until: float = 0.0  # The moment of PostgreSQL's data, if it came from the log.
     log_notes: list[str] = []
+
+    def list_problems(self, *, is_complete: bool) -> list[str]:
+        """Return what was left out when the backup was made."""
+        return self.problems or ([] if is_complete else ["some files could not be read"])

@@ -368,9 +368,7 @@ def check_staged_backup(
             f"the backup contains no data for {project.service}-{kind}, so its current data on "
             f"{host.label} is kept"
         )
-    problems = staged.problems
-    if not problems and not backup.choice.backup.is_complete:
-        problems = ["some files could not be read"]
+    problems = staged.list_problems(is_complete=backup.choice.backup.is_complete)
     for line in (*staged.notes, *problems):
         warn(f"when this backup was made: {line}")
     for difference in (*staged.log_notes, *staged.differences[:DIFFERENCES_SHOWN]):

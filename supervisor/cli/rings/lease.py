@@ -115,7 +115,7 @@ def recover(group: str, root: str | None, yes: bool, wait_s: float | None, as_js
     """Replace the unreachable majority of GROUP's electors with its remaining members.
 
     Make sure first that those hosts are off. If they are only cut off, they keep their own leader.
-    No data is deleted, but writes that only the lost hosts have are missing afterwards.
+    No data is deleted, but writes that no remaining member has are missing afterwards.
     """
     reply = send(root, RecoverElection(group=group))
     if reply.lost:
@@ -123,6 +123,10 @@ def recover(group: str, root: str | None, yes: bool, wait_s: float | None, as_js
         say(f"lost electors: {lost}")
         say(f"new electors: {', '.join(reply.electors)}")
         warn(f"if {lost} are only cut off, {reply.election.group} gets two leaders")
+        warn(
+            "writes that no remaining member has will be missing; if an archived log has them "
+            "(stead backup --list), restore its last moment before the loss with stead restore --at"
+        )
         if not yes and not (sys.stdin.isatty() and questions.confirm("are these hosts off?")):
             advice = "make sure that those hosts are off, and run the command again with --yes"
             raise ConflictError("the recovery", "was not confirmed", next=advice)

@@ -5,6 +5,7 @@ import signal
 import time
 from contextlib import suppress
 
+import psutil
 import pytest
 
 from supervisor.base import clock
@@ -77,6 +78,33 @@ def test_a_hung_supervisor_leaves_one_primary_and_a_killed_one_restarts_nothing(
         assert writes == sorted(writes, reverse=True)
         assert set(writes) == {True, False}
         lab.until_all("are healthy", lab.is_healthy)
+
+
+def test_a_hung_primary_is_killed_before_its_successor_accepts_writes(tmp_path):
+    with start_scaling_cluster(tmp_path, 3, is_synchronous=False) as lab:
+        former = lab.find_leader()
+        os.kill(lab.service_status(former)["pid"], signal.SIGSTOP)  # Its sessions continue.
+
+        address = lab.network.address(former)
+        lab.until("another server accepts writes", lambda: lab.writes[-1][2] != address)
+
+        lab.verify()
+
+
+def test_a_handover_to_a_follower_that_is_behind_loses_no_write(tmp_path):
+    with start_scaling_cluster(tmp_path, 3, is_synchronous=False) as lab:
+        successor = (lab.find_leader() + 1) % 3
+        children = psutil.Process(lab.service_status(successor)["pid"]).children()
+        [receiver] = [child for child in children if "walreceiver" in " ".join(child.cmdline())]
+        receiver.suspend()
+        time.sleep(4)
+
+        lab.run("lease", "promote", lab.group, f"h{successor}")
+
+        time.sleep(12)  # The successor has given up on the former leader's stream.
+        with suppress(psutil.NoSuchProcess):
+            receiver.kill()
+        lab.verify()
 
 
 @pytest.mark.parametrize(("count", "is_synchronous"), [(3, False), (4, True)])

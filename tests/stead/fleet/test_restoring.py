@@ -1,12 +1,14 @@
 """A restore of a fleet's service takes the newest data that the location can restore."""
 
 import pytest
+from msgspec.structs import replace
 
-from stead.fleet.data.restoring import select
+from stead.fleet.data.restoring import require_complete, select
 from stead.hosts.backups.backup_catalog import Snapshot
+from stead.hosts.backups.backup_settings import StagedBackup
 from stead.hosts.backups.log_catalog import LogEntry
 from stead.hosts.backups.restore_time import LATEST
-from steadlib.errors import NotFoundError
+from steadlib.errors import ConflictError, NotFoundError
 from supervisor.model.backups.tasks import Stage
 
 LATER = 20270101000000
@@ -57,3 +59,15 @@ def test_a_generation_counts_once_it_can_be_restored():
     base, piece = build_chain("second", 210, 300, LATER)
     assert restore([build_backup(1)], [*first, piece], at=LATEST).at == 200
     assert restore([build_backup(1)], [*first, base, piece], at=LATEST).at == 300
+
+
+@pytest.mark.parametrize(
+    ("fields", "is_complete"),
+    [({"problems": ["damaged"]}, False), ({"differences": ["a table"]}, True), ({}, False)],
+)
+def test_an_incomplete_backup_needs_consent(fields, is_complete):
+    staged = StagedBackup(config={}, secrets={}, releases={}, **fields)
+    backup = replace(build_backup(1), is_complete=is_complete)
+    with pytest.raises(ConflictError):
+        require_complete(Stage(service="db"), staged, backup)
+    require_complete(Stage(service="db", allows_differences=True), staged, backup)

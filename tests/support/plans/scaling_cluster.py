@@ -28,6 +28,7 @@ class ScalingCluster(Lab):
     def __init__(self, base, stack):
         super().__init__(PostgreSQL, base, stack, host_count=HOST_COUNT)
         self.api, self.metadata, self.writes = AwsProxy(0), {}, []
+        stack.callback(self.api.server.server_close)
         self.scaling = FakeScalingGroup(self.api, heartbeat_s=300)
         self.api.rules.append(lambda _: query_error("AccessDenied", status=403))
 
