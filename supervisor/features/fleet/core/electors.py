@@ -104,7 +104,7 @@ def explain_suspension(declared: DeclaredElectors, electorate: ElectorateState) 
     """Return why the hosts do not follow the declared electors, or "" if they do."""
     # `base_version` is the electorate's version when the file was applied, or 0 if there was none.
     if electorate.manual_version > declared.base_version:
-        return "an operator has set them by hand"
+        return "they have been set by hand, or by a recovery"
     if not electorate.departing.isdisjoint(declared.members):
         return "a declared elector has left the ring or is about to be terminated"
     if declared.base_version and not electorate.members:
