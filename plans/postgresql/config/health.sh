@@ -27,6 +27,12 @@ elif [ "$role" = follower ]; then
   fi
 fi
 
+waiting="SELECT FROM pg_stat_activity WHERE wait_event = 'SyncRep' AND query_start < now() - interval '10s'"
+if [ "$role" = leader ] && is_true "EXISTS ($waiting)"; then
+  echo "STEAD_WARNING=commits are waiting for a synchronous follower; start or add one, or unset settings.synchronous_standby_names"
+  exit 0
+fi
+
 {{#each cfg.accounts}}
 {{#if (lookup this "database")}}
 owner=$(sql -c "SELECT pg_get_userbyid(datdba) FROM pg_database WHERE datname = '"{{sh database}}"'")

@@ -2,21 +2,26 @@
 
 from __future__ import annotations
 
+import os
+import struct
 from collections.abc import Callable
 from copy import copy
 from pathlib import Path
 from random import Random
 from typing import Final
 
-from steadlib.errors import InputError, SteadError
-from steadlib.files import make_dirs, read_optional, write_atomic
-from steadlib.wire import decode, encode
+from steadlib.errors import InputError, SteadError, StorageError
+from steadlib.files import is_out_of_space, make_dirs, read_optional, write_atomic
+from steadlib.wire import decode
 from supervisor.base import clock
 from supervisor.cluster.lease.core.lease import Electorate, Lease, PausedLease, Snapshot
 from supervisor.gossip.messages import MemberId
 from supervisor.model.spec.spec import ServiceGroup
 
 PROMISE_MAX: Final = 64  # The maximum size of a promise file in bytes. It holds one number.
+# A promise is msgpack's widest integer, so that it covers any previous one when written in place.
+PROMISE_FORMAT: Final = struct.Struct(">BQ")
+UINT64_MARKER: Final = 0xCF
 
 
 class LocalElector:
@@ -108,10 +113,24 @@ class LocalElector:
         if self.published is not None and self.published.promised == promised:
             return True
         try:
-            make_dirs(self.path.parent, mode=0o700)
-            write_atomic(self.path, encode(promised), mode=0o600)
+            write_promise(self.path, promised)
         except (SteadError, OSError) as error:
             self.voting_error = f"this host cannot vote: {error}"
             return False
         self.voting_error = ""
         return True
+
+
+def write_promise(path: Path, promised: int) -> None:
+    """Save a promise durably. That needs no free space, so a host with a full disk still votes."""
+    data = PROMISE_FORMAT.pack(UINT64_MARKER, promised)
+    try:
+        make_dirs(path.parent, mode=0o700)
+        write_atomic(path, data, mode=0o600)
+    except StorageError as error:
+        cause = error.__cause__
+        if not (isinstance(cause, OSError) and is_out_of_space(cause) and path.exists()):
+            raise
+        with path.open("r+b", buffering=0) as file:
+            file.write(data)  # A write within one sector is atomic.
+            os.fsync(file.fileno())

@@ -107,6 +107,23 @@ def test_a_handover_to_a_follower_that_is_behind_loses_no_write(tmp_path):
         lab.verify()
 
 
+def test_a_leader_warns_while_its_commits_wait_for_a_follower(tmp_path):
+    with start_scaling_cluster(tmp_path, 3, is_synchronous=True) as lab:
+        leader = lab.find_leader()
+        followers = lab.hosts.keys() - {leader}
+        for number in followers:
+            lab.run("svc", "stop", "postgresql", on=number)
+
+        lab.until(
+            "the leader warns", lambda: "commits are waiting" in str(lab.service_status(leader))
+        )
+
+        for number in followers:
+            lab.run("svc", "start", "postgresql", on=number)
+        lab.verify()
+        assert lab.find_leader() == leader
+
+
 @pytest.mark.parametrize(("count", "is_synchronous"), [(3, False), (4, True)])
 def test_one_command_recovers_two_lost_electors_and_one_returns(tmp_path, count, is_synchronous):
     with start_scaling_cluster(tmp_path, count, is_synchronous=is_synchronous) as lab:
