@@ -272,12 +272,28 @@ has_enough_positions() {
 }
 collect_enough_positions() { collect_positions all; has_enough_positions "$1"; }
 
-received="greatest(pg_last_wal_receive_lsn(), pg_last_wal_replay_lsn())"
-is_behind_peer() {
-  own=$(sql -c "SELECT $received") || return 1
+# Print the position and address of the running peer that has received the most, if that is more
+# than this server has. The peer need not have replayed it, which a long query can delay.
+received="$term * 1e20 + (greatest(pg_last_wal_receive_lsn(), pg_last_wal_replay_lsn()) - '0/0')"
+find_peer_ahead() {
+  own=$(sql -c "SELECT $received")
   list_peers running | while read -r _ address; do
-    ask "$address" "SELECT pg_is_in_recovery() AND $received > '$own'" &
-  done | grep -q t
+    ask "$address" "SELECT $received, '$address' FROM pg_control_system()
+      WHERE system_identifier = $system AND pg_is_in_recovery() AND $received > $own" &
+  done | sort -n | tail -n 1
+}
+
+# Replicate from the peer at $3 $4 until the expression $1 has reached $2, or else decline to lead.
+fetch_from_peer() {
+  [ $# != 1 ] && ! is_true "$1 >= $2" || return 0
+  replicate_from "$3 $4 target_session_attrs=any"
+  retry 15 is_true "$1 >= $2" && return
+  echo "error: this server is not promoted, because it could not catch up with the one at $3 $4"
+  echo "  next: wait until another member is elected"
+  # A starting service keeps its lease, so stop the server. The init hook reads this file.
+  echo "${LEADER_TERM:-0}" >"$var/declined-term"
+  pg_ctl stop -s -W -D .
+  return 1
 }
 
 # Catch up with the other members, of which $1 may be missing.
@@ -289,16 +305,7 @@ catch_up() {
     echo "  next: start them, unload new members that never had data, and revert any new replication_password. If their data is permanently lost, run: touch $var/accept-data-loss"
     return 1
   fi
-  set -- $(echo "$positions" | tail -n 1)
-  [ $# != 0 ] && ! is_true "$position >= $1" || return 0
-  replicate_from "$2 $3 target_session_attrs=any"
-  retry 15 is_true "$position >= $1" && return
-  echo "error: this server is not promoted, because it could not catch up with the one at $2 $3"
-  echo "  next: wait until another member is elected"
-  # A starting service keeps its lease, so stop the server. The init hook reads this file.
-  echo "${LEADER_TERM:-0}" >"$var/declined-term"
-  pg_ctl stop -s -W -D .
-  return 1
+  fetch_from_peer "$position" $(echo "$positions" | tail -n 1)
 }
 
 # Begin the promotion. record_term waits for its end.
@@ -313,9 +320,10 @@ promote() {
     catch_up "$confirmations" || return
     # No commit may precede the record of the term.
     replicate_from "" "default_transaction_read_only = on"
-  elif [ ! -e "$var/in-place" ] || is_behind_peer; then
-    # The election compares earlier positions, and none of a starting server. All may be missing.
-    catch_up "$(list_replicas | wc -l)" || return
+  else
+    # The election could not compare a starting server, whose data may be days old. All may be missing.
+    [ -e "$var/in-place" ] || catch_up "$(list_replicas | wc -l)" || return
+    fetch_from_peer "$received" $(find_peer_ahead) || return
   fi
   [ "$(cat "$config/role")" = leader ] && touch "$var/promoting" && is_true "pg_promote(false)"
 }

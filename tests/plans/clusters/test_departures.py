@@ -91,19 +91,29 @@ def test_a_hung_primary_is_killed_before_its_successor_accepts_writes(tmp_path):
         lab.verify()
 
 
-def test_a_handover_to_a_follower_that_is_behind_loses_no_write(tmp_path):
+def suspend_child(lab, number, title):
+    children = psutil.Process(lab.service_status(number)["pid"]).children()
+    [child] = [child for child in children if title in " ".join(child.cmdline())]
+    child.suspend()
+    return child
+
+
+@pytest.mark.parametrize("delays_replay", [False, True])
+def test_a_handover_to_a_follower_that_is_behind_loses_no_write(tmp_path, delays_replay):
     with start_scaling_cluster(tmp_path, 3, is_synchronous=False) as lab:
-        successor = (lab.find_leader() + 1) % 3
-        children = psutil.Process(lab.service_status(successor)["pid"]).children()
-        [receiver] = [child for child in children if "walreceiver" in " ".join(child.cmdline())]
-        receiver.suspend()
+        successor, other = ((lab.find_leader() + offset) % 3 for offset in (1, 2))
+        replay = suspend_child(lab, other, "startup") if delays_replay else None
+        receiver = suspend_child(lab, successor, "walreceiver")
         time.sleep(4)
 
         lab.run("lease", "promote", lab.group, f"h{successor}")
 
         time.sleep(12)  # The successor has given up on the former leader's stream.
         with suppress(psutil.NoSuchProcess):
-            receiver.kill()
+            receiver.resume()
+        if replay is not None:
+            time.sleep(20)  # The successor no longer waits for that replay.
+            replay.resume()
         lab.verify()
 
 
