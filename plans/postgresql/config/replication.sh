@@ -67,6 +67,9 @@ has_no_other_sender() {
   is_true "NOT EXISTS ($receiver AND $sender <> '$leader' AND (
     last_msg_receipt_time > now() - interval '10s' OR strpos('$(cat "$config/members")', concat_ws(' ', '', sender_host, sender_port, 'gone')) = 0))"
 }
+has_no_active_sender() {
+  is_true "NOT EXISTS ($receiver AND $sender <> '$leader' AND last_msg_receipt_time > now() - interval '3s')"
+}
 replayed_all="'RecoveryRetrieveRetryInterval' IN (SELECT wait_event FROM pg_stat_activity)"
 has_replayed_all() { is_true "$replayed_all"; }
 has_switched() { grep -qF "stead.follows = '$me $leader'" "$var/role.conf"; }
@@ -190,9 +193,9 @@ require_space() {
 switch_to_leader() {
   ! has_switched || return 0
   # A leader that steps down accepts writes until its server stops. Keep replicating them, but not
-  # for long, because a server whose supervisor hangs never stops.
+  # for long, because it may never stop. Asynchronous commits may still be on their way.
   former=$(sed -n "s/^stead.follows = '$me \(.*\)'/\1/p" "$var/role.conf")
-  retry 10 has_no_other_sender || true
+  retry 10 has_no_other_sender || is_synchronous || retry 25 has_no_active_sender || true
   replicate_from ""
   retry 10 report_switch || true # The health check tries again.
 }
