@@ -119,6 +119,14 @@ READY_TIMEOUT_S = 150
     help="Depot channel [default: STEAD_CHANNEL, HAB_BLDR_CHANNEL, or stable].",
 )
 @click.option(
+    "--refresh-channel",
+    metavar="CHANNEL",
+    help=(
+        "Replace Habitat's core packages with the versions of this channel, such as base-2025 "
+        "[default: HAB_REFRESH_CHANNEL, or stable]."
+    ),
+)
+@click.option(
     "-j",
     "--jobs",
     type=click.IntRange(min=1),
@@ -253,11 +261,14 @@ def make_build_options(
     overrides: dict[str, Any] = {}
     if params["compression"] is not None:
         overrides["compression"] = params["compression"]
+    environ = dict(os.environ)
+    if refresh_channel := params.get("refresh_channel"):
+        environ["HAB_REFRESH_CHANNEL"] = refresh_channel
     return Options(
         root=stead_root,
         keys=KeyCache.choose(stead_root, os.environ, cache_key_path),
         results=params["results"].absolute(),
-        environ=dict(os.environ),
+        environ=environ,
         now_s=time.time(),  # noqa: TID251  a release is a wall-clock timestamp
         jobs=params["jobs"] or count_cpus(),
         channel=channel,

@@ -13,6 +13,7 @@ builder -> builder.steps: assemble buildcache check=check_command check_command 
     plan_sh_pipes plan_sh_steps plan_sources plan_steps recipe=plan_steps shellrecipe=plan_sh_steps
 builder -> hart.config: keylines=toml_lines
 builder.cli -> builder.cli: evidence=attestations load_built=package plan_image=plan
+builder.conda.core -> builder.conda.core: server_defaults=habitat_defaults
 builder.cross -> builder.execution.cross_compilation: binaries host
 builder.cross -> builder.execution.cross_compilation.core: advice toolchain
 builder.data -> builder.plan: first_content=initial_data links=data_links

@@ -20,7 +20,9 @@ from rattler import exceptions
 
 from builder.conda.core.activation import IGNORED, iter_path_variables
 from builder.conda.core.environment import SUBDIRS, Environment, LockedPackage
+from builder.conda.core.habitat_defaults import Defaults
 from builder.conda.download import CHANNEL, download_package
+from builder.conda.habitat_layout import apply_file_changes
 from builder.conda.lock import CONTENTS_NAME
 from builder.conda.rattler_call import run_rattler
 from builder.execution.builddir import remove
@@ -63,7 +65,13 @@ def download_environment(environment: Environment, context: FetchContext) -> lis
 
 
 def link_environment(
-    environment: Environment, files: Sequence[Path], tree: Path, *, prefix: str, work_dir: Path
+    environment: Environment,
+    files: Sequence[Path],
+    tree: Path,
+    *,
+    prefix: str,
+    work_dir: Path,
+    changes: Sequence[Defaults] = (),
 ) -> None:
     """Link downloaded packages into `tree`, for use at the path `prefix`."""
     extracted_dir = work_dir / "extracted"
@@ -101,6 +109,7 @@ def link_environment(
             if (tree / target).exists() and not os.path.lexists(link_path := tree / name):
                 link_path.parent.mkdir(exist_ok=True)
                 link_path.symlink_to(os.path.relpath(tree / target, link_path.parent))
+        relocations = apply_file_changes(tree, changes, relocations)
         _configure_build_tools(tree, prefix, relocations)
         _keep_valid_bytecode(tree, {relocation.path for relocation in relocations})
         relocations = [entry for entry in relocations if (tree / entry.path).is_file()]

@@ -21,6 +21,7 @@ from collections.abc import Callable, Collection, Iterable, Iterator, Mapping, S
 from contextlib import contextmanager, nullcontext
 from dataclasses import dataclass, field, replace
 from functools import cache
+from pathlib import Path
 
 from builder.execution.host_tools.equivalents import HOST_ORIGIN, HOST_TOOL_ORIGINS, program
 from builder.execution.host_tools.host_packages import HostPackage, find_host_packages
@@ -47,6 +48,8 @@ class ResolvedDependencies:
 
     `host_tools` holds the build dependencies that are satisfied by the host's own tools.
     `aliases` maps names in the plan, such as `conda:ffmpeg`, to the packages that provide them.
+    For the replacements of `core` packages, `alias_homes` has the directories that resemble the
+    originals, and `default_variables` has the variables that a plan.sh gets unless it sets them.
     """
 
     build: tuple[InstalledPackage, ...]
@@ -55,6 +58,8 @@ class ResolvedDependencies:
     run_closure: tuple[InstalledPackage, ...]
     host_tools: tuple[HostPackage, ...] = ()
     aliases: Mapping[str, InstalledPackage] = field(default_factory=dict)
+    alias_homes: Mapping[str, Path] = field(default_factory=dict)
+    default_variables: Mapping[str, str] = field(default_factory=dict)
 
     @property
     def idents(self) -> tuple[Ident, ...]:

@@ -179,6 +179,7 @@ class Plan:
     # The conda-forge packages in the plan's `deps` and `build_deps`.
     conda_deps: tuple[CondaDependency, ...] = ()
     conda_build_deps: tuple[CondaDependency, ...] = ()
+    refresh_channel: str = ""  # The edition of Habitat's `core` packages that a plan.sh asks for.
     bin_dirs: tuple[str, ...] | None = None
     lib_dirs: tuple[str, ...] | None = None
     include_dirs: tuple[str, ...] | None = None

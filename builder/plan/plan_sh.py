@@ -122,6 +122,7 @@ def plan_of(
         build_deps=tuple(dict.fromkeys((*scaffolding, *build_deps))),
         conda_deps=conda_deps,
         conda_build_deps=conda_build_deps,
+        refresh_channel=text("HAB_REFRESH_CHANNEL"),
         bin_dirs=variables.words("pkg_bin_dirs"),
         lib_dirs=variables.words("pkg_lib_dirs"),
         include_dirs=variables.words("pkg_include_dirs"),

@@ -281,6 +281,7 @@ def read_top(top: TableReader) -> Plan:
         build_deps=build_deps,
         conda_deps=conda_deps,
         conda_build_deps=conda_build_deps,
+        refresh_channel="",  # Only a plan.sh names one.
         **{
             name: take_dirs(package, name)
             for name in ("bin_dirs", "lib_dirs", "include_dirs", "pconfig_dirs")

@@ -49,7 +49,7 @@ from builder.runtimes.shared_libraries.needed_c_library import (
 from builder.runtimes.shared_libraries.programs import MACHINES
 from builder.source.file_copy import copy_file
 from builder.steps.conda_warnings import iter_tool_warnings, list_server_warnings
-from builder.steps.hook_shell import correct_hook_shells
+from builder.steps.hook_shell import adapt_hooks
 from builder.steps.secret_removal.private_files import remove_private_files
 from builder.steps.secret_removal.redact_copies import redact_copies
 from builder.steps.step_cache import StepCache
@@ -120,7 +120,7 @@ def prepare_tree(session: Session, tree: Path, report: Callable[[str], None]) ->
     if not session.plan_location.is_shell:
         add_plan_files(session, tree, report)
     elif session.dependencies.aliases:  # Habitat's own packages also run on hosts without Bash.
-        correct_hook_shells(tree, session.reporter.note)
+        adapt_hooks(session, tree)
     for warning in list_server_warnings(session, tree):
         report(f"{WARNING_PREFIX}{warning}")
     remove_secrets(session, tree)

@@ -12,7 +12,13 @@ from builder.conda.core.habitat_names import CORE_ORIGIN, READY_MADE_PLANS, sugg
 from builder.conda.inspection import list_warnings, refuse_new_overlaps
 from builder.conda.lock import read_lock, write_lock
 from builder.conda.shadowing import describe_shadowing, list_plan_environments
-from builder.conda.substitution import add_original_names, apply_substitutions, choose_substitutions
+from builder.conda.substitution import (
+    Substitutions,
+    add_original_names,
+    apply_substitutions,
+    choose_substitutions,
+    list_file_changes,
+)
 from builder.conda.update import choose_environments, is_same_list
 from builder.execution.deps import ResolvedDependencies, resolve
 from builder.execution.host_tools.host_packages import HostPackage
@@ -41,7 +47,7 @@ def resolve_with_conda(
 ) -> ResolvedDependencies:
     """Resolve all dependencies. See `resolve_deps` in builder/build.py for the parameters."""
     locked = read_lock(lock_path) if lock_path else []
-    substitutions = choose_substitutions(plan, options, reporter.note_once, locked)
+    substitutions = choose_substitutions(plan, options, reporter, locked)
     plan = apply_substitutions(plan, substitutions)
     try:
         resolved = resolve(
@@ -52,7 +58,7 @@ def resolve_with_conda(
         raise
     if plan.conda_deps or plan.conda_build_deps:
         resolved = add_conda_dependencies(
-            resolved, plan, lock_path, options, reporter, is_running=is_running
+            resolved, plan, substitutions, lock_path, options, reporter, is_running=is_running
         )
     environments = list_plan_environments(f"{plan.origin}/{plan.name}", resolved)
     for warning in describe_shadowing(environments):
@@ -86,6 +92,7 @@ def _add_suggestions(error: NotFoundError) -> None:
 def add_conda_dependencies(
     resolved: ResolvedDependencies,
     plan: Plan,
+    substitutions: Substitutions,
     lock_path: Path | None,
     options: Options,
     reporter: Reporter,
@@ -123,7 +130,8 @@ def add_conda_dependencies(
     for warning in sorted(fallbacks - {""}):
         reporter.warning(warning)
     for environment in environments:
-        package = provide_environment(environment, plan.origin, options, reporter)
+        changes = list_file_changes(environment, substitutions)
+        package = provide_environment(environment, plan.origin, options, reporter, changes)
         warnings = [*list_warnings(environment, context), *describe_link_scripts(package.path)]
         if (environment.role, environment.target) == ("deps", options.target):
             variables = {*package.metadata.runtime_environment, *plan.environment}

@@ -6,6 +6,7 @@ The package is built only if it is not installed, cached or in the depot. It is 
 
 from __future__ import annotations
 
+from collections.abc import Sequence
 from contextlib import suppress
 from dataclasses import replace
 from pathlib import Path
@@ -13,6 +14,8 @@ from typing import Final
 
 from builder.build_state import Session
 from builder.conda.core.environment import Environment
+from builder.conda.core.habitat_defaults import Defaults, MavenArchive
+from builder.conda.habitat_layout import hash_file_changes
 from builder.conda.lock import LOCK_NAME, write_lock
 from builder.execution.builddir import BuildDirectory, claimed, lock_shared_package
 from builder.execution.deps import (
@@ -25,6 +28,7 @@ from builder.execution.options import Options
 from builder.execution.reporter import Reporter
 from builder.execution.sandbox.isolation import Isolation
 from builder.inputs.describe import BuildInputs
+from builder.outputs.attestations.core.component import Component
 from builder.plan.folder import locate, read_folder
 from builder.plan.plan_toml import read_plan
 from builder.steps.assemble import check_size_limits, make_accessible, pack_tree
@@ -34,7 +38,7 @@ from hart.installed.tree import InstalledPackage, InstalledTree
 from hart.root import DEFAULT_ROOT, Root
 from hart.toml import dumps
 from steadlib.errors import DeniedError, TrustError, UnavailableError
-from steadlib.files import write_atomic
+from steadlib.files import walk, write_atomic
 
 # The programs that a plan.sh can name in `fix_interpreter`.
 INTERPRETERS: Final = (
@@ -44,13 +48,18 @@ INTERPRETERS: Final = (
 
 
 def provide_environment(
-    environment: Environment, origin: str, options: Options, reporter: Reporter
+    environment: Environment,
+    origin: str,
+    options: Options,
+    reporter: Reporter,
+    changes: Sequence[Defaults] = (),
 ) -> InstalledPackage:
-    """Return the installed package of an environment."""
+    """Return the installed package of an environment, with `changes` applied to its files."""
     tree = InstalledTree(options.root, environment.target)
+    usual_ident = environment.derive_ident(origin, hash_file_changes(changes))
 
-    with lock_shared_package(options.root, environment.derive_ident(origin).name):
-        ident = _choose_ident(environment, origin, tree, options, reporter)
+    with lock_shared_package(options.root, usual_ident.name):
+        ident = _choose_ident(usual_ident, tree, options, reporter)
         package = tree.find(ident)
         has_archive = (options.root.artifacts / ident.archive_name(environment.target)).exists()
         # Hosts need the archive. The temporary root of `plan test` only links to the package.
@@ -61,15 +70,13 @@ def provide_environment(
         with claimed(options.root, ident) as directory:
             try:
                 session = _create_session(environment, ident, directory, options, reporter)
-                artifact = _build_artifact(environment, session)
+                artifact = _build_artifact(environment, session, changes)
             finally:
                 directory.clean()
         return tree.install(artifact, options.keys.public, expect=ident)
 
 
-def _choose_ident(
-    environment: Environment, origin: str, tree: InstalledTree, options: Options, reporter: Reporter
-) -> Ident:
+def _choose_ident(usual: Ident, tree: InstalledTree, options: Options, reporter: Reporter) -> Ident:
     """Return the ident of an environment's package, and install the package if it exists.
 
     Hosts may trust only the build's key, and releases are immutable. If another key has signed the
@@ -81,7 +88,7 @@ def _choose_ident(
             try_install(ident, tree, options, reporter.note)
         return tree.find(ident)
 
-    usual = environment.derive_ident(origin)
+    origin = usual.origin
     # A cluster worker uses the release that its client chose.
     ident = prefer_built_release(replace(usual, release=None), options.built)
     if not ident.is_full:
@@ -155,7 +162,9 @@ def _create_session(
     )
 
 
-def _build_artifact(environment: Environment, session: Session) -> Path:
+def _build_artifact(
+    environment: Environment, session: Session, changes: Sequence[Defaults]
+) -> Path:
     from builder.conda import link  # py-rattler is slow to import.
 
     tree = session.host_paths.out
@@ -164,14 +173,43 @@ def _build_artifact(environment: Environment, session: Session) -> Path:
         files = link.download_environment(environment, session.fetch_context)
     with session.step("link"):
         work_dir = session.host_paths.tmp
-        link.link_environment(environment, files, tree, prefix=prefix, work_dir=work_dir)
+        link.link_environment(
+            environment, files, tree, prefix=prefix, work_dir=work_dir, changes=changes
+        )
+        components = [
+            _add_archive(entry.archive, tree, session) for entry in changes if entry.archive
+        ]
+    variables = link.read_variables(tree, prefix)
+    for entry in changes:
+        variables |= entry.exported
     plan = replace(
         session.plan,
-        environment=link.read_variables(tree, prefix),
+        environment=variables,
         interpreters=tuple(
             f"bin/{name}" for name in INTERPRETERS if (tree / "bin" / name).exists()
         ),
     )
     with session.step("package") as log:
         check_size_limits(tree, make_accessible(tree), f"package {session.ident}")
-        return pack_tree(replace(session, plan=plan), tree, log.line, has_relocations=True).path
+        return pack_tree(
+            replace(session, plan=plan), tree, log.line, has_relocations=True, components=components
+        ).path
+
+
+def _add_archive(archive: MavenArchive, tree: Path, session: Session) -> Component:
+    """Unpack a program into an environment, and return its entry for the SBOM."""
+    from builder.source.lock_files.maven_archive import fetch_archive  # Rarely needed.
+    from builder.source.unpack import unpack
+
+    coordinates = f"{archive.group}:{archive.name}:{archive.version}"
+    file = fetch_archive(coordinates, archive.sha256, session.fetch_context)
+    unpack(file, tree, archive.into, name=f"{archive.name}.tar.gz")
+    for path, entry in walk(tree / archive.into):  # Services copy these files as another user.
+        if not entry.is_symlink():
+            Path(entry.path).chmod(0o755 if entry.is_dir() or path.endswith(".sh") else 0o644)
+    return Component(
+        name=archive.name,
+        version=archive.version,
+        purl=f"pkg:maven/{archive.group}/{archive.name}@{archive.version}",
+        hashes={"SHA-256": archive.sha256},
+    )

@@ -6,7 +6,7 @@ from collections.abc import Iterable, Iterator
 from pathlib import Path
 
 from builder.build_state import Session
-from builder.conda.core.server_defaults import iter_server_warnings
+from builder.conda.core.habitat_defaults import iter_server_warnings
 from builder.outputs.attestations.core.contents import GO_BUILD_INFO_MAGIC
 from builder.runtimes.shared_libraries.programs import map_elf_file
 from steadlib.files import translate_os_errors
@@ -17,7 +17,7 @@ def list_server_warnings(session: Session, tree: Path) -> list[str]:
     """Return what the service must configure for the replacements of `core` servers."""
     dependencies, service = session.dependencies, session.plan.service
     replaced = [
-        name
+        name.removeprefix("core/")
         for name, package in dependencies.aliases.items()
         if name.startswith("core/") and package in dependencies.run
     ]
@@ -26,10 +26,7 @@ def list_server_warnings(session: Session, tree: Path) -> list[str]:
     with translate_os_errors(tree):
         scripts = [tree / "run", *tree.glob("hooks/run*")]  # The first holds pkg_svc_run.
         run_command = "\n".join([service.run or "", *_read_texts(scripts)])
-        templates = _read_texts(tree.glob("config/**/*"))
-    if not run_command.strip():
-        return []
-    return list(iter_server_warnings(replaced, run_command, templates, service.user))
+    return list(iter_server_warnings(replaced, run_command))
 
 
 def _read_texts(paths: Iterable[Path]) -> list[str]:

@@ -529,6 +529,12 @@ class ShellBuild(Struct):
             list_step_variables(resolved), {}, {}, session.hab_env_settings
         )
         bin_dirs = [session.host_paths.prefix / entry for entry in plan.bin_dirs or ()]
+        # In a studio, pip and gem install programs into their own package. Here they use HOME.
+        home = session.step_paths.home
+        bin_dirs.append(home / ".local/bin")
+        for name, value in resolved.default_variables.items():
+            exported.pop(name, None)
+            lines.append(f"_stead_default {name} {shlex.quote(value.replace('$HOME', str(home)))}")
         exported["PATH"] = build_search_path(
             bin_dirs, resolved, session.options.environ.get("PATH") or HOST_PATH
         )
@@ -652,6 +658,7 @@ def format_dependency_arrays(resolved: ResolvedDependencies, support_dir: Path) 
         for alias in tool.aliases
     }
     alias_paths = {alias: package.path for alias, package in resolved.aliases.items()}
+    alias_paths |= resolved.alias_homes
     # These are associative arrays in bash: _stead_host=([NAME]=PREFIX ...)
     for array, prefixes in (("_stead_host", tool_prefixes), ("_stead_aliases", alias_paths)):
         entries = (

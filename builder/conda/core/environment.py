@@ -127,11 +127,14 @@ class Environment(Struct, frozen=True, forbid_unknown_fields=True):
     def describe(self) -> str:
         return ", ".join(f"{package.name} {package.version}" for package in self.requested_packages)
 
-    def derive_ident(self, origin: str) -> Ident:
+    def derive_ident(self, origin: str, changes_digest: str = "") -> Ident:
+        """Return the package's ident. `changes_digest` identifies Stead's changes to its files."""
         requested = self.requested_packages
         names = "-".join(package.name for package in requested)
         lines = [f"{LINK_FORMAT} {self.target} {self.role} {names}"]
         lines += [f"{package.file} {package.sha256} {package.license}" for package in self.packages]
+        if changes_digest:
+            lines.append(changes_digest)
         digest = hashlib.sha256("\n".join(lines).encode()).hexdigest()[:16]
         shown = [package for package in requested if package.name not in IMPLIED_NAMES] or requested
         version = re.sub(r"[^\w.]", "_", shown[0].version)

@@ -17,28 +17,29 @@ from hart.ident import Ident
 CORE_ORIGIN: Final = "core"
 _SAME_NAMES: Final = """
     7zip alsa-lib ansible ant at-spi2-atk at-spi2-core atk attr autoconf automake bash bc binutils
-    bison bzip2 c-ares caddy cairo ccache check clang clojure consul coredns coreutils cpio
-    cppunit curl cyrus-sasl dbus diffutils docutils doxygen e2fsprogs ed elfutils elixir erlang
-    etcd expat expect ffmpeg file findutils fish flatbuffers flex fontconfig freetds freetype
-    fribidi gawk gdal gdb gdbm gdk-pixbuf geos gettext ghc giflib gifsicle git glib gmp gnupg
-    gnuplot gnutls go gobject-introspection gperf gperftools gpgme gradle graphviz grep groff gsl
-    gtk2 guile gzip harfbuzz hugo icu imagemagick inetutils inotify-tools intltool jemalloc jq
-    json-c json-glib krb5 lcms2 leiningen less leveldb libaio libarchive libassuan libatomic_ops
-    libcap libdrm libedit libev libevent libffi libgcrypt libgd libgpg-error libiconv libidn2
-    libimagequant libjpeg-turbo libksba libmd libnl libnsl libpcap libpciaccess libpng libpq
-    libpsl libseccomp libsodium libssh2 libtasn1 libtiff libtirpc libtool libunistring libunwind
-    libuv libwebp libxcb libxslt libzip lsof lua luajit lzip lzo lzop m4 make maven mercurial
-    meson mongo-tools mongodb mosquitto mpfr mysql-client nasm ncurses nettle nginx ninja npth
-    nspr nss numactl ocaml oniguruma openjpeg openldap openssh p11-kit pango patch patchelf pcre
-    pcre2 perl php pixman pkg-config pngquant popt postgresql powershell procps-ng proj prometheus
-    protobuf-c pv re2c readline restic ripgrep rsync rust sassc sbt scons sed shellcheck snappy
+    bison buildah bzip2 c-ares caddy cairo ccache check clang clojure consul coredns coreutils cpio
+    cppunit cunit curl cyrus-sasl dbus diffutils docutils doxygen e2fsprogs ed elfutils elixir
+    erlang etcd expat expect ffmpeg file findutils fish flatbuffers flex fontconfig freetds
+    freetype fribidi gawk gdal gdb gdbm gdk-pixbuf geos gettext ghc giflib gifsicle git glib gmp
+    gnupg gnuplot gnutls go gobject-introspection gperf gperftools gpgme gradle graphviz grep groff
+    grpcurl gsl gtk2 guile gzip harfbuzz htop hugo icu imagemagick inetutils inotify-tools intltool
+    isl jemalloc jq json-c json-glib jsoncpp krb5 lcms2 leiningen lerc less leveldb libaio
+    libarchive libassuan libatomic_ops libcap libdeflate libdrm libedit libev libevent libffi
+    libgcrypt libgd libgpg-error libiconv libidn2 libimagequant libjpeg-turbo libksba libmd libnl
+    libnsl libpcap libpciaccess libpng libpq libpsl libseccomp libsodium libssh2 libtasn1 libtiff
+    libtirpc libtool libunistring libunwind libuv libwebp libxcb libxcrypt libxslt libzip lsof
+    lttng-ust lua luajit lzip lzo lzop m4 make maven mercurial meson mongo-tools mongodb mosquitto
+    mpfr mysql-client nano nasm ncurses nettle nginx ninja npth nspr nss numactl ocaml oniguruma
+    openjpeg openldap openssh opentofu p11-kit pango parallel patch patchelf pcre pcre2 perl php
+    pixman pkg-config pngquant popt postgresql powershell procps-ng proj prometheus protobuf-c pv
+    re2c readline restic ripgrep rsync runc rust sassc sbt sccache scons sed shellcheck snappy
     socat sqlite sshpass strace subversion swig tar terraform texinfo tmux traefik tree tzdata
-    unixodbc unzip util-linux valgrind vim virtualenv wget which xxhash xz yaml-cpp zeromq zip
-    zlib zsh zstd
+    unixodbc unzip util-linux valgrind vim virtualenv wget which xcb-proto xxhash xz yaml-cpp
+    zeromq zip zlib zsh zstd
 """
 _X11_NAMES: Final = """
     fixesproto inputproto kbproto libice libsm libxau libxdmcp libxext libxfixes libxi libxrender
-    libxt libxtst renderproto util-macros xextproto xproto
+    libxt libxtst recordproto renderproto util-macros xextproto xproto xtrans
 """
 # The base system of every host provides these.
 BASE_SYSTEM_NAMES: Final = frozenset({"glibc", "iana-etc", "linux-headers", "nss-myhostname"})
@@ -50,41 +51,92 @@ EQUIVALENTS: Final = {
     **dict.fromkeys(("busybox", "busybox-static"), "bash coreutils gawk grep sed"),
     "acl": "libacl",
     "apr": "libapr",
+    "apr-util": "libaprutil",
+    "aws-cli": "awscli",
     "bash-static": "bash",
+    "bats": "bats-core",
+    "bdwgc": "bdw-gc",
     "boost": "libboost-devel",
     "bundler": "ruby",
     "cacerts": "ca-certificates",
     # Later versions of CMake and GCC reject code that the versions in `core` accept.
     "cmake": "cmake/3",
     "corretto": "openjdk/11",
+    "cpanminus": "perl-app-cpanminus",
     "db": "libdb",
+    "dotnet-asp-core": "dotnet-aspnetcore/3.1",
+    "dotnet-core": "dotnet-aspnetcore/3.1",
+    "dotnet-core-sdk": "dotnet-sdk/3.1 dotnet-aspnetcore/3.1",
     "gcc": "gxx/9,10-13",
     "gcc-libs": "libgcc libstdcxx",
     "glibc": "libxcrypt",  # Distributions have moved crypt() out of glibc, but `core` has not.
+    "jbigkit": "jbig",
     "jq-static": "jq",
+    "kubectl": "kubernetes-client",
+    "libgeotiff": "geotiff",
+    "libmpc": "mpc",
     "libossp-uuid": "ossuuid",
+    "libpcre2": "pcre2",
     "libpthread-stubs": "pthread-stubs",
+    "librhash": "rhash",
     "libxml2": "libxml2-devel",
     "libyaml": "yaml",
     "llvm": "llvmdev",
     "lz4": "lz4-c",
+    "minio": "minio-server",
+    "mysql": "mysql/5.7",
     "nghttp2": "libnghttp2",
     "node": "nodejs/22",
     "openssl": "openssl/1-3",
     "openssl11": "openssl/1.1",
     "postgresql-client": "postgresql",
     "protobuf": "libprotobuf",
+    "protobuf-cpp": "libprotobuf",
     "python": "python/3.11",
     "python2": "python/2.7",
+    "rabbitmq": "rabbitmq-server",
     "redis": "redis-server",
     "ruby": "ruby/3",
     "tcl": "tk",
+    **dict.fromkeys(("tomcat7", "tomcat8"), "coreutils"),  # habitat_defaults.py adds Tomcat.
+    "userspace-rcu": "liburcu",
+    "vault": "vault/1",
+    "wget-static": "wget",
     "xlib": "xorg-libx11",
     "yarn": "yarn/1",
 }
+# A scaffolding stands for these `core` packages. habitat_defaults.py adds its library.
+SCAFFOLDING_TOOLS: Final = {
+    "scaffolding-go": ("go", "gcc", "git", "make"),
+    "scaffolding-node": ("jq-static", "git", "tar"),
+}
+# Habitat publishes `core` in refresh channels. These are the series that differ from those above,
+# for the packages whose releases break compatibility.
+_BASE_2025: Final = {
+    "aws-cli": "2",
+    "cmake": "4",
+    **dict.fromkeys(("dotnet-core", "dotnet-core-sdk"), "8"),
+    "elixir": "1.17",
+    "ffmpeg": "7",
+    "gcc": "14",
+    "llvm": "18",
+    "lua": "5.4",
+    "maven": "3.9",
+    "mongodb": "8.0",
+    "mysql-client": "8.4",
+    "openssl": "3",
+    **dict.fromkeys(("protobuf", "protobuf-cpp"), "3.21"),
+    "python": "3.13",
+    "redis": "7",
+    "rust": "1.89",
+    "vault": "1.19",
+}
+REFRESH_CHANNELS: Final = {"stable": {}, "base": _BASE_2025, "base-2025": _BASE_2025}
+REFRESH_VARIABLE: Final = "HAB_REFRESH_CHANNEL"
 # Names that contain their version, such as `node18` and `python39`.
 VERSIONED_NAMES: Final = {
     r"(?:corretto|openjdk|jdk|jre)(\d+)": r"openjdk/\1",
+    r"dotnet-(\d+)-(runtime|sdk)": r"dotnet-\2/\1",
     r"erlang(\d+)": r"erlang/\1",
     r"go(?:1_)?(1[89]|[2-9]\d)": r"go/1.\1",
     r"node(\d+)": r"nodejs/\1",
@@ -94,7 +146,8 @@ VERSIONED_NAMES: Final = {
 }
 # The versions of these packages say nothing about those of their equivalents.
 UNRELATED_VERSIONS: Final = frozenset(
-    {"bundler", "busybox", "busybox-static", "cacerts", "gcc-libs", "glibc"}
+    {"bundler", "busybox", "busybox-static", "cacerts", "gcc-libs", "glibc", "tomcat7", "tomcat8"}
+    | SCAFFOLDING_TOOLS.keys()
 )
 # The first number identifies the series of these packages, and the first two that of all others.
 ONE_NUMBER_SERIES: Final = frozenset({"erlang", "gxx", "nodejs", "openjdk"})
@@ -110,13 +163,14 @@ READY_MADE_PLANS: Final = (
 )
 
 
-def find_equivalents(dependency: Ident) -> tuple[CondaDependency, ...] | None:
+def find_equivalents(dependency: Ident, channel: str = "") -> tuple[CondaDependency, ...] | None:
     """Return the packages that stand in for a dependency, or None if there are none.
 
     An empty result means that the base system provides it. If conda-forge lacks the requested
-    version, another one of the same series is accepted.
+    version, another one of the same series is accepted. The refresh channel `channel` decides the
+    version of a dependency that names none.
     """
-    text = _look_up(dependency.name) if dependency.origin == CORE_ORIGIN else None
+    text = _look_up(dependency.name, channel) if dependency.origin == CORE_ORIGIN else None
     if text is None:
         return None
     packages = [CondaDependency.parse(word) for word in text.split()]
@@ -128,7 +182,11 @@ def find_equivalents(dependency: Ident) -> tuple[CondaDependency, ...] | None:
     return tuple(packages)
 
 
-def _look_up(name: str) -> str | None:
+def _look_up(name: str, channel: str) -> str | None:
+    if tools := SCAFFOLDING_TOOLS.get(name):
+        return " ".join(str(_look_up(tool, channel)) for tool in tools)
+    if series := REFRESH_CHANNELS.get(channel, {}).get(name):
+        return " ".join(f"{word.partition('/')[0]}/{series}" for word in EQUIVALENTS[name].split())
     for pattern, replacement in VERSIONED_NAMES.items():
         if match := re.fullmatch(pattern, name):
             return match.expand(replacement)

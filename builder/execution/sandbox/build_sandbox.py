@@ -91,6 +91,9 @@ def create_sandbox(
     # A plan generated for a single build is stored outside the project.
     for path in (project, location.directory, location.context):
         project_mounts.setdefault(str(path), path)
+    links = {}
+    if location.is_shell and not os.path.lexists("/src"):  # Habitat's studio has the sources there.
+        links["/src"] = str(location.context)
     request = MountRequest(
         writable={mount_point: str(path) for mount_point, path in writable.items()},
         read={
@@ -103,6 +106,7 @@ def create_sandbox(
             for path in iter_secret_paths(project, location.application, root, key_dir, host.homes)
             if is_visible_path(path)
         },
+        links=links,
         network=network,
         strict=strict,
         etc_dir=str(BUNDLED_ETC_DIR),

@@ -120,6 +120,7 @@ class MountRequest(Struct, frozen=True, kw_only=True):
     writable: Mapping[str, str]
     read: Mapping[str, str] = field(default_factory=dict)
     hidden: Mapping[str, bool] = field(default_factory=dict)
+    links: Mapping[str, str] = field(default_factory=dict)  # Maps symlinks to their targets.
     network: bool = False
     strict: bool = True
     etc_dir: str = ""  # The directory that contains the REPLACED_ETC files, passwd and group.
@@ -151,6 +152,7 @@ def compute_mounts(host: Host, request: MountRequest) -> list[Mount]:
     mounts += [
         Mount(mount_point, Access.WRITE, path) for mount_point, path in request.writable.items()
     ]
+    mounts += [Mount(path, Access.LINK, target) for path, target in request.links.items()]
     by_target = {mount.target: mount for mount in mounts}
     # Mask the hidden paths that one of these mounts would otherwise reveal.
     for path, is_directory in request.hidden.items():

@@ -39,7 +39,7 @@ _stead_ask() {
 
 _stead_scalars=(pkg_origin pkg_name pkg_version pkg_release pkg_description pkg_upstream_url pkg_maintainer pkg_source pkg_filename pkg_shasum
   pkg_dirname pkg_prefix pkg_scaffolding pkg_svc_run pkg_svc_user pkg_svc_group pkg_shutdown_signal pkg_shutdown_timeout_sec pkg_type
-  CFLAGS CPPFLAGS CXXFLAGS LDFLAGS LD_RUN_PATH _stead_scaffolded)
+  CFLAGS CPPFLAGS CXXFLAGS LDFLAGS LD_RUN_PATH HAB_REFRESH_CHANNEL _stead_scaffolded)
 _stead_arrays=(pkg_license pkg_deps pkg_build_deps pkg_bin_dirs pkg_lib_dirs pkg_include_dirs pkg_pconfig_dirs pkg_interpreters pkg_exposes)
 _stead_maps=(pkg_exports pkg_binds pkg_binds_optional _stead_runtime _stead_pushed _stead_hab_env)
 
@@ -179,11 +179,31 @@ pkg_path_for() {
   return 1
 }
 
-# Many plans use `hab pkg path` in place of pkg_path_for.
+# Many plans reach their dependencies through `hab pkg`. All of these are installed and on PATH.
 hab() {
-  if [[ $# == 3 && "$1 $2" == "pkg path" ]] && pkg_path_for "$3" 2>/dev/null; then return 0; fi
+  if [[ $# -ge 3 && "$1" == pkg ]] && pkg_path_for "$3" &>/dev/null; then
+    case "$2" in
+      path) pkg_path_for "$3" ;;
+      exec) "${@:4}" ;;
+      binlink | install) build_line "$3 is already on PATH" ;;
+      *) command hab "$@" ;;
+    esac
+    return
+  fi
   command hab "$@"
 }
+
+# A studio runs as root and has the user hab. Packages record no owners, so builds need neither.
+_stead_change_owner() {
+  local word
+  for word in "${@:2}"; do
+    if [[ "$word" =~ ^(hab|root)?[:.]?(hab|root)?$ && "$word" == *[a-z]* ]]; then return 0; fi
+    if [[ "$word" != -* ]]; then break; fi
+  done
+  command "$@"
+}
+chown() { _stead_change_owner chown "$@"; }
+chgrp() { _stead_change_owner chgrp "$@"; }
 
 pkg_interpreter_for() {
   local path interpreter
@@ -207,7 +227,9 @@ fix_interpreter() {
   local targets=$1 package=$2 interpreter=$3 path file
   path=$(pkg_interpreter_for "$package" "$interpreter") || return 1
   for file in $targets; do
-    if [[ -f "$file" ]]; then sed -e "s#\#\!.*${interpreter}#\#\!${path}#" -i "$file"; fi
+    # Edit a link's target, because a copy in node_modules/.bin would not find its modules.
+    if [[ -f "$file" ]]; then file=$(readlink -f "$file"); else continue; fi
+    if [[ -w "${file%/*}" ]]; then sed -e "s#\#\!.*${interpreter}#\#\!${path}#" -i "$file"; fi
   done
 }
 
@@ -305,8 +327,16 @@ set_buildtime_env() {
     shift
   fi
   _stead_known_env "$1"
-  if [[ -z "$force" && -n "${!1+x}" ]]; then exit_with "$1 is already set; use set_buildtime_env -f" 23; fi
+  if [[ -z "$force" && -n "${!1+x}" && -z "${_stead_defaults[$1]+x}" ]]; then exit_with "$1 is already set; use set_buildtime_env -f" 23; fi
   export "$1=$2"
+}
+
+# Export the variable $1 with the value $2, unless the plan or the caller has set it.
+_stead_default() {
+  if [[ -z "${!1+x}" ]]; then
+    _stead_defaults[$1]=yes
+    export "$1=$2"
+  fi
 }
 
 # Remove duplicates from the list $2, keeping first occurrences. $1 is the separator.
@@ -405,7 +435,7 @@ done
 
 # --- variables that a plan may rely on
 
-declare -A pkg_exports=() pkg_binds=() pkg_binds_optional=() _stead_runtime=() _stead_pushed=() _stead_hab_env=() _stead_host=() _stead_aliases=()
+declare -A pkg_exports=() pkg_binds=() pkg_binds_optional=() _stead_runtime=() _stead_pushed=() _stead_hab_env=() _stead_host=() _stead_aliases=() _stead_defaults=()
 pkg_description=''
 pkg_upstream_url=''
 pkg_maintainer=''

@@ -330,13 +330,14 @@ class ReleaseFinder:
         after = self._hash_sources(name)
         # A first build may *pin* its downloads, by writing their versions and hashes into the plan.
         # Any other edit during the build would record the release under the wrong hash.
-        refuse_edits(name, before.list_edits(after, with_pins=False))
+        refuse_edits(name, before.omit_outputs(before.list_edits(after, with_pins=False)))
         is_pinned = False
         if after.files != before.files:
             # The build has pinned a download or corrected a guess, or the user has edited the plan
             # meanwhile. Only after an edit does the builder find something to do.
             first_release, release = release, builder.build_application()
-            refuse_edits(name, after.list_edits(self._hash_sources(name)))
+            pinned, after = after, self._hash_sources(name)
+            refuse_edits(name, before.omit_outputs(pinned.list_edits(after)))
             is_pinned = release == first_release
         archives, keys = job.read_result(builder, release)
         self._keys = {**keys, **self._keys}

@@ -48,6 +48,8 @@ PINNING_FILES: Final = (
     "default.toml",
     "config.schema.json",
 )
+# Package managers update these files while they install.
+LOCK_FILES: Final = ("Cargo.lock", "Gemfile.lock", "go.sum", "package-lock.json", "yarn.lock")
 
 
 class Sources(Struct, frozen=True, kw_only=True):
@@ -60,6 +62,7 @@ class Sources(Struct, frozen=True, kw_only=True):
             plan that ships with Stead, or the ignored files in directories that the steps mention.
         paths: The files and directories in which the sources lie.
         unknown: The reason why some inputs cannot be determined, or "".
+        is_built_in_place: Whether the steps run in the source directory, as those of a plan.sh do.
     """
 
     files: Mapping[str, str]
@@ -67,6 +70,7 @@ class Sources(Struct, frozen=True, kw_only=True):
     local_files: Mapping[str, str] = {}
     paths: tuple[Path, ...] = ()
     unknown: str = ""
+    is_built_in_place: bool = False
 
     @property
     def key(self) -> str:
@@ -82,6 +86,12 @@ class Sources(Struct, frozen=True, kw_only=True):
         names = self.files.keys() | later.files.keys()
         changed = (name for name in names if self.files.get(name) != later.files.get(name))
         return sorted(name for name in changed if with_pins or Path(name).name not in PINNING_FILES)
+
+    def omit_outputs(self, edits: Iterable[str]) -> list[str]:
+        """Return the edits that a build which started from this state cannot have made itself."""
+        if not self.is_built_in_place:
+            return list(edits)
+        return [name for name in edits if name in self.files and Path(name).name not in LOCK_FILES]
 
 
 def read_sources(
@@ -126,6 +136,7 @@ def read_sources(
         local_files=_read_digests(named - source_files - uncounted, base),
         paths=tuple(sorted(roots)),
         unknown=scope.unknown,
+        is_built_in_place=place.is_shell,
     )
 
 

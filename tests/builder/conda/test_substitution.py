@@ -9,7 +9,7 @@ from builder.outputs.attestations.core.contents import GO_BUILD_INFO_MAGIC
 from builder.steps.conda_warnings import may_need_directory
 from builder.steps.pin import pin
 from steadlib.errors import NotFoundError, UnavailableError
-from tests.support.builder.conda_mirror import render_plan
+from tests.support.builder.conda_mirror import render_plan, render_plan_sh
 from tests.support.depot.simulator import Simulator, key_of
 
 pytestmark = pytest.mark.slow
@@ -148,15 +148,6 @@ def test_a_missing_server_names_the_ready_made_plan(workshop):
     assert caught.value.data["plans"] == ["plans/haproxy"]
 
 
-@pytest.mark.parametrize("files", [{}, {"hooks__run": "#!/bin/sh\nexec nginx\n"}])
-def test_the_build_names_the_directives_that_nginx_needs(mirror, workshop, capfd, files):
-    mirror.add("nginx", "1.0")
-    text = "pkg_name=site\npkg_version=1\npkg_deps=(core/nginx)\npkg_svc_user=root\n"
-    text += "pkg_svc_run=nginx\ndo_build() { :; }\ndo_install() { :; }\n"
-    workshop.build(workshop.plan(text, file="plan.sh", **files))
-    assert "user hab hab;" in capfd.readouterr().err
-
-
 def test_a_go_program_does_not_need_the_directory_of_its_compiler(tmp_path):
     program = tmp_path / "program"
     content = Path("/bin/true").read_bytes() + b"/tools/go/src/runtime/proc.go"
@@ -165,3 +156,40 @@ def test_a_go_program_does_not_need_the_directory_of_its_compiler(tmp_path):
     program.write_bytes(content + GO_BUILD_INFO_MAGIC)
     assert not may_need_directory(program, Path("/tools"))
     assert may_need_directory(program, Path("/lib"))  # The dynamic loader is there.
+
+
+def read_versions(plan):
+    return {
+        name: v for entry in read_lock(plan / "conda.lock") for name, v in entry.versions.items()
+    }
+
+
+@pytest.mark.parametrize(
+    ("line", "variable", "version"),
+    [
+        ("", "", "3.1"),
+        ("", "base-2025", "4.0"),
+        ("export HAB_REFRESH_CHANNEL=base-2025", "stable", "4.0"),
+        ("", "unknown", "3.1"),
+    ],
+)
+def test_the_refresh_channel_decides_the_version(mirror, workshop, line, variable, version):
+    for published in ("3.1", "4.0"):
+        mirror.add("cmake", published)
+    plan = workshop.plan(render_plan_sh("core/cmake", line=line), file="plan.sh")
+    workshop.build(plan, environ={**workshop.options.environ, "HAB_REFRESH_CHANNEL": variable})
+    assert read_versions(plan) == {"cmake": version}
+
+
+@pytest.mark.parametrize("channels", [("", "base-2025"), ("base-2025", "")])
+def test_a_lock_keeps_its_versions_in_another_refresh_channel(mirror, workshop, channels):
+    for published in ("3.1", "4.0"):
+        mirror.add("cmake", published)
+    plan = workshop.plan(render_plan_sh("core/cmake"), file="plan.sh")
+    locks = set()
+    for channel in channels:
+        environ = {**workshop.options.environ, "HAB_REFRESH_CHANNEL": channel}
+        workshop.build(plan, environ=environ)
+        locks.add((plan / "conda.lock").read_text())
+    pin(plan, cache=workshop.root.sources, environ=mirror.environ, allow_private=False, say=print)
+    assert locks == {(plan / "conda.lock").read_text()}

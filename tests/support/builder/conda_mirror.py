@@ -121,7 +121,10 @@ def pack(files):
     with tarfile.open(fileobj=packed, mode="w:bz2") as archive:
         for path, data in files.items():
             member = tarfile.TarInfo(path)
-            member.size, member.mode = len(data), 0o775 if path.startswith("bin/") else 0o664
+            member.size, member.mode = (
+                len(data),
+                0o775 if path.startswith(("bin/", "sbin/")) else 0o664,
+            )
             archive.addfile(member, io.BytesIO(data))
     return packed.getvalue()
 
@@ -130,4 +133,11 @@ def render_plan(deps, build_deps=(), *, install="", name="app"):
     return (
         f"[package]\nname = '{name}'\nversion = '1'\ndeps = {list(deps)}\n"
         f"build_deps = {list(build_deps)}\n[steps]\ninstall = '''{install}'''\n"
+    )
+
+
+def render_plan_sh(deps, build_deps="", *, install=":", line=""):
+    return (
+        f"pkg_name=app\npkg_version=1\npkg_deps=({deps})\npkg_build_deps=({build_deps})\n{line}\n"
+        f"do_build() {{ :; }}\ndo_install() {{\n{install}\n}}\n"
     )

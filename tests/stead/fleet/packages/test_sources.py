@@ -140,6 +140,14 @@ def test_an_ignored_file_in_a_copied_directory_changes_only_the_local_hash(clone
     assert len({clean.local_hash, first.local_hash, read(clone).local_hash}) == 3
 
 
+def test_only_a_shell_plan_may_write_new_files_and_locks_into_its_sources(clone):
+    edits = ["server", "package-lock.json", "hooks/init"]
+    write(clone / "package-lock.json", "{}")
+    assert read(clone).omit_outputs(edits) == edits
+    (clone / "plan.toml").rename(clone / "plan.sh")
+    assert read(clone).omit_outputs(edits) == ["hooks/init"]
+
+
 def test_pinning_a_download_is_no_edit_during_a_build(clone):
     before = read(clone)
     write(clone / "plan.toml", FILES["plan.toml"] + "# Pinned.\n")
