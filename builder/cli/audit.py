@@ -187,7 +187,6 @@ def show_report(
         f"{report.checked} of {report.components} components checked "
         f"against {report.advisories} advisories"
     )
-    verdict = "no known vulnerabilities" if report.checked else "nothing could be checked"
     table_rows = [
         row | {"fixed": row["fixed"] or "no fix", "packages": ", ".join(vulnerability.packages)}
         for row, vulnerability in zip(rows, vulnerabilities, strict=True)
@@ -196,11 +195,18 @@ def show_report(
         table_rows,
         ("severity", "id", "component", "version", "fixed", "packages", "summary"),
         as_json=False,
-        empty_message=f"{verdict}: {summary}",
+        empty_message=f"{describe_empty_report(report)}: {summary}",
     )
     warn_about_gaps(report.gaps)
     if rows:
         say(f"{len(rows)} known vulnerabilities: {summary}")
+
+
+def describe_empty_report(report: AuditReport) -> str:
+    """Return the verdict for a report without vulnerabilities."""
+    if any(gap.reason == "undecided" for gap in report.gaps):
+        return "undecided, because some advisories may apply"
+    return "no known vulnerabilities" if report.checked else "nothing could be checked"
 
 
 def warn_about_gaps(gaps: list[Gap]) -> None:

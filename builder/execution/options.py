@@ -52,6 +52,9 @@ class Options:
     # Whether to clean up in the background because the caller is waiting for the result.
     hurry: bool = False
     sandbox: bool = True
+    # Whether a plan without a `network` setting is built again without the sandbox if it needs the
+    # host's files.
+    may_leave_sandbox: bool = True
     # Variables from `environ` to pass to the steps in addition to those that the plan lists.
     pass_env: tuple[str, ...] = ()
     # The variables and files that [image] names. If None, they are read on this machine.

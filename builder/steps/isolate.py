@@ -6,12 +6,12 @@ with the network enabled, and later builds of the same plan enable it from the s
 
 In two cases, the steps run as the caller without a sandbox and a warning is printed:
 - Bubblewrap is not available.
-- The plan omits `network` and needs files or sockets on the host.
+- The plan omits `network` and needs files or sockets that exist on the host, unless the options
+  forbid that.
 """
 
 from __future__ import annotations
 
-import os
 from collections.abc import Callable
 from dataclasses import replace
 from hashlib import blake2b
@@ -20,7 +20,7 @@ from typing import TypeVar
 
 from builder.build_state import Session
 from builder.execution.sandbox.build_sandbox import create_sandbox
-from builder.execution.sandbox.host import find_bubblewrap
+from builder.execution.sandbox.host import exists_on_host, find_bubblewrap
 from builder.execution.sandbox.isolation import Isolation, NetworkNeededError, request_network
 from builder.execution.sandbox.launch import Sandbox
 from builder.execution.sandbox.passed_variables import (
@@ -92,7 +92,11 @@ def run_in_sandbox(session: Session, run: Callable[[Session], T], *, interactive
         )
     if session.plan.build.network is not None or interactive:
         return run_with_network(session, bubblewrap.program, run, interactive=interactive)
-    return run_with_host_fallback(session, bubblewrap.program, run)
+    if session.options.may_leave_sandbox:
+        return run_with_host_fallback(session, bubblewrap.program, run)
+    if reason := explain_host_dependency(session, bubblewrap.program):
+        session.reporter.warning(f"{reason}; to let them find it, pass --no-sandbox")
+    return run_with_network(session, bubblewrap.program, run, interactive=False)
 
 
 def run_with_host_fallback(
@@ -140,7 +144,7 @@ def explain_host_dependency(session: Session, bubblewrap_path: str) -> str:
     ).sandbox
     if not sandbox:
         return ""
-    path = find_tested_hidden_path(session.steps_text, sandbox.mounts, os.path.lexists)
+    path = find_tested_hidden_path(session.steps_text, sandbox.mounts, exists_on_host)
     if not path:
         return ""
     return f"the steps test for {path}, which is not visible in the sandbox"

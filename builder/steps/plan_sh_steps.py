@@ -51,7 +51,7 @@ from builder.execution.host_tools.host_packages import (
 )
 from builder.execution.process import Log
 from builder.execution.sandbox.build_sandbox import create_sandbox
-from builder.execution.sandbox.host import Bubblewrap, find_bubblewrap
+from builder.execution.sandbox.host import Bubblewrap, exists_on_host, find_bubblewrap
 from builder.execution.sandbox.isolation import NetworkNeededError, request_network
 from builder.execution.sandbox.launch import Sandbox
 from builder.execution.sandbox.meter import Meter
@@ -102,6 +102,7 @@ QUIET_CALLBACKS = (
 )
 # Captures the file in bash's message about a failed `source` command or redirection.
 MISSING_FILE = re.compile(r": line \d+: (.+): No such file or directory")
+HOST_FILE_ADVICE = "move the file into the plan directory, or build with --no-sandbox"
 Resolve: TypeAlias = Callable[[Plan, Iterable[HostPackage]], ResolvedDependencies]
 FLAG_NAMES = ("CFLAGS", "CPPFLAGS", "CXXFLAGS", "LDFLAGS", "LD_RUN_PATH", "PKG_CONFIG_PATH")
 
@@ -116,6 +117,7 @@ def evaluate(
     environ: Mapping[str, str],
     keys: KeyCache | None = None,
     sandbox: bool = True,
+    may_leave_sandbox: bool = True,
     network: bool | None = None,
 ) -> Variables:
     """Source a plan.sh, which runs its top-level code, and return its variables.
@@ -160,7 +162,7 @@ def evaluate(
                 base_env,
                 environ,
                 plan_sandbox,
-                allow_host_fallback=network is None,
+                allow_host_fallback=network is None and may_leave_sandbox,
             )
 
         try:
@@ -215,26 +217,28 @@ def read_variables(
         finally:
             log.close()
         lines = process.tail(log.path)
+    refusal = find_refusal(lines, sandbox.mounts, exists_on_host) if sandbox else None
     if (
         allow_host_fallback
-        and sandbox is not None
-        and find_refusal(lines, sandbox.mounts, os.path.lexists)
+        and refusal
+        and refusal.needs_host(read_text(location.file), exists_on_host)
     ):
         raise HostNeededError
     for name in MISSING_FILE.findall("\n".join(lines)):
         path = os.path.normpath(location.directory / name)
-        if sandbox is not None and is_hidden(path, sandbox.mounts, os.path.lexists):
+        if sandbox is not None and is_hidden(path, sandbox.mounts, exists_on_host):
             raise PlanError(
                 str(location.file),
                 f"reads {path}, which is not visible in the sandbox",
-                next="move the file into the plan directory, or build with --no-sandbox",
+                next=HOST_FILE_ADVICE,
             )
     if not received:
         log_excerpt = "".join(f"\n  | {line}" for line in lines)
+        syntax_check = f"bash -n {shlex.quote(str(location.file))}"
         raise PlanError(
             str(location.file),
             f"could not be read: bash {exit_status.description}{log_excerpt}",
-            next=f"bash -n {shlex.quote(str(location.file))}",
+            next=HOST_FILE_ADVICE if refusal and refusal.host_path else syntax_check,
         )
     return received[0]
 

@@ -22,6 +22,7 @@ from builder.execution.builddir import remove
 from builder.execution.cross_compilation.core.advice import explain
 from builder.execution.cross_compilation.host import explain_skipped_check
 from builder.execution.host_tools.development_files import diagnose_missing_library
+from builder.execution.sandbox.host import exists_on_host
 from builder.execution.sandbox.isolation import NetworkNeededError
 from builder.execution.sandbox.launch import Sandbox
 from builder.execution.sandbox.meter import Meter
@@ -159,7 +160,7 @@ def build_step_error(session: Session, step: str, exit_status: ExitStatus, log: 
             cause = f"{denial}, and {cause}"
             advice = (
                 'read only files in the plan directory, and write only under "$src", "$out" or '
-                '"$TMPDIR"; '
+                '"$TMPDIR", or pass --no-sandbox; '
             )
         elif "network" in session.denied_access:
             cause = f"tried to use the network, and {cause}"
@@ -191,27 +192,29 @@ def describe_sandbox_denial(
 ) -> str:
     """Describe what the sandbox denied to a step, or return "" if nothing was denied.
 
-    If the step needed something on the host, add "host" to `session.denied_access`, so that the
+    If the step needed a path on the host, add "host" to `session.denied_access`, so that the
     build can be retried without the sandbox. A step that tried to read the signing keys gets no
     retry.
 
     Raise NetworkNeededError if the step failed to reach a server on this host and the plan has no
     `network` setting.
     """
-    denial = find_refusal(lines, sandbox.mounts, os.path.lexists)
+    denial = find_refusal(lines, sandbox.mounts, exists_on_host)
     if failed and not denial and session.plan.build.network is None:
         if not sandbox.network and tried_local_service(lines):
             raise NetworkNeededError
-        if path := find_hidden_path(session.steps_text, sandbox.mounts, os.path.lexists):
+        if path := find_hidden_path(session.steps_text, sandbox.mounts, exists_on_host):
             denial = Refusal(f"refers to {path}, which is not visible in the sandbox", path)
         elif os.geteuid() == 0 and any(
             phrase in line for line in lines for phrase in PERMISSION_ERRORS
         ):
-            session.denied_access.add("host")
             return "attempted an operation that requires root on the host"
-    if denial and denial.host_path and str(session.options.keys.path) not in denial.host_path:
+    if denial is None:
+        return ""
+    reads_keys = str(session.options.keys.path) in denial.host_path
+    if denial.needs_host(session.steps_text, exists_on_host) and not reads_keys:
         session.denied_access.add("host")
-    return denial.cause if denial else ""
+    return denial.cause
 
 
 def build_limit_error(session: Session, step: str, error: ExceededError, log: Path) -> BuildError:

@@ -7,12 +7,14 @@ from __future__ import annotations
 
 import operator
 import re
+from collections.abc import Mapping
 from typing import Final, NamedTuple
 from urllib.parse import parse_qsl, unquote
 
 from hart.evidence.bundle import Evidence
 from hart.evidence.envelope import Kind
 from hart.evidence.upstream_names import PROJECT_BY_PACKAGE, identify_conda_package
+from hart.evidence.version_order import is_version, parse_upstream_version
 from steadlib.errors import UsageError
 
 UNLISTED: Final = "pkg:generic/unlisted-packages"  # This entry marks an incomplete SBOM.
@@ -24,7 +26,7 @@ OPERATORS: Final = {
     ">=": operator.ge,
     ">": operator.gt,
 }
-BOUND: Final = re.compile(r"([<>=]=?)(v?\d[\w.:+~-]*)")
+BOUND: Final = re.compile(r"([<>=]=?)((?:\d+:|v)?\d{1,30}(?:\.\d{1,30})*[\w.+~-]*)")
 SELECTOR: Final = re.compile(r"(?:(?P<kind>[a-z]+):)?(?P<name>[\w@][\w./+-]*)(?P<bounds>[<>=].*)?")
 DISTRIBUTION_KINDS: Final = ("apk", "deb", "rpm")
 KINDS: Final = (
@@ -39,28 +41,36 @@ KINDS: Final = (
     "npm",
     "pypi",
 )
-VERSION: Final = re.compile(r"(?:\d+:|v|go)?(\d{1,30}(?:\.\d{1,30})*)(.*)")
 BUILD_SUFFIX: Final = re.compile(r"(?i)(?:\+|[.~-](?:dfsg|final|release|jre)).*")
-PRERELEASE: Final = re.compile(r"(?i)~|[-._]?(?:alpha|beta|canary|dev|pre|rc|snapshot|[abm]\d)")
 
 
 class Purl(NamedTuple):
+    """A package URL. `base` is its text without the version and the qualifiers."""
+
+    base: str
     kind: str
     name: str
     version: str
-    source: str  # The source package, such as openssl for Debian's libssl3.
-    build: str  # The build string of a conda package.
+    qualifiers: Mapping[str, str]
 
     @classmethod
     def parse(cls, text: str) -> Purl:
-        path, _, query = text.removeprefix("pkg:").partition("#")[0].partition("?")
-        kind, _, rest = path.partition("/")
-        name, separator, version = rest.rpartition("@")
-        if not (separator and name):
-            name, version = rest, ""
-        qualifiers = dict(parse_qsl(query))
-        source = re.sub(r"@.*|-[^-]+-[^-]+\.src\.rpm", "", qualifiers.get("upstream", ""))
-        return cls(kind, unquote(name), unquote(version), source, qualifiers.get("build", ""))
+        path, _, query = text.partition("#")[0].partition("?")
+        base, separator, version = path.rpartition("@")
+        if not separator or base.endswith("/"):  # The @ starts a scope, as in npm/@babel/core.
+            base, version = path, ""
+        kind, _, name = base.removeprefix("pkg:").partition("/")
+        return cls(base, kind, unquote(name), unquote(version), dict(parse_qsl(query)))
+
+    @property
+    def source(self) -> str:
+        """The source package, such as openssl for Debian's libssl3, or "" if it is not named."""
+        return re.sub(r"@.*|-[^-]+-[^-]+\.src\.rpm", "", self.qualifiers.get("upstream", ""))
+
+    @property
+    def build(self) -> str:
+        """The build string of a conda package."""
+        return self.qualifiers.get("build", "")
 
     def __str__(self) -> str:
         return f"{self.kind}:{self.name} {self.version}"
@@ -80,7 +90,9 @@ class Selector(NamedTuple):
         is_valid = all(map(BOUND.fullmatch, bounds)) and not re.search(r"/[\d.]+$", text)
         signs = [bound[:1] for bound in bounds]
         if is_valid and len(bounds) > 1:  # The range must not be empty.
-            upper, *_, lower = (_get_version_key(bound.lstrip("<=>")) for bound in sorted(bounds))
+            upper, *_, lower = (
+                parse_upstream_version(bound.lstrip("<=>")) for bound in sorted(bounds)
+            )
             is_valid = sorted(signs) == ["<", ">"] and lower < upper
         if not (match and is_valid) or match["kind"] not in (None, *KINDS):
             raise UsageError(
@@ -109,23 +121,15 @@ class Selector(NamedTuple):
             version = purl.version if {*"+-"} & {*bound} else BUILD_SUFFIX.sub("", purl.version)
             if purl.kind in DISTRIBUTION_KINDS and "-" not in bound:
                 version = re.split("[-+]", version)[0]  # Compare without the revision.
-            key = _get_version_key(version)
-            if key and not OPERATORS[symbol](key, _get_version_key(bound)):
+            if not is_version(version):
+                continue
+            if not OPERATORS[symbol](*map(parse_upstream_version, (version, bound))):
                 return False
         return True
 
 
 def _normalize(name: str) -> str:
     return re.sub(r"[-_.]+", "-", name).lower()
-
-
-def _get_version_key(version: str) -> tuple[object, ...]:
-    """Order versions as in 1.1rc1 < 1.1 = 1.1.0 < 1.1w < 1.2, which most ecosystems share."""
-    if not (match := VERSION.fullmatch(version)):
-        return ()
-    numbers = [*map(int, re.sub(r"(?:\.0)+$", "", match[1]).split("."))]
-    suffix = re.sub(r"\d+", lambda digits: digits[0].zfill(20), match[2])
-    return numbers, not PRERELEASE.match(suffix), suffix
 
 
 def read_sbom_purls(attestations: Evidence) -> set[str]:

@@ -215,6 +215,8 @@ class Builder:
             has_depot=bool(self._source.depot_url),
             image_values=read_image_values(self._source.directory) if needs_values else None,
             received_image=received_image,
+            sandbox=self._source.sandbox,
+            may_leave_sandbox=self._source.may_leave_sandbox,
         )
         return self.agent.call(request, told=show_indented)
 

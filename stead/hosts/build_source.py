@@ -19,6 +19,8 @@ class BuildSource(Struct, frozen=True, kw_only=True):
         glibc_by_host: The versions of glibc on which the package must run.
         glibc_advice: What to do if the package needs a newer one. `{login}` stands for that host.
         check_plan: Raises an error if the plan, once it exists, must not be built.
+        may_leave_sandbox: Whether a plan that needs the machine's files may be built again without
+            the sandbox.
     """
 
     origin: str
@@ -30,3 +32,5 @@ class BuildSource(Struct, frozen=True, kw_only=True):
     glibc_by_host: Mapping[Login, str] = {}
     glibc_advice: str = ""
     check_plan: Callable[[], None] = lambda: None
+    sandbox: bool = True
+    may_leave_sandbox: bool = True

@@ -140,6 +140,8 @@ class BuildPackage(Operation[str], tag="build_package"):
     has_depot: bool = False
     image_values: dict[str, bytes] | None = None  # The variables and files that [image] names.
     received_image: tuple[str, str] | None = None  # The `cache` and `inputs` of HasImage.
+    sandbox: bool = True
+    may_leave_sandbox: bool = True
 
 
 class ProbeBuilder(Operation[BuilderFacts], tag="probe_builder"):

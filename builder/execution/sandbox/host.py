@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import contextlib
+import glob
 import os
 import pwd
 import shutil
@@ -115,6 +116,11 @@ def find_bubblewrap(root: Root, environ: Mapping[str, str]) -> Bubblewrap:
         with translate_os_errors(marker):
             marker.write_text(probe_id)
     return Bubblewrap(program)
+
+
+def exists_on_host(pattern: str) -> bool:
+    """Return whether a path exists, or whether a shell pattern matches one."""
+    return os.path.lexists(pattern) or any(glob.iglob(pattern))  # noqa: PTH207
 
 
 def suggest_namespace_fix(read_setting: Callable[[str], str]) -> str:

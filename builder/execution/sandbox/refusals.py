@@ -10,7 +10,9 @@ from typing import Final, NamedTuple
 from builder.execution.sandbox.view import Access, Mount, find_mount, is_mask
 
 # Matches an absolute path in a message, up to the next space, quote or punctuation mark.
-ABSOLUTE_PATH: Final = re.compile(r"(?<![\w./~$-])/[^\s:'\"`\u2018\u2019\u201c\u201d,;)(<>]+")
+ABSOLUTE_PATH: Final = re.compile(r"(?<![\w./~$})*-])/[^\s:'\"`\u2018\u2019\u201c\u201d,;)(<>]+")
+# Matches a pair of quotes, and the start of a path that continues the word: "$dir"/etc.
+QUOTED_TEXT: Final = re.compile(r"""("[^"]*"|'[^']*'|`[^`]*`)(/?)""")
 READ_ONLY_ERRORS: Final = ("Read-only file system", "EROFS", "read-only file system")
 MISSING_FILE_ERRORS: Final = (
     "No such file or directory",
@@ -53,6 +55,19 @@ class Refusal(NamedTuple):
 
     cause: str
     host_path: str = ""
+    is_write: bool = False
+
+    def needs_host(self, plan_text: str, exists_on_host: Callable[[str], bool]) -> bool:
+        """Return whether the plan needs a path that exists on the host.
+
+        A write counts only if the plan names the file or its directory. Otherwise, a tool such as
+        pip has chosen the place, and would install into the host without the sandbox.
+        """
+        if not self.is_write:
+            return bool(self.host_path)
+        path = PurePath(self.host_path)
+        named_paths = set(map(PurePath, iter_plan_paths(plan_text)))
+        return bool({path, path.parent} & named_paths) and exists_on_host(str(path.parent))
 
 
 def find_refusal(
@@ -60,7 +75,7 @@ def find_refusal(
 ) -> Refusal | None:
     """Return the last denied operation in a step's output, or None.
 
-    `exists_on_host` returns whether a path exists on the host.
+    `exists_on_host` returns whether a path exists on the host, or a pattern has a match there.
     """
     mounts = tuple(mounts)
     for line in reversed(lines):
@@ -70,9 +85,8 @@ def find_refusal(
             return Refusal("exceeded the process limit (pids in [build.limits])")
         if any(phrase in line for phrase in READ_ONLY_ERRORS):
             for path in extract_paths(line):
-                return Refusal(
-                    f"tried to write to {path}, which is outside the build directories", path
-                )
+                cause = f"tried to write to {path}, which is outside the build directories"
+                return Refusal(cause, path, is_write=True)
         if any(phrase in line for phrase in MISSING_FILE_ERRORS):
             for path in extract_paths(line):
                 if is_hidden(path, mounts, exists_on_host):
@@ -90,11 +104,16 @@ def find_hidden_path(
     The plan is searched because programs do not always report which file they could not find.
     """
     mounts = tuple(mounts)
-    lines = (line for line in text.splitlines() if not line.lstrip().startswith("#"))
-    candidates = (
-        path for line in lines for path in extract_paths(line) if path not in STANDARD_DIRECTORIES
-    )
+    candidates = (path for path in iter_plan_paths(text) if path not in STANDARD_DIRECTORIES)
     return next((path for path in candidates if is_hidden(path, mounts, exists_on_host)), "")
+
+
+def iter_plan_paths(text: str) -> Iterator[str]:
+    """Yield the absolute paths in shell code, without those in comments."""
+    for line in text.splitlines():
+        if not line.lstrip().startswith("#"):
+            # Remove the slash after a closing quote, where no new path starts.
+            yield from extract_paths(QUOTED_TEXT.sub(r"\1", line))
 
 
 def find_tested_hidden_path(
@@ -115,23 +134,21 @@ def tried_local_service(lines: Sequence[str]) -> bool:
     return any(CONNECTION_ERROR.search(line) for line in lines)
 
 
-def is_hidden(path: str, mounts: Iterable[Mount], exists_on_host: Callable[[str], bool]) -> bool:
-    """Return whether a path exists on the host but is invisible to the steps.
+def is_hidden(pattern: str, mounts: Iterable[Mount], exists_on_host: Callable[[str], bool]) -> bool:
+    """Return whether a path, which may have wildcards, exists on the host but not for the steps.
 
     This includes files in directories such as /tmp, which the sandbox replaces with its own.
     """
-    path = strip_wildcards(path)
-    if SANDBOX_DEVICE.fullmatch(path):
+    path = strip_wildcards(pattern)
+    if path == "/" or SANDBOX_DEVICE.fullmatch(path) or not exists_on_host(pattern):
         return False
     mount = find_mount(path, mounts)
     if mount is None or is_mask(mount):
-        return exists_on_host(path)  # Nothing is mounted there, or only an empty placeholder.
+        return True  # Nothing is mounted there, or only an empty placeholder.
     if mount.access is Access.LINK or mount.source == mount.target:
         return False  # The steps see the host's own file.
     # Another host directory is mounted there, so the steps see only what that directory contains.
-    return exists_on_host(path) and not exists_on_host(
-        mount.source + path.removeprefix(mount.target)
-    )
+    return not exists_on_host(mount.source + path.removeprefix(mount.target))
 
 
 def extract_paths(line: str) -> Iterator[str]:

@@ -26,8 +26,10 @@ from builder.outputs.attestations.core.advisory import (
     normalize_name,
     parse_purl,
 )
-from builder.outputs.attestations.core.nvd import NVD, UNCERTAIN, parse_upstream_version
+from builder.outputs.attestations.core.nvd import NVD, UNCERTAIN
 from builder.outputs.attestations.severity import Severity, rate_severity
+from hart.evidence.components import Purl
+from hart.evidence.version_order import parse_upstream_version
 
 VERSION_CLASSES: Final[dict[str, type[versions.Version]]] = {
     "Alpine": versions.AlpineLinuxVersion,
@@ -243,9 +245,7 @@ def find_candidates(
 ) -> set[ComponentQuery]:
     """Return the components whose name or package URL appears in an advisory."""
     packages = [affected.get("package") or {} for affected in advisory.get("affected") or ()]
-    names = {
-        str(package.get("purl", "")).partition("?")[0].partition("@")[0] for package in packages
-    }
+    names = {Purl.parse(str(package.get("purl", ""))).base for package in packages}
     names |= {
         normalize_name(str(package.get("ecosystem", "")), str(package.get("name", "")))
         for package in packages

@@ -371,7 +371,7 @@ async def show_release(context: RequestContext) -> web.Response:
     return render_page(
         context,
         "release.html",
-        components=sorted(set(map(Purl.parse, urls))),
+        components=sorted(map(Purl.parse, set(urls)), key=str),
         package=package,
         about=catalog_pages.parse_manifest(package.artifact.manifest),
         targets=targets,

@@ -75,6 +75,11 @@ from supervisor.cli.options import seconds_option
     metavar="ID,...",
     help="Build a generated plan although it omits these parts of the application, or `all`.",
 )
+@click.option(
+    "--no-sandbox",
+    is_flag=True,
+    help="Build without the sandbox, so that build steps can access your files and the network.",
+)
 @seconds_option(
     "--wait",
     "wait_s",
@@ -98,6 +103,7 @@ def apply(
     rebuild: tuple[str, ...] = (),
     promoted: str | None = None,
     accept: str | None = None,
+    no_sandbox: bool = False,
 ) -> int:
     """Configure a whole fleet, or this host, to match FILE, which is fleet.toml by default.
 
@@ -148,6 +154,7 @@ def apply(
             "--rebuild": rebuild,
             "--from": promoted,
             "--accept": accept,
+            "--no-sandbox": no_sandbox,
         }
         for option, value in {**fleet_options, "--env": is_option and selector}.items():
             if value:
@@ -186,7 +193,11 @@ def apply(
         rotated_secrets=tuple(dict.fromkeys(rotate)),
         retry=retry,
         clone=find_clone(file),
-        builds=BuildOptions(rebuilt=rebuild, accepted=tuple(accept.split(",") if accept else ())),
+        builds=BuildOptions(
+            rebuilt=rebuild,
+            accepted=tuple(accept.split(",") if accept else ()),
+            sandbox=not no_sandbox,
+        ),
     )
     fleet = parse_fleet_file(document, file, selected.environment)
     if promoted is None:

@@ -44,7 +44,7 @@ class BuildJob(Struct, frozen=True):
     target: str
     hosts: Mapping[str, HostSystem]
 
-    def open_builder(self, accepted: Sequence[str]) -> Builder:
+    def open_builder(self, accepted: Sequence[str], *, sandbox: bool) -> Builder:
         """Return a builder for the plan, on a machine that can build for the target.
 
         A generated plan lists the parts of the application that it omits. The build is refused
@@ -64,6 +64,8 @@ class BuildJob(Struct, frozen=True):
                 if system.glibc
             },
             glibc_advice=SSH_ADVICE if fleet.hosts or not fleet.aws_roles else AWS_ADVICE,
+            sandbox=sandbox,
+            may_leave_sandbox=False,
             check_plan=partial(
                 require_answers,
                 directory,

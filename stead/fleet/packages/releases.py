@@ -71,6 +71,7 @@ class BuildOptions(Struct, frozen=True, kw_only=True):
 
     rebuilt: tuple[str, ...] = ()
     accepted: tuple[str, ...] = ()
+    sandbox: bool = True
     pinned: Mapping[str, str] = {}
     promotion: Promotion | None = None
 
@@ -325,7 +326,7 @@ class ReleaseFinder:
         self._site.check_upload()
         fleet, target, before = self._fleet, self._choose_target(name), self._sources[name]
         job = building.BuildJob(fleet, self._site, name, target, self._systems[name])
-        builder = job.open_builder(self._options.accepted)
+        builder = job.open_builder(self._options.accepted, sandbox=self._options.sandbox)
         release = job.build(builder, force=name in self._options.rebuilt)
         after = self._hash_sources(name)
         # A first build may *pin* its downloads, by writing their versions and hashes into the plan.

@@ -216,3 +216,15 @@ def test_a_build_cannot_read_the_keys_and_deleted_state_leaves_no_process(fleet)
     shutil.rmtree(fleet.directory / ".stead")
     fleet.run("down", "--yes")
     assert not fleet.list_processes()
+
+
+def test_a_build_leaves_the_sandbox_only_on_request(fleet):
+    outside = fleet.base / "outside"
+    outside.write_text("")
+    fleet.commit_word("first")
+    plan = fleet.directory / "api/plan.toml"
+    plan.write_text(f"{plan.read_text()}[steps]\ninstall = 'cat {outside}; echo x >{outside}'\n")
+    assert_error(fleet.run("apply", "--json", code=None), "build")
+    assert outside.read_text() == ""
+    assert "build" in fleet.apply("--no-sandbox")
+    assert outside.read_text() == "x\n"

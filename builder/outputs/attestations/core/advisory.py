@@ -10,11 +10,11 @@ from __future__ import annotations
 import re
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from typing import Any, Final, TypeAlias
-from urllib.parse import parse_qs, unquote
 
 from msgspec import Struct
 
 from builder.outputs.attestations.core.nvd import NVD
+from hart.evidence.components import DISTRIBUTION_KINDS, Purl
 from hart.evidence.upstream_names import (
     PROJECT_BY_PRODUCT,
     identify_conda_package,
@@ -50,8 +50,6 @@ DISTRIBUTIONS: Final = {  # Keyed by the ID field of os-release.
 DISTRIBUTION_PURL_PREFIXES: Final = ("pkg:deb/", "pkg:apk/", "pkg:rpm/")
 # Captures the Debian release, 12, in a version such as "3.0.11-1~deb12u2".
 DEBIAN_RELEASE: Final = re.compile(r"[+~]deb(\d+)u")
-# Captures "openssl" in "openssl-3.0.7-27.el9.src.rpm".
-SOURCE_RPM: Final = re.compile(r"(.+)-[^-]+-[^-]+\.src\.rpm")
 RANGE_TYPES: Final = ("SEMVER", "ECOSYSTEM")
 
 
@@ -87,52 +85,42 @@ class ComponentQuery(Struct, frozen=True):
         return self.ecosystem if is_public else None
 
 
-def parse_purl(purl: str) -> ComponentQuery | None:
+def parse_purl(text: str) -> ComponentQuery | None:
     """Parse a package URL into a component to look up. Return None if it has no version."""
-    path, _, query = purl.partition("#")[0].partition("?")
-    base_purl, _, version = path.rpartition("@")
-    kind, _, name = base_purl.removeprefix("pkg:").partition("/")
-    if not version or not name:
+    purl = Purl.parse(text)
+    kind, name = purl.kind, purl.name
+    if not purl.version or not name:
         return None
-    name = unquote(name)
-    version = unquote(version)
-    qualifiers = parse_qs(query)
-    if base_purl.startswith(DISTRIBUTION_PURL_PREFIXES):
-        return build_distribution_query(
-            base_purl, kind, name, version, {key: values[0] for key, values in qualifiers.items()}
-        )
+    if kind in DISTRIBUTION_KINDS:
+        return build_distribution_query(purl)
     if kind == "maven":
         name = name.replace("/", ":")
     elif kind == "conda":
-        kind, name = identify_conda_package(name, qualifiers.get("build", [""])[0])
+        kind, name = identify_conda_package(name, purl.build)
         name = normalize_name(ECOSYSTEMS.get(kind, kind), name)
     elif kind == "generic":
         name = name.rpartition("/")[2]
-    return ComponentQuery(base_purl, ECOSYSTEMS.get(kind, kind), name, version)
+    return ComponentQuery(purl.base, ECOSYSTEMS.get(kind, kind), name, purl.version)
 
 
-def build_distribution_query(
-    purl: str, kind: str, path: str, version: str, qualifiers: Mapping[str, str]
-) -> ComponentQuery:
-    distribution, _, binary_name = path.partition("/")
+def build_distribution_query(purl: Purl) -> ComponentQuery:
+    distribution, _, binary_name = purl.name.partition("/")
+    version, qualifiers = purl.version, purl.qualifiers
     release = qualifiers.get("distro", "").rpartition("-")[2]  # For example, 12 in "debian-12".
-    source = qualifiers.get("upstream", binary_name)
     if not release[:1].isdigit():  # The release is a code name, which advisory lists do not use.
         release = ""
-    if kind == "rpm":
-        if source_match := SOURCE_RPM.fullmatch(source):
-            source = source_match[1]
+    if purl.kind == "rpm":
         if ":" not in version:  # Advisories include the epoch, which defaults to 0.
             version = f"{qualifiers.get('epoch', '0')}:{version}"
     elif not release and (release_match := DEBIAN_RELEASE.search(version)):
         release = release_match[1]
     return ComponentQuery(
-        purl,
+        purl.base,
         DISTRIBUTIONS.get(distribution, distribution),
-        source,
+        purl.source or binary_name,
         version,
         release,
-        binary_name if kind == "rpm" else "",
+        binary_name if purl.kind == "rpm" else "",
     )
 
 
@@ -176,7 +164,7 @@ def match_advisory(
 def match_ecosystem(component: ComponentQuery, package: Mapping[str, object]) -> str | None:
     """Return the ecosystem for comparing versions, or None if the package does not match."""
     ecosystem, _, release = str(package.get("ecosystem", "")).partition(":")
-    base_purl = str(package.get("purl", "")).partition("?")[0].partition("@")[0]
+    base_purl = Purl.parse(str(package.get("purl", ""))).base
     if base_purl != component.purl:
         # NVD and Bitnami both describe upstream releases, under the same names.
         if ("Bitnami" if ecosystem == NVD else ecosystem) != component.ecosystem:

@@ -3,15 +3,20 @@
 A record can state versions in three places: the CPE ranges that NVD's analysts add, often weeks
 later or never; the ranges that the reporter submitted; and the description. The first of these that
 names a project decides. An entry that is marked UNCERTAIN makes a component count as unchecked.
+
+A single version is ambiguous. Some reporters, such as Node.js, name only the last affected release
+of each series, and the analysts copy that. The releases before it are therefore uncertain, unless
+the record also names a release with the same first two numbers.
 """
 
 from __future__ import annotations
 
 import re
-from collections.abc import Iterator, Mapping
+from collections.abc import Iterator, Mapping, Sequence
 from typing import Any, Final, TypeAlias
 
 from hart.evidence.upstream_names import PROJECT_BY_PACKAGE, PROJECT_BY_PRODUCT
+from hart.evidence.version_order import parse_upstream_version
 
 NVD: Final = "NVD"
 UNCERTAIN: Final = "is_uncertain"
@@ -20,6 +25,14 @@ UNCERTAIN: Final = "is_uncertain"
 Claim: TypeAlias = tuple[str, Mapping[str, str] | None]
 # These projects report a range for each of their series, which NVD's analysts sometimes merge.
 PRECISE_REPORTERS: Final = {"openssl-security@openssl.org": "openssl", "cna@python.org": "python"}
+# These reporters also cover other products, so their records must mention the project.
+BROAD_REPORTERS: Final = {
+    "f5sirt@f5.com": ("nginx", "nginx"),
+    "support@hackerone.com": ("node", "node.js"),
+    "f86ef6dc-4d3a-42ad-8f28-e6d5547a5007": ("postgresql", "postgresql"),
+}
+# The series of these projects have two numbers, as in Python 3.12. Others have one.
+MINOR_SERIES_PROJECTS: Final = {"haproxy", "openssl", "php", "python", "redis", "ruby"}
 CPE_BOUNDS: Final = {
     "versionStartIncluding": ">=",
     "versionStartExcluding": ">",
@@ -27,22 +40,10 @@ CPE_BOUNDS: Final = {
     "versionEndIncluding": "<=",
 }
 OTHER_SYSTEMS: Final = ("cpe:2.3:o:microsoft:", "cpe:2.3:o:apple:")
-VERSION: Final = re.compile(r"v?(\d+(?:\.\d+)*)[-_.]?([a-z]*)[-_.]?(\d*)")
-PRERELEASES: Final = {"dev": -4, "alpha": -3, "a": -3, "beta": -2, "b": -2, "pre": -1, "rc": -1}
+# A release or a prerelease. Other texts, such as "1.2-1.4" and "1.x", may mean several versions.
+VERSION: Final = re.compile(r"v?\d+(?:\.\d+)*(?!\.x)[-_.]?[a-z]*[-_.]?\d*")
 COMPARISON: Final = re.compile(r"\s*([<>]=?|=|)\s*(.*?)\s*", re.DOTALL)
 DESCRIBED_LIMIT: Final = re.compile(r"\b(before|prior to|through|up to) v?(\d+(?:\.\d+)+[a-z]*)")
-
-
-def parse_upstream_version(version: str) -> tuple[tuple[int, ...], int, str, int]:
-    """Return a sort key, so that 3.0rc1 < 3.0 = 3.0.0 < 3.0.0a < 3.0.0za, as OpenSSL counts."""
-    match = VERSION.fullmatch(version.lower())
-    if match is None:
-        raise ValueError(version)
-    numbers = tuple(map(int, re.sub(r"(\.0+)+$", "", match[1]).split(".")))
-    letters, count = match[2], match[3]
-    if letters in PRERELEASES and (count or len(letters) > 1):
-        return numbers, PRERELEASES[letters], "", int(count or 0)
-    return numbers, 0, letters, int(count or 0)
 
 
 def convert_record(record: Mapping[str, Any]) -> dict[str, Any] | None:
@@ -57,9 +58,11 @@ def convert_record(record: Mapping[str, Any]) -> dict[str, Any] | None:
         first, second = second, first
     decided = {project for project, _ in first}
     claims = first + [claim for claim in second if claim[0] not in decided]
-    if reporter and not record.get("configurations") and not record.get("affected"):
-        claims = [(reporter, None)]
+    if not record.get("configurations") and not record.get("affected"):
+        subject = reporter or _find_mentioned_project(record, description)
+        claims = [(subject, None)] if subject else []
     affected = [_build_entry(*claim) for claim in claims]
+    affected += [_build_entry(*claim) | {UNCERTAIN: True} for claim in _iter_doubts(claims)]
     if not affected and not record.get("configurations"):
         affected = [
             _build_entry(*claim) | {UNCERTAIN: True}
@@ -83,6 +86,12 @@ def convert_record(record: Mapping[str, Any]) -> dict[str, Any] | None:
     return {"id": record["id"], "summary": description, "affected": affected, "severity": severity}
 
 
+def _find_mentioned_project(record: Mapping[str, Any], description: str) -> str | None:
+    """Return the project of the record's reporter, if the description mentions it."""
+    project, word = BROAD_REPORTERS.get(record.get("sourceIdentifier", ""), (None, ""))
+    return project if word in description.lower() else None
+
+
 def _build_entry(project: str, bounds: Mapping[str, str] | None) -> dict[str, Any]:
     is_uncertain = not bounds
     bounds = bounds or {}
@@ -98,6 +107,29 @@ def _build_entry(project: str, bounds: Mapping[str, str] | None) -> dict[str, An
         "ranges": [{"type": "ECOSYSTEM", "events": events}],
         UNCERTAIN: is_uncertain,
     }
+
+
+def _iter_doubts(claims: Sequence[Claim]) -> Iterator[Claim]:
+    """Yield the releases that precede an isolated single version in its series."""
+    versions_by_minor: dict[tuple[str, tuple[int, ...]], set[str]] = {}
+    for project, bounds in claims:
+        for version in filter(VERSION.fullmatch, (bounds or {}).values()):
+            versions_by_minor.setdefault((project, _get_minor(version)), set()).add(version)
+    for project, bounds in claims:
+        last = _get_single_version(bounds or {})
+        if last and versions_by_minor.get((project, _get_minor(last))) == {last}:
+            series = _get_minor(last)[: 2 if project in MINOR_SERIES_PROJECTS else 1]
+            yield project, {">=": ".".join(map(str, series)), "<": last}
+
+
+def _get_minor(version: str) -> tuple[int, ...]:
+    return (*parse_upstream_version(version).numbers, 0)[:2]
+
+
+def _get_single_version(bounds: Mapping[str, str]) -> str | None:
+    """Return the only version within the bounds, or None if there are more."""
+    is_single = bounds.keys() in ({"="}, {">=", "<="}) and len(set(bounds.values())) == 1
+    return next(iter(bounds.values())) if is_single else None
 
 
 def _list_cpes(configuration: Mapping[str, Any]) -> list[Mapping[str, Any]]:

@@ -46,6 +46,8 @@ def build_package(request: BuildPackage) -> str:
         if_changed=request.if_changed,
         image_values=request.image_values,
         received_image=request.received_image,
+        sandbox=request.sandbox,
+        may_leave_sandbox=request.may_leave_sandbox,
     )
     with lock_releases(options.root):
         return str(build(Path(request.plan), options, Reporter()).ident)

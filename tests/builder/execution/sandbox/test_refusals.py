@@ -1,9 +1,54 @@
 """Tests for detecting paths that a build step uses but the sandbox hides."""
 
-from builder.execution.sandbox.refusals import find_hidden_path
+import pytest
+
+from builder.execution.sandbox.host import exists_on_host
+from builder.execution.sandbox.refusals import find_hidden_path, find_refusal
 
 
 def test_standard_devices_are_not_reported_as_hidden():
     """Every sandbox has /dev/stdout and /dev/null, but not /dev/kvm."""
     text = "./configure --log=/dev/stdout --quiet /dev/null /dev/kvm"
     assert find_hidden_path(text, mounts=[], exists_on_host=lambda _: True) == "/dev/kvm"
+
+
+@pytest.mark.parametrize(
+    "text",
+    [
+        'pip install "$PLAN_CONTEXT"/*.whl',
+        'cp "$out"/etc/hosts .',
+        "cp ${pkg_prefix}/etc/hosts .",
+        "cp $(pkg_path_for core/iana-etc)/etc/services .",
+        "cp `pwd`/etc/hosts 'a b'/etc/hosts */etc/hosts .",
+        "echo '/* A comment // of C */' >main.c",
+    ],
+)
+def test_the_end_of_another_path_is_not_a_host_path(text):
+    assert find_hidden_path(text, mounts=[], exists_on_host=lambda _: True) == ""
+
+
+@pytest.mark.parametrize("text", ['cc -I"/opt/sdk" a.c', 'cp "$a" "/opt/sdk"', "SDK='/opt/sdk'"])
+def test_a_quoted_path_is_a_host_path(text):
+    assert find_hidden_path(text, mounts=[], exists_on_host=lambda _: True) == "/opt/sdk"
+
+
+def test_a_pattern_is_a_host_path_only_if_it_matches_a_file(tmp_path):
+    pattern = f"{tmp_path}/*.whl"
+    assert find_hidden_path(f"cp {pattern} .", [], exists_on_host) == ""
+    (tmp_path / "a.whl").touch()
+    assert find_hidden_path(f"cp {pattern} .", [], exists_on_host) == pattern
+
+
+@pytest.mark.parametrize(
+    ("plan", "path", "needs_host"),
+    [
+        ("touch /srv/data/new", "/srv/data/new", True),
+        ("cp new /srv/data/", "/srv/data/new", True),
+        ("touch /srv/missing/new", "/srv/missing/new", False),
+        ("pip install six", "/srv/data/six.py", False),
+    ],
+)
+def test_a_write_needs_the_host_only_if_the_plan_names_an_existing_place(plan, path, needs_host):
+    exists = {"/srv/data"}.__contains__
+    refusal = find_refusal([f"Read-only file system: '{path}'"], [], exists)
+    assert refusal.needs_host(plan, exists) == needs_host

@@ -22,7 +22,7 @@ import pytest
 from builder.execution.reporter import Reporter
 from builder.execution.sandbox import devices
 from builder.studio import clear, run
-from steadlib.errors import BuildError, SteadError
+from steadlib.errors import BuildError, PlanError, SteadError
 from tests.support.builder.workshop import Workshop
 
 HAS_SANDBOX = shutil.which("bwrap") is not None and (
@@ -198,6 +198,31 @@ def test_only_legacy_plan_may_read_host_files(
         if " else " not in text:
             with pytest.raises(BuildError):
                 workshop.build(write_install_plan(workshop, text), release="20260102030407")
+
+
+@pytest.mark.parametrize(
+    "failure", ['ls "$plan_dir"/*.whl', "echo 'mount: Operation not permitted'; false"]
+)
+def test_a_failure_without_a_host_path_is_not_repeated(workshop: Workshop, failure: str) -> None:
+    plan_dir = write_build_plan(workshop, f'echo x >>"$plan_dir/runs"; {failure}', "")
+    with pytest.raises(BuildError):
+        workshop.build(plan_dir)
+    assert (plan_dir / "runs").read_text() == "x\n"
+
+
+@pytest.mark.parametrize("place", ["step", "top level"])
+def test_a_build_that_must_stay_in_the_sandbox_fails_instead(
+    workshop: Workshop, host_dir: Path, place: str
+) -> None:
+    """This holds even after another build of the plan has left the sandbox."""
+    script = f"cat {host_dir}/file && touch {host_dir}/escaped"
+    plan_sh = f"do_build() {{ {script}; }}" if place == "step" else f"do_build() {{ :; }}; {script}"
+    plan_dir = workshop.plan(f"{SHELL_PLAN}{plan_sh}\n", file="plan.sh")
+    workshop.build(plan_dir)
+    (host_dir / "escaped").unlink()
+    with pytest.raises(BuildError if place == "step" else PlanError):
+        workshop.build(plan_dir, release="20260102030406", may_leave_sandbox=False)
+    assert not (host_dir / "escaped").exists()
 
 
 def test_legacy_plan_may_connect_to_a_server_on_the_host(

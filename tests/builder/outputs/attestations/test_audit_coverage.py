@@ -12,7 +12,8 @@ from builder.cli.audit import show_report
 from builder.outputs.attestations.advisory_list import AdvisoryList
 from builder.outputs.attestations.audit import audit
 from builder.outputs.attestations.core.advisory import parse_purl
-from builder.outputs.attestations.core.nvd import parse_upstream_version
+from hart.evidence.components import Purl, Selector
+from hart.evidence.version_order import parse_upstream_version
 from steadlib.errors import FormatError
 
 CHECKOUT = Path(__file__).parents[4]
@@ -130,7 +131,9 @@ def test_upstream_versions_order_prereleases_and_patch_letters():
         ({"version": "< 1.6.50"}, "safe"),
         ({"version": "> 1.6.50"}, "safe"),
         ({"version": "1.6.51", "lessThan": "1.6.51"}, "affected"),
-        ({"version": "1.6.51", "lessThanOrEqual": "1.6.51"}, "safe"),
+        ({"version": "1.6.51", "lessThanOrEqual": "1.6.51"}, "undecided"),
+        ({"version": "1.6.49", "lessThanOrEqual": "1.6.49"}, "safe"),
+        ({"version": "1.x"}, "undecided"),
         ({"version": "1.6.50, 1.6.51"}, "undecided"),
         ({"version": "all before the rewrite"}, "undecided"),
     ],
@@ -142,6 +145,54 @@ def test_reported_ranges_are_read_or_left_undecided(tmp_path, versions, outcome)
         "versions": [{"status": "affected", **versions}],
     }
     assert judge(tmp_path, {"affected": [{"affectedData": [product]}]}, "libpng@1.6.50") == outcome
+
+
+def name_single_versions(form, versions):
+    """Return a record that names these Node.js releases as its reporter or NVD's analysts do."""
+    if form == "analysts":
+        matches = [
+            {"vulnerable": True, "criteria": f"cpe:2.3:a:nodejs:node.js:{version}:*"}
+            for version in versions
+        ]
+        return {"configurations": [{"nodes": [{"cpeMatch": matches}]}]}
+    rows = [
+        {"version": version, "lessThanOrEqual": version, "status": "affected"}
+        for version in versions
+    ]
+    product = {"vendor": "nodejs", "product": "node", "versions": rows}
+    return {"affected": [{"affectedData": [product]}]}
+
+
+@pytest.mark.parametrize("form", ["reporter", "analysts"])
+@pytest.mark.parametrize(
+    ("version", "outcome"),
+    [
+        ("22.22.1", "affected"),
+        ("22.11.0", "undecided"),
+        ("22.0.0", "undecided"),
+        ("22.22.2", "safe"),
+        ("24.3.1", "affected"),
+        ("24.2.0", "safe"),  # The record lists the affected releases of 24.
+    ],
+)
+def test_releases_before_a_single_named_one_are_undecided(tmp_path, form, version, outcome):
+    record = name_single_versions(form, ["20.20.1", "22.22.1", "24.3.0", "24.3.1"])
+    assert judge(tmp_path, record, f"nodejs@{version}") == outcome
+
+
+@pytest.mark.parametrize(("text", "outcome"), [("NGINX", "undecided"), ("BIG-IP", "not-covered")])
+def test_a_vendors_advisory_without_versions_is_undecided(tmp_path, text, outcome):
+    record = {"sourceIdentifier": "f5sirt@f5.com", "descriptions": [{"lang": "en", "value": text}]}
+    assert judge(tmp_path, record, "nginx@1.26.0") == outcome
+
+
+@pytest.mark.parametrize("version", ["3.5.0", "3.5.1a2", "3.5.1-rc.1", "3.5.1", "3.5.1a", "3.5.10"])
+def test_the_audit_and_the_search_order_versions_alike(tmp_path, version):
+    match = {"vulnerable": True, "criteria": "cpe:2.3:a:openssl:openssl:*:*"}
+    nodes = [{"cpeMatch": [match | {"versionEndExcluding": "3.5.1"}]}]
+    outcome = judge(tmp_path, {"configurations": [{"nodes": nodes}]}, f"openssl@{version}")
+    is_found = Selector.parse("openssl<3.5.1").matches(Purl.parse(f"pkg:conda/openssl@{version}"))
+    assert outcome == ("affected" if is_found else "safe")
 
 
 def test_advisory_from_openssl_without_versions_is_undecided(tmp_path):
@@ -193,9 +244,10 @@ def test_a_package_of_your_own_is_a_gap_but_not_unclear():
     assert (len(report.gaps), report.unchecked) == (3, ["other 1"])
 
 
-def test_a_report_that_checked_nothing_gives_no_all_clear(capsys):
+def test_a_report_that_checked_nothing_or_is_undecided_gives_no_all_clear(capsys):
     verdicts = set()
-    for purl in ("pkg:conda/openssl@99", "pkg:conda/unknown@1"):
-        show_report(run_audit(REAL, purl), [], as_json=False)
+    clean, undecided = "pkg:conda/openssl@99", "pkg:conda/libexpat@2.6.2"
+    for purls in ([clean], ["pkg:conda/unknown@1"], [clean, undecided]):
+        show_report(run_audit(REAL, *purls), [], as_json=False)
         verdicts.add("".join(capsys.readouterr()).partition(":")[0])
-    assert len(verdicts) == 2
+    assert len(verdicts) == 3
