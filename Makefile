@@ -85,7 +85,7 @@ lint: $(READY)
 	@output=$$($(BIN)/lint-imports --no-cache) || { echo "$$output"; exit 1; }
 
 docs: $(READY)
-	@NO_MKDOCS_2_WARNING=1 $(BIN)/mkdocs build
+	@output=$$($(BIN)/zensical build --clean --strict 2>&1) || { echo "$$output"; exit 1; }
 
 screenshots: $(READY)
 	@$(BIN)/python -m tests.support.fleet.screenshots
@@ -148,11 +148,12 @@ fix: $(READY)
 COMPILE = uv pip compile --universal --python-version 3.11 --generate-hashes --no-emit-index-url --no-header --quiet
 # The example's container runs only the supervisor.
 FOR_CONTAINERS = --no-emit-package py-rattler
+DECLARED = pyproject.toml requirements/platforms.in
 lock:
-	$(COMPILE) $(FOR_CONTAINERS) pyproject.toml -o requirements/run.lock
-	$(COMPILE) --extra audit --extra aws --extra certificates --extra openid --extra postgres --extra s3 -c requirements/run.lock pyproject.toml -o requirements/package.lock
-	$(COMPILE) --extra dev pyproject.toml -o requirements/dev.lock
-	$(COMPILE) --extra dev --extra aws-test pyproject.toml -o requirements/aws-test.lock
+	$(COMPILE) $(FOR_CONTAINERS) $(DECLARED) -o requirements/run.lock
+	$(COMPILE) --extra audit --extra aws --extra certificates --extra openid --extra postgres --extra s3 -c requirements/run.lock $(DECLARED) -o requirements/package.lock
+	$(COMPILE) --extra dev $(DECLARED) -o requirements/dev.lock
+	$(COMPILE) --extra dev --extra aws-test $(DECLARED) -o requirements/aws-test.lock
 	echo mutmut | $(COMPILE) -c requirements/dev.lock - -o requirements/mutants.lock
 	echo pip | $(COMPILE) - -o requirements/pip.lock
 

@@ -1,16 +1,9 @@
+# Zensical builds the manual from this file, which has the format of MkDocs.
 site_name: Stead
 site_description: Package applications and run them on plain Linux hosts.
 strict: true
-use_directory_urls: false  # The built site also works from a local directory.
-
-validation:
-  omitted_files: warn
-  absolute_links: warn
-  unrecognized_links: warn
-  anchors: warn
 
 theme:
-  name: material
   font: false  # The site loads nothing from other servers.
   features:
     - content.code.copy
@@ -25,28 +18,12 @@ theme:
       scheme: slate
 
 plugins:
-  - search:  # docs/search_ranking.js ranks the results, and handles word forms and stop words.
-      # Split at HTML entities and all punctuation, except for the dots in 1.2.0.
-      separator: '&\w+;|[^A-Za-z0-9.]|\.(?!\d)'
-      pipeline: []
-      fields:
-        title:
-          boost: 8
-  - offline
-
-hooks:
-  - docs/site_hooks.py
-
-exclude_docs: |
-  site_hooks.py
-  search_ranking.js
-  __pycache__/
+  - offline  # The built site also works from a local directory.
 
 extra:
-  # site_hooks.py writes this file. Unless a name here contains "iframe-worker", the offline plugin
-  # loads that library from a CDN.
+  # Unless a name here contains "iframe-worker", the offline plugin loads that library from a CDN.
   polyfills:
-    - assets/javascripts/iframe-worker-replacement.js
+    - javascripts/iframe-worker.js
 
 markdown_extensions:
   - pymdownx.highlight

@@ -36,7 +36,8 @@ from benchmarks.supervisors import (
 )
 
 PAUSE_S = 15  # Both systems watch a new process for 10 s before they accept a change.
-# The disabled fingerprinters would query the metadata services of clouds.
+# The disabled fingerprinters would query the metadata services of clouds. Nomad configures its
+# Docker driver even if the allowlist omits it, so that driver gets an endpoint without an engine.
 AGENT = """
 bind_addr = "127.0.0.1"
 disable_update_check = true
@@ -56,6 +57,9 @@ client {
     "driver.allowlist" = "raw_exec"
     "fingerprint.denylist" = "env_aws,env_azure,env_digitalocean,env_gce"
   }
+}
+plugin "docker" {
+  config { endpoint = "unix:///dev/null" }
 }
 plugin "raw_exec" {
   config { enabled = true }

@@ -16,6 +16,9 @@ from pathlib import Path
 
 import grimp
 import pytest
+from packaging.markers import default_environment
+from packaging.requirements import Requirement
+from packaging.utils import canonicalize_name
 
 from tests.support.paths import PROJECT
 
@@ -158,6 +161,40 @@ def test_locks_pin_by_hash_and_name_no_address() -> None:
         pinned = [line for line in requirements if line and not line.startswith((" ", "#"))]
         assert pinned
         assert all("==" in line and "--hash=sha256:" in line for line in pinned), lock.name
+
+
+LOCKED_EXTRAS = {
+    "run": (),
+    "package": ("audit", "aws", "certificates", "openid", "postgres", "s3"),
+    "dev": ("dev",),
+    "aws-test": ("dev", "aws-test"),
+}
+
+
+def select_requirements(lines: list[str], environment: dict[str, str]) -> list[Requirement]:
+    requirements = map(Requirement, lines)
+    return [each for each in requirements if not each.marker or each.marker.evaluate(environment)]
+
+
+@pytest.mark.parametrize("lock", LOCKED_EXTRAS)
+@pytest.mark.parametrize("platform", ["linux x86_64", "darwin x86_64", "darwin arm64"])
+def test_locks_satisfy_the_declared_dependencies(lock: str, platform: str) -> None:
+    """If this fails, run `make lock`."""
+    system, machine = platform.split()
+    environment = {**default_environment(), "sys_platform": system, "platform_machine": machine}
+    project = tomllib.loads((PROJECT / "pyproject.toml").read_text())["project"]
+    declared = project["dependencies"]
+    for extra in LOCKED_EXTRAS[lock]:
+        declared += project["optional-dependencies"][extra]
+    lines = re.findall(r"(?m)^(\w.*) \\$", (PROJECT / f"requirements/{lock}.lock").read_text())
+    versions = {
+        canonicalize_name(pin.name): str(pin.specifier).removeprefix("==")
+        for pin in select_requirements(lines, environment)
+    }
+    for requirement in select_requirements(declared, environment):
+        name = canonicalize_name(requirement.name)
+        if (lock, name) != ("run", "py-rattler"):  # A container runs only the supervisor.
+            assert versions[name] in requirement.specifier, name
 
 
 ALIAS = re.compile(

@@ -16,7 +16,7 @@ jobs:
     outputs:
       suites: ${{ steps.list.outputs.suites }}
     steps:
-      - uses: actions/checkout@v4
+      - uses: actions/checkout@v7
       - id: list
         run: |
           python3 - >>"$GITHUB_OUTPUT" <<'END'
@@ -43,7 +43,7 @@ jobs:
       STEAD_TEST_SEED_MULTIPLIER: 10
       PYTEST_ADDOPTS: --hypothesis-profile=long --hypothesis-seed=${{ github.run_number }}
     steps:
-      - uses: actions/checkout@v4
+      - uses: actions/checkout@v7
         with:
           fetch-depth: 0 # The compatibility tests run earlier releases from the history.
           persist-credentials: false
@@ -67,7 +67,7 @@ jobs:
     runs-on: ${{ matrix.runner }}
     timeout-minutes: 60
     steps:
-      - uses: actions/checkout@v4
+      - uses: actions/checkout@v7
         with:
           persist-credentials: false
       - run: make release ARCHITECTURES='x86_64 aarch64' COMPRESSION=fast
@@ -83,7 +83,7 @@ jobs:
     runs-on: ${{ matrix.runner }}
     timeout-minutes: 60
     steps:
-      - uses: actions/checkout@v4
+      - uses: actions/checkout@v7
         with:
           persist-credentials: false
       - run: pipx install .
@@ -101,7 +101,7 @@ jobs:
           ssh-keyscan localhost >>~/.ssh/known_hosts
       - run: examples/self-test deploy@localhost
       - if: always()
-        uses: actions/upload-artifact@v4
+        uses: actions/upload-artifact@v7
         with:
           name: self-test-${{ matrix.runner }}
           path: self-test-*.txt
@@ -122,7 +122,7 @@ jobs:
       CGO_ENABLED: "0"
       GOFLAGS: -buildvcs=false
     steps:
-      - uses: actions/checkout@v4
+      - uses: actions/checkout@v7
         with:
           persist-credentials: false
       # The standard library is checked in the version that compiles the host bundle.
@@ -136,7 +136,7 @@ jobs:
     runs-on: ubuntu-24.04
     timeout-minutes: 10
     steps:
-      - uses: actions/checkout@v4
+      - uses: actions/checkout@v7
         with:
           persist-credentials: false
       # Lock files can pin different versions of a package, so each is checked separately.
@@ -147,3 +147,16 @@ jobs:
             pipx run pip-audit==2.10.1 --strict --disable-pip --require-hashes -r "$lock" || status=1
           done
           exit "$status"
+
+  plan-vulnerabilities:
+    runs-on: ubuntu-24.04
+    timeout-minutes: 30
+    steps:
+      - uses: actions/checkout@v7
+        with:
+          persist-credentials: false
+      - run: make .venv/.ready
+      - run: |
+          curl --fail --silent --show-error --create-dirs --output 'advisories/#1.zip' \
+            'https://osv-vulnerabilities.storage.googleapis.com/{Bitnami,Go,npm,PyPI}/all.zip'
+          .venv/bin/python -m tests.support.shipped_advisories advisories

@@ -14,7 +14,7 @@ jobs:
     environment: release
     timeout-minutes: 45
     steps:
-      - uses: actions/checkout@v4
+      - uses: actions/checkout@v7
         with:
           persist-credentials: false
       - name: Check that the tag matches the version
@@ -39,7 +39,7 @@ jobs:
           ARCHITECTURES: x86_64 aarch64
           SIGNING_KEY: ${{ runner.temp }}/signing-key
           STEAD_KEYS: ${{ runner.temp }}/keys
-      - uses: actions/upload-artifact@v4
+      - uses: actions/upload-artifact@v7
         with:
           name: dist
           path: |
@@ -55,7 +55,7 @@ jobs:
     container: amazonlinux:2023 # It has the oldest supported glibc, 2.34.
     steps:
       - run: dnf install -y -q findutils gzip openssh shadow-utils tar util-linux
-      - uses: actions/download-artifact@v4
+      - uses: actions/download-artifact@v8
         with:
           name: dist
           path: dist
@@ -68,7 +68,7 @@ jobs:
     permissions:
       contents: write
     steps:
-      - uses: actions/download-artifact@v4
+      - uses: actions/download-artifact@v8
         with:
           name: dist
           path: dist

@@ -409,7 +409,8 @@ def check_templates(
         except SteadError as exception:
             findings.append(make_error(file, exception.cause, _get_error_line(exception)))
             continue
-        findings += _check_habitat_support(text, file)
+        if plan.build.format != "stead":  # Habitat could not even install that format.
+            findings += _check_habitat_support(text, file)
         if not strict and (line := find_joined_line(text, name=file)):
             findings.append(make_warning(file, JOINED_LINES_WARNING, line))
         if context is not None:

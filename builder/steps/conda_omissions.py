@@ -23,6 +23,9 @@ HOST_INTERPRETER: Final = re.compile(
     rb"#! *((?:/usr(?:/local)?)?/bin/(?!(?:env|sh|bash)\s)[\w.-]+)"
 )
 LISTED_LIBRARIES_MAX: Final = 8
+# Common packages bring these files, whose needs concern few services: Python's Tk, and nginx's XSLT
+# module and font converter.
+RARELY_USED_PREFIXES: Final = ("libtk", "ngx_http_xslt_", "bdftogd")
 # No metadata reveals these needs. Each key is a program and the path that it needs.
 UNDECLARED_NEEDS: Final = {
     ("bin/orterun", "bin/ssh"): "Open MPI's mpirun needs ssh, even on a single host; "
@@ -71,6 +74,8 @@ def describe_omissions(tree: Path, variables: Collection[str], cache: Path) -> I
 
 def _iter_host_scripts(tree: Path) -> Iterator[str]:
     for path in filter(Path.is_file, sorted(tree.glob("bin/*"))):
+        if path.name.startswith(RARELY_USED_PREFIXES):
+            continue
         with path.open("rb") as file:
             if match := HOST_INTERPRETER.match(file.read(256)):  # Linux reads no more than this.
                 yield f"bin/{path.name} ({match[1].decode()})"
@@ -93,7 +98,7 @@ def _list_missing_libraries(tree: Path) -> list[str]:
     present, users = set(BASE_LIBRARIES), dict[str, str]()
     for path, entry in walk(tree):
         present.add(entry.name)
-        if entry.name.startswith("libtk"):  # Every Python brings Tk, which needs a desktop.
+        if entry.name.startswith(RARELY_USED_PREFIXES):
             continue
         if entry.is_file(follow_symlinks=False) and may_be_elf_file(path, entry):
             with map_elf_file(entry.path) as data:

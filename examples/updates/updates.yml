@@ -25,7 +25,7 @@ jobs:
       run:
         shell: bash # This enables pipefail.
     steps:
-      - uses: actions/checkout@v4
+      - uses: actions/checkout@v7
       - name: Install Stead
         env:
           SOURCE: ${{ vars.STEAD_SOURCE }}

@@ -1,7 +1,7 @@
 """The built manual works when it is opened from disk."""
 
 import asyncio
-import re
+import shutil
 import subprocess
 import sys
 from pathlib import Path
@@ -11,36 +11,47 @@ import pytest
 from tests.support.browser import browser_page, needs_chromium
 from tests.support.paths import PROJECT
 
+pytestmark = [pytest.mark.slow, needs_chromium]
+RESULTS_MAX = 5
+
+
+def build_site(directory: Path) -> subprocess.CompletedProcess[str]:
+    command = [sys.executable, "-m", "zensical", "build", "--strict"]
+    return subprocess.run(command, cwd=directory, capture_output=True, text=True, check=False)
+
 
 @pytest.fixture
-def site(tmp_path: Path) -> Path:
-    command = [sys.executable, "-m", "mkdocs", "build", "--quiet", "--site-dir", str(tmp_path)]
-    subprocess.run(command, cwd=PROJECT, check=True)
+def sources(tmp_path: Path) -> Path:
+    shutil.copytree(PROJECT / "docs", tmp_path / "docs")
+    shutil.copy(PROJECT / "mkdocs.yml", tmp_path)
     return tmp_path
 
 
-async def search(site: Path, query: str) -> str:
-    """Return the URL of the best result. Fail if the page requests anything outside the site."""
-    async with browser_page(site.as_uri(), expected="blob:") as page:
+async def search_all(site: Path, pages_by_query: dict[str, str]) -> None:
+    """Wait until each query lists its page. Fail if anything outside the site is requested."""
+    async with browser_page(site.as_uri()) as page:
         await page.goto((site / "guides/install.html").as_uri())
-        await page.get_by_role("textbox", name="Search").press_sequentially(query)
-        words = "+".join(re.findall(r"\w+", query))
-        result = page.locator(f".md-search-result a[href*='h={words}']").first
-        return await result.get_attribute("href") or ""
+        await page.get_by_role("button", name="Search").first.click()
+        for query, name in pages_by_query.items():
+            await page.get_by_placeholder("Search").fill(query)
+            result = f"li:nth-child(-n+{RESULTS_MAX}) > a[href*='/{name}.html?h=']"
+            await page.locator(result).first.wait_for()
 
 
-@pytest.mark.slow
-@needs_chromium
-def test_offline_search_finds_the_security_policy_and_the_changelog(site: Path) -> None:
-    assert "/SECURITY.html" in asyncio.run(search(site, "defend"))
-    assert "/threat-model.html" in asyncio.run(search(site, "secrecy"))
-    assert "/CHANGELOG.html" in asyncio.run(search(site, "changelog"))
+def test_search_works_offline_for_tasks_options_and_the_security_policy(sources: Path) -> None:
+    assert build_site(sources).returncode == 0
+    pages_by_query = {
+        "report a vulnerability": "SECURITY",
+        "secrecy": "threat-model",
+        "changelog": "CHANGELOG",
+        "redirect www": "domains",
+        "--keep-latest-packages": "services",
+    }
+    asyncio.run(search_all(sources / "site", pages_by_query))
 
 
-@pytest.mark.slow
-@needs_chromium
-def test_search_understands_word_forms_synonyms_and_options(site: Path) -> None:
-    assert "/domains.html" in asyncio.run(search(site, "redirecting www"))
-    # The manual says "arithmetic", so only the synonym can match.
-    assert "/templates.html" in asyncio.run(search(site, "math"))
-    assert "/services.html" in asyncio.run(search(site, "--keep-latest-packages"))
+@pytest.mark.parametrize("target", ["missing.md", "guides/install.md#missing"])
+def test_a_broken_link_fails_the_build(sources: Path, target: str) -> None:
+    with (sources / "docs/index.md").open("a") as page:
+        page.write(f"\n[Link]({target})\n")
+    assert build_site(sources).returncode != 0

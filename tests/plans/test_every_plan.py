@@ -35,7 +35,7 @@ from tests.support.plans.packages import (
 from tests.support.plans.unprivileged_user import get_unprivileged_prefix
 from tests.support.waiting import until
 
-SMALLEST = "node-users"  # This plan downloads and compiles nothing.
+SMALLEST = "node-users"  # This plan compiles nothing.
 FIRST, SECOND = "20260102030405", "20990102030405"
 CPU_COUNT = len(os.sched_getaffinity(0))
 IS_FULL_RUN = "PLANS" in os.environ  # `make plans` always sets this variable.
@@ -52,7 +52,7 @@ def list_plan_parameters(default: Sequence[str]) -> list[Any]:
             f"which has {', '.join(ALL_PLANS)}"
         )
     marks = (pytest.mark.network, pytest.mark.timeout(1200))
-    return [pytest.param(name, marks=() if name == SMALLEST else marks) for name in names]
+    return [pytest.param(name, marks=marks) for name in names]
 
 
 @dataclass
@@ -98,6 +98,8 @@ class Builder:
             f"{' '.join(arguments)} exited with {result.returncode}\n"
             f"{result.stdout}\n{result.stderr}"
         )
+        if arguments[:2] == ("pkg", "build"):
+            assert "warning:" not in result.stderr, result.stderr
         return json.loads(result.stdout)
 
     def build(self, name: str) -> dict[str, Any]:
