@@ -162,6 +162,7 @@ class Metadata:
     # Whether installing under another root rewrites files (see installed/relocation.py). Older
     # versions of Stead treat such a package as not relocatable.
     has_relocations: bool = False
+    rewrites_root: bool = False  # The same, for files that also name other packages or services.
     strict_templates: bool = False
     # The reasons why Habitat's supervisor cannot run the package, one per template.
     stead_only: tuple[str, ...] = ()
@@ -198,7 +199,8 @@ def parse(files: Mapping[str, bytes]) -> Metadata:
         exposes=tuple(port for port in ports if port),
         shutdown_timeout_s=seconds(_read_text(files, "SHUTDOWN_TIMEOUT")),
         package_type=_read_text(files, "PACKAGE_TYPE") or "standard",
-        relocatable=_read_text(files, "RELOCATABLE") in ("yes", "rewrite"),
+        relocatable=_read_text(files, "RELOCATABLE") in ("yes", "rewrite", "root"),
+        rewrites_root=_read_text(files, "RELOCATABLE") == "root",
         has_relocations=_read_text(files, "RELOCATABLE") == "rewrite",
         strict_templates=_read_text(files, "TEMPLATES") == "strict",
         stead_only=tuple(line.strip() for line in _read_lines(files, "STEAD_ONLY")),
@@ -311,6 +313,8 @@ def render(meta: Metadata) -> dict[str, bytes]:
     )
     add_file("PACKAGE_TYPE", [] if meta.package_type == "standard" else [meta.package_type])
     relocation = "rewrite" if meta.has_relocations else "yes"
+    if meta.rewrites_root:
+        relocation = "root"
     add_file("RELOCATABLE", [relocation] if meta.relocatable else [])
     add_file("TEMPLATES", ["strict"] if meta.strict_templates else [])
     add_file("STEAD_ONLY", meta.stead_only)

@@ -48,6 +48,7 @@ class Options:
     # Whether each signing key gets its own release of a conda-forge package. Hosts that trust only
     # this key could not install another signer's copy from a shared depot.
     has_release_per_key: bool = False
+    is_for_other_root: bool = False  # Whether `root` is private to a deployment's builds.
     allow_private: bool = False  # Whether sources may be downloaded from private addresses.
     # Whether to clean up in the background because the caller is waiting for the result.
     hurry: bool = False

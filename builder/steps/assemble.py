@@ -37,6 +37,7 @@ from builder.outputs.attestations.core.component import Component
 from builder.outputs.bytecode import find_timestamped_bytecode
 from builder.outputs.examined_files import FileScanner
 from builder.outputs.metadata import build_metadata, with_manifest
+from builder.outputs.root_paths import publish_root_paths
 from builder.plan.data_links import link_data
 from builder.plan.folder import Folder
 from builder.runtimes.shared_libraries.check import check_can_run
@@ -48,7 +49,11 @@ from builder.runtimes.shared_libraries.needed_c_library import (
 )
 from builder.runtimes.shared_libraries.programs import MACHINES
 from builder.source.file_copy import copy_file
-from builder.steps.conda_warnings import iter_tool_warnings, list_server_warnings
+from builder.steps.conda_warnings import (
+    iter_tool_warnings,
+    list_server_warnings,
+    may_need_directory,
+)
 from builder.steps.hook_shell import adapt_hooks
 from builder.steps.secret_removal.private_files import remove_private_files
 from builder.steps.secret_removal.redact_copies import redact_copies
@@ -66,6 +71,7 @@ from hart.evidence.envelope import Subject
 from hart.file_list import files_list
 from hart.ident import Ident
 from hart.metafiles import METAFILES, Metadata, for_any_root, render
+from hart.root import DEFAULT_ROOT
 from hart.target import Target, host_target
 from steadlib.errors import BuildError, ConflictError, LimitError
 from steadlib.files import (
@@ -165,7 +171,10 @@ def pack_tree(
 
     `components` lists software that the tree holds inside an archive.
     """
-    initial_metadata = replace(build_metadata(session, tree), has_relocations=has_relocations)
+    rewrites_root = _publish_root_paths(session, tree)
+    initial_metadata = replace(
+        build_metadata(session, tree), has_relocations=has_relocations, rewrites_root=rewrites_root
+    )
     # Write the configuration files before the scan, because they may contain the root's path.
     write_metafiles(
         tree,
@@ -187,8 +196,10 @@ def pack_tree(
         )
         for warning in iter_tool_warnings(session, tree, scan.files_by_build_path):
             report(f"{WARNING_PREFIX}{warning}")
-        relocatable = has_relocations or is_relocatable(
-            session.root.path, scan.files_by_build_path, report
+        relocatable = (
+            has_relocations
+            or rewrites_root
+            or is_relocatable(session.root.path, scan.files_by_build_path, report)
         )
         dependencies = session.dependencies.run_closure
         manifests = (package.metadata.manifest for package in dependencies)
@@ -232,6 +243,16 @@ def pack_tree(
     )
     link_into_results(get_attestations_path(path), session.options.results)
     return artifact
+
+
+def _publish_root_paths(session: Session, tree: Path) -> bool:
+    """Let a deployment's hosts install a plan.sh's package, although they have another root."""
+    root = session.root
+    if not (session.plan_location.is_shell and session.options.is_for_other_root):
+        return False
+    return root.path != DEFAULT_ROOT and publish_root_paths(
+        tree, session.ident, root, lambda path: not may_need_directory(path, root.path)
+    )
 
 
 def write_final_metafiles(

@@ -706,6 +706,8 @@ def build_callback_environment(session: Session) -> dict[str, str]:
         "plan_dir": str(step_paths.plan_dir),
         "pkg_output_path": str(session.options.results),
     }
+    if session.options.is_for_other_root:
+        extra_env["_stead_is_deployment"] = "yes"
     if session.target != host_target():
         extra_env |= prepare_cross_build(session)
     return base_env | extra_env

@@ -3,6 +3,9 @@
 Programs from conda-forge contain the path of their installation, and reserve space for a longer
 one. Their package is linked for /hab and lists those files in RELOCATIONS. The rewrite is
 reversible, so installed files can still be verified against their signed checksums and exported.
+
+A package with `rewrites_root` names other packages and service directories too. Its files and links
+get the new root in place of /hab.
 """
 
 from __future__ import annotations
@@ -15,11 +18,12 @@ from hashlib import blake2b
 from pathlib import Path
 from typing import Final, NamedTuple
 
+from hart.archive.members import STORE, moved
 from hart.file_list import regular_files
 from hart.installed.staging import Staging
 from hart.metafiles import Metadata, read_bounded
 from steadlib.errors import FormatError, UsageError
-from steadlib.files import translate_os_errors
+from steadlib.files import translate_os_errors, walk
 from steadlib.limits import FILES_LIST_MAX
 
 RELOCATIONS_NAME: Final = "RELOCATIONS"
@@ -53,9 +57,27 @@ def replace_prefix(data: bytes, old: str, new: str, *, is_binary: bool) -> bytes
     return re.sub(re.escape(old_bytes) + rb"[^\0]*\0*", replace_string, data)
 
 
+def replace_root(data: bytes, old: str, new: str, *, is_binary: bool) -> bytes:
+    """Replace a root directory in the paths of packages and services."""
+    for kind in ("pkgs", "svc"):
+        data = replace_prefix(data, f"{old}/{kind}/", f"{new}/{kind}/", is_binary=is_binary)
+    return data
+
+
+def _move(data: bytes, metadata: Metadata, old: str, new: str, *, is_binary: bool) -> bytes:
+    """Rewrite a file of a package that moves from the prefix `old` to `new`."""
+    if metadata.rewrites_root:
+        return replace_root(data, _get_root(old), _get_root(new), is_binary=is_binary)
+    return replace_prefix(data, old, new, is_binary=is_binary)
+
+
+def _get_root(prefix: str) -> str:
+    return prefix.rsplit("/", 5)[0]  # The prefix is ROOT/pkgs/ORIGIN/NAME/VERSION/RELEASE.
+
+
 def list_relocations(directory: Path, metadata: Metadata, prefix: Path) -> dict[str, int]:
     """Map each file that differs from the archive's, if installed at `prefix`, to its room."""
-    if not metadata.has_relocations or str(prefix) == metadata.prefix:
+    if not (metadata.has_relocations or metadata.rewrites_root) or str(prefix) == metadata.prefix:
         return {}
     path = directory / RELOCATIONS_NAME
     rooms = {}
@@ -85,17 +107,33 @@ def relocate(directory: Path, metadata: Metadata, prefix: Path) -> None:
             status = path.stat()
             data = path.read_bytes()
             path.unlink()  # The file may be read-only, or have other hard links.
-            path.write_bytes(replace_prefix(data, metadata.prefix, str(prefix), is_binary=room > 0))
+            path.write_bytes(
+                _move(data, metadata, metadata.prefix, str(prefix), is_binary=room > 0)
+            )
             path.chmod(status.st_mode & 0o777)
             os.utime(path, ns=(status.st_atime_ns, status.st_mtime_ns))
+    if metadata.rewrites_root and str(prefix) != metadata.prefix:
+        with translate_os_errors(directory):
+            _move_links(directory, f"{_get_root(str(prefix))}/pkgs")
 
 
-def move_installed_data(data: bytes, directory: Path, prefix: str, *, is_binary: bool) -> bytes:
+def _move_links(directory: Path, store: str) -> None:
+    for link in [directory / name for name, entry in walk(directory) if entry.is_symlink()]:
+        target = str(link.readlink())
+        if (new_target := moved(target, before=STORE, after=store)) != target:
+            link.unlink()
+            link.symlink_to(new_target)
+
+
+def move_installed_data(
+    data: bytes, directory: Path, metadata: Metadata, prefix: str, *, is_binary: bool
+) -> bytes:
     """Rewrite the content of a file in an installed package for another prefix."""
     # The root may be named through a link now, although it was not during the installation.
     longer, shorter = sorted((str(directory), str(directory.resolve())), key=len, reverse=True)
-    old = longer if os.fsencode(longer) in data else shorter
-    return replace_prefix(data, old, prefix, is_binary=is_binary)
+    marker = f"{_get_root(longer)}/" if metadata.rewrites_root else longer
+    old = longer if os.fsencode(marker) in data else shorter
+    return _move(data, metadata, old, prefix, is_binary=is_binary)
 
 
 @contextmanager
@@ -110,7 +148,9 @@ def restore_originals(directory: Path, metadata: Metadata) -> Iterator[Callable[
         with translate_os_errors(directory):
             for name, room in rooms.items():
                 data = (directory / name).read_bytes()
-                original = move_installed_data(data, directory, metadata.prefix, is_binary=room > 0)
+                original = move_installed_data(
+                    data, directory, metadata, metadata.prefix, is_binary=room > 0
+                )
                 copies[name].write_bytes(original)
         yield lambda name: copies.get(name) or directory / name
 
@@ -122,7 +162,9 @@ def translate_checksums(
     checksums = dict(signed)
     for name, room in list_relocations(directory, metadata, directory).items():
         data = (directory / name).read_bytes()
-        original = move_installed_data(data, directory, metadata.prefix, is_binary=room > 0)
+        original = move_installed_data(
+            data, directory, metadata, metadata.prefix, is_binary=room > 0
+        )
         if blake2b(original, digest_size=32).hexdigest() == signed.get(name):
             checksums[name] = blake2b(data, digest_size=32).hexdigest()
     return checksums

@@ -130,7 +130,6 @@ OPTIONS = {
     "--base-pkgs-url": "use `--url`, which sets the depot for all packages",
     "--base-pkgs-channel": "use `--channel`, which applies to all packages",
     "--auto-create-origins": "create the origin first: `stead origin create ORIGIN`",
-    "--refresh-channel": "set HAB_REFRESH_CHANNEL instead",
     "sup run -A": NO_AUTO_UPDATE,
     "sup run -v": "omit the option; use `stead why` and `stead svc logs` for details",
     "sup run --cache-key-path": "set HAB_CACHE_KEY_PATH instead",

@@ -102,6 +102,8 @@ class ExportSet(Struct, frozen=True, kw_only=True):
                     target = os.readlink(entry.path)  # noqa: PTH115  the exact text is needed
                     # A link into the service's directory must follow it to the export's root.
                     target = moved(target, before=service_dir, after=exported_service_dir)
+                    if package.metadata.rewrites_root:
+                        target = moved(target, str(self.tree.root.pkgs), f"{self.root}/pkgs")
                     yield Entry(
                         name=f"{package_dir}/{name}", mode=0o777, mtime=release_time_s, link=target
                     )
@@ -117,6 +119,7 @@ class ExportSet(Struct, frozen=True, kw_only=True):
                         data = move_installed_data(
                             Path(entry.path).read_bytes(),
                             package.path,
+                            package.metadata,
                             f"/{package_dir}",
                             is_binary=rooms[name] > 0,
                         )

@@ -403,6 +403,8 @@ do_default_build_service() {
   # The path of another root would tie the package to this machine. A service starts in its directory.
   # shellcheck disable=SC2016
   if [[ "$HAB_ROOT_PATH" != /hab ]]; then home='$PWD/data' directory=.; fi
+  # A deployment may give the service another name, and with it another directory.
+  if [[ -n "${_stead_is_deployment:-}" && "$directory" == . && "$command" != *"'"* ]]; then command=${command//"$pkg_svc_path/"/\$PWD/}; fi
   {
     printf '#!/bin/sh\nexport HOME="%s"\ncd "%s"\n' "$home" "$directory"
     printf 'exec %s 2>&1\n' "$command"

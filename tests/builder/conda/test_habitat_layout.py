@@ -12,6 +12,9 @@ import pytest
 from msgspec.structs import replace
 
 from builder.conda.core.habitat_defaults import DEFAULTS
+from hart.installed.relocation import restore_originals
+from hart.installed.tree import InstalledTree
+from hart.root import Root
 from steadlib.errors import TrustError
 from tests.support.builder.conda_mirror import render_plan_sh
 
@@ -89,6 +92,26 @@ def test_a_copy_of_python_2_finds_its_library(mirror, workshop):
     app = build(workshop, render_plan_sh("core/python2"))
     directory = Path(app.metadata.runtime_environment["LD_LIBRARY_PATH"])
     assert [path.name for path in directory.iterdir()] == ["libpython2.7.so.1.0"]
+
+
+def test_a_deployments_package_works_under_another_root(mirror, workshop, tmp_path):
+    install = """
+        cd "$pkg_prefix"
+        printf '%s\\n' "$(pkg_path_for tool)" "$pkg_svc_data_path" /hab/svc/app/static >paths
+        printf '\\177ELF\\0%s\\0end' "$pkg_prefix/share" >binary
+        ln -s "$(pkg_path_for tool)/bin/tool" link
+    """
+    plan = workshop.plan(render_plan_sh("conda:tool", install=install), file="plan.sh")
+    built = workshop.build(plan, is_for_other_root=True)
+    host = InstalledTree(Root(tmp_path / "h"))
+    (tool_archive,) = workshop.root.artifacts.glob("*conda-tool*.hart")
+    tool, app = (host.install(file, workshop.keys.public) for file in (tool_archive, built.path))
+    service = host.root.service("app")
+    assert (app.path / "paths").read_text() == f"{tool.path}\n{service}/data\n{service}/static\n"
+    assert f"\0{app.path}/share\0".encode() in (app.path / "binary").read_bytes()
+    assert (app.path / "link").readlink() == tool.path / "bin/tool"
+    with restore_originals(app.path, app.metadata) as locate:
+        assert locate("paths").read_text().startswith("/hab/pkgs/")
 
 
 def test_the_node_scaffolding_packages_an_application(mirror, workshop):

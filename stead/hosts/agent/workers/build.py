@@ -30,6 +30,7 @@ def prepare_options(request: BuildPackage | CheckPackages) -> Options:
         origin=origin,
         formats=(PackageFormat.STEAD,),
         has_release_per_key=request.has_depot,  # Each deployer has a separate key.
+        is_for_other_root=True,
     )
     keys = options.keys
     has_signing_key = any(
