@@ -187,6 +187,7 @@ def _generate_plan(app_dir: Path, options: Options, reporter: Reporter) -> Gener
         lambda: create_lock(app_dir, fetch_context),
         reporter.note,
         excluded_dirs=options.output_dirs,
+        context=fetch_context,
     )
 
 

@@ -124,6 +124,10 @@ def pytest_terminal_summary(terminalreporter: pytest.TerminalReporter) -> None:
 def pytest_runtest_protocol(item: pytest.Item) -> Iterator[None]:
     """Run each test and its fixtures in the isolated network, unless it is marked `network`."""
     isolation = item.config.stash[ISOLATION]
+    if "compose_program" in getattr(item, "fixturenames", ()):
+        from tests.support.builder.compose_program import obtain_compose
+
+        obtain_compose()  # The first download needs the real network.
     if isolation is None:
         return (yield)
     if item.get_closest_marker("network"):
@@ -177,6 +181,20 @@ def _forbid_external_traffic(
     isolation = request.config.stash[ISOLATION]
     if isolation is not None and (destinations := isolation.sent()):
         pytest.fail(f"the test sent packets to other machines: {', '.join(destinations)}")
+
+
+@pytest.fixture
+def compose_program(monkeypatch: pytest.MonkeyPatch) -> Path:
+    """Put the pinned Docker Compose first on PATH, so that no test downloads it."""
+    from tests.support.builder.compose_program import obtain_compose
+
+    program = obtain_compose()
+    if not isinstance(program, Path):
+        pytest.fail(f"Docker Compose cannot be obtained: {program}", pytrace=False)
+    monkeypatch.setenv("PATH", f"{program.parent}:{os.environ['PATH']}")
+    for name in ("COMPOSE_FILE", "COMPOSE_PROFILES"):
+        monkeypatch.delenv(name, raising=False)
+    return program
 
 
 @pytest.fixture

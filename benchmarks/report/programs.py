@@ -43,6 +43,7 @@ PROGRAMS: Final = {
         "One changed file in a 300 MB image", "benchmarks/large/image_conversion.py"
     ),
     "component-search": Program("Search for a component", "benchmarks/large/component_search.py"),
+    "compose": Program("A plan from Compose files", "benchmarks/compose_plan.py"),
     "change": Program("Time from a code change to the new response", "benchmarks/change.py"),
     "workspace": Program("Parallel workspace builds", "benchmarks/workspace.py --plans 40"),
     "template": Program("Templates", "benchmarks/template.py"),

@@ -12,6 +12,7 @@ from typing import Any
 import click
 
 from builder.cli.plan_update import show_questions, update_plan
+from builder.detect.compose_selection import Selection
 from builder.detect.folder_plan import generate_locked_plan
 from builder.detect.image.generate import (
     find_build_settings,
@@ -242,6 +243,7 @@ def generate_application_plan(
     image: str = "",
     native: bool = False,
     former: Plan | None = None,
+    recorded: Selection | None = None,
     **choices: Any,
 ) -> GeneratedPlan | None:
     """Generate a plan for the application in the current directory, if there is one."""
@@ -251,7 +253,7 @@ def generate_application_plan(
         if native:
             raise UsageError("--update", "cannot turn the plan of an image into a native plan")
         return generate_image_plan(
-            cwd, fetch_context, origin=origin, image=former.image, former=former
+            cwd, fetch_context, origin=origin, image=former.image, former=former, recorded=recorded
         )
     if not native and former is None:
         chosen = resolve_image_option(image, cwd, fetch_context) if image else None
@@ -263,6 +265,8 @@ def generate_application_plan(
         "process": process,
         "excluded_dirs": [cwd / "results"],
         "existing_plan": FormerPlan.from_plan(former) if former else None,
+        "context": fetch_context,
+        "recorded": recorded,
         **choices,
     }
     tools = None if choices["own_runtime"] else ()
@@ -425,7 +429,7 @@ def apply_to_existing_plan(place: PlanPlace, image: str, context: FetchContext) 
     chosen = resolve_image_option(image, place.context, context)
     if chosen.source != current.source:
         if chosen.dockerfile:
-            chosen = find_build_settings(place.context, chosen)
+            chosen = find_build_settings(place.context, chosen, context, Selection.from_plan(text))
         if chosen.include:
             context.report(f"[image] include passes {', '.join(chosen.include)} to the build")
         text = replace_source(text, chosen, thing=name)

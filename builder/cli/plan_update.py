@@ -7,6 +7,7 @@ from collections.abc import Callable, Iterator
 from dataclasses import asdict
 from pathlib import Path
 
+from builder.detect.compose_selection import Selection
 from builder.detect.monorepo.former_plan import (
     GENERATED_HOOK_HEADER,
     LEGACY_HOOK_HEADER,
@@ -112,7 +113,10 @@ def regenerate_plan(
     # A generated plan starts with a marker comment that names the kind of application.
     marker = MARKER.match(text)
     previous_kind = marker["kind"] if marker else None
-    detected = detect(origin or plan.origin, kind or previous_kind, process, former=plan)
+    recorded = Selection.from_plan(text)
+    detected = detect(
+        origin or plan.origin, kind or previous_kind, process, former=plan, recorded=recorded
+    )
     if detected is None:
         raise PlanError(
             os.path.relpath(plan_file),

@@ -25,8 +25,10 @@ builder.detect -> builder.detect.languages: go java native node page_server php 
 builder.detect -> builder.detect.trial_run.core: health=conclusions
 builder.detect -> hart.config: dotenv
 builder.detect.configuration -> builder.detect.configuration: needs=backing_services
-builder.detect.configuration -> builder.detect.docker_and_procfile: compose=compose_file yaml_text
+builder.detect.configuration -> builder.detect: compose=compose_file
+builder.detect.configuration -> builder.detect.docker_and_procfile: yaml_text
 builder.detect.configuration -> builder.detect.trial_run.core: fixed_addresses=conclusions
+builder.detect.docker_and_procfile -> builder.detect: compose_file unread
 builder.detect.image -> builder.detect.image: documented_mounts=generate
 builder.detect.javascript -> builder.detect.languages: deno
 builder.detect.monorepo -> builder.detect.monorepo: surroundings=workspace_search

@@ -2,15 +2,24 @@
 
 from __future__ import annotations
 
+import sys
 import tempfile
+import zipfile
 from collections.abc import Mapping
 from pathlib import Path
-from typing import Final
+from typing import IO, Final, cast
 
 from builder.source.cache import SourceCache, sha256_of
 from builder.source.https import download
+from hart.archive.entry_reader import read_tar_stream
+from hart.archive.tree_writer import write_entries
 from steadlib.errors import DeniedError, NotFoundError, TrustError, UnavailableError, UsageError
 from steadlib.files import make_dirs, translate_os_errors
+
+if sys.version_info >= (3, 14):
+    from compression import zstd
+else:
+    from backports import zstd
 
 CHANNEL: Final = "conda-forge"
 MIRROR_VARIABLE: Final = "CONDA_CHANNEL_ALIAS"
@@ -65,3 +74,13 @@ def download_package(name: str, sha256: str, cache_dir: Path, environ: Mapping[s
                 actual=actual,
             )
         return cache.add(fetched.path, fetched.filename)[0]
+
+
+def extract_package(package: Path, name: str, destination: Path) -> None:
+    """Add the files of a verified .conda package to a directory, without relocating them."""
+    with zipfile.ZipFile(package) as archive:
+        for member in archive.namelist():
+            if member.endswith(".tar.zst"):
+                with archive.open(member) as compressed, zstd.ZstdFile(compressed) as stream:
+                    entries = read_tar_stream(cast("IO[bytes]", stream), thing=name)
+                    write_entries(entries, destination, thing=name)

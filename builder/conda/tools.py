@@ -1,4 +1,4 @@
-"""Run the package managers of a plan's dependencies outside its build steps."""
+"""Run programs from conda-forge, such as package managers, outside a plan's build steps."""
 
 from __future__ import annotations
 
@@ -10,18 +10,59 @@ from dataclasses import replace
 from pathlib import Path
 from typing import Final
 
-from builder.conda.core.environment import Request
+from msgspec import Struct
+
+from builder.conda.core.environment import MACHINES, Request
+from builder.conda.download import CHANNEL, download_package, extract_package
 from builder.conda.lock import LOCK_NAME, read_lock
 from builder.execution.environment import HOST_PATH
 from builder.plan.conda_dependency import CondaDependency
 from builder.source.scheme import FetchContext
 from hart.installed.host_environment import add_ca_variables
 from hart.target import host_target
-from steadlib.files import make_dirs, translate_os_errors
+from steadlib.files import make_dirs, translate_os_errors, write_atomic
 
 JAVA_TRUST_STORES: Final = ("/etc/ssl/certs/java/cacerts", "/etc/pki/java/cacerts")
 # These variables would point a toolchain to the files of the user's own installation.
 HOME_VARIABLES: Final = {"go": "GOROOT", "java": "JAVA_HOME", "python3": "PYTHONHOME"}
+
+
+class PinnedProgram(Struct, frozen=True):
+    """A package with one self-contained program of the same name.
+
+    `files` maps a platform to the package's file and its checksum. On other platforms, the index of
+    conda-forge supplies them for this version.
+    """
+
+    name: str
+    version: str
+    files: Mapping[str, tuple[str, str]]
+
+
+def provide_program(program: PinnedProgram, context: FetchContext) -> Path:
+    """Return a program for this machine, which may be a Mac. Only the first call downloads it."""
+    subdir = MACHINES[host_target()]
+    path = context.cache / "programs" / f"{program.name}-{program.version}-{subdir}" / program.name
+    if path.is_file():
+        return path
+    context.report(f"fetching {program.name} {program.version} from {CHANNEL}")
+    make_dirs(path.parent)
+    if subdir in program.files:
+        file_name, sha256 = program.files[subdir]
+        name = f"{subdir}/{file_name}"
+    else:
+        from builder.conda.solve import find_newest  # py-rattler is slow to import.
+
+        newest = find_newest(f"{program.name} =={program.version}", subdir, context)
+        name, sha256 = newest.file, newest.sha256
+    package = download_package(name, sha256, context.cache, context.environ)
+    with (
+        translate_os_errors(context.cache),
+        tempfile.TemporaryDirectory(prefix=".fetch-", dir=context.cache) as work_dir,
+    ):
+        extract_package(package, name, Path(work_dir))
+        write_atomic(path, Path(work_dir, "bin", program.name).read_bytes(), mode=0o755)
+    return path
 
 
 def adapt_environ(

@@ -16,6 +16,7 @@ from typing import Any
 
 from msgspec import Struct, field
 
+from builder.detect.compose_file import ComposeFile
 from hart import toml
 from hart.config import json_text
 from steadlib.errors import FormatError, SteadError
@@ -88,6 +89,9 @@ class Application(Struct, frozen=True, kw_only=True):
     # The top-level lock files that only show which compilers a build needs.
     lock_texts: Mapping[str, str] = field(default_factory=dict)
     guess_index: int = 0  # Selects one of several guesses for the start command.
+    # The selected Compose files, and the other top-level ones, once Compose has read them.
+    compose: ComposeFile = field(default_factory=lambda: ComposeFile({}, ()))
+    other_compose_files: tuple[ComposeFile, ...] = ()
 
     def select_guess(self, guesses: Sequence[StartCommand]) -> StartCommand | None:
         """Return the selected guess, or the last one if there are too few."""

@@ -37,6 +37,20 @@ HINT_FILE: Final = re.compile(
 LATIN1_FILE: Final = re.compile(
     r"(?:.*/)?(?:[Mm]akefile(?:\.am)?|GNUmakefile|CMakeLists\.txt|configure\.ac|build\.gradle(?:\.kts)?|Gemfile|.*\.properties)"
 )
+NON_PRODUCTION_WORDS: Final = frozenset({
+    "benchmark", "benchmarks", "ci", "debug", "dev", "devcontainer", "develop", "development",
+    "doc", "docs", "e2e", "fixtures", "github", "gitpod", "goreleaser", "lint", "modules",
+    "override", "template", "test", "testdata", "testing", "tests", "vendor", "windows",
+})  # fmt: skip
+PRODUCTION_WORDS: Final = frozenset({"prod", "production"})
+
+
+def split_words(path: str) -> set[str]:
+    return set(re.findall(r"[a-z0-9]+", path.lower()))
+
+
+def is_for_production(path: str) -> bool:
+    return NON_PRODUCTION_WORDS.isdisjoint(split_words(path))
 
 
 def is_essential(path: str) -> bool:

@@ -15,7 +15,9 @@ from typing import Any
 from msgspec.structs import replace
 
 from builder.detect.application import Toolchain, TrialResult
+from builder.detect.compose_selection import Selection
 from builder.detect.configuration.other_processes import find_other_processes
+from builder.detect.docker_and_procfile.compose_reader import add_compose_files
 from builder.detect.kinds import detect, reject_unrecognized
 from builder.detect.monorepo.former_plan import FormerPlan
 from builder.detect.monorepo.plan_location import derive_package_name
@@ -25,6 +27,8 @@ from builder.detect.plan_text import GeneratedPlan, render_plan
 from builder.detect.runtime_version import LANGUAGES
 from builder.plan.folder import PlanPlace
 from builder.plan.marker import render_marker
+from builder.source.scheme import FetchContext
+from hart.root import Root
 from hart.runtime.backing_services import BACKING_SERVICES
 from steadlib.errors import SteadError, with_next
 from steadlib.files import make_dirs, translate_os_errors
@@ -42,6 +46,8 @@ def generate_plan(
     own_runtime: bool = True,
     existing_plan: FormerPlan | None = None,
     guess_index: int = 0,
+    context: FetchContext | None = None,
+    recorded: Selection | None = None,
 ) -> GeneratedPlan | None:
     """Return a plan for the application in a directory, or None if it contains none.
 
@@ -55,8 +61,14 @@ def generate_plan(
     - `own_runtime` bundles the interpreter and libraries, so that hosts don't need them.
     - `existing_plan` is the application's existing plan.
     - `guess_index` selects one of several guesses for the start command.
+    - `context` provides Compose. By default, it has this process's variables and source cache.
+    - `recorded` holds the Compose files of the existing plan.
     """
     application = replace(read_application(app_dir, without=excluded_dirs), process=process or "")
+    if context is None:
+        cache = Root.choose(None, os.environ).sources
+        context = FetchContext(plan_dir=app_dir, cache=cache, environ=os.environ)
+    application = add_compose_files(application, app_dir, context, recorded or Selection())
     detected = detect(replace(application, guess_index=guess_index), kind)
     if detected is None:
         reject_unrecognized(application)

@@ -8,6 +8,8 @@ import shlex
 from collections.abc import Collection, Iterator
 
 from builder.detect.application import Application, Finding
+from builder.detect.compose_file import ComposeFile, Service
+from builder.detect.compose_selection import is_default
 from builder.detect.configuration.backing_services import (
     CLIENTS,
     UNPACKAGED_SERVICES,
@@ -16,12 +18,11 @@ from builder.detect.configuration.backing_services import (
 from builder.detect.configuration.start_script import DATA_DIR
 from builder.detect.configuration.variables import SYSTEM_VARIABLE
 from builder.detect.docker_and_procfile import compose_roles, declared, hints
-from builder.detect.docker_and_procfile.compose_file import Service
-from builder.detect.file_names import find_misnamed_files
+from builder.detect.file_names import find_misnamed_files, is_for_production
 from builder.detect.runtime_version import report_unknown_versions
 from builder.plan.private_names import EXAMPLE_WORD
 from builder.plan.questions import Question
-from hart.config.secret_names import is_secret
+from hart.config.secret_names import DEVELOPMENT, is_secret
 from steadlib.listing import summarize_names
 
 LISTED_ITEMS_MAX = 3  # The maximum number of names or line numbers in one message.
@@ -35,12 +36,16 @@ def report_omitted_processes(
     file, advice = "Procfile", "to create a separate plan: stead plan init --process {}"
     if not names:
         names = [service.name for service in compose_roles.assign_roles(application).processes]
-        file, advice = hints.find_compose_file(application), "to run it, add [process.{}]"
+        file, advice = application.compose.path, "to run it, add [process.{}]"
     main = declared.select_process(application)
     for name in names:
         if name not in {"release", main, *application.planned_processes, *included}:
             message = f"process {name} is not part of this plan; {advice.format(name)}"
             yield Finding(what=message, file=file, skipped=True)
+
+
+def _list_assigned(plan_text: str) -> set[str]:
+    return set(re.findall(r"\b(\w+) ?=", plan_text))
 
 
 def report_container_settings(application: Application, plan_text: str) -> Iterator[Finding]:
@@ -52,12 +57,12 @@ def report_container_settings(application: Application, plan_text: str) -> Itera
         yield Finding(what=message, file=dockerfile, key="[package] deps", skipped=True)
     roles = compose_roles.assign_roles(application)
     services = list(filter(None, (roles.main, *roles.release, *roles.processes)))
-    assigned = set(re.findall(r"\b(\w+) ?=", plan_text))
+    assigned = _list_assigned(plan_text)
     external = declared.find_external_volumes(application)
     for file, variables, volumes in (
         (dockerfile, list(stage.environment), stage.volumes),
         (
-            hints.find_compose_file(application),
+            application.compose.path,
             [name for service in services for name in (*service.environment, *service.env_files)],
             [
                 mount.target
@@ -114,6 +119,20 @@ def format_set_command(names: Collection[str]) -> str:
     return "\n".join(f"stead set {words}" for words in (plain, *filter(is_secret, keys)) if words)
 
 
+def list_development_switches(service: Service) -> list[str]:
+    """Return the variables with which Compose selects a development mode. No plan copies them."""
+    return [
+        name
+        for name, value in (service.environment | service.samples).items()
+        if DEVELOPMENT.fullmatch(f"{name}={value}") and not name.startswith(("COMPOSE_", "DOCKER_"))
+    ]
+
+
+def ask_about_variables(names: list[str]) -> tuple[str, Question]:
+    problem = f"no production value is declared for {', '.join(names)}"
+    return "variables", Question(problem, format_set_command(names), names, per_environment=True)
+
+
 def ask_about_file(file: str, names: Collection[str]) -> tuple[str, Question]:
     problem = f"{file} is not deployed" + (
         f", so these are unset: {', '.join(names)}" if names else ""
@@ -123,7 +142,8 @@ def ask_about_file(file: str, names: Collection[str]) -> tuple[str, Question]:
         file = ".env.production"
     advice = f"put the production values that you need into {file}, keep it out of Git, and run:\n"
     advice += f"stead set --from {file}"
-    return f"env_file.{name.lstrip('.')}", Question(problem, advice, [file], per_environment=True)
+    question = Question(problem, advice, [file], per_environment=True, variables=list(names))
+    return f"env_file.{name.lstrip('.')}", question
 
 
 def ask_about_service(service: Service, main: Service) -> tuple[str, Question]:
@@ -145,13 +165,29 @@ def ask_about_unreadable(file: str, cause: object) -> tuple[str, Question]:
     return file, Question(f"the file cannot be read: {cause}", advice)
 
 
+def ask_about_selection(file: ComposeFile) -> Iterator[tuple[str, Question]]:
+    """Ask whether the right Compose files were merged, if another choice is plausible."""
+    if not file.doubt:
+        return
+    paths = file.selection.paths
+    example = sorted([*paths, *file.rivals[:1]], key=lambda path: not is_default(path))
+    if not file.rivals:
+        example = list(paths[-1:] if is_for_production(paths[-1]) else paths[:1])
+    advice = (
+        "if that is right, accept; otherwise delete habitat/, and name the files, as in:\n"
+        f"COMPOSE_FILE={shlex.quote(':'.join(example))} stead plan init"
+    )
+    yield "compose", Question(f"the plan follows {' and '.join(paths)}, but {file.doubt}", advice)
+
+
 def ask_about_compose(
-    application: Application, requirements: Collection[ServiceRequirement]
+    application: Application, requirements: Collection[ServiceRequirement], plan_text: str
 ) -> Iterator[tuple[str, Question]]:
     """Yield the questions of a native plan."""
-    file, compose = hints.find_compose_file(application), hints.read_compose(application)
-    if cause := application.unreadable_hints.get(file) or next(iter(compose.unread), None):
-        yield ask_about_unreadable(file, cause)
+    compose = application.compose
+    if compose.unread:
+        yield ask_about_unreadable(compose.path, compose.unread[0])
+    yield from ask_about_selection(compose)
     main = compose_roles.assign_roles(application).main or Service(name="")
     bound = {requirement.service.name for requirement in requirements}
     images = [
@@ -161,6 +197,9 @@ def ask_about_compose(
     for service in filter(compose_roles.is_started, compose.services.values()):
         if re.fullmatch("|".join(images), service.pulled_name):
             yield ask_about_service(service, main)
+    assigned = _list_assigned(plan_text)
+    if names := [name for name in list_development_switches(main) if name not in assigned]:
+        yield ask_about_variables(names)
     yield from (ask_about_file(path, ()) for path in main.absent_files)
     for path, name in main.secrets.items():
         advice = "make the application read a variable, store it with `stead set`, and accept"

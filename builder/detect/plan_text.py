@@ -209,11 +209,12 @@ def render_plan(
             advice = render_backup_comment(requirements) if hook == "hooks/release" else ""
             script = render_script(detected.pre_start_command, settings, name)
             files[hook] = f"{GENERATED_HOOK_HEADER}{advice}{script}\n"
+    files["plan.toml"] = application.compose.selection.add_to_plan(files["plan.toml"])
     relative_root = detected.workspace.path_to_root if detected.workspace else ""
     return GeneratedPlan(
         files=files,
         findings=tuple(findings),
-        questions=dict(ask_about_compose(application, requirements)),
+        questions=dict(ask_about_compose(application, requirements, files["plan.toml"])),
         lacks_lock_file=bool(detected.lock_command),
         relative_root=relative_root,
         start_source=start.note.partition(":")[0] if start else "",
@@ -256,7 +257,7 @@ def report_external_needs(
     application: Application, requirements: Sequence[ServiceRequirement]
 ) -> list[Finding]:
     """Return findings for the services that the package needs but doesn't contain."""
-    image, file = postgresql_image.find_image(application), hints.find_compose_file(application)
+    image, file = postgresql_image.find_image(application), application.compose.path
     bound = {requirement.service.name for requirement in requirements}
     return [
         *map(report_required_service, requirements),

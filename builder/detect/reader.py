@@ -77,7 +77,7 @@ def read_snapshot(
             continue
         if is_essential(name) or is_hint(name):
             try:
-                texts[name] = read_declaration(app_dir, name)
+                texts[name] = read_declaration(app_dir, name, as_hint=is_hint(name))
             except SteadError as error:
                 unreadable[name] = error
         elif path.suffix in SEARCHED_SUFFIXES or (not path.suffix and is_script(app_dir / name)):
@@ -102,16 +102,16 @@ def read_snapshot(
     )
 
 
-def read_declaration(app_dir: Path, name: str) -> str:
+def read_declaration(app_dir: Path, name: str, *, as_hint: bool) -> str:
     """Read a manifest or a hint. Only Stead reads a hint, so it may have another encoding."""
     try:
         return read_text(app_dir / name, limit=LOCK_FILE_MAX, thing=name)
     except FormatError as error:
         with suppress(OSError, UnicodeError):
-            if is_in_latin_1(error) and (is_hint(name) or allows_latin1(name)):
+            if is_in_latin_1(error) and (as_hint or allows_latin1(name)):
                 return (app_dir / name).read_text("latin-1")
             encoding = str(error.data.get("encoding"))
-            if is_hint(name) and encoding.startswith("UTF-16"):
+            if as_hint and encoding.startswith("UTF-16"):
                 return (app_dir / name).read_text(encoding)
         raise
 

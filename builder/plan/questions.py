@@ -25,13 +25,15 @@ class Question(msgspec.Struct, frozen=True, omit_defaults=True):
     reference such as `redis.password`, a plan key such as `service.run`, a word in it such as
     `service.run.migrate`, a hook or an imported file. Without `needs`, it can only be accepted.
     Only `stead set` meets the need `env.NAME`. `remaining` holds the unmet needs of each
-    environment that has answered a question with `per_environment`.
+    environment that has answered a question with `per_environment`. An environment that has all
+    `variables` does not need the imported file that would provide them.
     """
 
     problem: str
     advice: str
     needs: list[str] = []
     per_environment: bool = False
+    variables: list[str] = []
     remaining: dict[str, list[str]] = {}
 
 

@@ -11,30 +11,22 @@ import sys
 import tomllib
 import zipfile
 from pathlib import Path
-from typing import IO, Final, cast
+from typing import Final
 
-from builder.conda.core.environment import SUBDIRS
-from builder.conda.download import download_package
+from builder.conda.core.environment import MACHINES
+from builder.conda.download import download_package, extract_package
 from builder.runtimes.packaged_python.c_library import iter_binaries
 from builder.runtimes.packaged_python.copy_interpreter import select_excluded, write_sitecustomize
 from builder.source.scheme import FetchContext
-from hart.archive.entry_reader import read_tar_stream
-from hart.archive.tree_writer import write_entries
 from hart.target import Target
 from steadlib.errors import UsageError
 from steadlib.files import make_dirs, write_atomic
 from steadlib.linux.elf import parse_binary
 
 PINS_FILE: Final = Path(__file__).with_name("tools.toml")
-# The machines that can build bundles, with conda-forge's names for them.
-MACHINES: Final = {**SUBDIRS, Target.AARCH64_DARWIN: "osx-arm64", Target.X86_64_DARWIN: "osx-64"}
 # The versions to choose from if a machine has no pin. The `go` command needs no other package.
 UNPINNED_SPECS: Final = {"go": "go >=1.26,<1.28.0a0"}
 SHF_ALLOC: Final = 2  # The flag of the ELF sections that are loaded into memory.
-if sys.version_info >= (3, 14):
-    from compression import zstd
-else:
-    from backports import zstd
 
 # Packages contain the path at which they were built. That path is replaced with one that only root
 # can write to on any host, because OpenSSL reads its configuration and its modules from there.
@@ -166,12 +158,7 @@ def strip_binary(data: bytes) -> bytes:
 
 def unpack_conda_package(package: Path, name: str, destination: Path) -> None:
     """Add a package's files to a directory, with its licenses in share/licenses."""
-    with zipfile.ZipFile(package) as archive:
-        for member in archive.namelist():
-            if member.endswith(".tar.zst"):
-                with archive.open(member) as compressed, zstd.ZstdFile(compressed) as stream:
-                    entries = read_tar_stream(cast("IO[bytes]", stream), thing=name)
-                    write_entries(entries, destination, thing=name)
+    extract_package(package, name, destination)
     for record in json.loads((destination / "info/paths.json").read_bytes())["paths"]:
         if placeholder := record.get("prefix_placeholder"):
             path = destination / record["_path"]

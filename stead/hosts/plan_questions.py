@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import os
 import re
-from collections.abc import Collection, Mapping
+from collections.abc import Callable, Collection, Mapping
 from pathlib import Path
 
 from msgspec.structs import replace
@@ -36,11 +36,13 @@ def require_answers(
     command: str,
     set_command: str,
     provided_keys: Collection[str] = (),
+    read_host_keys: Callable[[], Collection[str]] = tuple,
 ) -> None:
     """Raise ConflictError if an omission remains. `accepted` holds IDs, or "all".
 
     `command` repeats the deployment, and `set_command` sets a variable. `provided_keys` are the
-    configuration keys that a fleet file sets.
+    configuration keys that a fleet file sets. `read_host_keys` returns those that the hosts
+    already have, and is called only if they could answer a question.
     """
     path = project_dir / "habitat" / QUESTIONS_FILE
     stored, names = read_questions(path), _list_plan_names(path.parent)
@@ -50,12 +52,9 @@ def require_answers(
     stored = _drop_resolved(stored, names)
     stored = _accept(stored, stored if "all" in accepted else accepted, environment)
     _save(path, stored)
-    provided = {*provided_keys, *(key.removeprefix("env.") for key in provided_keys)}
-    questions = {
-        name: question
-        for name, question in stored.items()
-        if not _is_answered(question, environment, provided)
-    }
+    questions = _select_open(stored, environment, provided_keys)
+    if any(question.needs for question in questions.values()):
+        questions = _select_open(questions, environment, {*provided_keys, *read_host_keys()})
     if not questions:
         return
     say("the plan omits parts of the application:")
@@ -82,7 +81,20 @@ def _adapt_advice(advice: str, set_command: str, name: str) -> str:
     return advice.replace("stead set", set_command)
 
 
+def _select_open(
+    questions: Mapping[str, Question], environment: str, keys: Collection[str]
+) -> dict[str, Question]:
+    provided = {*keys, *(key.removeprefix("env.") for key in keys)}
+    return {
+        name: question
+        for name, question in questions.items()
+        if not _is_answered(question, environment, provided)
+    }
+
+
 def _is_answered(question: Question, environment: str, provided: set[str]) -> bool:
+    if question.variables and provided.issuperset(question.variables):
+        return True
     if environment in question.remaining:
         return provided.issuperset(question.remaining[environment])
     return bool(question.needs) and provided.issuperset(question.needs)

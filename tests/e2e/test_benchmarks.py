@@ -17,6 +17,7 @@ SECTIONS = (PROJECT / "benchmarks" / "README.md").read_text().split("\n## ")
 EXCLUDED_TARGETS = ("demo", *(f"test-{name}" for name in SUITES))  # The suites run these targets.
 # These download sources to build packages.
 FETCHING_COMMANDS = (
+    "benchmarks/compose_plan.py",
     "benchmarks/isolation/cost.py",
     "benchmarks/isolation/image.py",
     "benchmarks/large/image_update.py",

@@ -14,7 +14,8 @@ from pathlib import Path
 from tempfile import TemporaryDirectory
 
 from builder.conda.core.environment import SUBDIRS, Request
-from builder.conda.solve import solve
+from builder.conda.solve import find_newest, solve
+from builder.detect.docker_and_procfile.compose_program import PINNED
 from builder.plan.image_table import select_conda_deps
 from builder.plan.plan_toml import read_plan
 from builder.plan.runtime_series import DEFAULT_SERIES
@@ -34,6 +35,9 @@ def iter_checks(cache: Path) -> Iterator[tuple[str, Callable[[], object]]]:
                 download = partial(tools.provide_tool, tool, machine, cache, cache)
                 yield f"conda-forge: the bundle's {tool} for {machine}", download
     context = FetchContext(plan_dir=cache, cache=cache, environ=os.environ)
+    for subdir in tools.MACHINES.values():
+        spec = f"{PINNED.name} =={PINNED.version}"
+        yield f"conda-forge: {spec} for {subdir}", partial(find_newest, spec, subdir, context)
     defaults = [(f"conda:{name}/{series}",) for name, series in DEFAULT_SERIES.items()]
     for target in SUBDIRS:
         runtime = select_conda_deps(read_plan(IMAGE_PLAN, thing="plan"), target)

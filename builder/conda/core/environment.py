@@ -22,6 +22,8 @@ from hart.ident import Ident
 from hart.target import Target
 
 SUBDIRS: Final = {Target.X86_64_LINUX: "linux-64", Target.AARCH64_LINUX: "linux-aarch64"}
+# The machines on which Stead runs conda-forge's tools, with conda-forge's names for them.
+MACHINES: Final = {**SUBDIRS, Target.AARCH64_DARWIN: "osx-arm64", Target.X86_64_DARWIN: "osx-64"}
 # Part of every ident. Increase it whenever the same lock would produce different files.
 LINK_FORMAT: Final = 1
 NAME_PREFIX: Final = "conda-"

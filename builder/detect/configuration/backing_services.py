@@ -136,7 +136,7 @@ def detect_required_services(
     `unreachable_bind` is the service that the application couldn't connect to during the trial run.
     """
     example_file, example = hints.read_env_example(application)
-    compose_services = hints.read_compose(application).services.values()
+    compose_services = application.compose.services.values()
     # In a Compose file, the name of a container is also its hostname.
     services_by_host = {
         service.name: name
@@ -157,7 +157,7 @@ def detect_required_services(
     variable_locations = {**code_locations, **dict.fromkeys(example.values, example_file)}
 
     # Maps each required service to the location that shows the requirement.
-    required = dict.fromkeys(services_by_host.values(), hints.find_compose_file(application))
+    required = dict.fromkeys(services_by_host.values(), application.compose.path)
     if unreachable_bind in CLIENTS:
         required[unreachable_bind] = ""
     for name, client in CLIENTS.items():

@@ -18,7 +18,7 @@ from msgspec.structs import replace
 
 from builder.detect.application import Application, Detected, Finding, StartCommand
 from builder.detect.configuration.toml_text import quote_lines, quote_string, render_entries
-from builder.detect.docker_and_procfile import compose_roles, declared, hints
+from builder.detect.docker_and_procfile import compose_roles, declared
 from hart.runtime.processes import PROCESS_NAME
 from steadlib.errors import SteadError
 
@@ -99,7 +99,7 @@ def find_other_processes(
     if not commands:  # Without a Procfile, the Compose file or uWSGI may declare processes.
         roles = compose_roles.assign_roles(application)
         commands_by_file = {
-            hints.find_compose_file(application): {
+            application.compose.path: {
                 service.name: declared.convert_to_shell(application, service)
                 for service in roles.processes
             },

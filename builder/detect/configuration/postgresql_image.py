@@ -7,7 +7,6 @@ from collections.abc import Iterator
 from typing import Final
 
 from builder.detect.application import Application, Finding
-from builder.detect.docker_and_procfile.hints import read_compose
 from hart.runtime.postgresql_variant import OLDEST_VERSION, Variant, require_supported
 from steadlib.errors import FormatError, with_next
 
@@ -38,7 +37,7 @@ def parse_variant(reference: str, oldest: int = OLDEST_VERSION) -> Variant:
 
 
 def find_image(application: Application) -> str:
-    services = read_compose(application).services.values()
+    services = application.compose.services.values()
     return next((one.base_image for one in services if re.fullmatch(IMAGES, one.pulled_name)), "")
 
 

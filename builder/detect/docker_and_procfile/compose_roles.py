@@ -13,12 +13,11 @@ from typing import Final
 from msgspec import Struct
 
 from builder.detect.application import Application
-from builder.detect.docker_and_procfile.compose_file import Service
-from builder.detect.docker_and_procfile.hints import read_compose
+from builder.detect.compose_file import Service
 
 MAIN_NAMES: Final = ("web", "app", "server", "api")  # The conventional names of the main process.
 # A service is not started if one of these keys was not understood.
-DECISIVE_KEYS: Final = (".command", ".deploy", ".entrypoint", ".extends", ".profiles", ".scale")
+DECISIVE_KEYS: Final = (".command", ".deploy", ".entrypoint", ".profiles", ".scale")
 
 
 class ComposeRoles(Struct, frozen=True, kw_only=True):
@@ -35,7 +34,7 @@ class ComposeRoles(Struct, frozen=True, kw_only=True):
 
 
 def assign_roles(application: Application) -> ComposeRoles:
-    services = read_compose(application).services
+    services = application.compose.services
     built = [
         service for service in services.values() if service.build and service.build.context == "."
     ]

@@ -9,12 +9,11 @@ from collections.abc import Collection, Iterator, Mapping, Sequence
 
 from builder.detect import shell_commands
 from builder.detect.application import Application, StartCommand, escape_placeholders
+from builder.detect.compose_file import Service
 from builder.detect.development import strip_development_tools
 from builder.detect.docker_and_procfile import compose_roles, hints
-from builder.detect.docker_and_procfile.compose_file import Service
 from builder.detect.docker_and_procfile.dockerfile import Stage
 from builder.detect.docker_and_procfile.procfile import parse_procfile
-from builder.detect.file_names import COMPOSE_FILE_NAME
 from hart.config.secret_names import is_secret
 from steadlib.errors import PlanError
 from steadlib.text import describe_lookalike
@@ -155,7 +154,7 @@ def find_release_command(application: Application) -> StartCommand | None:
         file = "Procfile"
         command = strip_shell_wrapper(read_processes(application).get("release", ""))
     else:
-        file = hints.find_compose_file(application)
+        file = application.compose.path
         services = compose_roles.assign_roles(application).release
         command = chain_commands([convert_to_shell(application, service) for service in services])
     if not command:
@@ -188,9 +187,7 @@ def convert_to_shell(application: Application, service: Service) -> str:
         f'"{word}"' if "$" in word and set(word).isdisjoint(' \n"`\\(') else shlex.quote(word)
         for word in words
     )
-    command = rewrite_volume_paths(
-        application, validate_command(command, hints.find_compose_file(application))
-    )
+    command = rewrite_volume_paths(application, validate_command(command, application.compose.path))
     return relative_to_workdir(application, command)
 
 
@@ -236,7 +233,7 @@ def find_health_path(application: Application) -> tuple[str, str]:
     main = compose_roles.assign_roles(application).main
     for words, file in (
         (read_final_stage(application).healthcheck, hints.find_dockerfile(application)),
-        (main.healthcheck if main else None, hints.find_compose_file(application)),
+        (main.healthcheck if main else None, application.compose.path),
     ):
         if match := URL_PATH.search(" ".join(words or ())):
             return match[1], file
@@ -244,9 +241,9 @@ def find_health_path(application: Application) -> tuple[str, str]:
 
 
 def read_all_services(application: Application) -> Iterator[Service]:
-    """Yield the services of all top-level Compose files."""
-    for path in filter(COMPOSE_FILE_NAME.fullmatch, application.files):
-        yield from hints.read_compose(application, path).services.values()
+    """Yield the services of the selected Compose files, and of all other top-level ones."""
+    for file in (application.compose, *application.other_compose_files):
+        yield from file.services.values()
 
 
 def find_volumes(application: Application) -> list[str]:

@@ -17,10 +17,10 @@ from typing import Final
 from msgspec import Struct, field
 
 from builder.detect.docker_and_procfile.interpolation import REFERENCE, interpolate
-from builder.detect.docker_and_procfile.unread import Unread
+from builder.detect.unread import Unread
 
 FILE_STEPS: Final = frozenset({"RUN", "COPY", "ADD", "ONBUILD"})
-IGNORED_INSTRUCTIONS: Final = FILE_STEPS | {"LABEL", "MAINTAINER", "SHELL", "STOPSIGNAL", "USER"}
+IGNORED_INSTRUCTIONS: Final = FILE_STEPS | {"LABEL", "MAINTAINER", "SHELL", "STOPSIGNAL"}
 BACKTICK_DIRECTIVE: Final = re.compile(r"(?i)(?:# *\w+ *=.*\n)*?# *escape *= *`")
 HEREDOC: Final = re.compile(r"""'[^']*'|"[^"]*"|(?<!\S)\d*<<-?["']?(?P<end>[\w.-]+)["']?""")
 OPTIONS: Final = re.compile(r"^(?:--\S+\s+)+")
@@ -39,6 +39,7 @@ class Stage(Struct, kw_only=True):
     args: dict[str, str] = field(default_factory=dict)
     environment: dict[str, str] = field(default_factory=dict)
     workdir: str = "/"
+    user: str = ""
     ports: list[int] = field(default_factory=list)
     volumes: list[str] = field(default_factory=list)
     entrypoint: tuple[str, ...] = ()
@@ -78,6 +79,8 @@ def parse_dockerfile(text: str, build_args: Mapping[str, str] | None = None) -> 
                         stage.args[name] = values[name]
             elif keyword == "RUN":
                 stage.has_run_steps = True
+            elif keyword == "USER":
+                stage.user = interpolate(rest, ChainMap(stage.environment, stage.args))
             elif keyword not in IGNORED_INSTRUCTIONS:
                 apply_instruction(stage, keyword, rest)
         except ValueError as error:

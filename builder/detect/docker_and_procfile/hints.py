@@ -1,4 +1,4 @@
-"""Find and parse an application's Dockerfile, Compose files and example .env file."""
+"""Find and parse an application's Dockerfile and example .env file."""
 
 from __future__ import annotations
 
@@ -7,11 +7,6 @@ from functools import lru_cache
 from typing import Final
 
 from builder.detect.application import Application, Finding
-from builder.detect.docker_and_procfile.compose_file import (
-    COMPOSE_FILES,
-    ComposeFile,
-    parse_compose,
-)
 from builder.detect.docker_and_procfile.dockerfile import Dockerfile, parse_dockerfile
 from builder.detect.docker_and_procfile.procfile import parse_procfile
 from builder.plan.private_names import is_example
@@ -51,18 +46,9 @@ def read_dockerfile(application: Application) -> Dockerfile:
     return _parse_dockerfile(application.text(find_dockerfile(application)))
 
 
-def find_compose_file(application: Application) -> str:
-    """Return the name of the top-level Compose file, or an empty string."""
-    return application.find_first(*COMPOSE_FILES) or ""
-
-
-def read_compose(application: Application, path: str = "") -> ComposeFile:
-    return parse_compose(path or find_compose_file(application), application.texts)
-
-
 def list_unread(application: Application) -> list[Finding]:
     """Return a finding for each file that could not be read or was not fully understood."""
-    compose = read_compose(application)
+    compose = application.compose
     own_parts = [
         part for service in compose.services.values() if service.build for part in service.unread
     ]
@@ -73,7 +59,7 @@ def list_unread(application: Application) -> list[Finding]:
     for file, parts in (
         ("Procfile", parse_procfile(application.text("Procfile")).unread),
         (find_dockerfile(application), read_dockerfile(application).unread),
-        (find_compose_file(application), (*compose.unread, *own_parts)),
+        (compose.path, (*compose.unread, *own_parts)),
     ):
         messages = list(dict.fromkeys(map(str, parts)))
         if len(messages) > UNREAD_MAX:

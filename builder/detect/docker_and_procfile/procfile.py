@@ -8,7 +8,7 @@ from typing import Final
 
 from msgspec import Struct
 
-from builder.detect.docker_and_procfile.unread import Unread
+from builder.detect.unread import Unread
 
 ENTRY: Final = re.compile(r"([A-Za-z0-9_-]+)\s*:[ \t]*(.+)")
 SHELL_TOKEN: Final = re.compile(

@@ -8,12 +8,8 @@ from typing import Any
 import yaml
 
 
-class Override(list[Any]):
-    """A list that replaces the one in an earlier file, instead of extending it."""
-
-
 class _Loader(yaml.SafeLoader):
-    """A loader that supports merge keys, null and Compose's tags. Other scalars are strings."""
+    """A loader that supports merge keys and null, and skips Compose's tags. Scalars are strings."""
 
     yaml_implicit_resolvers = {  # noqa: RUF012  overrides PyYAML's table of implicit types
         first: [(tag, form) for tag, form in resolvers if tag.endswith((":merge", ":null"))]
@@ -23,17 +19,13 @@ class _Loader(yaml.SafeLoader):
     def construct_untagged(self, node: Any) -> Any:
         if isinstance(node, yaml.MappingNode):
             return self.construct_mapping(node)
-        return (
-            Override(self.construct_sequence(node))
-            if isinstance(node, yaml.SequenceNode)
-            else node.value
-        )
+        if isinstance(node, yaml.SequenceNode):
+            return self.construct_sequence(node)
+        return node.value
 
 
-_Loader.add_constructor(
-    "!reset", lambda _, node: Override() if isinstance(node, yaml.SequenceNode) else None
-)
-for _tag in ("!override", *(f"tag:yaml.org,2002:{name}" for name in ("bool", "int", "timestamp"))):
+_SCALAR_TAGS = [f"tag:yaml.org,2002:{name}" for name in ("bool", "int", "timestamp")]
+for _tag in ("!override", "!reset", *_SCALAR_TAGS):
     _Loader.add_constructor(_tag, _Loader.construct_untagged)
 
 

@@ -11,9 +11,10 @@ from typing import Final
 from msgspec.structs import replace
 
 from builder.detect.application import Application
+from builder.detect.compose_file import Service
 from builder.detect.configuration.backing_services import CLIENTS
-from builder.detect.docker_and_procfile.compose_file import Service
 from builder.detect.docker_and_procfile.dockerfile import Stage
+from builder.detect.file_names import PRODUCTION_WORDS, split_words
 from builder.detect.image import proxy
 from builder.detect.image.composition import (
     FILE_NAME,
@@ -22,15 +23,15 @@ from builder.detect.image.composition import (
     get_dockerfile,
     is_source,
 )
-from builder.detect.image.dockerfiles import (
-    PRODUCTION_WORDS,
-    list_copy_targets,
-    list_dockerfiles,
-    split_words,
-)
+from builder.detect.image.dockerfiles import list_copy_targets, list_dockerfiles
 from builder.detect.image.environment import Environment
 from builder.detect.image.servers import has_password
-from builder.detect.omissions import ask_about_file, ask_about_service, format_set_command
+from builder.detect.omissions import (
+    ask_about_file,
+    ask_about_service,
+    ask_about_variables,
+    format_set_command,
+)
 from builder.plan.model import Image
 from builder.plan.questions import BUILD_INPUTS, Question
 from hart.config.secret_names import DEVELOPMENT
@@ -159,7 +160,9 @@ def ask_about_image(
             problem = f"Compose mounts code at {mount.target}, but the image has none there"
             advice = f"if the application needs it, add this to {image.dockerfile}, and accept:\n"
             source = posixpath.join(posixpath.dirname(composition.path), mount.source)
-            advice += f"COPY {posixpath.relpath(source, image.context)} {mount.target}"
+            user = image.user or stage.user
+            owner = f"--chown={user} " if user else ""
+            advice += f"COPY {owner}{posixpath.relpath(source, image.context)} {mount.target}"
             yield f"mount.{mount.target.rpartition('/')[2]}", Question(problem, advice)
 
 
@@ -179,6 +182,12 @@ def ask_about_build(
             f"the build gets Compose's defaults for {', '.join(names)}, not the values in .env"
         )
         yield "args", Question(problem, "check args under [image] in habitat/plan.toml, and accept")
+    args = composition.main.build.args if composition.main.build else {}
+    for name, value in args.items():
+        if image.dockerfile and name not in image.args and DEVELOPMENT.fullmatch(f"{name}={value}"):
+            problem = f"the build argument {name} is for development, so the build gets its default"
+            advice = "check that default, and accept; or add the argument to args under [image]"
+            yield f"args.{name}", Question(problem, advice, [f"image.args.{name}"])
     if inputs := ", ".join(image.required_inputs):
         advice = "export each variable and create each file, or remove it under [image]"
         yield "build", Question(f"the build needs {inputs} on this machine", advice, [BUILD_INPUTS])
@@ -264,8 +273,7 @@ def ask_about_environment(
         if missing or not names:
             yield ask_about_file(file, missing)
     if names := environment.list_needed():
-        problem = f"no production value is declared for {', '.join(names)}"
-        yield "variables", Question(problem, format_set_command(names), names, per_environment=True)
+        yield ask_about_variables(names)
     shared = environment.list_overridden(composition.main)
     for service in composition.own:
         names, advice = shared, format_set_command(shared)

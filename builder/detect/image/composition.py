@@ -10,40 +10,25 @@ from typing import Final
 from msgspec import Struct, field
 
 from builder.detect.application import Application
-from builder.detect.configuration.backing_services import CLIENTS, UNPACKAGED_SERVICES
-from builder.detect.docker_and_procfile.compose_file import (
-    COMPOSE_FILES,
+from builder.detect.compose_file import (
     ComposeFile,
     Mount,
     Service,
     get_image_name,
-    parse_compose,
 )
+from builder.detect.configuration.backing_services import CLIENTS, UNPACKAGED_SERVICES
 from builder.detect.docker_and_procfile.compose_roles import MAIN_NAMES, find_awaited, is_started
-from builder.detect.file_names import SOURCE_SUFFIXES
-from builder.detect.image.dockerfiles import (
-    PACKAGING_WORDS,
-    PRODUCTION_WORDS,
-    is_for_production,
-    list_dockerfiles,
-    split_words,
-)
+from builder.detect.file_names import PRODUCTION_WORDS, SOURCE_SUFFIXES, is_for_production
 from builder.image.core.configuration import ENGINE_SOCKETS
 from builder.plan.model import Image
 from builder.plan.private_names import DATABASE_FILE_NAME, TOOL_GENERATED
 from hart.image.settings import is_storable_path, is_within
 from steadlib.errors import PlanError
 
-COMPOSE_FILE: Final = re.compile(
-    r"(?:.*/)?(?:docker-)?compose(?:[._-][\w.-]+)?\.ya?ml(?:\.(?:example|sample|dist))?"
-    r"|production\.ya?ml"
-)
 HOST_PATHS: Final = (
     "/dev", "/etc/localtime", "/etc/ssl", "/etc/timezone", "/proc", "/run", "/sys",
     "/usr/share/zoneinfo", "/var/run",
 )  # fmt: skip
-# The reverse proxy provides TLS, so a Compose file without it fits better.
-TLS_WORDS: Final = frozenset({"https", "letsencrypt", "ssl", "tls"})
 BUILD_OUTPUT: Final = TOOL_GENERATED | {
     ".gradle",
     ".m2",
@@ -124,36 +109,14 @@ def _assign_roles(
 
 def _activate_profiles(file: ComposeFile, main: Service) -> None:
     """Enable the services that the main one shares a profile with, depends on or names."""
-    active = {*main.profiles, *PRODUCTION_WORDS, *(["worker"] if main.profiles else [])}
+    active = {*main.profiles, *(["worker"] if main.profiles else [])}
+    if not file.selection.profiles:
+        active |= PRODUCTION_WORDS
     words = re.findall(r"[\w.-]+", " ".join((main.environment | main.samples).values()))
     for service in file.services.values():
         is_named = service.name in words and classify_service(service) in CLIENTS
         if active.intersection(service.profiles) or service.name in main.depends_on or is_named:
             service.profiles.clear()
-
-
-def read_compose_files(
-    application: Application, private: Mapping[str, str]
-) -> dict[str, ComposeFile]:
-    """Parse the Compose files that may describe a deployment, starting with the most likely."""
-    usual_words = PACKAGING_WORDS | {"compose", "example", "examples"}
-    for dockerfile in list_dockerfiles(application, ()):
-        usual_words |= split_words(posixpath.dirname(dockerfile))
-    paths = list(filter(is_for_production, filter(COMPOSE_FILE.fullmatch, application.files)))
-    directory, *others = {posixpath.dirname(path) for path in paths} or {""}
-    if not others and not re.search("/|local|demo|sample|staging", directory):
-        usual_words |= split_words(directory)
-    paths = [path for path in paths if split_words(posixpath.dirname(path)) <= usual_words]
-    paths.sort(
-        key=lambda path: (
-            path.count("/"),
-            not TLS_WORDS.isdisjoint(split_words(path)),
-            PRODUCTION_WORDS.isdisjoint(split_words(path)) and ".deploy." not in path,
-            posixpath.basename(path) not in COMPOSE_FILES,
-            len(path),
-        )
-    )
-    return {path: parse_compose(path, application.texts, private) for path in paths}
 
 
 def get_dockerfile(service: Service) -> str:

@@ -10,18 +10,13 @@ from typing import Final
 from builder.detect.application import Application
 from builder.detect.configuration.backing_services import DEPENDENCY_FILE, SOURCE_SUFFIXES
 from builder.detect.docker_and_procfile.dockerfile import Stage, split_instructions
+from builder.detect.file_names import PRODUCTION_WORDS, is_for_production, split_words
 from steadlib.errors import PlanError
 
 DOCKERFILE: Final = re.compile(
     r"(?i)(?:.*/)?(?:[^/]+\.)?(?:docker|container)file(?:[._-][^/]+)?"
     r"(?<!\.dockerignore)(?<!\.md)(?<!\.j2)(?<!\.py)(?<!\.[jt]s)(?<!\.go)(?<!\.svg)"
 )
-NON_PRODUCTION_WORDS: Final = frozenset({
-    "benchmark", "benchmarks", "ci", "debug", "dev", "devcontainer", "develop", "development",
-    "doc", "docs", "e2e", "fixtures", "github", "gitpod", "goreleaser", "lint", "modules",
-    "override", "template", "test", "testdata", "testing", "tests", "vendor", "windows",
-})  # fmt: skip
-PRODUCTION_WORDS: Final = frozenset({"prod", "production"})
 PACKAGING_WORDS: Final = PRODUCTION_WORDS | {
     "app", "build", "container", "containers", "contrib", "deploy", "deployment", "docker",
     "dockerfiles", "install", "package", "packaging", "scripts", "server", "src",
@@ -31,14 +26,6 @@ GIT_QUERY: Final = re.compile(r"""\bgit["', \[]+(?:describe|rev-parse|rev-list|l
 BUILD_SCRIPT: Final = re.compile(
     r"(?:.*/)?(?:Makefile|package\.json|(?:build|setup|version)[^/]*|[^/]+\.config\.\w+)"
 )
-
-
-def split_words(path: str) -> set[str]:
-    return set(re.findall(r"[a-z0-9]+", path.lower()))
-
-
-def is_for_production(path: str) -> bool:
-    return NON_PRODUCTION_WORDS.isdisjoint(split_words(path))
 
 
 def list_dockerfiles(application: Application, built: Collection[str]) -> list[str]:

@@ -9,6 +9,7 @@ from typing import Final
 from msgspec.structs import replace
 
 from builder.detect.application import Application
+from builder.detect.compose_file import Service, to_variable
 from builder.detect.configuration.backing_services import (
     CLIENTS,
     SOURCE_SUFFIXES,
@@ -18,12 +19,11 @@ from builder.detect.configuration.backing_services import (
 )
 from builder.detect.configuration.variables import Variable, find_variables
 from builder.detect.docker_and_procfile import hints
-from builder.detect.docker_and_procfile.compose_file import Service, to_variable
 from builder.detect.docker_and_procfile.interpolation import REFERENCE
+from builder.detect.file_names import is_for_production
 from builder.detect.image.composition import Composition
-from builder.detect.image.dockerfiles import is_for_production
 from builder.detect.image.servers import Server, is_program_file
-from builder.detect.omissions import ask_about_service
+from builder.detect.omissions import ask_about_service, list_development_switches
 from builder.plan.connections import VARIABLE
 from hart.config.secret_names import (
     DEVELOPMENT,
@@ -108,14 +108,12 @@ class Environment:
         for use in application.search_all(LOCAL_ADDRESS, *suffixes):
             if (name := use.match[1]) not in image_values:
                 self.variables[name] = Variable(name, composition.path, is_required=True)
-        # Without such a variable, the code fails or falls back to its development mode.
-        required = {variable.name for variable in read if variable.is_required}
+        # Without a dropped switch, the code may fail or fall back to its development mode.
         self.modes = [
             name
-            for name, value in (main.environment | main.samples).items()
-            if name.endswith(("ENV", "ENVIRONMENT")) or name in required
-            if DEVELOPMENT.fullmatch(f"{name}={value}")
-            if name in names and name not in image_values
+            for service in composition.own
+            for name in list_development_switches(service)
+            if name not in image_values or DEVELOPMENT.fullmatch(f"{name}={image_values[name]}")
         ]
         ports = (port.published for one in composition.file.services.values() for port in one.ports)
         self.port_variables = set(re.findall(r"\w+", " ".join(ports))).difference(names)
@@ -197,7 +195,7 @@ class Environment:
                 is_own = service is not main and name in self.connect(service)
                 if value and not is_own and (has_sample or is_dropped or name == "DATABASE_URL"):
                     names.append(name)
-        return [*filter(self.lacks, dict.fromkeys(names)), *self.modes]
+        return list(dict.fromkeys([*filter(self.lacks, names), *self.modes]))
 
 
 def list_variables(

@@ -8,7 +8,7 @@ import os
 import posixpath
 import re
 import shlex
-from collections.abc import Iterator, Mapping
+from collections.abc import Collection, Iterator, Mapping
 from contextlib import suppress
 from functools import partial
 from itertools import pairwise
@@ -18,15 +18,22 @@ from typing import Final
 from msgspec.structs import replace
 
 from builder.detect.application import Application, Finding
+from builder.detect.compose_file import ComposeFile, Mount
+from builder.detect.compose_selection import (
+    OVERRIDE_FILE,
+    Selection,
+    find_default,
+)
 from builder.detect.configuration.backing_services import CLIENTS
-from builder.detect.docker_and_procfile.compose_file import ComposeFile, Mount
+from builder.detect.docker_and_procfile.compose_reader import ComposeReader
 from builder.detect.docker_and_procfile.dockerfile import parse_dockerfile
 from builder.detect.docker_and_procfile.hints import read_env_example
+from builder.detect.file_names import PRODUCTION_WORDS, is_for_production, split_words
 from builder.detect.folder_plan import avoid_reserved_name
 from builder.detect.image import dockerfiles
 from builder.detect.image.caveats import DEVELOPMENT_COMMAND
+from builder.detect.image.compose_candidates import COMPOSE_FILE, read_compose_files
 from builder.detect.image.composition import (
-    COMPOSE_FILE,
     Composition,
     classify_mount,
     classify_service,
@@ -34,14 +41,13 @@ from builder.detect.image.composition import (
     get_dockerfile,
     is_source,
     list_mounted_files,
-    read_compose_files,
     require_unprivileged,
 )
 from builder.detect.image.dockerfiles import list_copy_targets
 from builder.detect.image.plan_files import render_image_plan
 from builder.detect.image.proxy import PROXY_FILE
 from builder.detect.monorepo.plan_location import derive_package_name
-from builder.detect.omissions import ask_about_unreadable
+from builder.detect.omissions import ask_about_selection, ask_about_unreadable
 from builder.detect.plan_text import GeneratedPlan
 from builder.detect.reader import read_snapshot
 from builder.image.engine import find_engine, is_disabled
@@ -87,12 +93,14 @@ def generate_image_plan(
     origin: str | None = None,
     image: Image | None = None,
     former: Plan | None = None,
+    recorded: Selection | None = None,
 ) -> GeneratedPlan | None:
     """Return the plan for `image`, or by default for the application's Dockerfile.
 
-    Return None if the application should be built natively. `former` is the plan to regenerate.
+    Return None if the application should be built natively. `former` is the plan to regenerate,
+    and `recorded` holds its Compose files.
     """
-    application, files = _read_application(app_dir, image)
+    application, files = _read_application(app_dir, image, context, recorded or Selection())
     if image is not None:
         findings = [Finding(what=f"runs the image of {image.source}", key="[image]")]
     elif choice := _find_dockerfile(app_dir, application, files, context):
@@ -128,24 +136,30 @@ def generate_image_plan(
     findings += plan.findings
     for entry in dockerfile.unread:
         findings.append(Finding(what=str(entry), file=image.dockerfile, skipped=True))
-    problems = {path: str(file.unread[0]) for path, file in files.items() if file.unread}
-    for path, cause in (problems | dict(application.unreadable_hints)).items():
-        if path in files:
-            plan.questions.update([ask_about_unreadable(path, cause)])
-        else:
-            findings.append(Finding(what=f"{path} {cause}", skipped=True))
-    overrides = [
-        path for path in filter(COMPOSE_FILE.fullmatch, application.files) if ".override." in path
-    ]
-    if unused := [path for path in (*files, *overrides) if path != composition.path]:
-        what = "other Compose files; to prefer one, put prod in its name"
-        what = what if composition.path else "no service seems to run this image"
-        findings.append(Finding(what=what, file=", ".join(unused), skipped=True))
+    for path, file in files.items():
+        if file.unread:
+            plan.questions.update([ask_about_unreadable(path, file.unread[0])])
+    plan.questions.update(ask_about_selection(composition.file))
+    findings += _report_unused_files(application, files, composition)
     return replace(plan, findings=tuple(findings))
 
 
+def _report_unused_files(
+    application: Application, files: Collection[str], composition: Composition
+) -> Iterator[Finding]:
+    for path, cause in application.unreadable_hints.items():
+        if path not in files:
+            yield Finding(what=f"{path} {cause}", skipped=True)
+    overrides = filter(OVERRIDE_FILE.fullmatch, application.files)
+    paths = dict.fromkeys((*files, *overrides))
+    if unused := [path for path in paths if path not in composition.file.sources]:
+        what = "other Compose files; COMPOSE_FILE chooses the files of a new plan"
+        what = what if composition.path else "no service seems to run this image"
+        yield Finding(what=what, file=", ".join(unused), skipped=True)
+
+
 def _read_application(
-    app_dir: Path, image: Image | None
+    app_dir: Path, image: Image | None, context: FetchContext, recorded: Selection
 ) -> tuple[Application, dict[str, ComposeFile]]:
     source = FolderSource(path=".", keeps_links=True)
     application = read_snapshot(app_dir, without=[app_dir / "results"], source=source)
@@ -162,14 +176,11 @@ def _read_application(
             with suppress(SteadError):  # The image builder reports an unreadable Dockerfile.
                 texts[name] = read_text(app_dir / name, limit=PLAN_MAX)
     application = replace(application, texts=texts, read_errors={})
-    private: dict[str, str] = {}
-    for path, file in read_compose_files(application, {}).items():
-        names = {name for service in file.services.values() for name in service.env_files}
-        for name in filter(RELATIVE.fullmatch, {*names, posixpath.normpath(f"{path}/../.env")}):
-            is_public = name in application.files and (app_dir / ".git").exists()
-            with suppress(SteadError):  # A missing file becomes a question.
-                (texts if is_public else private)[name] = read_text(app_dir / name, limit=PLAN_MAX)
-    return application, read_compose_files(application, private)
+    reader = ComposeReader(application, app_dir, context, recorded, reads_env_files=True)
+    files = read_compose_files(application, reader)
+    # If no service runs the image, this file still shows which servers the application needs.
+    path = reader.selection.paths[-1] if reader.selection.paths else find_default("", files)
+    return replace(application, compose=files.get(path, application.compose)), files
 
 
 def _find_dockerfile(
@@ -193,7 +204,7 @@ def _find_dockerfile(
     candidates = [path for path in candidates if path not in sidecars - set(builds)] or candidates
     if not candidates:
         for path in filter(dockerfiles.DOCKERFILE.fullmatch, application.files):
-            if dockerfiles.is_for_production(path):
+            if is_for_production(path):
                 context.report(
                     f"not using {path}; if it builds the application, pass it to --image"
                 )
@@ -239,8 +250,8 @@ def _list_deployed_dockerfiles(
             text = " ".join([application.texts.get(dockerfile, ""), *service.words])
             has_source = any(is_source(application, path, mount) for mount in service.volumes)
             is_server = service.ports and service.restart and not DEVELOPMENT_COMMAND.search(text)
-            words = dockerfiles.split_words(f"{path} {dockerfile}")
-            if (is_server and not has_source) or words & dockerfiles.PRODUCTION_WORDS:
+            words = split_words(f"{path} {dockerfile}")
+            if (is_server and not has_source) or words & PRODUCTION_WORDS:
                 yield dockerfile
 
 
@@ -260,12 +271,12 @@ def _add_build_settings(
             if not is_credential(name, value) and not DEVELOPMENT.fullmatch(f"{name}={value}")
         }
         if composition.is_development:
-            args = {name: args[name] for name in args if dockerfiles.is_for_production(args[name])}
+            args = {name: args[name] for name in args if is_for_production(args[name])}
         mounts_project = any(
             composition.path in list_mounted_files(application, composition.path, mount)
             for mount in composition.main.volumes
         )
-        is_usable = dockerfiles.is_for_production(build.target) and not mounts_project
+        is_usable = is_for_production(build.target) and not mounts_project
         target = build.target if is_usable else ""
         # An argument is optional unless the example file has a value for it.
         samples = read_env_example(application)[1].values
@@ -283,8 +294,8 @@ def _add_build_settings(
             secrets=dict(build.secrets),
         )
     stages = [stage.name for stage in parse_dockerfile(text).stages]
-    if stages and not image.target and not dockerfiles.is_for_production(stages[-1]):
-        production = (name for name in stages if name in dockerfiles.PRODUCTION_WORDS)
+    if stages and not image.target and not is_for_production(stages[-1]):
+        production = (name for name in stages if name in PRODUCTION_WORDS)
         image = dataclasses.replace(image, target=next(production, ""))
     copied = {
         posixpath.normpath(path)
@@ -312,9 +323,11 @@ def _holds_private_file(app_dir: Path, name: str) -> bool:
     return False
 
 
-def find_build_settings(app_dir: Path, image: Image) -> Image:
+def find_build_settings(
+    app_dir: Path, image: Image, context: FetchContext, recorded: Selection
+) -> Image:
     """Return a Dockerfile with the context, stage and arguments that a new plan would have."""
-    application, files = _read_application(app_dir, image)
+    application, files = _read_application(app_dir, image, context, recorded)
     composition = find_composition(application, files, image, ())
     return _add_build_settings(app_dir, application, image, composition)
 

@@ -13,6 +13,7 @@ from typing import Final
 from msgspec.structs import replace
 
 from builder.detect.application import Application, Finding
+from builder.detect.compose_file import Service
 from builder.detect.configuration import postgresql_image
 from builder.detect.configuration.backing_services import (
     format_connection,
@@ -25,11 +26,10 @@ from builder.detect.configuration.settings import (
 )
 from builder.detect.configuration.toml_text import quote_lines, render_entries
 from builder.detect.docker_and_procfile import hints
-from builder.detect.docker_and_procfile.compose_file import Service
 from builder.detect.docker_and_procfile.compose_roles import is_started, sort_by_dependencies
 from builder.detect.docker_and_procfile.dockerfile import Stage
 from builder.detect.image import caveats, proxy
-from builder.detect.image.composition import Composition, classify_mount
+from builder.detect.image.composition import Composition, classify_mount, get_dockerfile
 from builder.detect.image.environment import NEEDLESS, Environment, render_host_lists
 from builder.detect.image.servers import URL
 from builder.detect.plan_text import EXPORTS, GeneratedPlan, report_required_service
@@ -59,7 +59,8 @@ def render_image_plan(
     former: Plan | None,
 ) -> GeneratedPlan:
     """Return the plan. The settings that `image` already has take precedence over Compose's."""
-    main = _remove_reloading(_select_production_settings(composition, stage), stage)
+    main = _select_production_settings(composition, stage)
+    main = _remove_reloading(_remove_foreign_commands(main, image, stage), stage)
     composition = replace(composition, main=main)
     environment = Environment(application, composition, stage.environment, is_update=bool(former))
     requirements, values = environment.requirements, environment.values
@@ -104,7 +105,7 @@ def render_image_plan(
     variables = list(environment.variables.values())
     unset = [variable for variable in variables if variable.name not in values]
     files |= {
-        "plan.toml": "\n".join(lines) + "\n",
+        "plan.toml": composition.file.selection.add_to_plan("\n".join(lines) + "\n"),
         "default.toml": render_default_toml(settings, unset, requirements)
         + "".join(f"{line}\n" for line in render_entries(values)),
         "config.schema.json": render_schema(settings, variables, requirements),
@@ -137,6 +138,19 @@ def _remove_reloading(main: Service, stage: Stage) -> Service:
         return main
     skipped = [*main.skipped_keys, "--reload"]
     return dataclasses.replace(main, command=tuple(text.split("\0")), skipped_keys=skipped)
+
+
+def _remove_foreign_commands(main: Service, image: Image, stage: Stage) -> Service:
+    """Prefer the image's own commands to those that Compose has for another Dockerfile."""
+    is_foreign = main.build and image.dockerfile not in ("", get_dockerfile(main))
+    if not (
+        is_foreign and (stage.command or stage.entrypoint) and (main.words or main.healthcheck)
+    ):
+        return main
+    skipped = [*main.skipped_keys, f"the commands for {get_dockerfile(main)}"]
+    return dataclasses.replace(
+        main, command=None, entrypoint=None, healthcheck=None, skipped_keys=skipped
+    )
 
 
 def _select_production_settings(composition: Composition, stage: Stage) -> Service:

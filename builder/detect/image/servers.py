@@ -10,6 +10,7 @@ from collections.abc import Collection, Iterator, Mapping
 from typing import Final
 
 from builder.detect.application import Application
+from builder.detect.compose_file import Service
 from builder.detect.configuration import backing_services
 from builder.detect.configuration.backing_services import CLIENTS, ServiceRequirement
 from builder.detect.configuration.connection_strings import (
@@ -17,7 +18,6 @@ from builder.detect.configuration.connection_strings import (
     parse_connection_string,
 )
 from builder.detect.configuration.postgresql_image import parse_variant
-from builder.detect.docker_and_procfile.compose_file import Service
 from builder.detect.docker_and_procfile.interpolation import REFERENCE
 from builder.plan.questions import Question
 from hart.runtime.backing_services import BACKING_SERVICES

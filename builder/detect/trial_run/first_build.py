@@ -24,6 +24,7 @@ from typing import Final
 
 from builder.build_state import Session
 from builder.detect.application import Port, TrialResult
+from builder.detect.compose_selection import Selection
 from builder.detect.configuration.variables import find_variables
 from builder.detect.docker_and_procfile.hints import read_env_example
 from builder.detect.file_names import SOURCE_SUFFIXES
@@ -100,6 +101,8 @@ def correct_plan_from_trial(session: Session) -> Session:
         process=marker["process"],
         own_runtime=not marker["host"],  # The marker records `plan init --host-runtime`.
         excluded_dirs=session.options.output_dirs,
+        context=session.fetch_context,
+        recorded=Selection.from_plan(session.plan_text),
     )
     result = get_trial_result(session, application, regenerate)
     warn_about_failure(session, result)

@@ -19,12 +19,13 @@ from stead.hosts.build_source import BuildSource
 from stead.hosts.connection import Agent
 from stead.hosts.login import Login
 from stead.hosts.operations import OpenWorkplace
-from stead.hosts.plan_files import PLAN_PATHS, read_plan_outline
+from stead.hosts.plan_files import PLAN_PATHS, flatten, read_plan_outline
 from stead.hosts.ssh import Ssh
 from stead.project.agent_protocol.replies import Package
 from stead.project.configuration.project_file import Project
 from stead.project.hosts import Hosts
-from steadlib.errors import FormatError
+from stead.project.steps.settings import read_applied_config
+from steadlib.errors import FormatError, NotFoundError, UnavailableError
 from steadlib.files import read_text
 from steadlib.limits import TOML_MAX
 
@@ -73,12 +74,13 @@ def open_builder(
         has_chosen_builder=bool(project.builder),
         glibc_by_host=glibc_by_host or {},
         glibc_advice=f"run: {project.format_command('up')} --builder {{login}}",
-        check_plan=partial(check_questions, project, hosts.project_dir, choice),
+        check_plan=partial(check_questions, hosts, choice),
     )
     return Builder(agent, source, choice)
 
 
-def check_questions(project: Project, project_dir: Path, choice: PlanChoice) -> None:
+def check_questions(hosts: Hosts, choice: PlanChoice) -> None:
+    project, project_dir = hosts.project, hosts.project_dir
     if (project_dir / "habitat/questions.toml").exists():
         from stead.hosts.plan_questions import require_answers  # Few deployments need this.
 
@@ -88,7 +90,17 @@ def check_questions(project: Project, project_dir: Path, choice: PlanChoice) -> 
             choice.accepted,
             command=project.format_command("up"),
             set_command=project.format_command("set"),
+            read_host_keys=partial(_read_configured_keys, hosts),
         )
+
+
+def _read_configured_keys(hosts: Hosts) -> list[str]:
+    """Return the keys that `stead set` has stored, or none if no host can tell."""
+    if hosts.configured and hosts.project_record.hosts:
+        with suppress(NotFoundError, UnavailableError):
+            config = read_applied_config(hosts.data_host, hosts.project.group)
+            return [key for key, _ in flatten(config)]
+    return []
 
 
 def check_new_builder(ssh: Ssh, architecture: str, project_dir: Path, choice: PlanChoice) -> None:

@@ -73,7 +73,7 @@ def connect(
             builder = open_builder(hosts, None, glibc_by_host, plan_choice, local_agent)
             builder.prepare_plan()
         try:
-            check_questions(project, hosts.project_dir, plan_choice)
+            check_questions(hosts, plan_choice)
         except ConflictError:
             if not checkout.previous_hosts:
                 checkout.save()  # The advice includes `stead set`, which needs the hosts.

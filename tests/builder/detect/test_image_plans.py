@@ -21,9 +21,13 @@ from builder.plan.plan_toml import read_plan
 from builder.plan.questions import read_questions
 from hart.image.launcher.relay import plan_routes
 from stead.hosts import plan_questions
+from stead.hosts.build import PlanChoice
 from stead.hosts.plan_files import list_image_files
 from stead.project.cli import settings
+from stead.project.steps.build import check_questions
 from steadlib.errors import ConflictError, NotFoundError, PlanError, UsageError
+
+pytestmark = pytest.mark.usefixtures("compose_program")
 
 DOCKERFILE = 'FROM base AS web\nCOPY index.html /\nEXPOSE 443 80\nCMD ["serve"]\n'
 COMPOSE = """
@@ -809,3 +813,67 @@ def test_the_advised_process_replaces_a_worker_with_its_own_image() -> None:
     with Path("habitat/plan.toml").open("a") as plan:
         plan.write(advice.partition("\n")[2])
     assert list_open_questions() == []
+
+
+@pytest.mark.parametrize(
+    ("setting", "image_line", "needs"),
+    [
+        ("DEBUG=1", "", ["DEBUG"]),
+        ("NODE_ENV=development", "", ["NODE_ENV"]),
+        ("NODE_ENV=development", "ENV NODE_ENV=development", ["NODE_ENV"]),
+        ("NODE_ENV=development", "ENV NODE_ENV=production", []),
+        ("DEBUG=0", "", []),
+    ],
+)
+@pytest.mark.parametrize("is_worker", [False, True])
+def test_every_dropped_development_switch_is_asked_for(setting, image_line, needs, is_worker):
+    """The code's own default may be the development mode."""
+    fields = {"environment": [setting]}
+    worker = {"build": ".", "command": "work", **(fields if is_worker else {})}
+    init_service({} if is_worker else fields, {"Dockerfile": DOCKERFILE + image_line}, jobs=worker)
+    questions = read_questions(Path("habitat/questions.toml")).values()
+    assert [need for question in questions for need in question.needs] == needs
+
+
+def test_a_dropped_development_argument_is_a_question() -> None:
+    assert init_service({"build": {"args": ["APP_ENV=dev"]}}, {}).image.args == {}
+    assert list_open_questions() == ["args.APP_ENV"]
+
+
+@pytest.mark.parametrize(
+    ("lines", "option"), [("", ""), ("ARG U=app\nUSER $U:$U", "--chown=app:app ")]
+)
+def test_the_advised_copy_belongs_to_the_user_of_the_image(lines, option) -> None:
+    files = {"Dockerfile": f"FROM a\nCOPY index.html /b/\n{lines}", "src/a.py": ""}
+    init_service({"volumes": ["./src:/code/src"]}, files)
+    advice = read_questions(Path("habitat/questions.toml"))["mount.src"].advice
+    assert advice.splitlines()[-1] == f"COPY {option}src /code/src"
+
+
+def test_a_command_for_another_dockerfile_is_not_used() -> None:
+    compose = "services: {web: {build: ., command: sh -c a, healthcheck: {test: b}}}"
+    files = {"Dockerfile": DOCKERFILE, "prod.Dockerfile": DOCKERFILE, "compose.yml": compose}
+    service = init(files, "--image=prod.Dockerfile").service
+    assert (service.run, service.health) == (None, None)
+
+
+@pytest.mark.parametrize(
+    ("stored", "expected"),
+    [
+        ({}, ["env_file.env", "variables"]),
+        ({"TITLE": "a", "DEBUG": "0"}, ["env_file.env"]),
+        ({"TITLE": "a", "DEBUG": "0", "FEED": {"secret": "b"}}, []),
+    ],
+)
+def test_a_new_plan_does_not_ask_for_what_the_hosts_have(stored, expected) -> None:
+    init_service({"env_file": ".env"}, {".env": "TITLE=a\nFEED=b\nDEBUG=1"})
+    hosts = Mock(project_dir=Path())
+    hosts.project.environment = "production"
+    hosts.project.format_command = str
+    hosts.data_host.call.return_value = {"env": stored}
+    omissions = []
+    try:
+        check_questions(hosts, PlanChoice())
+    except ConflictError as error:
+        omissions = error.data["omissions"]
+    assert omissions == expected

@@ -14,6 +14,8 @@ from builder.source import folder
 from hart.toml import loads
 from tests.support.builder.sample_applications import EXPRESS, generate_plan_for
 
+pytestmark = pytest.mark.usefixtures("compose_program")
+
 NODE = {"package.json": "{}", "server.js": f"{EXPRESS}process.env.DB_FILE", "job.js": ""}
 PYTHON = {"app.py": 'HTTPServer(("", os.environ["PORT"]), os.environ["KEY"]).serve_forever()'}
 WEB = "services:\n  web: {build: ., image: shop, ports: [3000]}\n"
@@ -84,7 +86,7 @@ def test_a_declaration_reaches_the_plan(generate, file, text, expected):
         ("Dockerfile", "RUN apk add git", "RUN"),
         (".python-version", "venv311", "venv311"),
         (".env.example", b"\x00\x01\x02\xff\x00", ".env.example"),
-        ("compose.yml", "services: [", "line 1"),
+        ("compose.yml", "services: [", "all services"),
         ("compose.yml", WEB + "  mail: {build: ., command: python a.py}", "mail"),
     ],
 )
@@ -96,7 +98,14 @@ def test_an_omission_is_reported(generate, file, text, subject):
 
 def test_a_service_with_an_unknown_base_is_not_started(generate):
     plan = generate(NODE | {"compose.yml": WEB + "  a: {build: ., command: a, extends: b}"})
-    assert loads(plan.files["plan.toml"], thing="")["process"]["a"]["instances"] == 0
+    assert "process" not in loads(plan.files["plan.toml"], thing="")
+    assert list(plan.questions) == ["compose.yml"]
+
+
+@pytest.mark.parametrize(("value", "questions"), [("1", ["variables"]), ("0", [])])
+def test_a_dropped_development_switch_is_a_question(generate, value, questions):
+    compose = f"services: {{web: {{build: ., environment: [DEBUG={value}]}}}}"
+    assert list(generate(NODE | {"compose.yml": compose}).questions) == questions
 
 
 @pytest.mark.parametrize("kind", [None, "python"])

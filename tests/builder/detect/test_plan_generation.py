@@ -29,6 +29,8 @@ from tests.support.builder.sample_applications import (
     summarize_plan,
 )
 
+pytestmark = pytest.mark.usefixtures("compose_program")
+
 # --- Start commands
 
 

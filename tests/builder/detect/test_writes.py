@@ -12,6 +12,8 @@ from msgspec.structs import replace
 from builder.detect.writes import DataPath, find_written_paths, merge_observed_paths
 from tests.support.builder.sample_applications import make_application
 
+pytestmark = pytest.mark.usefixtures("compose_program")
+
 PREPOPULATED_DATA = DataPath("data", is_directory=True, has_initial_content=True)
 # An expected path that is a plain string denotes an initially empty directory.
 CASES: dict[str, tuple[dict[str, str], list[str | DataPath]]] = {

@@ -127,6 +127,7 @@ def test_container_can_access_only_its_own_database_and_secrets(ann: Laptop, lab
     assert fetch_pages(lab, hosts) == {"one"}
 
 
+@pytest.mark.usefixtures("compose_program")
 def test_an_omission_stops_the_first_deployment_until_the_advice_is_followed(
     ann: Laptop, lab: Lab
 ) -> None:

@@ -17,6 +17,7 @@ from pathlib import Path
 
 import pytest
 
+from builder.conda import download
 from builder.conda.download import download_package, find_channel_url
 from hart.target import Target
 from stead.bundle import go_toolchain, tools
@@ -83,7 +84,7 @@ def write_package(path: Path, files: dict[str, bytes]) -> None:
             tar.addfile(member, io.BytesIO(content))
     with zipfile.ZipFile(path, "w") as archive:
         archive.writestr("metadata.json", "{}")
-        archive.writestr("pkg-a.tar.zst", tools.zstd.compress(packed.getvalue()))
+        archive.writestr("pkg-a.tar.zst", download.zstd.compress(packed.getvalue()))
 
 
 def test_an_unpacked_package_has_its_license_and_no_build_path(tmp_path: Path) -> None:

@@ -2,13 +2,18 @@
 
 from __future__ import annotations
 
+import os
 import re
+from pathlib import Path
 from typing import Any
 
 from builder.detect.application import Application, TrialResult
+from builder.detect.compose_selection import Selection
+from builder.detect.docker_and_procfile.compose_reader import add_compose_files
 from builder.detect.kinds import detect
 from builder.detect.plan_text import GeneratedPlan, render_plan
 from builder.plan.plan_toml import read_plan
+from builder.source.scheme import FetchContext
 from hart.toml import loads
 
 FASTAPI = "from fastapi import FastAPI\napp = FastAPI()\n"
@@ -33,7 +38,10 @@ DJANGO_FILES = {
 def make_application(files: dict[str, str]) -> Application:
     """Create an in-memory application from a mapping of file names to contents."""
     names = tuple(sorted(files, key=lambda name: (name.count("/"), name)))
-    return Application(name="shop", files=names, texts={name: files[name] for name in names})
+    application = Application(name="shop", files=names, texts={name: files[name] for name in names})
+    nowhere = Path(os.devnull)  # The `compose_program` fixture provides Compose.
+    context = FetchContext(plan_dir=nowhere, cache=nowhere, environ=os.environ)
+    return add_compose_files(application, nowhere, context, Selection())
 
 
 def generate_plan_for(files: dict[str, str], trial: TrialResult | None = None) -> GeneratedPlan:

@@ -13,6 +13,8 @@ from hart.toml import loads
 from tests.support.builder.sample_applications import FASTAPI, generate_plan_for, make_application
 from tests.support.builder.sample_projects import COMPOSE, FILES, PACKAGE
 
+pytestmark = pytest.mark.usefixtures("compose_program")
+
 CASES = {
     "Compose file with arbitrary variable names": (
         {"compose.yaml": COMPOSE},

@@ -12,6 +12,8 @@ from builder.detect.folder_plan import generate_plan
 from builder.plan.plan_toml import read_plan
 from hart.toml import loads
 
+pytestmark = pytest.mark.usefixtures("compose_program")
+
 FLASK = "from flask import Flask\nimport os\napp = Flask(__name__)\nPORT = os.environ['PORT']\n"
 APPLICATION = {
     "requirements.txt": "flask\ngunicorn\n",

@@ -9,6 +9,8 @@ from hart.toml import loads
 from tests.support.builder.sample_applications import generate_plan_for
 from tests.support.builder.sample_projects import COMPOSE, FILES
 
+pytestmark = pytest.mark.usefixtures("compose_program")
+
 
 @pytest.mark.parametrize(
     ("image", "expected"),

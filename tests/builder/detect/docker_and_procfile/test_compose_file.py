@@ -1,21 +1,25 @@
-"""Tests of the Compose parser. `unread` lists the parts that it could not interpret."""
+"""Tests of the conversion of Compose's model. `unread` lists the parts that Stead cannot use."""
 
 import pytest
 
-from builder.detect.docker_and_procfile.compose_file import (
-    KEYS,
+from builder.detect.compose_file import (
     Build,
     Mount,
     PublishedPort,
-    parse_compose,
 )
+from builder.detect.compose_selection import Selection
+from builder.detect.docker_and_procfile.compose_model import KEYS, convert_model
+from builder.detect.docker_and_procfile.compose_variables import EnvFiles
 from builder.detect.docker_and_procfile.interpolation import interpolate
+from tests.support.builder.sample_applications import make_application
+
+pytestmark = pytest.mark.usefixtures("compose_program")
 
 
 def parse_service(definition, **texts):
     """Parse one service. `texts` holds additional files."""
-    texts["c.yml"] = f"services:\n  web: {{{definition}}}\n---\n"
-    return parse_compose("c.yml", texts).services["web"]
+    texts["compose.yml"] = f"services:\n  web: {{{definition}}}\n"
+    return make_application(texts).compose.services["web"]
 
 
 @pytest.mark.parametrize(
@@ -62,18 +66,39 @@ def test_variables_are_merged_from_files_and_extended_services():
     assert service.unset == {"D", "E"}
 
 
-@pytest.mark.parametrize(
-    "entry", ["extends: web", "ports: [1-9]", "command: a 'b", "pid: host", "environment: a"]
-)
+@pytest.mark.parametrize("entry", ["ports: [$A]", "command: a 'b", "pid: host", "scale: $A"])
 def test_an_invalid_key_is_reported_and_the_rest_is_read(entry):
     service = parse_service(f"image: a, {entry}")
     assert service.image == "a"
     assert [part.place for part in service.unread] == [f"services.web.{entry.split(':')[0]}"]
 
 
-@pytest.mark.parametrize("text", ["services: [", "text", "web: {}", "services: {web: a}"])
+@pytest.mark.parametrize(
+    "text",
+    [
+        "services: [",
+        "text",
+        "web: {}",
+        "services: {web: a}",
+        "services: {web: {extends: web}}",
+        "services: {web: {environment: a}}",
+        "services: {web: {unknown: a}}",
+        "include: [compose.yml]",
+        "",
+        "\t{{",
+        "- a\nb: c\n- d",
+        "a:\n      b\n  c: d\n",
+        "a: &a *a",
+        pytest.param("[" * 5000, id="brackets", marks=pytest.mark.slow),
+        pytest.param(
+            "\n".join(" " * n + "a:" for n in range(3000)), id="nesting", marks=pytest.mark.slow
+        ),
+    ],
+)
 def test_an_invalid_file_is_reported(text):
-    assert parse_compose("c.yml", {"c.yml": text}).unread
+    compose = make_application({"compose.yml": text}).compose
+    assert compose.unread
+    assert not compose.services
 
 
 def test_operators_distinguish_empty_from_unset_variables():
@@ -89,17 +114,21 @@ def test_build_settings_without_a_value_are_omitted_and_reported():
 
 @pytest.mark.parametrize("key", [*KEYS, "unknown"])
 def test_each_key_is_handled_as_the_table_says(key):
-    service = parse_service(f"{key}: a")
+    value = {"a": {}} if key in ("build", "depends_on", "deploy", "healthcheck") else "a"
+    model = {"services": {"web": {key: ["a"] if key == "environment" else value}}}
+    file = convert_model(model, Selection(("compose.yml",)), [], EnvFiles({}, {}))
+    service = file.services["web"]
     is_reported = any(part.reason == "is not supported" for part in service.unread)
     assert is_reported == (KEYS.get(key, "reported") == "reported")
     assert bool(service.skipped_keys) == (KEYS.get(key) == "noted")
 
 
-def test_an_incomplete_file_is_merged_with_the_default_file_and_its_includes():
+def test_an_incomplete_file_is_merged_with_the_default_file_and_its_includes(monkeypatch):
+    monkeypatch.setenv("COMPOSE_FILE", "compose.yml:prod.yml")
     texts = {
         "compose.yml": "{include: [db.yml], services: {web: {build: ., ports: [1], user: a}}}",
         "db.yml": "services: {db: {image: postgres}}",
         "prod.yml": "services: {web: {ports: !override [2]}}",
     }
-    database, web = parse_compose("prod.yml", texts).services.values()
+    database, web = make_application(texts).compose.services.values()
     assert (database.image, web.user, web.ports) == ("postgres", "a", [PublishedPort(2)])

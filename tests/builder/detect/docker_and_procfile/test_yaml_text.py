@@ -2,9 +2,6 @@
 
 from __future__ import annotations
 
-import pytest
-
-from builder.detect.docker_and_procfile.compose_file import parse_compose
 from builder.detect.docker_and_procfile.yaml_text import load_documents
 
 COMPOSE = """\
@@ -53,19 +50,3 @@ def test_a_compose_file_with_anchors_is_read() -> None:
     assert services["db"]["image"] == "postgres:16"
     assert services["db"]["volumes"] == [{"type": "volume", "source": "data"}, "other:/data"]
     assert services["db"]["healthcheck"]["test"] == ["CMD", "pg_isready"]
-
-
-@pytest.mark.slow
-def test_malformed_yaml_yields_no_services() -> None:
-    """A Compose file only provides hints for detection, so a malformed one must not raise."""
-    for text in (
-        "",
-        "\t{{",
-        "a",
-        "- a\nb: c\n- d",
-        "a:\n      b\n  c: d\n",
-        "[" * 5000,
-        "a: &a *a",
-        "\n".join(" " * n + "a:" for n in range(3000)),
-    ):
-        assert not parse_compose("a", {"a": text}).services
