@@ -4,7 +4,9 @@ from __future__ import annotations
 
 import datetime as dt
 from collections.abc import Mapping
-from typing import Any
+from typing import Any, Final
+
+OMISSION: Final = " ... "
 
 
 def to_serializable(value: Any) -> Any:
@@ -29,6 +31,15 @@ def one_line(text: object, max_bytes: int) -> str:
         else "".join(char if char.isprintable() else " " for char in text)
     )
     return line.encode(errors="replace")[:max_bytes].decode(errors="ignore").strip()
+
+
+def shorten_line(text: str, max_bytes: int) -> str:
+    """Return `one_line`, but omit the middle of a long text. Errors often end with their cause."""
+    data = text.encode(errors="replace")
+    if len(data) > max_bytes:
+        half = (max_bytes - len(OMISSION)) // 2
+        text = OMISSION.join(part.decode(errors="ignore") for part in (data[:half], data[-half:]))
+    return one_line(text, max_bytes)
 
 
 def coerce_timestamp(value: object) -> float:

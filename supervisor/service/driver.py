@@ -309,6 +309,7 @@ class ServiceDriver:
             service.start_log.last_lines(),
             out_of_memory=out_of_memory,
         )
+        service.start_log.record_failure(cause)
         # A crash loop and an unhealthy service get their own timeline events.
         if (
             service.machine.consecutive_failures <= CRASH_LOOP_FAILURES

@@ -10,7 +10,6 @@ disk is full.
 from __future__ import annotations
 
 import os
-import re
 from contextlib import suppress
 from pathlib import Path
 from typing import TYPE_CHECKING, Final
@@ -22,7 +21,8 @@ from steadlib.errors import SteadError
 from steadlib.files import write_atomic
 from steadlib.limits import FACT_REASON_MAX, KIB, LOG_QUOTE_CHARS, LOG_QUOTE_LINES, LOG_TAIL_BYTES
 from supervisor.base import clock
-from supervisor.base.text import one_line
+from supervisor.base.crash_output import strip_stack_trace
+from supervisor.base.text import one_line, shorten_line
 from supervisor.holder.log_writer import format_timestamp
 from supervisor.model.groups.census import ServiceFailure
 from supervisor.model.lifecycle.events import ServiceState
@@ -43,16 +43,6 @@ if TYPE_CHECKING:
 # full configuration dump.
 FAILED_START_MAX: Final = 64 * KIB
 TRACE_LINES: Final = 60  # The number of trailing output lines searched for the cause of a crash.
-# The last line of a stack trace from Node.js (`Node.js v22.1.0`), Go (`main.go:12 +0x1d`) or Java
-# (`at a.B.c(B.java:3)` or `... 5 more`).
-TRACE_END_PATTERN: Final = re.compile(
-    r"^Node\.js v\d|\.go:\d+(?: \+0x\w+)?$|^\s*at \S+\(.*\)$|^\s*\.\.\. \d+ (?:more|common frames "
-    r"omitted)$"
-)
-# The line that states the error, such as `TypeError: …`, `panic: …` or `Caused by: …`.
-ERROR_LINE_PATTERN: Final = re.compile(
-    r"^\w*Error(?: \[\w+\])?: |^(?:panic|fatal error): |^Exception in thread |^Caused by: "
-)
 
 
 class StartLog(ServicePart):
@@ -64,6 +54,7 @@ class StartLog(ServicePart):
         self._started_at = 0.0  # The Unix time of the start.
         # The last lines of the failed start, kept while the service waits to restart.
         self._shown_lines: list[str] = []
+        self.failure_cause = ""  # The exit and the last output of the last start that failed.
 
     def select_displayed_lines(self, *, waits: bool) -> list[str]:
         """Update and return the lines to display after a state change.
@@ -77,6 +68,9 @@ class StartLog(ServicePart):
     def displayed_lines(self) -> list[str]:
         """The lines that `select_displayed_lines()` last selected for display."""
         return self._shown_lines
+
+    def record_failure(self, cause: str) -> None:
+        self.failure_cause = cause
 
     def before_start(self) -> None:
         prepared = self._service.run.prepared
@@ -110,7 +104,8 @@ class StartLog(ServicePart):
         )
         lines = strip_stack_trace(strip_supervisor_notes(lines, self._log_name), max_lines)
         return [
-            one_line(service.secrets.redact(line), LOG_QUOTE_CHARS) for line in lines[-max_lines:]
+            shorten_line(service.secrets.redact(line), LOG_QUOTE_CHARS)
+            for line in lines[-max_lines:]
         ]
 
     def read_output(self) -> list[str]:
@@ -134,17 +129,6 @@ class StartLog(ServicePart):
 def strip_supervisor_notes(lines: list[str], log_name: str) -> list[str]:
     """Remove the notes that the supervisor appends to a log after a hook exits."""
     return [line for line in lines if not line.startswith(f"# {log_name} ")]
-
-
-def strip_stack_trace(lines: list[str], max_lines: int) -> list[str]:
-    """Remove a trailing stack trace so that the output ends with the error message.
-
-    Node.js, Go and Java print the error first and the stack trace after it.
-    """
-    if max_lines < len(lines) and TRACE_END_PATTERN.search(lines[-1]):
-        causes = [number for number, line in enumerate(lines, 1) if ERROR_LINE_PATTERN.search(line)]
-        return lines[: causes[-1]] if causes else lines
-    return lines
 
 
 def append_failure_cause(

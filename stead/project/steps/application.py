@@ -49,6 +49,7 @@ from steadlib.errors import (
 )
 from steadlib.polling import poll_until
 from supervisor.base.control.progress import WarningEvent, get_event
+from supervisor.base.crash_output import strip_stack_trace
 from supervisor.cli.rollout_progress import show_progress
 from supervisor.model.lifecycle.events import TRIAL_S
 from supervisor.model.messages.deploy import GetRollout, ListRollouts, RolloutState, StartRollout
@@ -61,7 +62,7 @@ from supervisor.model.messages.service import (
     UnloadService,
 )
 from supervisor.model.messages.service_status import GetStatus, ServiceRow
-from supervisor.model.spec.spec import JobMode, ServiceSpec
+from supervisor.model.spec.spec import JobMode, ReconcileAction, ServiceSpec, reconcile
 from supervisor.model.spec.update_policy import DEFAULT_POLICY
 
 START_TIMEOUT_S: Final = 300
@@ -395,7 +396,8 @@ def apply_load_options(hosts: Hosts, options: LoadOptions) -> None:
         keys = [item.key for name, item in OPTION_SETTINGS.items() if name in options.settings()]
         changes = LoadOptions.between(old, new, always=keys)
         request = build_load_request(hosts, str(new.ident), list(map(str, new.binds)), changes)
-        host.has_started_application = True
+        if may_differ_on_hosts or reconcile(old, new).action is ReconcileAction.REPLACE:
+            host.has_started_application = True
         host.send(replace(request, force=True, wait_s=wait_s))
 
     # Record both sets of options, so that the next command can finish an interrupted change.
@@ -748,4 +750,5 @@ def read_failure_log(hosts: Hosts, host: Host | None) -> list[str]:
     log = bytearray()
     host.call(ReadLogs(hosts.project.service, failed=True), sink=log.extend)
     texts = [line.partition(" ")[2] for line in log.decode(errors="replace").splitlines()]
-    return [text for text in texts if text.strip() and not text.startswith("# ")][-LOG_LINES:]
+    lines = [text for text in texts if text.strip() and not text.startswith("# ")]
+    return strip_stack_trace(lines, LOG_LINES)[-LOG_LINES:]

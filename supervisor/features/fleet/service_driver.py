@@ -226,7 +226,8 @@ class ServiceDriver:
                 may_be_fixed = service_observer.is_about_to_change(view, spec.service_group)
                 has_failed = outcome.state is ChangeState.FAILED and not may_be_fixed
                 state = Convergence.FAILED if has_failed else Convergence.PENDING
-                return build_status(state, redact_reason(service, outcome.reason))
+                reason = str(outcome.data.get("failure") or outcome.reason)
+                return build_status(state, redact_reason(service, reason))
         elif not spec.is_job and not service.is_down:
             return build_pending("stopping")
         self._memory.save_service(self._name, replace(managed, is_starting=False))

@@ -11,6 +11,7 @@ from tests.support.sim.fleet.commands import run
 from tests.support.sim.fleet.fleet_files import apply, plan
 from tests.support.sim.fleet.service import CRASHES, DEFAULTS, extend_config
 from tests.support.sim.fleet.tiers import build_file, build_tiers, declare, fleet, serves
+from tests.support.supervisor.simulated_holder import write_log
 
 __all__ = ["fleet"]  # Fixtures.
 
@@ -392,3 +393,24 @@ def test_the_fix_of_a_crashing_service_continues_if_another_group_fails(fleet):
     assert serves(fleet, "web", crash=False)
     assert "web.default: rolled back" not in result.stderr
     apply(fleet, build("crash = false", "crash = false"), "--yes")
+
+
+def test_the_cause_of_a_failing_start_is_shown_once_and_to_its_end(fleet):
+    cause = 'database "shop" does not exist'
+    output = [
+        "starting " + "." * 150,
+        "connecting " + "." * 150,
+        f"error: {'wrapped: ' * 30}{cause}",
+    ]
+
+    def fail(process):
+        host = next(host for host in fleet.hosts if host.name == process.host)
+        write_log(host.root.service("web") / "logs/run.log", "\n".join(output))
+
+    fleet.on_start.append(fail)
+    crash_starts(fleet, "web", "fatal")
+    result = apply(fleet, build_file(declare("web", 'word = "fatal"')), code=11)
+    progress, _, error = result.stderr.partition("error: revision")
+    assert cause in error
+    shown = [line for line in progress.splitlines() if "wrapped" in line or "starting ." in line]
+    assert [cause in line for line in shown] == [True]

@@ -26,6 +26,7 @@ from supervisor.model.messages.config import ApplyConfig
 from supervisor.model.messages.deploy import ListRollouts, RolloutList, StartRollout
 from supervisor.model.messages.service import LoadService
 from supervisor.model.messages.service_status import ServiceRow
+from tests.support.crash_output import NODE_14_ERROR, NODE_14_UNDER_NPM
 from tests.support.project_options import build_options
 
 RELEASE = "shop/shop/1.0/20260101000000"
@@ -169,3 +170,9 @@ def test_log_excerpt_is_parsed_out_of_error_message_only_for_old_hosts(
     with pytest.raises(ServiceError) as raised, application.explain_failure(make_hosts(host)):
         call(Forward("start", {}))
     assert raised.value.data["cause"] == expected
+
+
+def test_log_excerpt_ends_with_the_cause_of_a_crash_under_npm() -> None:
+    log = "".join(f"2026-01-01T00:00:00.000Z {line}\n" for line in NODE_14_UNDER_NPM).encode()
+    host: Any = SimpleNamespace(call=lambda _, sink: sink(log))
+    assert application.read_failure_log(make_hosts(host), host)[-1] == NODE_14_ERROR

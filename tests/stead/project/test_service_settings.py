@@ -52,6 +52,7 @@ class DeployedHost:
     """A host with an isolated application that was loaded with the stored options."""
 
     label = "web1"
+    has_started_application = False
 
     def __init__(self, stored=RELEASED_OPTIONS):
         self.record = SimpleNamespace(options=stored, changing=False)
@@ -251,3 +252,14 @@ def test_a_failed_change_restores_the_hosts_spec():
     with pytest.raises(ServiceError):
         host.deploy({"memory": "8M", "healthy-for": "5m"})
     assert (host.spec, host.record.options) == (spec, RELEASED_OPTIONS)
+
+
+@pytest.mark.parametrize(
+    ("change", "is_watched"), [({"healthy-for": "30m"}, False), ({"memory": "1G"}, True)]
+)
+def test_only_a_change_that_restarts_the_application_is_watched(change, is_watched):
+    """The watch lasts until the process has run for the period, which may be a day."""
+    host = DeployedHost()
+    host.deploy(RELEASED_TABLE | change)
+    assert host.requests
+    assert host.has_started_application is is_watched

@@ -4,7 +4,8 @@ from __future__ import annotations
 
 import pytest
 
-from supervisor.service.last_failure import strip_stack_trace
+from supervisor.base.crash_output import strip_stack_trace
+from tests.support.crash_output import NODE_14_UNDER_NPM
 
 NODE = [
     "  throw err;",
@@ -29,10 +30,20 @@ JAVA = [
     "\t... 3 more",
 ]
 NO_STACK_TRACE = ["Error: the first attempt failed", "retrying", "connected", "out of memory"]
+YARN = ["error Command failed with exit code 1.", "info Visit https://yarnpkg.com/en/docs/cli/run"]
+NPM_OWN_ERROR = ["starting", "npm ERR! missing script: start"]
 
 
 @pytest.mark.parametrize(
-    ("lines", "cause_index"), [(NODE, 1), (GO, 1), (JAVA, 2), (NO_STACK_TRACE, 3)]
+    ("lines", "cause_index"),
+    [
+        *((NODE, 1), (GO, 1), (JAVA, 2), (NO_STACK_TRACE, 3)),
+        (NODE_14_UNDER_NPM, 2),
+        ([*NODE, *YARN], 1),
+        ([*NO_STACK_TRACE, "ELIFECYCLE  Command failed with exit code 1."], 3),
+        (NPM_OWN_ERROR, 1),
+        (YARN, 1),
+    ],
 )
 def test_stripping_stack_trace_leaves_error_message_as_last_line(
     lines: list[str], cause_index: int

@@ -258,7 +258,18 @@ def find_readiness_error(host: Host, service: Service) -> ServiceError | None:
         state=str(state),
         process=process,
         summary=f"is not ready ({state}): {explain_state(unready, brief=True)}",
+        failure=describe_failure(unready, process),
     )
+
+
+def describe_failure(service: Service, process: str | None) -> str | None:
+    """Return why a process keeps failing, in words that stay the same during its retries."""
+    machine = service.machine
+    is_waiting = machine.state is ServiceState.WAITING  # Then the reason for the wait matters more.
+    if machine.outage is None or not machine.consecutive_failures or is_waiting:
+        return None
+    cause = service.start_log.failure_cause or machine.outage.reason
+    return f"process {process} fails to start: {cause}" if process else f"fails to start: {cause}"
 
 
 def has_started(service: Service) -> bool:
