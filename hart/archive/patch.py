@@ -42,19 +42,24 @@ class Part(NamedTuple):
     length: int
 
 
-def rank_bases(ident: Ident, installed: Iterable[Ident]) -> list[Ident]:
+def rank_bases(
+    ident: Ident, installed: Iterable[Ident], *, of_any_origin: bool = False
+) -> list[Ident]:
     """Return the releases that a patch for `ident` can start from, the most similar first.
 
     The highest version is a poor choice: a host may run two series of one runtime, and the version
-    of a conda-forge environment ends with a hash.
+    of a conda-forge environment ends with a hash. `of_any_origin` adds the packages of the same
+    name in other origins, such as another project's build of a database server.
     """
 
-    def rank(base: Ident) -> tuple[int, str, str]:
+    def rank(base: Ident) -> tuple[int, bool, str, str]:
         parts = (re.split(r"[.-]", str(release.version)) for release in (ident, base))
         shared_count = sum(takewhile(bool, map(eq, *parts)))
-        return shared_count, str(base.release), str(base.version)
+        return shared_count, base.origin == ident.origin, str(base.release), str(base.version)
 
-    bases = (base for base in installed if base.family == ident.family)
+    bases = [base for base in installed if base.name == ident.name]
+    if not of_any_origin:
+        bases = [base for base in bases if base.origin == ident.origin]
     return sorted(bases, key=rank, reverse=True)
 
 

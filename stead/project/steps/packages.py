@@ -190,13 +190,16 @@ def copy_artifacts(
 def send_patch(
     source: Agent, artifact: Artifact, inventories: Mapping[Host, Inventory], file: Path
 ) -> list[Host]:
-    """Send an archive as a patch to the hosts with an older release. Return those that have it."""
+    """Send an archive as a patch to the hosts with a similar release. Return those that have it."""
     if artifact.size < PATCHED_SIZE_MIN or not source.supports_patches:
         return []
     installed = {ident for inventory in inventories.values() for ident in inventory.installed}
     from hart.archive.patch import rank_bases  # The archive modules are slow to import.
 
-    bases = list(map(str, rank_bases(Ident.parse(artifact.ident), map(Ident.parse, installed))))
+    ranked = rank_bases(
+        Ident.parse(artifact.ident), map(Ident.parse, installed), of_any_origin=True
+    )
+    bases = list(map(str, ranked))
     patch = file.with_suffix(".patch")
     try:
         with patch.open("wb") as sink:

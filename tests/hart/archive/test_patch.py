@@ -16,30 +16,21 @@ import pytest
 from hart.archive import archive_index, block_writer
 from hart.archive.archive_index import ArchiveIndex
 from hart.archive.members import MemberKind, TarMember
-from hart.archive.pack import pack_blocks
 from hart.archive.patch import MARGIN, OLD_MAX, Part, decode, encode, rank_bases, similar
-from hart.artifact import sign_blocks
 from hart.ident import Ident
 from hart.installed.tree import InstalledPackage, InstalledTree
 from hart.package_patch import generate_patch, restore_package
 from hart.root import Root
 from steadlib.errors import FormatError, SteadError
 from steadlib.limits import MIB
-from tests.support.packages.building import KEY, ident, metadata, trust, write_tree
+from tests.support.packages.building import (
+    build_block_package,
+    ident,
+    trust,
+)
 from tests.support.packages.tree_listing import snapshot_tree
 
 OLD, NEW = ident(release="20260102030405"), ident(version="1.1", release="20260102030406")
-
-
-def build_package(directory: Path, release: Ident, files: dict[str, bytes | str]) -> bytes:
-    tree = directory / str(release)
-    tree.mkdir(parents=True)
-    write_tree(tree, files, metadata(release))
-    blocks, out = directory / "blocks", directory / release.archive_name(metadata(release).target)
-    with blocks.open("wb") as sink:
-        index, _ = pack_blocks(tree, release, sink, mtime=1_700_000_000)
-    sign_blocks(index, blocks, out, KEY)
-    return out.read_bytes()
 
 
 def make_index(release: Ident, files: dict[str, int]) -> ArchiveIndex:
@@ -154,7 +145,10 @@ class Host:
     """A host with the old release installed. It has the new one as a full package and a patch."""
 
     def __init__(self, home: Path) -> None:
-        old, self.full_package = build_package(home, OLD, FILES), build_package(home, NEW, CHANGED)
+        old, self.full_package = (
+            build_block_package(home, OLD, FILES),
+            build_block_package(home, NEW, CHANGED),
+        )
         self.tree, self.home = InstalledTree(Root(home / "root")), home
         self.previous = self.install(old, previous=None)
         self.patch = b"".join(generate_patch(io.BytesIO(old), io.BytesIO(self.full_package)))
@@ -214,8 +208,8 @@ def test_a_damaged_patch_installs_the_right_files_or_none(tmp_path) -> None:
 def test_prepending_one_byte_to_a_large_file_gives_a_small_patch(tmp_path) -> None:
     data = RANDOM.randbytes(9 * MIB)
     old, new = (
-        build_package(tmp_path, OLD, {"data": data}),
-        build_package(tmp_path, NEW, {"data": b"+" + data}),
+        build_block_package(tmp_path, OLD, {"data": data}),
+        build_block_package(tmp_path, NEW, {"data": b"+" + data}),
     )
     assert sum(map(len, generate_patch(io.BytesIO(old), io.BytesIO(new)))) < len(new) / 200
 

@@ -14,7 +14,8 @@ from pathlib import Path
 
 from hart import metafiles
 from hart.archive import extract
-from hart.artifact import sign_bytes
+from hart.archive.pack import pack_blocks
+from hart.artifact import sign_blocks, sign_bytes
 from hart.file_list import files_list
 from hart.ident import Ident
 from hart.keys.format import KeyName, PublicSigningKey, generate_signing_pair
@@ -117,3 +118,15 @@ def unprivileged(directory: Path) -> Iterator[None]:
 def list_entry_names(directory: Path) -> list[str]:
     """Return the sorted names of a directory's entries."""
     return sorted(path.name for path in directory.iterdir())
+
+
+def build_block_package(directory: Path, release: Ident, files: dict[str, bytes | str]) -> bytes:
+    """Write a package in Stead's format into `directory`, and return its content."""
+    tree = directory / str(release)
+    tree.mkdir(parents=True)
+    write_tree(tree, files, metadata(release))
+    blocks, out = directory / "blocks", directory / release.archive_name(metadata(release).target)
+    with blocks.open("wb") as sink:
+        index, _ = pack_blocks(tree, release, sink, mtime=1_700_000_000)
+    sign_blocks(index, blocks, out, KEY)
+    return out.read_bytes()
