@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Collection, Sequence
+from collections.abc import Callable, Collection, Sequence
 from pathlib import Path
 from typing import Final
 
@@ -77,6 +77,23 @@ def list_shadowed(runtime: Environment, tools: Environment) -> list[str]:
 
 def is_same_list(environment: Environment, request: Request) -> bool:
     return (environment.target, environment.role) == (request.target, request.role)
+
+
+def add_to_lock(
+    path: Path,
+    added: Sequence[Environment],
+    report: Callable[[str], None],
+    *,
+    keeps_replaced: bool = False,
+) -> None:
+    """Lock environments, in place of the earlier ones for the same lists of dependencies."""
+    kept = [
+        entry
+        for entry in read_lock(path)  # A build for another target may have changed it.
+        if keeps_replaced or not any(is_same_list(entry, new.request) for new in added)
+    ]
+    write_lock(path, [*kept, *added])
+    report(f"wrote {path.name} next to the plan; commit this file")
 
 
 def upgrade_lock(

@@ -10,7 +10,7 @@ from typing import cast
 from builder.conda.core.environment import Environment, adapt_to_cross_build, list_requests
 from builder.conda.core.habitat_names import CORE_ORIGIN, READY_MADE_PLANS, suggest_dependencies
 from builder.conda.inspection import list_warnings, refuse_new_overlaps
-from builder.conda.lock import read_lock, write_lock
+from builder.conda.lock import read_lock
 from builder.conda.shadowing import describe_shadowing, list_plan_environments
 from builder.conda.substitution import (
     Substitutions,
@@ -19,7 +19,7 @@ from builder.conda.substitution import (
     choose_substitutions,
     list_file_changes,
 )
-from builder.conda.update import choose_environments, is_same_list
+from builder.conda.update import add_to_lock, choose_environments
 from builder.execution.deps import ResolvedDependencies, resolve
 from builder.execution.host_tools.host_packages import HostPackage
 from builder.execution.options import Options
@@ -141,13 +141,7 @@ def add_conda_dependencies(
             reporter.warn_once(warning)
         resolved = _add_package(resolved, environment, package, options.target)
     if lock_path and (added := [entry for entry in environments if entry not in locked]):
-        kept = [
-            entry
-            for entry in read_lock(lock_path)  # A build for another target may have changed it.
-            if is_running or not any(is_same_list(entry, new.request) for new in added)
-        ]
-        write_lock(lock_path, [*kept, *added])
-        reporter.note(f"wrote {lock_path.name} next to the plan; commit this file")
+        add_to_lock(lock_path, added, reporter.note, keeps_replaced=is_running)
     return resolved
 
 

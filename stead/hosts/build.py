@@ -124,6 +124,10 @@ class Builder:
             self._received_image = self._local_image.send(
                 read_image_values(self._source.directory) or {}
             )
+            if self._received_image:
+                self._local_image.send_runtime()
+                if self._generated_files:  # The generated plan now has a lock file.
+                    self._generated_files = set(read_plan_files(self._source.directory))
         say(f"building on {self.agent.label}")
         with self._share_sources():
             release = self.build_package(".", anew=force)

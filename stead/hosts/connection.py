@@ -33,6 +33,7 @@ from stead.hosts.protocol import (
     PROTOCOL_VERSION,
     SIGNING,
     SNAPSHOTS,
+    SOURCES,
     TYPED_COMMANDS,
     Call,
     Hello,
@@ -103,6 +104,7 @@ class Agent:
         self.supports_project_health = PROJECT_HEALTH in hello.abilities
         self.supports_isolation = ISOLATION in hello.abilities
         self.supports_images = IMAGES in hello.abilities
+        self.supports_sources = SOURCES in hello.abilities
         self.supports_patches = PATCHES in hello.abilities
         self.supports_snapshots = SNAPSHOTS in hello.abilities
         self.supports_archiver = ARCHIVER in hello.abilities

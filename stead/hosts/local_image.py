@@ -16,6 +16,7 @@ from typing import Final, NamedTuple
 
 import msgspec
 
+from builder.conda.lock import get_lock_path
 from builder.execution.process import Log, interruptible
 from builder.execution.reporter import Reporter
 from builder.image import arguments, transfer
@@ -221,6 +222,20 @@ class LocalImage:
             self._upload(image, cache)
         return self._cache_name, image.inputs
 
+    def send_runtime(self) -> None:
+        """Give the builder the container runtime of the image that it has received."""
+        from stead.hosts.image_runtime import send_runtime  # This loads the download clients.
+
+        place = locate(self._source.directory, self._target)
+        plan = read_plan(read_text(place.file), thing=str(place.file))
+        # Only the builder knows which other dependencies conda-forge must replace.
+        if plan.deps or plan.build_deps or not self._agent.supports_sources:
+            return
+        try:
+            send_runtime(plan, get_lock_path(place), self._context, self._agent, self._build_dir)
+        except SteadError as error:  # The builder may have a route or a mirror of its own.
+            self._report_deferral(error)
+
     def _defer_to_builder(self, error: SteadError) -> None:
         """Raise an error again, unless the builder may have the missing engine or credentials."""
         if not (
@@ -228,6 +243,9 @@ class LocalImage:
             or (error.data.get("no_engine") and self._builder_has_engine)
         ):
             raise error
+        self._report_deferral(error)
+
+    def _report_deferral(self, error: SteadError) -> None:
         say(f"on this machine, {error.thing}: {error.cause}; trying {self._agent.label} instead")
 
     def _obtain(

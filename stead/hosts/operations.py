@@ -173,6 +173,13 @@ class WriteImage(Operation[None], tag="receive_image"):
     layers: list[str]
 
 
+class ListMissingSources(Operation[dict[str, str]], tag="list_missing_sources"):
+    """Return the SHA-256 checksums that the source cache lacks, and the path for each file."""
+
+    home: str
+    checksums: Sequence[str]
+
+
 class CheckPackages(Operation[list[PackageUpdate]], tag="check_packages"):
     """Find the outdated ones among included packages, and optionally rebuild them."""
 

@@ -42,9 +42,10 @@ PATCHES: Final = "patches"  # An agent with this capability sends and receives a
 ARCHIVER: Final = "archiver"  # A host with this capability can run a project's archiver.
 SNAPSHOTS: Final = "snapshots"  # An agent with this capability knows the operation ReadSnapshot.
 IMAGES: Final = "images"  # The agent receives images, and knows the operation CopyFile.
+SOURCES: Final = "sources"  # The agent knows the operation ListMissingSources.
 ABILITIES: Final = (
     *(TYPED_COMMANDS, PROJECT_HEALTH, SIGNING, ISOLATION, ADDRESSES),
-    *(DATABASE_ACCESS, BOUND_DATABASES, ARCHIVER, PATCHES, SNAPSHOTS, IMAGES),
+    *(DATABASE_ACCESS, BOUND_DATABASES, ARCHIVER, PATCHES, SNAPSHOTS, IMAGES, SOURCES),
 )
 HEARTBEAT_INTERVAL_S: Final = 3.0
 IDLE_TIMEOUT_S: Final = 30.0

@@ -11,10 +11,18 @@ from builder.image import transfer
 from builder.image.core.documents import decode
 from builder.image.engine import find_engine
 from builder.image.layer_cache import CACHE_DIR, LayerCache, lock_layer_cache
+from builder.source.cache import SourceCache
+from hart.root import Root
 from hart.target import host_target
 from stead.hosts.agent.channel import Channel
 from stead.hosts.agent.commands import drain
-from stead.hosts.operations import HasImage, OfferImage, ProbeBuilder, WriteImage
+from stead.hosts.operations import (
+    HasImage,
+    ListMissingSources,
+    OfferImage,
+    ProbeBuilder,
+    WriteImage,
+)
 from stead.hosts.protocol import CHUNK_SIZE
 from stead.hosts.replies import BuilderFacts
 from steadlib.errors import NotFoundError
@@ -61,4 +69,10 @@ def receive_image(request: WriteImage, channel: Channel) -> None:
         drain(chunks)
 
 
-OPERATIONS = (probe_builder, has_image, list_missing_layers, receive_image)
+def list_missing_sources(request: ListMissingSources) -> dict[str, str]:
+    cache = SourceCache(Root(Path(request.home, "root")).sources)
+    missing = [checksum for checksum in request.checksums if not cache.find(checksum)]
+    return {checksum: str(cache.path_for(checksum)) for checksum in missing}
+
+
+OPERATIONS = (probe_builder, has_image, list_missing_layers, receive_image, list_missing_sources)

@@ -2,18 +2,23 @@
 
 import os
 import subprocess
+from contextlib import closing
 from pathlib import Path
 from unittest.mock import MagicMock
 
 import pytest
 
+from builder.conda.lock import read_lock
 from builder.image import obtain
 from hart.target import host_target
+from stead.hosts.build import Builder
 from stead.hosts.build_source import BuildSource
+from stead.hosts.connection import Agent
 from stead.hosts.local_image import LocalImage
 from stead.hosts.operations import ProbeBuilder
 from stead.hosts.replies import BuilderFacts
 from steadlib.cli.console import collect_warnings
+from tests.support.builder.conda_mirror import Mirror
 from tests.support.packages.oci_archive import file, make_layer, write_image
 
 PLAN = '[package]\nname = "shop"\nversion = "1"\n[image]\ndockerfile = "Dockerfile"\n'
@@ -112,3 +117,24 @@ def test_disabling_the_engine_affects_only_this_machine(
 ) -> None:
     monkeypatch.setenv("STEAD_IMAGE_BUILDER", "none")
     assert connect(application, remote_engine).write_plan("", has_plan=False) is outcome
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("application", ["."], indirect=True)
+@pytest.mark.parametrize("connected", ["laptop", "builder"])
+def test_one_machine_with_a_route_to_conda_forge_is_enough(
+    application, monkeypatch, tmp_path, connected
+) -> None:
+    (application / "habitat/plan.toml").write_text(PLAN + '[service]\nrun = "exec run-image /page"')
+    with Mirror() as laptop, Mirror() as builder:
+        mirror = laptop if connected == "laptop" else builder
+        mirror.add("runc", "1.4.0")
+        mirror.add("passt", "1")
+        monkeypatch.setenv("CONDA_CHANNEL_ALIAS", laptop.environ["CONDA_CHANNEL_ALIAS"])
+        environ = builder.environ | {"XDG_STATE_HOME": str(tmp_path / "builder")}
+        with closing(Agent(None, as_root=False, environ=environ)) as agent:
+            agent.is_remote = True
+            source = BuildSource(origin="shop", name="shop", directory=application, user_name="ann")
+            assert Builder(agent, source).build_application().startswith("shop/shop/1/")
+        assert bool(builder.requests) == (connected == "builder")
+    assert read_lock(application / "habitat/conda.lock")[0].versions["runc"] == "1.4.0"
