@@ -75,13 +75,20 @@ def test_regression_message_shows_both_values_and_the_previous_machine() -> None
 
 def test_the_page_keeps_its_introduction_and_marks_a_missed_goal() -> None:
     rendered = page.render_page(
-        f"# Performance\n\n{page.GENERATED_MARKER}\n## Earlier\n", {"packages": RESULT}
+        f"# Performance\n\n{page.GENERATED_MARKER}\n## Earlier\n", {"packages": RESULT}, ["packages"]
     )
     assert rendered.startswith(f"# Performance\n\n{page.GENERATED_MARKER}\n## Packages\n")
     assert rendered.endswith(
         "| install | 1.4 s | 1.3 to 1.5 | 7 | ≤ 1.25, **missed** | 210 ms | 0.5 |\n"
     )
-    assert page.render_page(rendered, page.loads(page.dumps({"packages": RESULT}))) == rendered
+    stored = page.loads(page.dumps({"packages": RESULT}))
+    assert page.render_page(rendered, stored, ["packages"]) == rendered
+
+
+def test_a_page_shows_only_the_named_benchmarks() -> None:
+    results = {"packages": RESULT, "depot": replace(RESULT, title="Depot")}
+    rendered = page.render_page(page.GENERATED_MARKER, results, ["depot"])
+    assert [line for line in rendered.splitlines() if line.startswith("## ")] == ["## Depot"]
 
 
 def test_record_writes_the_median_and_the_range(tmp_path, monkeypatch) -> None:
@@ -109,12 +116,12 @@ def test_measurements_of_a_failed_benchmark_are_discarded(goal, exit_code, is_ac
     )
 
 
-def test_page_matches_the_stored_results() -> None:
-    text, stored = (
-        (PROJECT / run.PAGE).read_text(),
-        page.loads((PROJECT / run.RESULTS_FILE).read_text()),
-    )
-    assert page.render_page(text, stored) == text
+@pytest.mark.parametrize(("path", "names"), run.PAGES.items(), ids=list(run.PAGES))
+def test_page_matches_the_stored_results(path, names) -> None:
+    text = (PROJECT / path).read_text()
+    stored = page.loads((PROJECT / run.RESULTS_FILE).read_text())
+    assert set(names) <= PROGRAMS.keys()
+    assert page.render_page(text, stored, names) == text
     assert all(result.command == PROGRAMS[name].command for name, result in stored.items())
     assert all(result.title == PROGRAMS[name].title for name, result in stored.items())
 

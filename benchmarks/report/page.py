@@ -1,4 +1,4 @@
-"""Serialize benchmark results, detect regressions, and render docs/internals/benchmarks.md.
+"""Serialize benchmark results, detect regressions, and render the pages that show them.
 
 This module does no I/O.
 """
@@ -7,7 +7,7 @@ from __future__ import annotations
 
 import json
 import re
-from collections.abc import Iterator, Mapping
+from collections.abc import Collection, Iterator, Mapping
 from dataclasses import asdict, dataclass
 from typing import Final
 
@@ -131,12 +131,13 @@ def format_summary(results: Results) -> str:
     return "\n".join(["", header, *rows, "", source, "", ""])
 
 
-def render_page(page: str, results: Results) -> str:
-    """Return the page with its summary and its sections regenerated from `results`."""
+def render_page(page: str, results: Results, names: Collection[str]) -> str:
+    """Return the page with its summary, if it has one, and a section for each named benchmark."""
+    shown = [result for name, result in results.items() if name in names and result.figures]
     page = SUMMARY.sub(lambda _: format_summary(results), page)
     return "\n".join(
         [
             page[: page.index(GENERATED_MARKER)] + GENERATED_MARKER,
-            *(format_section(result) for result in results.values() if result.figures),
+            *map(format_section, shown),
         ]
     )

@@ -1,4 +1,4 @@
-"""Run the benchmarks in sequence and update docs/internals/benchmarks.md.
+"""Run the benchmarks in sequence and update the pages that show their results.
 
     python benchmarks/report/run.py [NAME …] [--long]
 
@@ -30,7 +30,12 @@ from benchmarks.report.figure import OUTPUT_FILE_VARIABLE, Measurement
 from benchmarks.report.programs import PROGRAMS, Program
 
 PROJECT = Path(__file__).resolve().parents[2]
-RESULTS_FILE, PAGE = "benchmarks/report/figures.json", "docs/internals/benchmarks.md"
+RESULTS_FILE = "benchmarks/report/figures.json"
+# The benchmarks whose tables each page shows. The manual has those that its other pages cite.
+PAGES = {
+    "benchmarks/results.md": tuple(PROGRAMS),
+    "docs/internals/benchmarks.md": ("depot", "isolation", "image", "failover"),
+}
 
 
 def describe_machine() -> str:
@@ -111,7 +116,9 @@ def store(name: str, result: page.Result) -> None:
         if program_name in stored_results
     }
     (PROJECT / RESULTS_FILE).write_text(page.dumps(results))
-    (PROJECT / PAGE).write_text(page.render_page((PROJECT / PAGE).read_text(), results))
+    for path, names in PAGES.items():
+        file = PROJECT / path
+        file.write_text(page.render_page(file.read_text(), results, names))
 
 
 def main() -> int:
