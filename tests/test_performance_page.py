@@ -75,7 +75,9 @@ def test_regression_message_shows_both_values_and_the_previous_machine() -> None
 
 def test_the_page_keeps_its_introduction_and_marks_a_missed_goal() -> None:
     rendered = page.render_page(
-        f"# Performance\n\n{page.GENERATED_MARKER}\n## Earlier\n", {"packages": RESULT}, ["packages"]
+        f"# Performance\n\n{page.GENERATED_MARKER}\n## Earlier\n",
+        {"packages": RESULT},
+        ["packages"],
     )
     assert rendered.startswith(f"# Performance\n\n{page.GENERATED_MARKER}\n## Packages\n")
     assert rendered.endswith(
