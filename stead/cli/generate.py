@@ -7,10 +7,11 @@ import inspect
 import json
 import re
 import textwrap
-from collections.abc import Iterator, Mapping
+from collections import Counter
+from collections.abc import Iterable, Iterator, Mapping
 from importlib import import_module
 from pathlib import Path
-from typing import Any, Final
+from typing import Any, Final, NamedTuple
 
 import click
 
@@ -30,14 +31,23 @@ INTRODUCTION: Final = """# Commands
 <!-- `make fix` generates this page from the declarations of the commands. -->
 
 `--help` after a command prints the same information. Defaults are in square brackets.
+
+## Shared options
+
+Many commands have the following options. Each command lists those that it accepts under "Shared".
 """
+# An option is described only once if this many commands have it with the same help text.
+SHARED_OPTION_USES_MIN: Final = 10
+# The spec file reference describes the options with which these commands change service settings.
+SETTING_COMMANDS: Final = ("svc load", "rollout start", "simulate")
 SPEC_INTRODUCTION: Final = """# Spec file
 
 <!-- `make fix` generates this page from the declarations in supervisor/model/spec/. -->
 
 A spec file stores the settings of one [service](services.md) as TOML. `stead svc load` writes it.
-The `[service.NAME]` tables of a host file and the `[bundle.NAME]` tables of a plan have the same
-keys, and take `name` from their heading. Only `ident` is required, which names the package:
+The `[service.NAME]` tables of a [fleet file](fleet-file.md#services) or a host file, and the
+`[bundle.NAME]` tables of a plan, have the same keys, and take `name` from their heading. Only
+`ident` is required, which names the package:
 
 ```toml
 ident = "acme/web"
@@ -53,6 +63,10 @@ outside that table, and accepts them in both places.
 
 A `health_check_interval` or `run_timeout` of 0 has the effect of the default. Their options require
 at least 0.1 seconds.
+
+On the command line, repeat the option of a list or a table. `''` clears a list or `--aws-role`,
+`NAME=` resets an entry of `--limit`, `--instances` or `--run-on`, and `--no-OPTION` turns a boolean
+off. `-s`, `-t` and `-u` are short for `--strategy`, `--topology` and `--url`.
 """
 PERMISSIONS_INTRODUCTION: Final = """# AWS IAM permissions
 
@@ -91,6 +105,17 @@ SCOPES: Final = {
     "host": "Supports `--on HOST`.",
     "ring": "Applies to the whole ring. Supports `--on HOST`.",
 }
+
+
+class OptionHelp(NamedTuple):
+    """An option's long name, and its two columns in the output of `--help`."""
+
+    name: str
+    flags: str
+    text: str
+
+    def render(self) -> str:
+        return f"- `{self.flags}`: {escape(self.text)}"
 
 
 def find_commands() -> dict[str, Command]:
@@ -147,11 +172,13 @@ def render_index(commands: Mapping[str, Command]) -> str:
 
 
 def render_reference(commands: Mapping[str, Command]) -> str:
-    blocks = [INTRODUCTION.strip()]
     visible = sorted(
         (command for command in commands.values() if not command.traits.get("hidden")),
         key=lambda command: command.path,
     )
+    shared = find_shared_options(visible)
+    settings = find_setting_options(visible)
+    blocks = [INTRODUCTION.strip(), "\n".join(option.render() for option in shared)]
     for section in Section:
         blocks.append(f"## {section}")
         for command in visible:
@@ -159,15 +186,42 @@ def render_reference(commands: Mapping[str, Command]) -> str:
             command_section = command.traits.get("section") or GROUPS[group_name].section
             if command_section is section:
                 blocks.extend(describe_command(command))
+                blocks.extend(describe_options(command, shared, settings))
     return "\n\n".join(blocks) + "\n"
 
 
-def describe_command(command: Command) -> Iterator[str]:
-    """Yield the Markdown blocks of one command."""
+def list_options(command: Command) -> Iterator[OptionHelp]:
+    """Yield the options that the command's `--help` shows."""
     context = click.Context(command)
+    for option in command.params:
+        if isinstance(option, click.Option) and (record := option.get_help_record(context)):
+            yield OptionHelp(max(option.opts, key=len), *record)
+
+
+def find_shared_options(commands: Iterable[Command]) -> list[OptionHelp]:
+    """Return the options that many commands have, with the most common help for each name."""
+    uses = Counter(option for command in commands for option in list_options(command))
+    shared: dict[str, OptionHelp] = {}
+    for option, count in uses.most_common():
+        if count >= SHARED_OPTION_USES_MIN:
+            shared.setdefault(option.name, option)
+    return sorted(shared.values())
+
+
+def find_setting_options(commands: Iterable[Command]) -> list[OptionHelp]:
+    """Return the options of `stead svc load` that the spec file reference describes."""
+    settings = (*SCHEDULE_SETTINGS.values(), *SETTINGS.values(), *POLICY_SETTINGS.values())
+    names = {item.option_names[-1] for item in settings if item.section}
+    load = next(command for command in commands if command.path == "svc load")
+    return [option for option in list_options(load) if option.name in names]
+
+
+def describe_command(command: Command) -> Iterator[str]:
+    """Yield the Markdown blocks of one command, up to its options."""
     yield f"### stead {command.path}"
-    usage = " ".join(command.collect_usage_pieces(context))
-    yield f"```text\nstead {command.path} {usage}\n```"
+    usage = " ".join(command.collect_usage_pieces(click.Context(command)))
+    if usage != "[OPTIONS]":  # Without arguments, the usage would only repeat the heading.
+        yield f"```text\nstead {command.path} {usage}\n```"
     for paragraph in inspect.cleandoc(command.help or "").split("\n\n"):
         is_preformatted = paragraph.startswith(("\b", "Example"))
         text = textwrap.dedent(paragraph.removeprefix("\b\n"))
@@ -181,12 +235,24 @@ def describe_command(command: Command) -> Iterator[str]:
     if former_names := list_former_names(command):
         former_commands = ", ".join(f"`stead {name}`" for name in former_names)
         yield f"Also accepted: {former_commands}."
-    records = (
-        option.get_help_record(context)
-        for option in command.params
-        if isinstance(option, click.Option)
-    )
-    rows = [f"- `{flags}`: {escape(help_text)}" for flags, help_text in filter(None, records)]
+
+
+def describe_options(
+    command: Command, shared: list[OptionHelp], settings: list[OptionHelp]
+) -> Iterator[str]:
+    """Yield the list of a command's options, which only names those described elsewhere."""
+    options = list(list_options(command))
+    linked = {"[Shared](#shared-options)": shared}
+    if command.path in SETTING_COMMANDS:
+        linked = {"[Service settings](spec-file.md)": settings, **linked}
+    rows = [
+        option.render()
+        for option in options
+        if not any(option in described for described in linked.values())
+    ]
+    for link, described in linked.items():
+        if names := [f"`{option.name}`" for option in options if option in described]:
+            rows.append(f"- {link}: {', '.join(names)}")
     if rows:
         yield "\n".join(rows)
 

@@ -4,7 +4,7 @@ import click
 import pytest
 
 import stead
-from stead.cli.generate import render_files, render_index
+from stead.cli.generate import find_commands, render_files, render_index, render_reference
 from stead.cli.tree import get_section
 from steadlib.cli.declare import Section
 from tests.support import forked
@@ -14,6 +14,23 @@ def test_the_generated_files_are_up_to_date():
     assert [
         path.name for path, content in render_files().items() if path.read_text() != content
     ] == [], "run make fix"
+
+
+def test_the_reference_names_every_option_of_a_command():
+    """A shared option is described once, but each command that accepts it still names it."""
+    commands = find_commands()
+    page = render_reference(commands)
+    sections = dict(section.split("\n", 1) for section in page.split("\n### stead ")[1:])
+    missing = [
+        (command.path, option.name)
+        for command in commands.values()
+        if not command.traits.get("hidden")
+        for option in command.params
+        if isinstance(option, click.Option) and not option.hidden
+        if not any(name in sections[command.path] for name in option.opts)
+    ]
+    assert missing == []
+    assert page.count("- `--json`: Print the output as JSON.") == 1
 
 
 def test_duplicate_command_name_is_rejected():
