@@ -35,12 +35,13 @@ markdown_extensions:
 nav:
   - Home: index.md
   - Tutorials:
-      - tutorials/own-hosts.md
       - tutorials/fleet.md
+      - tutorials/own-hosts.md
       - tutorials/first-service.md
       - tutorials/first-rollout.md
       - tutorials/from-habitat.md
   - Concepts:
+      - concepts/fleets.md
       - concepts/projects.md
       - concepts/packages.md
       - concepts/services.md
@@ -53,18 +54,20 @@ nav:
           - guides/install.md
           - guides/self-test.md
           - guides/upgrade.md
-      - Deploy an application:
-          - guides/images.md
+      - Deploy and operate:
           - guides/deployments.md
+          - guides/images.md
           - guides/variables.md
           - guides/databases.md
           - guides/domains.md
           - guides/workers.md
+          - guides/zero-downtime.md
           - guides/staging.md
-          - guides/project-to-fleet.md
           - guides/ci.md
           - guides/hosts.md
           - guides/backups.md
+          - guides/logs-and-metrics.md
+          - guides/alerts.md
       - Build packages:
           - guides/write-a-plan.md
           - guides/templates.md
@@ -73,22 +76,18 @@ nav:
           - guides/test-a-plan.md
           - guides/publish.md
           - guides/export.md
-      - Operate a fleet:
-          - guides/ring.md
-          - guides/services.md
+      - Grow a fleet:
+          - guides/project-to-fleet.md
           - guides/clusters.md
-          - guides/lock.md
-          - guides/depot.md
-          - guides/fleet-channels.md
           - guides/aws.md
-          - guides/zero-downtime.md
-          - guides/logs-and-metrics.md
-          - guides/alerts.md
-          - guides/rollout-restore.md
+          - guides/fleet-channels.md
+          - guides/depot.md
+          - guides/lock.md
+      - Troubleshoot:
           - guides/troubleshooting.md
+          - guides/troubleshooting-projects.md
           - guides/troubleshooting-rollouts.md
           - guides/troubleshooting-rings.md
-          - guides/troubleshooting-projects.md
           - guides/troubleshooting-builds.md
           - guides/troubleshooting-aws.md
           - guides/troubleshooting-depot.md
@@ -135,6 +134,7 @@ nav:
           - reference/fleet-data.md
           - reference/fleet-hosts.md
           - reference/spec-file.md
+          - reference/manual-hosts.md
           - reference/isolation.md
           - reference/secrets.md
           - reference/firewall.md

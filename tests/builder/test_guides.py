@@ -67,7 +67,8 @@ def test_the_generated_and_the_edited_plan_serve_the_application(tmp_path: Path,
     edited_plan = (
         '[package]\nname = "web"\nversion = "2"\n[[source]]\nfolder = "."\n'
         + toml["Change the build steps"]
-        + toml["Set the start command and health checks"]
+        + toml["Set the start command"]
+        + toml["Add a health check"]
     )
     edit = (
         write_file("habitat/plan.toml", edited_plan)

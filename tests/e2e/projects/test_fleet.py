@@ -7,19 +7,24 @@ import shutil
 import subprocess
 import sys
 import time
+import tomllib
 
 import pytest
 
+from hart.toml import dumps
 from stead.bundle.parts import TUNNEL
 from tests.support.builder.workshop import Workshop
 from tests.support.lab.fleet_tutorial import (
-    APPLY,
+    BACKUP,
     CHANGE,
     DOWN,
+    EDITED_TABLES,
+    HTTPS_ORDER,
     INSPECT,
     ORDER,
     REVERT,
     STAGING,
+    START,
     WORKFLOW,
     copy_example,
     follow,
@@ -38,8 +43,9 @@ from tests.support.waiting import until
 
 pytestmark = [pytest.mark.slow, pytest.mark.network, pytest.mark.timeout(2400)]
 
+APPLY = "stead apply\n"
 CHANNEL_GUIDE = (PROJECT / "docs/guides/fleet-channels.md").read_text()
-BUILD, START, CI = (commands for commands, _ in parse_shell_blocks(CHANNEL_GUIDE))
+BUILD, UPLOAD, CI = (commands for commands, _ in parse_shell_blocks(CHANNEL_GUIDE))
 # The backup job of plans/postgresql, which fleets of version 0.4.0 use.
 BACKUP_TABLES = """
 [config."postgresql.default".backup]
@@ -81,9 +87,40 @@ def prepare_channels(ann, tmp_path):
     path.write_text(text.replace("[fleet]\n", '[fleet]\norigin_keys = ["acme.pub"]\n'))
 
 
+def edit_as_in_the_tutorial(ann, hosts):
+    """Put the tutorial's tables into the example, with the lab's hosts, bucket and CA."""
+    path, lab = ann.folder / "fleet.toml", ann.lab
+    file, edited = tomllib.loads(path.read_text()), tomllib.loads(EDITED_TABLES)
+    assert "backup-to" in edited["fleet"]
+    file["fleet"] = edited["fleet"] | {
+        "backup-to": lab.create_bucket("backups"),
+        "certificates": str(lab.authority.directory),
+        "certificates-trust": str(lab.authority.trust),
+    }
+    file["hosts"] = dict(zip(hosts, edited["hosts"].values(), strict=True))
+    file["service"] |= edited["service"]
+    path.write_text(dumps(file))
+
+
+@pytest.mark.cold
+def test_the_tutorial_leads_to_https_and_a_backup_without_a_warning(lab, ann):
+    copy_example(ann)
+    first, second, _ = hosts = lab.boot(3)
+    edit_as_in_the_tutorial(ann, hosts)
+    lab.point_dns("shop.example.org", *hosts)
+    ann.env |= {"STEAD_BACKUP_ACCESS_KEY_ID": "id", "STEAD_BACKUP_SECRET_ACCESS_KEY": "secret"}
+    options = f"--cacert {lab.folder}/root.pem --connect-to ::{lab.address(first)}:"
+    order = HTTPS_ORDER.replace("--fail", f"--fail {options}")
+
+    output = follow(ann, START + order + BACKUP + INSPECT + CHANGE + REVERT + order + DOWN, second)
+
+    warnings = [line for line in output.splitlines() if "warning" in line]
+    # Whether the test hosts have cgroup controllers depends on the kernel.
+    assert [line for line in warnings if "no cgroup controller" not in line] == []
+
+
 @pytest.mark.cold
 def test_three_empty_hosts_serve_three_tiers_and_survive_changes_of_hosts(lab, ann):
-    assert APPLY == "stead apply\n"
     copy_example(ann)
     first, second, third = hosts = lab.boot(3)
     roles = dict.fromkeys(hosts, ["web", "db"])  # noqa: RUF024
@@ -136,6 +173,7 @@ def test_three_empty_hosts_serve_three_tiers_and_survive_changes_of_hosts(lab, a
     assert command.returncode == 0, output
     bob.run("fleet", "status", "--check")
     bob.run("ring", "depart", "web3")
+    bob.run("down", "--env=staging", "--purge", "--yes")
     follow(bob, DOWN)
     for host in (*roles, staging):
         assert lab.run(host, "test -e /hab").returncode == 1
@@ -152,7 +190,7 @@ def test_ci_releases_and_a_backup_restores_the_fleet_on_new_hosts(lab, ann, tmp_
         interrupted.terminate()
         interrupted.communicate()
     assert interrupted.returncode
-    follow(ann, START + ORDER, lab.address(second))
+    follow(ann, UPLOAD + ORDER, lab.address(second))
 
     ci = ann.clone("ci")
     ci.env["SIGNING_KEY"] = next(ann.home.glob(".stead/cache/keys/*.sig.key")).read_text()
@@ -174,7 +212,7 @@ def test_ci_releases_and_a_backup_restores_the_fleet_on_new_hosts(lab, ann, tmp_
     assert lab.run(fourth, "test -e /hab").returncode == 1
     ann.commit("fleet.toml", first, third)
     ann.commit("fleet.toml", "repository =", f"{RESTORE_LINE}repository =")
-    follow(ann, START)
+    follow(ann, UPLOAD)
     assert_has_first_order(ann, fourth)
 
 
@@ -184,7 +222,7 @@ def test_a_locked_fleet_is_operated_from_a_terminal_and_replaces_its_depot(lab, 
     list_hosts(ann, {depot: ["depot"], first: ["db", "web"]})
     ann.commit("fleet.toml", 'settings.synchronous_standby_names = "ANY 1 (*)"', "port = 8080")
     ann.commit("fleet.toml", "origin_keys =", "alerts = true\norigin_keys =")
-    _, upload, _ = START.splitlines()
+    _, upload, _ = UPLOAD.splitlines()
     ann.run_on_terminal("apply", "fleet.toml", code=Exit.UNAVAILABLE)
     follow(ann, upload)
     ann.run("apply", "fleet.toml", code=Exit.INVALID_INPUT)  # nginx has the same port.

@@ -3,7 +3,7 @@
 import pytest
 
 from hart.toml import dumps
-from tests.support.lab.fleet_tutorial import BACKUP, follow, list_hosts
+from tests.support.lab.fleet_tutorial import list_hosts
 from tests.support.lab.laptop import Exit
 from tests.support.lab.two_sites import NOTES, SHOP, create_repository, writing
 from tests.support.waiting import until
@@ -32,7 +32,9 @@ def test_the_repository_and_the_backup_key_rebuild_a_fleet_on_new_hosts(lab, ann
         "fleet.toml", "\n[hosts]", f'backup-to = "{lab.create_bucket("backups")}"\n\n[hosts]'
     )
     ann.env |= ACCESS_KEYS
-    follow(ann, BACKUP)
+    ann.run("apply")
+    ann.run("backup", "--test")
+    ann.run("backup", "--list")
     ann.commit()
     releases, certificate = list_releases(ann), lab.run(first, f"cat {CERTIFICATE}").stdout
     assert lab.run(second, "test -e /hab/service-data/redis").returncode == 1

@@ -1,5 +1,5 @@
 # Show the plan on a pull request, and apply the fleet file when it is merged.
-# docs/tutorials/fleet.md in Stead's repository explains the setup.
+# docs/guides/ci.md in Stead's repository explains the setup.
 name: fleet
 
 on:
