@@ -1,5 +1,6 @@
 """Generate the manual's reference for the depot's HTTP API. Run this module with `make fix`."""
 
+from collections import defaultdict
 from pathlib import Path
 from typing import Final
 
@@ -12,11 +13,12 @@ INTRODUCTION: Final = """# Depot HTTP API
 
 <!-- `make fix` generates this page from the depot's routes and their handlers. -->
 
-All paths are relative to `/v1`. A running depot serves the same list as an OpenAPI document at
-`/v1/openapi.json`. Send a token in the header `Authorization: Bearer TOKEN`; see
+All paths are relative to `/v1`, and the names after `?` are their query parameters. A running depot
+serves the same list as an OpenAPI document at `/v1/openapi.json`. Send a token in the header
+`Authorization: Bearer TOKEN`; see
 [Depot server](depot-server.md) for tokens and their scopes, and [Depot](depot.md) for errors.
 """
-TABLE_HEADER: Final = "| Request | Query parameters | Description |\n|---|---|---|"
+TABLE_HEADER: Final = "| Request | Description |\n|---|---|"
 
 
 def choose_heading(route: Route) -> str:
@@ -28,15 +30,19 @@ def choose_heading(route: Route) -> str:
 
 def render_page() -> str:
     summaries = summarize_routes()
-    rows_by_heading: dict[str, list[str]] = {}
+    # Routes that have the same summary share a row.
+    requests: dict[str, dict[str, list[str]]] = defaultdict(lambda: defaultdict(list))
     for route in sorted(routes.ROUTES, key=lambda route: (route.pattern, route.method)):
-        parameters = ", ".join(f"`{name}`" for name in route.query)
-        row = f"| `{route.method} {route.pattern}` | {parameters} | {summaries[route]} |"
-        rows_by_heading.setdefault(choose_heading(route), []).append(row)
-    sections = [
-        "\n".join([f"## {heading}", "", TABLE_HEADER, *rows, ""])
-        for heading, rows in rows_by_heading.items()
-    ]
+        query = f"?{'&'.join(route.query)}" if route.query else ""
+        request = f"`{route.method} {route.pattern}{query}`"
+        requests[choose_heading(route)][summaries[route]].append(request)
+    sections = []
+    for heading, requests_by_summary in requests.items():
+        rows = [
+            f"| {', '.join(row_requests)} | {summary} |"
+            for summary, row_requests in requests_by_summary.items()
+        ]
+        sections.append("\n".join([f"## {heading}", "", TABLE_HEADER, *rows, ""]))
     return "\n".join([INTRODUCTION, *sections])
 
 

@@ -37,7 +37,7 @@ INTRODUCTION: Final = """# Commands
 Many commands have the following options. Each command lists those that it accepts under "Shared".
 """
 # An option is described only once if this many commands have it with the same help text.
-SHARED_OPTION_USES_MIN: Final = 10
+SHARED_OPTION_USES_MIN: Final = 5
 # The spec file reference describes the options with which these commands change service settings.
 SETTING_COMMANDS: Final = ("svc load", "rollout start", "simulate")
 SPEC_INTRODUCTION: Final = """# Spec file
@@ -101,10 +101,6 @@ PROJECT_REFERENCE: Final = CHECKOUT / "docs/reference/projects.md"
 PROJECT_TABLE_MARKER: Final = (
     "<!-- `make fix` generates this table from supervisor/model/spec/spec.py. -->"
 )
-SCOPES: Final = {
-    "host": "Supports `--on HOST`.",
-    "ring": "Applies to the whole ring. Supports `--on HOST`.",
-}
 
 
 class OptionHelp(NamedTuple):
@@ -116,6 +112,12 @@ class OptionHelp(NamedTuple):
 
     def render(self) -> str:
         return f"- `{self.flags}`: {escape(self.text)}"
+
+
+# This option belongs to `stead` itself, and applies to every command that has a scope.
+ON_OPTION: Final = OptionHelp(
+    "--on", "--on HOST", "Run the command [on another host](remote-control.md) of the ring."
+)
 
 
 def find_commands() -> dict[str, Command]:
@@ -191,20 +193,22 @@ def render_reference(commands: Mapping[str, Command]) -> str:
 
 
 def list_options(command: Command) -> Iterator[OptionHelp]:
-    """Yield the options that the command's `--help` shows."""
+    """Yield the options that the command's `--help` shows, and `--on` if it applies."""
     context = click.Context(command)
     for option in command.params:
         if isinstance(option, click.Option) and (record := option.get_help_record(context)):
             yield OptionHelp(max(option.opts, key=len), *record)
+    if command.traits.get("scope"):
+        yield ON_OPTION
 
 
 def find_shared_options(commands: Iterable[Command]) -> list[OptionHelp]:
-    """Return the options that many commands have, with the most common help for each name."""
+    """Return the options that many commands have, with the most common help for their flags."""
     uses = Counter(option for command in commands for option in list_options(command))
     shared: dict[str, OptionHelp] = {}
     for option, count in uses.most_common():
         if count >= SHARED_OPTION_USES_MIN:
-            shared.setdefault(option.name, option)
+            shared.setdefault(option.flags, option)
     return sorted(shared.values())
 
 
@@ -226,8 +230,8 @@ def describe_command(command: Command) -> Iterator[str]:
         is_preformatted = paragraph.startswith(("\b", "Example"))
         text = textwrap.dedent(paragraph.removeprefix("\b\n"))
         yield f"```text\n{text}\n```" if is_preformatted else escape(text)
-    if scope := command.traits.get("scope"):
-        yield SCOPES[scope]
+    if command.traits.get("scope") == "ring":
+        yield "Applies to the whole ring."
     if command.traits.get("needs_linux"):
         yield "Requires Linux."
     for alias in command.aliases:
@@ -251,10 +255,18 @@ def describe_options(
         if not any(option in described for described in linked.values())
     ]
     for link, described in linked.items():
-        if names := [f"`{option.name}`" for option in options if option in described]:
+        names = [name_option(option, described) for option in options if option in described]
+        if names:
             rows.append(f"- {link}: {', '.join(names)}")
     if rows:
         yield "\n".join(rows)
+
+
+def name_option(option: OptionHelp, described: list[OptionHelp]) -> str:
+    """Return the option's name, with its argument if another described option has that name."""
+    is_ambiguous = sum(other.name == option.name for other in described) > 1
+    name_and_argument = option.flags[option.flags.index(option.name) :]
+    return f"`{name_and_argument if is_ambiguous else option.name}`"
 
 
 def render_spec_reference() -> str:
