@@ -22,13 +22,9 @@ from builder.detect.compose_file import (
     to_variable,
 )
 from builder.detect.compose_selection import Selection
+from builder.detect.docker_and_procfile.compose_env_file import iter_templates
 from builder.detect.docker_and_procfile.compose_outline import Source, locate, restore_order
-from builder.detect.docker_and_procfile.compose_variables import (
-    EnvFiles,
-    Value,
-    Variables,
-    parse_templates,
-)
+from builder.detect.docker_and_procfile.compose_variables import EnvFiles, Value, Variables
 from builder.detect.docker_and_procfile.dockerfile import parse_dockerfile, parse_port
 from builder.detect.docker_and_procfile.interpolation import REFERENCE, interpolate
 from builder.detect.unread import Unread
@@ -250,7 +246,7 @@ class _Converter:
         for path in service.env_files:
             if self.files.has_values(path):
                 text = self.files.public[path]
-                for name, template in parse_templates(text, is_raw=path in self.raw_files).items():
+                for name, template in iter_templates(text, is_raw=path in self.raw_files):
                     earlier = {key: one.text for key, one in values.items() if not one.is_unset}
                     earlier |= {key: declared[key] for key in declared.keys() - service.unset}
                     values[name] = self.variables.resolve(name, template, earlier)
@@ -322,11 +318,12 @@ class _Converter:
     def add_mount(self, value: object) -> None:
         get = self.read_fields(value, "target")
         source, target, kind = get("source"), get("target"), get("type") or "volume"
-        is_read_only = _is_true(get("read_only"))
         if not source and ":/" in target:  # Compose cannot split an entry at a variable.
             source, _, rest = target.rpartition(":/")
-            target, _, options = f"/{rest}".partition(":")
-            is_read_only |= "ro" in options.split(",")
+            target = f"/{rest}"
+        target, _, mode = target.partition(":")
+        mode = mode or get("read_only")  # See compose_stand_ins.py.
+        is_read_only = _is_true(mode) or "ro" in mode.split(",")
         if not target.startswith("/") or "$" in target:
             raise ValueError("has an entry without an absolute path in the container")
         if kind == "volume" and source.startswith((".", "/", "~", "$")):
@@ -338,6 +335,8 @@ class _Converter:
         if is_relative and last_directory != self.directory:
             source = posixpath.relpath(self.locate(source), last_directory or ".")
         self.service.volumes.append(Mount(posixpath.normpath(target), source, kind, is_read_only))
+        if "$" in mode:
+            raise ValueError(f"has no value for the mode of {target}, which becomes writable")
         volume = (self.model.get("volumes") or {}).get(source) or {}
         if kind == "volume" and (
             volume.get("driver_opts") or volume.get("driver", "local") != "local"

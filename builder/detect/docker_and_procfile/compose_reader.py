@@ -18,6 +18,7 @@ from builder.detect.compose_selection import (
     find_default,
     list_rivals,
 )
+from builder.detect.docker_and_procfile.compose_env_file import read_values
 from builder.detect.docker_and_procfile.compose_model import convert_model
 from builder.detect.docker_and_procfile.compose_outline import Source, list_sources, locate
 from builder.detect.docker_and_procfile.compose_program import read_model
@@ -28,7 +29,6 @@ from builder.detect.reader import read_declaration
 from builder.detect.unread import Unread
 from builder.plan.source import RELATIVE
 from builder.source.scheme import FetchContext
-from hart.config import dotenv
 from steadlib.errors import PlanError, SteadError
 
 
@@ -62,7 +62,7 @@ class ComposeReader:
         self.selection = recorded if recorded.paths else self._read_selection()
 
     def _read_selection(self) -> Selection:
-        variables = dotenv.read(self._read_file(".env") or "").values
+        variables = read_values(self._read_file(".env") or "")
         selection = Selection.from_variables({**variables, **self._context.environ})
         paths = (os.path.relpath(self._app_dir / path, self._app_dir) for path in selection.paths)
         return replace(selection, paths=tuple(paths))

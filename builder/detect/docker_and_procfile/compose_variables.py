@@ -12,9 +12,9 @@ from collections.abc import Mapping, Sequence
 
 from msgspec import Struct
 
+from builder.detect.docker_and_procfile.compose_env_file import iter_templates, read_values
 from builder.detect.docker_and_procfile.interpolation import interpolate
 from builder.plan.private_names import EXAMPLE_WORD, is_example
-from hart.config import dotenv
 
 
 class EnvFiles(Struct, frozen=True):
@@ -33,7 +33,7 @@ class EnvFiles(Struct, frozen=True):
         default_path = posixpath.join(posixpath.dirname(path), ".env")
         names = (re.sub(r"[._-]", "", name) for name in (path, default_path))
         example = next(filter(None, map(examples.get, names)), "")
-        return dotenv.read(self.private.get(path) or self.public.get(path) or example).values
+        return read_values(self.private.get(path) or self.public.get(path) or example)
 
     def has_values(self, path: str) -> bool:
         return path in self.public and not EXAMPLE_WORD.search(posixpath.basename(path))
@@ -59,13 +59,15 @@ class Variables:
         self.samples: dict[str, str] = {}
         for path in paths:
             self.samples = {**files.read_samples(path), **self.samples}
-            private = dotenv.read(files.private.get(path, "")).values
+            private = read_values(files.private.get(path, ""))
             self.private = {**private, **self.private, **self.values}
             values: dict[str, str] = {}
             text = files.public[path] if files.has_values(path) else ""
-            for name, template in parse_templates(text).items():
+            for name, template in iter_templates(text):
                 value = self.resolve(name, template, values)
-                if not value.is_unset:
+                if value.is_unset:
+                    values.pop(name, None)
+                else:
                     values[name] = value.text
             self.values = values | self.values
 
@@ -94,25 +96,3 @@ class Variables:
         declared = interpolate(text, self.values, unset)
         private = {name: value for name, value in self.private.items() if name not in unset}
         return declared != interpolate(text, self.values | private)
-
-
-def parse_templates(text: str, *, is_raw: bool = False) -> dict[str, str | None]:
-    """Return the values of an env file as a Compose file would spell them, with `$$` for `$`."""
-    if is_raw:
-        lines = (line.lstrip().partition("=") for line in text.splitlines())
-        return {
-            name: value.replace("$", "$$") if has_value else None
-            for name, has_value, value in lines
-            if name and not name.startswith("#")
-        }
-    # A text file has no NUL, so that character can hide the references from the parser.
-    file = dotenv.read(text.replace("$", "\0"))
-    templates: dict[str, str | None] = {}
-    for name, value in file.values.items():
-        if name not in file.source_text:
-            templates[name] = None
-        elif re.match(r"[^=:]*[=:]\s*'", file.source_text[name]):
-            templates[name] = value.replace("\0", "$$")
-        else:
-            templates[name] = value.replace("\\\0", "$$").replace("\0", "$")
-    return templates

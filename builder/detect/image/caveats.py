@@ -32,6 +32,7 @@ from builder.detect.omissions import (
     ask_about_variables,
     format_set_command,
 )
+from builder.plan.connections import VARIABLE
 from builder.plan.model import Image
 from builder.plan.questions import BUILD_INPUTS, Question
 from hart.config.secret_names import DEVELOPMENT
@@ -274,6 +275,7 @@ def ask_about_environment(
             yield ask_about_file(file, missing)
     if names := environment.list_needed():
         yield ask_about_variables(names)
+    yield from _ask_about_names(composition)
     shared = environment.list_overridden(composition.main)
     for service in composition.own:
         names, advice = shared, format_set_command(shared)
@@ -287,6 +289,14 @@ def ask_about_environment(
                 f"defaults.{service.name}",
                 Question(problem, advice, needs, per_environment=bool(needs)),
             )
+
+
+def _ask_about_names(composition: Composition) -> Iterator[tuple[str, Question]]:
+    declared = dict.fromkeys(name for one in composition.own for name in one.environment)
+    if names := [name for name in declared if not VARIABLE.fullmatch(name)]:
+        problem = f"{', '.join(names)} cannot be passed on: a name takes only letters, digits and _"
+        advice = "use another form that the application reads, such as A_B for a.b, and accept"
+        yield "names", Question(problem, advice)
 
 
 def list_harmless(

@@ -159,6 +159,8 @@ class Environment:
 
     def lacks(self, name: str) -> bool:
         """Return whether a variable stays unset, although it may matter in production."""
+        if not VARIABLE.fullmatch(name):
+            return False  # Nobody can set it, so it has a question of its own.
         main = self.composition.main
         sample = main.samples.get(name) or main.environment.get(name)
         is_generated = name in self.variables and self.variables[name].failed_trial

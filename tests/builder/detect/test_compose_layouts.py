@@ -170,6 +170,15 @@ LAYOUTS = {
             "networks: {proxy: {external: '${E:-true}'}}",
         )
     ),
+    "Compose's own syntax in an env_file": Layout(
+        single(
+            "env_file: a",
+            a="A=`a`\nB= #b\nC:c\nD=\\$C\nE=\"e\\\\$C\\t\\$C\" # e\nF=f\t#f\nG='g\\'\ng'\nH=“h”",
+        )
+    ),
+    "variable that .env defines twice": Layout(
+        single("environment: [A, B]") | {".env": "A=1\nB=${A}\nA=2"}
+    ),
     "references in an env_file": Layout(
         single(
             "env_file: [a, b], environment: {OWN: own}",
@@ -256,6 +265,16 @@ def test_the_plan_agrees_with_compose(name, compose_program, monkeypatch) -> Non
     assert list_questions() == layout.questions
     expected = summarize_compose(compose_program, layout.recorded, dict(layout.environ))
     assert summarize_plan(files) == expected
+
+
+@pytest.mark.parametrize("is_tracked", [True, False])
+def test_a_name_with_dots_in_an_env_file_is_a_question(is_tracked) -> None:
+    write(single("env_file: .env") | {".env": "spring.profiles.active=hunter2"})
+    subprocess.run(["git", "init", "-q"], check=True)
+    if is_tracked:
+        subprocess.run(["git", "add", "-f", "."], check=True)
+    assert "hunter2" not in "".join(init().values())
+    assert list_questions() == ("names",)
 
 
 @pytest.mark.parametrize("options", [[], ["--native"]])

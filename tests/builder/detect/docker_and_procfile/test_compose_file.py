@@ -40,6 +40,10 @@ def parse_service(definition, **texts):
             "['${D:?}:/a:z,ro']",
             [Mount("/a", source="${D:?}", kind="bind", is_read_only=True)],
         ),
+        ("volumes", "['./a:/a:${M:-ro}']", [Mount("/a", "./a", "bind", is_read_only=True)]),
+        ("volumes", "['${S:-data}:/a:z,${M:-ro}']", [Mount("/a", "data", is_read_only=True)]),
+        ("volumes", "['data:/a:${M:-rw}']", [Mount("/a", "data")]),
+        ("volumes", "['data:/a${M:-:ro}']", [Mount("/a", "data", is_read_only=True)]),
         ("volumes", "[{type: tmpfs, target: /a}]", [Mount("/a", kind="tmpfs")]),
         ("command", "sh -c 'echo $$SET'", ("sh", "-c", "echo $SET")),
         ("entrypoint", "''", ()),
@@ -132,3 +136,9 @@ def test_an_incomplete_file_is_merged_with_the_default_file_and_its_includes(mon
     }
     database, web = make_application(texts).compose.services.values()
     assert (database.image, web.user, web.ports) == ("postgres", "a", [PublishedPort(2)])
+
+
+def test_a_mounts_mode_without_a_value_is_reported():
+    service = parse_service("volumes: ['data:/a:${MODE}']")
+    assert service.volumes == [Mount("/a", "data")]
+    assert [entry.place for entry in service.unread] == ["services.web.volumes"]
