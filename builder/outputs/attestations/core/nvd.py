@@ -156,7 +156,8 @@ def _iter_cpe_claims(record: Mapping[str, Any]) -> Iterator[Claim]:
             if project is None or not cpe["vulnerable"]:
                 continue
             if version in ("*", "-"):
-                yield project, {sign: cpe[key] for key, sign in CPE_BOUNDS.items() if key in cpe}
+                bounds = {sign: cpe[key] for key, sign in CPE_BOUNDS.items() if key in cpe}
+                yield project, bounds if _is_readable(bounds) else None
             else:
                 version += "" if update in ("*", "-") else f"-{update}"
                 if VERSION.fullmatch(version):  # No readable version equals an unreadable one.
@@ -201,8 +202,11 @@ def _read_bounds(row: Mapping[str, Any]) -> dict[str, str] | None:
         bounds = {match[1] or "=": match[2] for match in matches}
         if len(bounds) < len(matches):
             return None
-    is_readable = all(VERSION.fullmatch(version.lower()) for version in bounds.values())
-    return bounds if is_readable and not row.get("changes") else None
+    return bounds if _is_readable(bounds) and not row.get("changes") else None
+
+
+def _is_readable(bounds: Mapping[str, str]) -> bool:
+    return all(VERSION.fullmatch(version.lower()) for version in bounds.values())
 
 
 def _iter_described_claims(description: str) -> Iterator[Claim]:

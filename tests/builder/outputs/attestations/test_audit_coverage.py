@@ -195,6 +195,13 @@ def test_the_audit_and_the_search_order_versions_alike(tmp_path, version):
     assert outcome == ("affected" if is_found else "safe")
 
 
+@pytest.mark.parametrize("bound", ["3.0-3.6", "3.x", "unknown"])
+def test_an_analysts_unreadable_bound_is_undecided(tmp_path, bound):
+    match = {"vulnerable": True, "criteria": "cpe:2.3:a:openssl:openssl:*:*"}
+    nodes = [{"cpeMatch": [match | {"versionStartIncluding": bound, "versionEndIncluding": bound}]}]
+    assert judge(tmp_path, {"configurations": [{"nodes": nodes}]}, "openssl@3.5.0") == "undecided"
+
+
 def test_advisory_from_openssl_without_versions_is_undecided(tmp_path):
     record = {"sourceIdentifier": "openssl-security@openssl.org"}
     assert judge(tmp_path, record, "openssl@3.5.0") == "undecided"
