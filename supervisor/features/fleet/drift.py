@@ -39,6 +39,7 @@ from supervisor.features.fleet.core.comparison import Standing
 from supervisor.features.fleet.core.outcome import Finding, Kind
 from supervisor.features.fleet.core.starts import Start, judge_start
 from supervisor.features.fleet.fleet_view import FleetView
+from supervisor.features.fleet.service_observer import is_about_to_change
 from supervisor.gossip.concurrency.conflicts import list_open_conflicts
 from supervisor.model.lock.scopes import FLEET_KEY
 from supervisor.model.messages.deploy import RolloutState
@@ -51,6 +52,7 @@ def list_findings(view: FleetView) -> list[Finding]:
     """Return all findings, most important first."""
     host_findings = outcome.list_findings(view.declaration, view.settled_hosts)
     stuck, queued = _list_stuck_services(view), _list_queued_services(view)
+    latecomers = _list_latecomers(view)
 
     def reconsider(finding: Finding) -> Finding:
         """Correct the kind of a host's finding with what is known about the group's step."""
@@ -59,6 +61,9 @@ def list_findings(view: FleetView) -> list[Finding]:
         # In a locked ring, a host shows its permit only once it has loaded the service. While the
         # group awaits its turn, a missing permit is therefore no reason to call the operator.
         if finding.service in queued and finding.next_step == reports.NO_PERMIT.next_step:
+            return replace(finding, kind=Kind.QUEUED)
+        is_obstacle = finding.kind in (Kind.FAILED, Kind.BLOCKED)
+        if is_obstacle and (finding.host, finding.service) in latecomers:
             return replace(finding, kind=Kind.QUEUED)
         return finding
 
@@ -75,6 +80,22 @@ def _list_queued_services(view: FleetView) -> set[str]:
         for progress in change.steps
         if progress.state is StepState.WAITING and progress.step.group not in change.list_moves()
     }
+
+
+def _list_latecomers(view: FleetView) -> set[tuple[str, str]]:
+    """Return the hosts, each with a service, that are outside a group which is about to change.
+
+    Such a host keeps trying the group's former state until the members have finished the rollout.
+    Its error thus says nothing about the new state, which may be the correction.
+    """
+    latecomers = set()
+    for progress in (progress for change in view.changes for progress in change.steps):
+        group = ServiceGroup.parse(progress.step.group)
+        member_ids = {member.sys.member_id for member in view.list_members(group)}
+        if member_ids and is_about_to_change(view, group):
+            outsiders = (host for host in view.hosts if host.member_id not in member_ids)
+            latecomers |= {(host.name, group.service) for host in outsiders}
+    return latecomers
 
 
 def _list_stuck_services(view: FleetView) -> set[str]:

@@ -7,15 +7,17 @@ succeeds, its *obstacle* is the status that the host reports for the service.
 from __future__ import annotations
 
 import asyncio
+from contextlib import suppress
 from typing import Final
 
+from hart.ident import Ident
 from hart.installed.tree import InstalledPackage
 from steadlib.errors import NotFoundError, SteadError
 from supervisor.api.commands.services import admission
 from supervisor.api.host import Host
 from supervisor.base.control.client import ignore
 from supervisor.cluster.rollout.core.target import RolloutTarget
-from supervisor.features.fleet.core.state import FleetService
+from supervisor.features.fleet.core.state import Convergence, FleetService
 from supervisor.features.fleet.core.statuses import build_pending, describe_error
 from supervisor.model.spec.spec import ServiceSpec
 from supervisor.service.manager import isolate_errors
@@ -52,7 +54,8 @@ class Installation:
         timer = asyncio.get_running_loop().call_later(LOOKUP_S, self._report_download)
         try:
             host.specs.check_capacity([spec.name])
-            self.package = await admission.admit_member(host, spec, spec.ident, ignore)
+            ident = await self._choose_ident()
+            self.package = await admission.admit_member(host, spec, ident, ignore)
         except SteadError as error:
             self.obstacle = describe_error(error)
             self._was_missing = isinstance(error, NotFoundError)
@@ -60,6 +63,20 @@ class Installation:
             self.obstacle = None
         finally:
             timer.cancel()
+
+    async def _choose_ident(self) -> Ident:
+        """Return what to install if the group has no release.
+
+        An installed release takes precedence over the channel's, unless an attempt has failed.
+        """
+        spec = self.spec
+        has_failed = self.obstacle is not None and self.obstacle.state is Convergence.FAILED
+        if has_failed and not spec.ident.is_full:
+            with suppress(SteadError):  # The installed release's error is the more useful one.
+                depots = self._host.depots
+                latest = await depots.fetch_latest(spec.url, spec.ident, channel=spec.channel)
+                return latest or spec.ident
+        return spec.ident
 
     def _report_download(self) -> None:
         """Replace an earlier "not found" with "installing", because this attempt is taking long."""
