@@ -331,15 +331,21 @@ class ReleaseFinder:
         after = self._hash_sources(name)
         # A first build may *pin* its downloads, by writing their versions and hashes into the plan.
         # Any other edit during the build would record the release under the wrong hash.
-        refuse_edits(name, before.omit_outputs(before.list_edits(after, with_pins=False)))
+        edits = before.list_edits(after, with_pins=False)
+        refuse_edits(name, before.omit_outputs(edits))
         is_pinned = False
         if after.files != before.files:
             # The build has pinned a download or corrected a guess, or the user has edited the plan
             # meanwhile. Only after an edit does the builder find something to do.
             first_release, release = release, builder.build_application()
-            pinned, after = after, self._hash_sources(name)
-            refuse_edits(name, before.omit_outputs(pinned.list_edits(after)))
-            is_pinned = release == first_release
+            # These may be the build's output or the user's work, so the record excludes them.
+            if late_edits := after.list_edits(self._hash_sources(name)):
+                refuse_edits(name, before.omit_outputs(late_edits))
+                self._notes.append(
+                    f"{name} will be built again next time, because these files have changed: "
+                    f"{summarize_names(late_edits)}; if the build writes them, let Git ignore them"
+                )
+            is_pinned = release == first_release and not edits
         archives, keys = job.read_result(builder, release)
         self._keys = {**keys, **self._keys}
         if self._site.own_depot is not None:

@@ -1,0 +1,43 @@
+"""A release is recorded only under the hashes of the sources from which it was built."""
+
+from unittest.mock import MagicMock
+
+import pytest
+
+from stead.fleet.packages import building, sources
+from stead.fleet.packages.releases import BuildOptions, ReleaseFinder
+from stead.fleet.packages.sources import Sources
+from supervisor.features.fleet.core.declaration import Declaration
+
+LOCK = "package-lock.json"
+FIRST, SECOND = "shop/api/1/20260101000000", "shop/api/1/20260101000001"
+
+
+@pytest.mark.parametrize(
+    ("states", "second_release", "recorded"),
+    [
+        pytest.param([{}, {"conda.lock": "a"}, {"conda.lock": "a"}], FIRST, [0, 1], id="pins"),
+        pytest.param([{}, {"server": "a"}, {"server": "a"}], SECOND, [1], id="output"),
+        pytest.param([{LOCK: "a"}, {LOCK: "b"}, {LOCK: "b"}], FIRST, [1], id="edit before build"),
+        pytest.param([{}, {"out": "a"}, {"out": "a", "new.js": "a"}], SECOND, [1], id="new file"),
+        pytest.param([{LOCK: "a"}, {LOCK: "b"}, {LOCK: "c"}], SECOND, [1], id="late edit"),
+    ],
+)
+def test_the_record_of_a_shell_plan(monkeypatch, states, second_release, recorded):
+    """`states` has the files at first and after each of two builds. `recorded` selects some."""
+    job = MagicMock()
+    job.build.return_value = FIRST
+    job.open_builder.return_value.build_application.return_value = second_release
+    job.read_result.return_value = MagicMock(), {}
+    monkeypatch.setattr(building, "BuildJob", lambda *_: job)
+    readings = [Sources(files=files, settings={}, is_built_in_place=True) for files in states]
+    monkeypatch.setattr(sources, "read_sources", MagicMock(side_effect=readings))
+    fleet = MagicMock(plans={"api": MagicMock()}, origin_keys=())
+    state = MagicMock()
+    state.fleet.declaration = Declaration()
+    finder = ReleaseFinder(
+        fleet, MagicMock(), state, MagicMock(), {"api": {}}, BuildOptions(), is_dry_run=False
+    )
+    builds = finder.run().records.builds
+    assert {build.sources for build in builds} == {readings[index].key for index in recorded}
+    assert {build.release for build in builds} == {second_release}
