@@ -7,7 +7,6 @@ import pytest
 
 from builder.conda import solve, tools
 from builder.conda.core.environment import LockedPackage
-from builder.detect.docker_and_procfile import compose_program as program_module
 from builder.detect.docker_and_procfile.compose_program import (
     PINNED,
     RejectedError,
@@ -23,7 +22,7 @@ from steadlib.errors import UnavailableError
 @pytest.fixture
 def context(tmp_path, monkeypatch) -> FetchContext:
     """Return the context of a machine without Compose, whose mirror refuses connections."""
-    monkeypatch.setattr(program_module, "PLUGIN_DIRS", ())
+    monkeypatch.setattr(f"{find_program.__module__}.PLUGIN_DIRS", ())
     environ = {
         "HOME": str(tmp_path),
         "PATH": str(tmp_path / "bin"),
@@ -46,7 +45,7 @@ def test_an_old_program_is_replaced_by_the_pinned_one(script, context, monkeypat
     old.parent.mkdir()
     old.write_text(f"#!/bin/sh\n{script}\n")
     old.chmod(0o755)
-    monkeypatch.setattr(program_module, "provide_program", lambda *_: Path("pinned"))
+    monkeypatch.setattr(f"{find_program.__module__}.provide_program", lambda *_: Path("pinned"))
     assert find_program(context) == Path("pinned")
 
 
