@@ -43,10 +43,11 @@ from stead.fleet.packages.releases import BuildOptions, ReleaseFinder, Releases
 from stead.fleet.packages.site import NetworkAccess, Site
 from stead.fleet.placement import HostSetup
 from stead.fleet.plan import FleetPlan, PlanInputs, build_plan, hide_placeholders
+from stead.fleet.plan_text import show_steps
 from stead.fleet.postgresql_versions import choose_plans
 from stead.fleet.ring import Ring, RingState, build_too_old_error
 from stead.fleet.secrets.runner import SecretRunner, read_inputs
-from stead.fleet.steps import Step, StepLog, confirm, show_steps
+from stead.fleet.steps import Step, StepLog, confirm
 from stead.fleet.verdicts import fetch_verdicts, require_valid, stage_configs
 from steadlib.cli.console import hint_rewriters, say, show_json, warn
 from steadlib.errors import (

@@ -147,6 +147,8 @@ def plan_change(
         reason,
         changes=(KeyChange("electors", names_before or None, names_after),),
         is_removal=removes_elector and not was_confirmed,
+        is_new=not before,
+        shown_reason=None if before else "",
     )
 
 

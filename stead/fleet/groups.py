@@ -215,6 +215,7 @@ class GroupPlanner:
         drops_secret = bool(references(before).keys() - references(after).keys())
         if drops_secret:
             reasons.append("a secret is no longer used")
+        is_new = not facts.version
         overwrites_values = any(change.before is not None for change in changes)
         yield Step(
             action="configure",
@@ -222,6 +223,8 @@ class GroupPlanner:
             reason="; ".join(reasons),
             hosts=self._state.name_members(facts.members),
             changes=changes,
+            is_new=is_new,
+            shown_reason="; ".join(reasons[1:]) if is_new else None,  # The first says it is new.
             undoes=facts.author if overwrites_values else "",
             # A group without a standing is new to the file, so its values were set by hand.
             undoes_manual_change=facts.standing in (None, Standing.DRIFTED),

@@ -41,7 +41,7 @@ from supervisor.features.fleet.core.declaration import (
     DeclaredSite,
 )
 from supervisor.features.fleet.core.depot_access import DEPOT_ROLE
-from supervisor.features.fleet.core.outcome import Finding, list_findings
+from supervisor.features.fleet.core.outcome import Finding, list_findings, suggest_member
 from supervisor.model.spec.spec import ServiceSpec
 
 
@@ -288,23 +288,55 @@ def plan_hosts(
     trusted = list_pinned(new, None if state.facts.is_locked else reader_roles)
     trusted_by_name = trusted - {*new.hosts, *setup.member_ids.values()}
     for key in sorted({*old.hosts, *new.hosts}):
-        before, after, subject = old.hosts.get(key), new.hosts.get(key), f"host {key}"
+        before, after = old.hosts.get(key), new.hosts.get(key)
+        steps: list[Step] = []
         if after is None:
-            yield Step(
-                "remove", subject, "is not in the file; this step deletes no data", is_removal=True
-            )
-            continue
-        identity = f"member {after.member_id}" if after.member_id else "not in the ring yet"
-        if before is None or (after.member_id and not before.member_id):
-            reason = f"{identity}; roles: {', '.join(after.roles) or 'none'}"
-            if is_grant := after.member_id in trusted_by_name:
-                reason += "; verify this ID, because the host gets secrets or permits"
-            yield Step("add", subject, reason, is_grant=is_grant)
+            reason = "is not in the file; this step deletes no data"
+            steps.append(Step("remove", f"host {key}", reason, is_removal=True))
+        elif before is None or (after.member_id and not before.member_id):
+            steps.append(_plan_new_host(key, after, is_grant=after.member_id in trusted_by_name))
         elif before.member_id != after.member_id:
-            reason = f"{identity} takes the place of {before.member_id}"
-            yield Step("replace", subject, reason, is_removal=True)
-        if before is not None:
-            yield from plan_roles(subject, before.roles, after.roles)
+            is_grant = after.member_id in trusted_by_name
+            steps.append(_plan_replacement(key, before, after, must_verify=is_grant))
+        if before is not None and after is not None:
+            steps += plan_roles(f"host {key}", before.roles, after.roles)
+        member = state.members.get((after or old.hosts[key]).member_id)
+        name = member.label if member is not None else key
+        yield from (replace(step, shown_subject=f"host {name}") for step in steps)
+
+
+def _describe_identity(host: DeclaredHost) -> str:
+    return f"member {host.member_id}" if host.member_id else "not in the ring yet"
+
+
+def _plan_new_host(key: str, host: DeclaredHost, *, is_grant: bool) -> Step:
+    roles = f"roles: {', '.join(host.roles) or 'none'}"
+    reason = f"{_describe_identity(host)}; {roles}"
+    if is_grant:
+        reason += "; verify this ID, because the host gets secrets or permits"
+        shown = f"{roles}; verify its ID: {host.member_id}"
+    elif host.member_id:  # This is the one place that links a login to the member's name.
+        shown = f"{key}; {roles}" if "@" in key else roles
+    else:
+        shown = reason
+    return Step("add", f"host {key}", reason, is_grant=is_grant, shown_reason=shown)
+
+
+def _plan_replacement(
+    key: str, before: DeclaredHost, after: DeclaredHost, *, must_verify: bool
+) -> Step:
+    reason = f"{_describe_identity(after)} takes the place of {before.member_id}"
+    shown = "a new member takes the place of the former one"
+    if must_verify:
+        shown = f"a new member; verify its ID: {after.member_id}"
+    return Step("replace", f"host {key}", reason, is_removal=True, shown_reason=shown)
+
+
+def suggest_members(new: Declaration, state: RingState) -> Iterator[str]:
+    """Yield a warning for each unknown host that resembles a member of the ring."""
+    for key, host in new.hosts.items():
+        if not host.member_id and (name := suggest_member(key, new, state.fleet.hosts)):
+            yield f"[hosts] has {key}, which is not in the ring; did you mean {name}?"
 
 
 def plan_roles(subject: str, before: Collection[str], after: Collection[str]) -> Iterator[Step]:

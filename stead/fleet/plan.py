@@ -137,6 +137,8 @@ def build_plan(inputs: PlanInputs) -> FleetPlan:
         steps=list(map(hide_placeholders, steps)),
         drift=[*describe(findings), *secrets.drift],
         notes=[
+            *placement.suggest_members(new, state),
+            *(warning for verdict in verdicts.values() for warning in verdict.warnings),
             *secrets.notes,
             *electors.notes,
             *unchecked,

@@ -1,4 +1,4 @@
-"""The steps of a fleet's plan, and how they are shown and confirmed.
+"""The steps of a fleet's plan, and how they are confirmed. plan_text.py shows them.
 
 A *step* here is one line of what `stead apply` is about to do. Without a terminal, a step that
 removes something or grants access needs `--yes`.
@@ -13,14 +13,16 @@ from typing import Final
 
 from msgspec import Struct
 
-from steadlib.cli.console import format_value, say, show_lines
+from steadlib.cli.console import say
 from steadlib.errors import ConflictError, SteadError
 from steadlib.listing import summarize_names
 from steadlib.messages import to_plain
-from supervisor.cli.host.host_file import confirm_steps, format_changes
+from supervisor.base import clock
+from supervisor.cli.host.host_file import confirm_steps
 from supervisor.model.messages.config_view import KeyChange
 
 FLEET_WAIT_S: Final = 600.0  # Hosts download packages, and then restart in turns.
+SLOW_STEP_S: Final = 2.0  # The end of a step that takes this long is worth a line.
 
 
 class Step(Struct, frozen=True):
@@ -42,6 +44,14 @@ class Step(Struct, frozen=True):
     is_removal: bool = False
     is_grant: bool = False  # Whether it trusts a host because of the name that the host reports.
     advice: str = ""  # What to do instead of confirming the step.
+    # These only affect the text of the plan, which omits what the JSON has for programs.
+    is_new: bool = False  # Whether it gives a group its first configuration or electors.
+    shown_subject: str = ""
+    shown_reason: str | None = None
+
+    @property
+    def title(self) -> str:
+        return f"{self.action} {self.shown_subject or self.subject}"
 
     def __str__(self) -> str:
         return f"{self.action} {self.subject}"
@@ -59,13 +69,14 @@ class Step(Struct, frozen=True):
 
 
 class StepLog:
-    """The steps that a command has finished. They are printed, and added to a later error."""
+    """The steps that a command has finished. A later error lists them."""
 
     def __init__(self) -> None:
         self._done: list[str] = []
 
     @contextmanager
     def running(self, step: Step) -> Iterator[None]:
+        started_s = clock.now()
         try:
             yield
         except SteadError as error:
@@ -74,21 +85,8 @@ class StepLog:
             error.next = f"{error.next}; then {advice}" if error.next else advice
             raise
         self._done.append(str(step))
-        say(str(step))
-
-
-def show_steps(steps: Sequence[Step]) -> None:
-    for step in steps:
-        symbol = (
-            "+" if step.action in ("add", "build", "set up", "start", "store", "upload") else "~"
-        )
-        if step.is_removal:
-            symbol = "-"
-        place = f" on {summarize_names(step.hosts)}" if step.hosts else ""
-        verb = "overwrites the change" if step.undoes_manual_change else "last applied"
-        undone = f"; {verb} by {step.undoes}" if step.undoes else ""
-        headline = format_value(f"{symbol} {step}{place}: {step.reason}{undone}")
-        show_lines([headline, *format_changes(step.changes)])
+        if (duration_s := clock.now() - started_s) >= SLOW_STEP_S:
+            say(f"{step.title}: done in {duration_s:.0f} s")
 
 
 def has_terminal() -> bool:
@@ -99,12 +97,13 @@ def confirm(steps: Sequence[Step], *, can_prompt: bool) -> None:
     """Ask for confirmation. If that is not possible, accept everything but removals and grants."""
     if can_prompt:
         confirm_steps(len(steps))
-    elif removals := [str(step) for step in steps if step.is_removal or step.is_grant]:
+    elif removals := [step for step in steps if step.is_removal or step.is_grant]:
+        titles = summarize_names([step.title for step in removals])
         alternatives = [step.advice for step in steps if step.advice]
         alternatives.append("review the plan, and run the command again with --yes")
         raise ConflictError(
             "apply",
-            f"these steps need confirmation: {summarize_names(removals)}; nothing was published",
+            f"these steps need confirmation: {titles}; nothing was published",
             next="; or ".join(alternatives),
-            removals=removals,
+            removals=list(map(str, removals)),
         )

@@ -69,6 +69,7 @@ class Agent:
         self.is_remote = ssh is not None
         self._runs_as_root = as_root  # An agent that only builds does not run as root.
         self.label = ssh.login.label if ssh is not None else "this machine"
+        self.shown_name = self.label  # In a fleet, this becomes the host's name in the ring.
         self._stderr_file = tempfile.TemporaryFile()  # noqa: SIM115  closed by `close`
         if ssh is not None:
             command = [PROGRAM, "agent"] if as_root else [PROGRAM, "agent", "--builder"]
@@ -125,7 +126,7 @@ class Agent:
         return self.supports_images and self._ssh is not None and self._ssh is other._ssh
 
     def say(self, text: str) -> None:
-        say(f"{self.label}: {text}")
+        say(f"{self.shown_name}: {text}")
 
     def call(
         self,
@@ -201,7 +202,7 @@ class Agent:
     def _add_host_to_error(self, error: SteadError) -> SteadError:
         """Add the host's name to an error, and make its suggested command run there over SSH."""
         if self._ssh is not None and self._runs_as_root:
-            error.thing = f"{self.label}: {error.thing}"
+            error.thing = f"{self.shown_name}: {error.thing}"
             if error.next.startswith("stead "):
                 error.next = self._ssh.login.direct_here(error.next)
         return error
@@ -233,7 +234,7 @@ class Agent:
     def _build_disconnect_error(self) -> SteadError:
         code = self._process.wait()
         if self._closed.is_set():
-            return SteadError(self.label, "the connection is closed")
+            return SteadError(self.shown_name, "the connection is closed")
         if self._ssh is not None:
             return self._ssh.build_error(code, self._stderr_file)
         self._stderr_file.seek(0)

@@ -174,6 +174,11 @@ class FailureReporter:
             report = self._build_report(since, reason, out_of_memory=out_of_memory)
             self._cached = (machine.outage, report)
         _, report = self._cached
+        # An exit is diagnosed after the failure, which adds the last output or a port's owner.
+        cause = self._service.start_log.failure_cause
+        has_exited = machine is self._service.machine and machine.consecutive_failures > 0
+        if has_exited and report.reason == reason and cause.startswith(f"{reason}: "):
+            return replace(report, reason=self._to_message(cause))
         return report
 
     def get_for_run(self, run: Run | None, *, out_of_memory: bool = False) -> ServiceFailure | None:
@@ -206,11 +211,13 @@ class FailureReporter:
     def _append_last_output(self, reason: str) -> str:
         return "; last output: ".join([reason, *self._service.start_log.last_lines()[-1:]])
 
+    def _to_message(self, reason: str) -> str:
+        return one_line(self._service.secrets.redact(reason), FACT_REASON_MAX)
+
     def _build_report(self, since: float, reason: str, *, out_of_memory: bool) -> ServiceFailure:
         record = self._service.records.current
-        message = one_line(self._service.secrets.redact(reason), FACT_REASON_MAX)
         return ServiceFailure(
-            reason=message,
+            reason=self._to_message(reason),
             since=round(since),
             last_change=record.changed,
             changed_at=round(record.changed_at),

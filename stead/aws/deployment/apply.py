@@ -41,12 +41,13 @@ from stead.fleet.commits import plan_undo
 from stead.fleet.fleet_file import FleetFile
 from stead.fleet.packages.site import Site
 from stead.fleet.placement import HostSetup, OwnStack
+from stead.fleet.plan_text import show_steps
 from stead.fleet.ring import RingState
 from stead.fleet.ssh.apply import SshRing
 from stead.fleet.ssh.connections import Connections
 from stead.fleet.ssh.operations import DepotAddress
 from stead.fleet.ssh.packages import SshDepot, SshHosts
-from stead.fleet.steps import Step, confirm, show_steps
+from stead.fleet.steps import Step, confirm
 from steadlib.cli.console import say, show_outcome, warn
 from steadlib.cli.invocation import use_relay
 from steadlib.errors import ConflictError, DeniedError, SteadError

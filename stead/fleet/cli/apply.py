@@ -9,12 +9,12 @@ from click.core import ParameterSource
 
 from hart.toml import dumps
 from stead.fleet.fleet_file import is_fleet_file, name_source, parse_fleet_file, read_document
-from stead.fleet.selector import Selector, repeat_in_hints, selector_option
+from stead.fleet.selector import FLEET_FILE, Selector, repeat_in_hints, selector_option
 from stead.fleet.steps import FLEET_WAIT_S, has_terminal
 from steadlib.cli import declare
 from steadlib.cli.console import say, show_json, show_toml
 from steadlib.cli.options import json_option, root_option
-from steadlib.errors import UsageError
+from steadlib.errors import FormatError, UsageError
 from steadlib.files import write_atomic
 from supervisor.cli.host.host_file import apply_host_file, export_host
 from supervisor.cli.host.host_plan import parse_tables, refuse_empty
@@ -141,6 +141,10 @@ def apply(
     selected = selected if file is None else selected.with_file(file)
     file = selected.file
     document = read_document(file)
+    if not document and Path(file).name == FLEET_FILE:  # It would pass as a host file.
+        raise FormatError(
+            file, "is empty", next="declare its hosts and services, as in docs/tutorials/fleet.md"
+        )
     if rotate and (wait_s == 0 or not is_fleet_file(document)):
         advice = "omit --wait 0" if wait_s == 0 else "stead config apply --secret GROUP KEY"
         raise UsageError("--rotate", "needs a fleet file, and waits for its hosts", next=advice)

@@ -151,7 +151,7 @@ def run(
     with list_service_hosts(fleet, service, host) as (connections, entries):
         connections.choose_contact(entries)
         target = connections.open_member(connections.contact)
-        show_equivalent_command(arguments, target.label)
+        show_equivalent_command(arguments, target.shown_name)
         return target.ssh.run_attached([PROGRAM, *arguments])
 
 

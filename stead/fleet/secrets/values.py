@@ -205,19 +205,27 @@ class ValuePlanner:
             Destination(key=key, readers=self._access[key.group].list_first_readers())
             for key in keys
         )
-        reason = f"for {', '.join(map(str, keys))}"
+        source, warning = "", ""
         if isinstance(value, CopiedValue):
-            reason = f"copy {value.source} {reason}"
+            source = f"copy {value.source} "
         elif self._inputs.fleet.find_saved_value(name) is not None and value.is_known:
-            reason = f"restore it from a backup {reason}"
+            source = "restore it from a backup "
         elif value.may_generate and name not in self._inputs.supplied_secrets:
-            reason = f"generate a value {reason}"
+            source = "generate a value "
         if discards_value:
-            reason += "; the old value is lost with its readers, as is any data encrypted with it"
+            warning = "; the old value is lost with its readers, as is any data encrypted with it"
+        groups = dict.fromkeys(key.group.removesuffix(".default") for key in keys)
         readers = {reader for destination in destinations for reader in destination.readers}
-        hosts = self._inputs.state.name_members(readers)
+        step = Step(
+            action="store",
+            subject=f"secret {name}",
+            reason=f"{source}for {', '.join(map(str, keys))}{warning}",
+            shown_reason=f"{source}for {', '.join(groups)}{warning}",
+            hosts=self._inputs.state.name_members(readers),
+            is_removal=discards_value,
+        )
         return StoreValue(
-            step=Step("store", f"secret {name}", reason, hosts, is_removal=discards_value),
+            step=step,
             value=value,
             destinations=destinations,
             takes_effect=self._takes_effect(keys[0]),

@@ -17,13 +17,14 @@ from stead.fleet.commits import plan_undo
 from stead.fleet.fleet_file import FleetFile
 from stead.fleet.packages.site import Site
 from stead.fleet.placement import HostSetup
+from stead.fleet.plan_text import show_steps
 from stead.fleet.ring import Ring, RingState
 from stead.fleet.ssh.connections import Connections
 from stead.fleet.ssh.network import SshNetwork
 from stead.fleet.ssh.packages import SshDepot, SshHosts
 from stead.fleet.ssh.settled import find_settled_members
 from stead.fleet.ssh.setup import Setup
-from stead.fleet.steps import Step, confirm, show_steps
+from stead.fleet.steps import Step, confirm
 from stead.hosts.operations import ChooseAuthority
 from steadlib.cli.console import say
 from steadlib.cli.invocation import use_relay

@@ -59,10 +59,8 @@ def relay_requests(
             connections.choose_contact(
                 list_service_hosts(connections, arguments) or connections.entries
             )
-            say(
-                f"on {connections.contact} of {fleet.name}; "
-                f"choose another host with stead --on HOST {path}"
-            )
+            name = connections.open_member(connections.contact).shown_name
+            say(f"on {name} of {fleet.name}; choose another host with stead --on HOST {path}")
         else:
             say(f"using the fleet {fleet.name} from {fleet.source}")
         if not is_per_host and not host:
@@ -100,7 +98,8 @@ def open_depot_tunnel(fleet: FleetFile) -> Iterator[DefaultDepot | None]:
 
         with serve(Relay) as port:
             url = f"{'https' if access.authority else 'http'}://{LOOPBACK}:{port}"
-            say(f"{url} is an SSH tunnel to the depot of the fleet {fleet.name} on {host.label}")
+            depot = f"the depot of the fleet {fleet.name} on {host.shown_name}"
+            say(f"{url} is an SSH tunnel to {depot}")
             yield DefaultDepot(url, access.token, access.authority)
 
 

@@ -183,15 +183,17 @@ class Connections(ExitStack):
         if host.member_id:  # An earlier call has identified the host.
             return host
         try:
-            ring = host.refresh_ring_status().ring
+            status = host.refresh_ring_status()
         except UnavailableError as error:
             error.next = "to start the host's supervisor: stead apply fleet.toml"
             raise
-        if ring != self.fleet.name:
+        if status.ring != self.fleet.name:
             host.member_id = ""
             raise ConflictError(
                 entry, f"is not in the ring {self.fleet.name}", next=f"correct {self.fleet.source}"
             )
+        if all(other.shown_name != status.name for other in list(self._agents.values())):
+            host.shown_name = status.name
         return host
 
     def read_state(self, entry: str) -> RingState:
@@ -243,7 +245,8 @@ class Connections(ExitStack):
             return self.contact
         # Only the ring knows the names and IDs of the members to which no agent is connected.
         state = self.open_member(self.contact).send(GetFleet())
-        member_ids = {target, *(host.member_id for host in state.hosts if host.name == target)}
+        named = (host for host in state.hosts if target in (host.name, host.target))
+        member_ids = {target, *(host.member_id for host in named)}
         entries = [
             entry
             for entry, host in self.identify_hosts(state).items()
@@ -253,7 +256,7 @@ class Connections(ExitStack):
             raise NotFoundError(
                 f"host {unlisted[0].name}",
                 f"is in the ring, but {self.fleet.source} has no SSH login for it",
-                next=f"list it, or remove it from the ring: stead ring depart {target}",
+                next=f"list it, or remove it from the ring: stead ring depart {unlisted[0].target}",
             )
         if len(entries) != 1:
             raise NotFoundError(
@@ -297,7 +300,9 @@ class Connections(ExitStack):
         # A reinstalled host has the same login, but is a new member.
         if MEMBER_ID.fullmatch(target) and target != host.member_id:
             cause = f"is no longer the member {target}"
-            raise ConflictError(host.label, cause, next="wait a minute, and apply the file again")
+            raise ConflictError(
+                host.shown_name, cause, next="wait a minute, and apply the file again"
+            )
         is_for_ring = target in ("", self.fleet.source)
         lists_members = is_for_ring and request["command"] == ListMembers.command_name()
         try:
@@ -309,7 +314,7 @@ class Connections(ExitStack):
             return host.call(operation, told=say, sink=lambda chunk: on_part(decode(chunk)["part"]))
         except SteadError as error:
             if is_for_ring:  # The error concerns the ring, not the contact.
-                error.thing = error.thing.removeprefix(f"{host.label}: ")
+                error.thing = error.thing.removeprefix(f"{host.shown_name}: ")
             # The suggested command is relayed too, so it needs no `ssh HOST sudo` before it.
             error.next = error.next.removeprefix(host.ssh.login.sudo_prefix)
             raise

@@ -71,7 +71,7 @@ class FleetDatabases:
         host = self._find_server_host(group)
         if not host.supports_bound_databases:
             cause = "runs a version of Stead without this command"
-            raise ConflictError(host.label, cause, next="stead apply fleet.toml")
+            raise ConflictError(host.shown_name, cause, next="stead apply fleet.toml")
         return Database(host, service, kind, self._read_names(service, kind, group))
 
     def lock(self, command: str) -> None:

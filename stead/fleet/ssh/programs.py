@@ -40,9 +40,9 @@ def replace_tunnel(host: HostConnection) -> None:
         if tunnels.reaches_peers(host, peers):
             return
     raise UnavailableError(
-        host.label,
+        host.shown_name,
         "has lost a link with the new release, so the remaining hosts keep theirs",
-        next=f"stead --on {host.label} svc logs {NETWORK_SERVICE}",
+        next=f"stead --on {host.shown_name} svc logs {NETWORK_SERVICE}",
     )
 
 

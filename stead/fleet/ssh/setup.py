@@ -218,8 +218,8 @@ class Setup:
                 wait_for_replication(contact, [host])
                 return
         raise UnavailableError(
-            host.label,
-            f"cannot reach {contact.label} at {contact.ring_address}",
+            host.shown_name,
+            f"cannot reach {contact.shown_name} at {contact.ring_address}",
             next=f"allow TCP and UDP port {ring.RING_PORT} between the hosts, and apply again",
         )
 

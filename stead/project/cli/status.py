@@ -18,9 +18,10 @@ from stead.project.health.examination import (
 from stead.project.hosts import Host, Hosts
 from stead.project.steps import application, refresh, web
 from steadlib.cli import declare
-from steadlib.cli.console import say, show_fields, show_json, show_rows, warn
+from steadlib.cli.console import show_fields, show_json, show_rows, warn
 from steadlib.cli.duration import describe_duration
 from steadlib.cli.options import json_option
+from steadlib.cli.problems import show_problem
 from steadlib.errors import EXIT_DIFFERS, NotFoundError
 from supervisor.base import clock
 from supervisor.features.notifications import message
@@ -35,8 +36,6 @@ from supervisor.features.projects.services import is_service_healthy
 from supervisor.model.messages.deploy import GetRollout, RolloutState
 from supervisor.model.reverse_proxy import MAINTENANCE_KEY
 from supervisor.model.verdict import Level
-
-SYMPTOMS_SHOWN = 3
 
 
 class StatusRow(Struct):
@@ -106,14 +105,14 @@ def show_checks(checks: Sequence[Check]) -> None:
     for check in checks:
         if check.result is Level.PASSED:
             continue
-        say(f"{check.result}: {check.saw}")
         symptoms = sorted(check.symptoms, key=lambda item: item.kind not in VISITOR_EFFECTS)
-        for symptom in symptoms[:SYMPTOMS_SHOWN]:
-            say(f"  symptom: {symptom.saw}")
-        if hidden := symptoms[SYMPTOMS_SHOWN:]:
-            say(f"  and {len(hidden)} more, which --json lists")
-        if check.remedy:
-            say(f"  next: {check.remedy}")
+        show_problem(
+            check.result,
+            check.saw,
+            [symptom.saw for symptom in symptoms],
+            check.remedy,
+            hidden_note=", which --json lists",
+        )
 
 
 def build_service_rows(hosts: Hosts) -> list[StatusRow]:

@@ -7,8 +7,9 @@ from collections.abc import Sequence
 import click
 
 from steadlib.cli import declare
-from steadlib.cli.console import say, show_json, show_outcome, show_rows
+from steadlib.cli.console import get_output_width, say, show_json, show_outcome, show_rows
 from steadlib.cli.options import json_option, root_option
+from steadlib.cli.problems import say_wrapped, show_problem
 from steadlib.errors import EXIT_DIFFERS, ErrorCode, NotFoundError, SteadError
 from steadlib.listing import summarize_names
 from steadlib.messages import to_plain
@@ -26,6 +27,7 @@ from supervisor.features.fleet.messages import (
 from supervisor.model.backups.backup_state import describe_age
 
 COLUMNS = ("group", "declared", "running", "healthy", "release", "leader", "drift")
+PROBLEMS_SHOWN = 4  # With their symptoms and remedies, these fill most of a screen.
 HISTORY_COLUMNS = ("revision", "at", "by", "commit", "summary")
 
 
@@ -88,7 +90,9 @@ def releases(root: str | None, *, as_json: bool) -> None:
 @root_option
 @json_option
 def status(root: str | None, *, check: bool, history: bool, as_json: bool) -> int:
-    """Show each group's declared, running and healthy hosts, its release, leader and drift.
+    """Show what is wrong, and then each group's hosts, release, leader and drift.
+
+    Each problem is printed with its hosts, its symptoms and the next command.
 
     The comparison is with the file that was last applied. To compare with your copy of the file,
     run `stead apply fleet.toml --dry-run`.
@@ -101,29 +105,48 @@ def status(root: str | None, *, check: bool, history: bool, as_json: bool) -> in
         rows = [build_history_row(revision, as_json=as_json) for revision in reply.history]
         show_rows(rows, HISTORY_COLUMNS, as_json=as_json, empty_message="")
     elif as_json:
-        show_json(reply)
+        show_json({key: value for key, value in to_plain(reply).items() if key != "problems"})
     else:
-        latest = max(reply.history, key=lambda row: row.revision)
-        source = f", from commit {latest.checkout}" if latest.checkout else ""
-        applied_at = clock.format_timestamp(latest.at)
-        say(f"revision {latest.revision} by {latest.author} at {applied_at}{source}")
-        rows = [
-            {**to_plain(row), "release": ", ".join(row.releases), "drift": "; ".join(row.drift)}
-            for row in reply.groups
-        ]
-        show_rows(rows, COLUMNS, as_json=False, empty_message="the file declares no services")
-        for group in reply.groups:
-            if group.held_back:
-                say(f"{group.group}: {group.held_back}")
-        for item in reply.data:
-            if item.has_data and not item.problem:  # A problem is in the table.
-                say(f"{item.service}: {describe_backups(item, clock.wall())}")
-        for line in reply.drift:
-            say(line)
-        if reply.undeclared:
-            say(f"running, but not in the file: {summarize_names(reply.undeclared)}")
+        show_status(reply)
     matches = not reply.drift and all(row.matches for row in reply.groups)
     return EXIT_DIFFERS if check and not matches else 0
+
+
+def show_status(reply: FleetStatus) -> None:
+    """Print the problems, then the groups, and then what has happened earlier."""
+    for problem in reply.problems[:PROBLEMS_SHOWN]:
+        show_problem(problem.level, problem.text, problem.symptoms, problem.next_step)
+    if hidden := reply.problems[PROBLEMS_SHOWN:]:
+        say(f"and {len(hidden)} more; see the drift below, and stead incident list")
+    # An older supervisor reports its drift without any problems.
+    is_drift_explained = bool(reply.problems) and not hidden
+    show_groups(reply, is_drift_explained=is_drift_explained)
+    for line in () if is_drift_explained else reply.drift:
+        say_wrapped(line)
+    if reply.undeclared:
+        say_wrapped(f"running, but not in the file: {summarize_names(reply.undeclared)}")
+    for item in reply.data:
+        if item.has_data and not item.problem:
+            say_wrapped(f"{item.service}: {describe_backups(item, clock.wall())}")
+    latest = max(reply.history, key=lambda row: row.revision)
+    source = f", from commit {latest.checkout}" if latest.checkout else ""
+    applied_at = clock.format_timestamp(latest.at)
+    say_wrapped(f"revision {latest.revision} by {latest.author} at {applied_at}{source}")
+    for group in reply.groups:
+        if group.held_back:
+            say_wrapped(f"{group.group}: {group.held_back}")
+
+
+def show_groups(reply: FleetStatus, *, is_drift_explained: bool) -> None:
+    """Print the table. A program always gets all columns, but a person reads no drift twice."""
+    rows = [
+        {**to_plain(row), "release": ", ".join(row.releases), "drift": "; ".join(row.drift)}
+        for row in reply.groups
+    ]
+    columns: Sequence[str] = COLUMNS
+    if is_drift_explained and get_output_width() is not None:
+        columns = [column for column in COLUMNS if column != "drift"]
+    show_rows(rows, columns, as_json=False, empty_message="the file declares no services")
 
 
 def describe_backups(status: DataStatus, now_s: float) -> str:

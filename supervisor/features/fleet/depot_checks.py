@@ -10,11 +10,14 @@ import asyncio
 from collections.abc import Sequence
 from typing import Final
 
+from msgspec import Struct
+
 from hart.ident import Ident
 from steadlib.errors import SteadError, UnavailableError
 from supervisor.api.commands.handlers import handler
 from supervisor.api.host import Host
 from supervisor.base.control.client import ProgressCallback
+from supervisor.features.fleet.core.declaration import Declaration
 from supervisor.features.fleet.core.outcome import Finding, Kind
 from supervisor.features.fleet.core.releases import is_bundled
 from supervisor.features.fleet.fleet_view import FleetView
@@ -47,8 +50,22 @@ async def check_depot(host: Host, request: CheckDepot, _: ProgressCallback) -> l
     return list(map(str, missing))
 
 
-async def list_findings(view: FleetView) -> list[Finding]:
-    """Return a finding for each group whose release is not in the declared depot."""
+class DepotState(Struct, frozen=True, kw_only=True):
+    """Whether the depot is unreachable, and a finding for each group whose release it lacks."""
+
+    is_lost: bool = False
+    findings: list[Finding] = []
+
+
+def list_depot_drift(depot: DepotState, declaration: Declaration) -> list[Finding]:
+    # A fleet file cannot name a CA, so only the depot that Stead runs has one in the declaration.
+    # Another apply can repair that depot, but no external one.
+    if depot.is_lost and declaration.depot_authority:
+        return [Finding(Kind.NOTICE, f"does not respond; {APPLY_AGAIN}", "the depot")]
+    return depot.findings
+
+
+async def examine_depot(view: FleetView) -> DepotState:
     declaration, releases = view.declaration, {}
     for service in declaration.services.values():
         spec = service.parse()
@@ -57,20 +74,16 @@ async def list_findings(view: FleetView) -> list[Finding]:
         if declaration.depot_url and is_from_depot and release is not None:
             releases[str(spec.service_group)] = release
     if not releases:
-        return []
+        return DepotState()
     depots = view.host.depots.with_declared(declaration.depot_url, declaration.depot_authority)
     try:
         async with asyncio.timeout(STATUS_TIMEOUT_S):
             missing = await list_missing(depots, list(dict.fromkeys(releases.values())))
     except (SteadError, OSError) as error:
-        is_lost = isinstance(error, UnavailableError | TimeoutError)
-        # A fleet file cannot name a CA, so only the depot that Stead runs has one in the
-        # declaration. Another apply can repair that depot, but no external one.
-        if is_lost and declaration.depot_authority:
-            return [Finding(Kind.NOTICE, f"does not respond; {APPLY_AGAIN}", "the depot")]
-        return []
-    return [
+        return DepotState(is_lost=isinstance(error, UnavailableError | TimeoutError))
+    findings = [
         Finding(Kind.NOTICE, f"the depot lacks {release}; {APPLY_AGAIN}", group)
         for group, release in releases.items()
         if release in missing
     ]
+    return DepotState(findings=findings)

@@ -17,6 +17,7 @@ says whether it matches the declaration, is changing to it, was rolled back (UND
 
 from __future__ import annotations
 
+from collections import Counter
 from functools import cached_property
 
 from msgspec.structs import replace
@@ -69,7 +70,10 @@ class FleetView:
 
     @cached_property
     def hosts(self) -> list[FleetHost]:
-        hosts = reports.iter_hosts(self.host.records, self.host.ring.members, self.document)
+        hosts = list(reports.iter_hosts(self.host.records, self.host.ring.members, self.document))
+        name_counts = Counter(member.name for member in hosts)
+        for member in hosts:
+            member.has_namesake = name_counts[member.name] > 1
         return sorted(hosts, key=lambda member: (member.name, member.member_id))
 
     @cached_property

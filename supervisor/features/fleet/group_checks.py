@@ -271,8 +271,15 @@ class GroupCheck:
             raise ConfigError(str(self._group), summary)
         ports = release.list_ports(config)
         keeps_ports = ports == (running or release).list_ports(self._current_config)
+        # A key that the group already has was pointed out when it was added.
+        present = release.find_misspelt_keys(self._current_config)
         return GroupVerdict(
             config=dumps(config),
+            warnings=[
+                f"{self._group} has no default for the key {key}; did you mean {intended}?"
+                for key, intended in release.find_misspelt_keys(config).items()
+                if key not in present
+            ],
             ports=ports,
             default_addresses=release.default_addresses,
             listening_members=self._serving if keeps_ports else [],

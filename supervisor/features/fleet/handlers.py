@@ -38,12 +38,14 @@ from supervisor.features.fleet import (  # noqa: F401
 )
 from supervisor.features.fleet.checker import Checker
 from supervisor.features.fleet.core.data_reports import DataStatus
+from supervisor.features.fleet.core.diagnosis import diagnose
 from supervisor.features.fleet.core.document import FORMAT
 from supervisor.features.fleet.core.group_status import (
     build_group_status,
     describe_other_drift,
     summarize_problems,
 )
+from supervisor.features.fleet.core.observations import Evidence, MissingLeader
 from supervisor.features.fleet.core.outcome import Finding, Kind
 from supervisor.features.fleet.data import handlers  # noqa: F401 (This registers them.)
 from supervisor.features.fleet.data.keeper import DataKeeper
@@ -59,8 +61,10 @@ from supervisor.features.fleet.messages import (
 )
 from supervisor.features.fleet.secrets.facts import list_diverged_secrets
 from supervisor.features.fleet.waiting import wait_for_revision
+from supervisor.features.symptoms.ring_symptoms import list_symptoms
 from supervisor.model.private_network import NETWORK_GROUP
-from supervisor.model.spec.spec import ServiceGroup
+from supervisor.model.spec.spec import ServiceGroup, Topology
+from supervisor.model.verdict import Level
 
 RECHECK_S: Final = 1.0
 
@@ -122,9 +126,20 @@ async def build_status(view: FleetView, problems: Sequence[Finding]) -> FleetSta
         Finding(Kind.NOTICE, f"its keys may differ; apply with --rotate {name}", f"secret {name}")
         for name in list_diverged_secrets(host, declaration)
     ]
-    findings += await depot_checks.list_findings(view)
+    depot, data = await depot_checks.examine_depot(view), list_data_statuses(view)
+    evidence = Evidence(
+        declaration=declaration,
+        hosts=view.settled_hosts,
+        census=census,
+        symptoms=[symptom for symptom in list_symptoms(host) if symptom.level is Level.FAILED],
+        group_findings=[*findings, *depot.findings],
+        check_findings=problems,
+        missing_leaders=list_missing_leaders(view),
+        data=data,
+        is_depot_lost=depot.is_lost,
+    )
+    findings += depot_checks.list_depot_drift(depot, declaration)
     findings += summarize_problems(problems)
-    data = list_data_statuses(view)
     findings += [Finding(Kind.NOTICE, item.problem, item.service) for item in data if item.problem]
     groups = [
         build_group_status(name, declaration, hosts, census, findings)
@@ -139,7 +154,28 @@ async def build_status(view: FleetView, problems: Sequence[Finding]) -> FleetSta
         history=view.list_history(),
         drift=describe_other_drift(declaration, hosts, findings),
         data=data,
+        problems=diagnose(evidence),
     )
+
+
+def list_missing_leaders(view: FleetView) -> list[MissingLeader]:
+    leases, missing = view.host.leases, []
+    for service in view.declaration.services.values():
+        spec = service.parse()
+        group, needs_leader = spec.service_group, spec.topology is Topology.LEADER
+        if not (needs_leader and spec.should_run and view.has_hosts(str(group))):
+            continue
+        electorate = leases.electorate(group)
+        lost = leases.missing_electors(electorate) if electorate is not None else []
+        if lost or leases.leader(group) is None:
+            missing.append(
+                MissingLeader(
+                    group=str(group),
+                    reason=leases.explain_no_leader(group),
+                    lost_electors=tuple(member.hex() for member in lost),
+                )
+            )
+    return missing
 
 
 async def wait_for_secret(

@@ -22,6 +22,7 @@ from supervisor.features.fleet.core.state import (
     FleetRevision,
     FleetService,
     GroupStatus,
+    Problem,
 )
 
 __all__ = [
@@ -112,6 +113,7 @@ class FleetStatus(Struct, kw_only=True):
     history: list[FleetRevision]
     drift: list[str] = []  # The differences that belong to no declared service.
     data: list[DataStatus] = []
+    problems: list[Problem] = []  # The drift and the open incidents, reduced to their causes.
 
 
 class GetFleetStatus(Request[FleetStatus], tag="fleet status"):

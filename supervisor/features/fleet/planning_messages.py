@@ -88,6 +88,7 @@ class GroupVerdict(Struct, kw_only=True):
     config: str  # The draft's configuration, with the types that the schema declares.
     error: str = ""
     unchecked_reason: str = ""  # Why the package could not be read.
+    warnings: list[str] = []
     ports: list[int] = []
     default_addresses: dict[str, str] = {}  # The package's defaults for the keys with an address.
     listening_members: list[str] = []  # The members that already serve with these ports.

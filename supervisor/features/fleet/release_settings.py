@@ -2,7 +2,8 @@
 
 from __future__ import annotations
 
-from collections.abc import Mapping
+from collections.abc import Iterator, Mapping
+from difflib import get_close_matches
 from typing import Any, Final
 
 from hart.config.declared_types import convert_to_declared_types
@@ -16,8 +17,20 @@ from supervisor.model.template_rendering.disclosure import exported_ports, parse
 
 # The configuration keys that may hold the address on which a service listens.
 ADDRESS_KEYS: Final = ("listen", "bind", "address", "host")
+# How similar a key must be to a default, from 0 to 1. This admits "prot" for "port".
+TYPO_SIMILARITY: Final = 0.75
 
 Config = Mapping[str, Any]
+
+
+def _find_near_keys(config: Config, defaults: Config, path: str = "") -> Iterator[tuple[str, str]]:
+    unset = sorted(defaults.keys() - config.keys())
+    for key, value in config.items():
+        if key not in defaults:
+            for intended in get_close_matches(key.lower(), unset, n=1, cutoff=TYPO_SIMILARITY):
+                yield path + key, path + intended
+        elif isinstance(value, Mapping) and isinstance(defaults[key], Mapping):
+            yield from _find_near_keys(value, defaults[key], f"{path}{key}.")
 
 
 class ReleaseSettings:
@@ -43,6 +56,13 @@ class ReleaseSettings:
         if has_web_table(merged) and WEB_KEY not in {*self.schema.keys(), *self.defaults}:
             merged = without_web_table(merged)
         return self.schema.check(self.convert(merged))
+
+    def find_misspelt_keys(self, config: Config) -> dict[str, str]:
+        """Return the unknown keys that resemble a default, each with that default's key.
+
+        Without a schema, which would reject them, such keys may be intended.
+        """
+        return {} if self.schema else dict(_find_near_keys(config, self.defaults))
 
     def list_ports(self, config: Config) -> list[int]:
         exported = exported_ports(self.metadata, merge(self.defaults, config))

@@ -56,12 +56,12 @@ def list_(root: str | None, as_json: bool) -> None:
     """
     reply = send(root, ListIncidents())
     if as_json:
-        show_json(reply)
+        show_json({"incidents": reply.incidents, "silences": reply.silences})
         return
     rows = [
         {
             **to_plain(row),
-            "hosts": summarize_names(row.hosts),
+            "hosts": summarize_names([reply.short_names.get(name, name) for name in row.hosts]),
             "because": describe_incident(row),
             "event": f"{row.event}, silenced" if row.silence else row.event,
         }

@@ -7,6 +7,7 @@ ring can respond.
 
 from __future__ import annotations
 
+from collections import Counter
 from collections.abc import Callable
 from dataclasses import replace
 from typing import Final, TypeVar
@@ -105,8 +106,15 @@ async def list_incidents(host: Host) -> IncidentList:
             symptom
         )
     rows = [describe_incident(related, silence_id) for (_, silence_id), related in grouped.items()]
+    name_counts = Counter(member.announcement.name for member in host.ring.members)
     return IncidentList(
-        sorted(rows, key=lambda row: row.since), [*map(describe_silence, rules.silences)]
+        incidents=sorted(rows, key=lambda row: row.since),
+        silences=[*map(describe_silence, rules.silences)],
+        short_names={
+            symptom.host_label: symptom.host
+            for symptom in symptoms
+            if symptom.member_id_prefix and name_counts[symptom.host] == 1
+        },
     )
 
 

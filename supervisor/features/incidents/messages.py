@@ -42,6 +42,8 @@ class SilenceRow(Struct, kw_only=True):
 class IncidentList(Struct):
     incidents: list[IncidentRow]
     silences: list[SilenceRow]
+    # The plain names of the lost hosts that need no ID, by their entries in `hosts`.
+    short_names: dict[str, str] = {}
 
 
 class ListIncidents(Request[IncidentList], tag="incident list"):

@@ -93,7 +93,7 @@ class SimulatedDepots(Depots):
         head = self._depot.head(wanted, channel)  # This raises if the depot is unreachable.
         ident = wanted if wanted.is_full else head
         if ident is None:
-            raise NotFoundError(f"package {wanted}", f"is not in channel {channel}")
+            raise NotFoundError(f"package {wanted}", f"is not in channel {channel}", channels={})
         if not self.tree.root.package(ident).exists():
             if str(ident) not in self._depot.files:
                 raise NotFoundError(f"package {ident}", "is not in the depot")

@@ -15,6 +15,7 @@ from msgspec import Struct
 
 from steadlib.errors import ErrorCode
 from steadlib.listing import summarize_names
+from steadlib.spelling import find_nearest
 from supervisor.features.fleet.core.declaration import Declaration
 from supervisor.features.fleet.core.state import Convergence, FleetHost, FleetService
 from supervisor.model.groups.change_outcome import ChangeCodes, ChangeOutcome, ChangeState
@@ -72,42 +73,56 @@ def list_findings(declaration: Declaration, hosts: Sequence[FleetHost]) -> list[
         if host.member_id not in known
     ]
     for host in hosts:
-        findings += _examine_host(declaration, host)
+        findings += examine_host(declaration, host)
+    return sorted([*findings, *list_unplaced_services(declaration, hosts)])
+
+
+def list_unplaced_services(declaration: Declaration, hosts: Sequence[FleetHost]) -> list[Finding]:
     roles = {role for host in hosts for role in host.roles}
     roles.update(*(host.roles for host in declaration.hosts.values()))
-    for name in declaration.services.keys() - declaration.list_services(roles):
-        findings.append(Finding(Kind.NOTICE, "no host has one of its roles", name))
-    return sorted(findings)
+    names = sorted(declaration.services.keys() - declaration.list_services(roles))
+    return [Finding(Kind.NOTICE, "no host has one of its roles", name) for name in names]
 
 
-def _examine_host(declaration: Declaration, host: FleetHost) -> Iterator[Finding]:
+def suggest_member(key: str, declaration: Declaration, hosts: Sequence[FleetHost]) -> str:
+    """Return the name of the unlisted member that a key of [hosts] may mean, or ""."""
+    if "@" in key:
+        return ""  # SSH identifies this host, whatever its name is.
+    listed = {host.member_id for host in declaration.hosts.values()}
+    unlisted = [host for host in hosts if host.is_reachable and host.member_id not in listed]
+    short_name = key.partition(".")[0].casefold()
+    for host in unlisted:
+        if key == host.address or short_name == host.name.partition(".")[0].casefold():
+            return host.name
+    return find_nearest(key, (host.name for host in unlisted)) or ""
+
+
+def examine_host(declaration: Declaration, host: FleetHost) -> Iterator[Finding]:
     # A host holds up the command only if it has a role, or can still unload a service.
     is_needed = bool(host.roles or (host.services and host.is_reachable))
     if not (host.is_reachable or is_needed) and host.member_id in declaration.former_hosts:
-        text = (
-            f"unreachable, and not in the file; if it is lost: stead ring depart {host.member_id}"
-        )
-        yield Finding(Kind.NOTICE, text, host.name)
+        text = f"unreachable, and not in the file; if it is lost: stead ring depart {host.target}"
+        yield Finding(Kind.NOTICE, text, host.label)
     elif not host.is_reachable:
         hint = "start the host, which then converges by itself, or remove it from the file"
         yield Finding(
-            Kind.UNREACHABLE if is_needed else Kind.NOTICE, "unreachable", host.name, hint
+            Kind.UNREACHABLE if is_needed else Kind.NOTICE, "unreachable", host.label, hint
         )
     elif not host.is_supported:
         text, hint = "Stead is too old for this fleet file", "upgrade Stead on that host"
-        yield Finding(Kind.TOO_OLD if is_needed else Kind.NOTICE, text, host.name, hint)
+        yield Finding(Kind.TOO_OLD if is_needed else Kind.NOTICE, text, host.label, hint)
     elif host.problem:
         kind = Kind.FAILED if is_needed else Kind.NOTICE
-        yield Finding(kind, host.problem, host.name, f"stead --on {host.name} why fleet")
+        yield Finding(kind, host.problem, host.label, f"stead --on {host.target} why fleet")
     elif not host.is_current:
-        yield Finding(Kind.PENDING, "waiting for the declaration", host.name, "stead ring status")
+        yield Finding(Kind.PENDING, "waiting for the declaration", host.label, "stead ring status")
     else:
         assigned = declaration.list_services(host.roles)
         for name, service in host.services.items():
             if service.state is not Convergence.CONVERGED:
                 kind = _classify(service, is_assigned=name in assigned)
-                hint = service.next_step or f"stead --on {host.name} why {name}"
-                yield Finding(kind, f"{name}: {service.reason}", host.name, hint, service=name)
+                hint = service.next_step or f"stead --on {host.target} why {name}"
+                yield Finding(kind, f"{name}: {service.reason}", host.label, hint, service=name)
 
 
 def _classify(service: FleetService, *, is_assigned: bool) -> Kind:

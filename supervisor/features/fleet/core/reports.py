@@ -153,6 +153,7 @@ def iter_hosts(
         yield FleetHost(
             name=member.announcement.name,
             member_id=member_id,
+            address=member.address[0],
             is_reachable=member.health <= MemberHealth.SUSPECT,  # That is, ALIVE or SUSPECT.
             is_supported=_can_follow(records, member.id, published, document),
             is_current=is_current,

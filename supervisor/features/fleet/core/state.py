@@ -57,6 +57,18 @@ class FleetHost(Struct, kw_only=True):
     services: dict[str, FleetService] = {}
     system: HostSystem = HostSystem()
     has_nft: bool = False  # Whether it had `nft` when it last followed the declaration.
+    address: str = ""  # Its IP address in the ring.
+    has_namesake: bool = False  # Whether another member has the same name.
+
+    @property
+    def label(self) -> str:
+        """The name in messages. It includes a prefix of the ID only if that is needed."""
+        return f"{self.name} ({self.target})" if self.has_namesake else self.name
+
+    @property
+    def target(self) -> str:
+        """The word that selects this host in a command."""
+        return self.member_id[:8] if self.has_namesake else self.name
 
 
 class Checkout(Struct, frozen=True, kw_only=True):
@@ -89,6 +101,18 @@ class FleetRevision(Struct, kw_only=True):
     def author(self) -> str:
         """Who applied the revision. Over SSH, the host itself only knows that it was root."""
         return self.checkout.by if self.by == "root" and self.checkout is not None else self.by
+
+
+class Problem(Struct, frozen=True, kw_only=True):
+    """A cause that `stead fleet status` shows first, with its effects and its remedy."""
+
+    kind: str  # A `ProblemKind`, or a kind of a later version.
+    level: str
+    group: str
+    hosts: tuple[str, ...]
+    text: str
+    symptoms: tuple[str, ...]
+    next_step: str
 
 
 class GroupStatus(Struct, kw_only=True):

@@ -1,0 +1,73 @@
+"""Write the steps of a fleet's plan for a person. `--json` has their complete fields.
+
+    + configure shop.default
+        port = 8080
+    ~ configure db.default on db1: version 3 differs
+        pool: 10 → 20
+        password = (secret)
+
+A configuration stores a secret as a reference to its value, which the user has not written, and so
+never sees.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Sequence
+from typing import Final
+
+from hart.config.secret_reference import KEY, RING
+from stead.fleet.steps import Step
+from steadlib.cli.console import format_value, get_output_width, show_lines
+from steadlib.cli.text_layout import wrap
+from steadlib.listing import summarize_names
+from supervisor.cli.configuration.config_view import format_config_value
+from supervisor.model.messages.config_view import KeyChange
+
+ADDING_ACTIONS: Final = ("add", "build", "set up", "start", "store", "upload")
+SECRET: Final = "(secret)"  # noqa: S105  This is shown in place of a value.
+INDENT: Final = " " * 4
+
+
+def show_steps(steps: Sequence[Step]) -> None:
+    width = get_output_width()
+    for step in steps:
+        headline = format_value(describe_step(step))
+        show_lines([headline] if width is None else wrap(headline, width, hang=INDENT))
+        show_lines(INDENT + format_value(line) for line in describe_changes(step))
+
+
+def describe_step(step: Step) -> str:
+    symbol = "+" if step.action in ADDING_ACTIONS or step.is_new else "~"
+    if step.is_removal:
+        symbol = "-"
+    place = f" on {summarize_names(step.hosts)}" if step.hosts else ""
+    details = [step.reason if step.shown_reason is None else step.shown_reason]
+    if step.is_new and step.changes and all(map(is_reference, step.changes)):
+        details.append("only secrets")
+    if step.undoes:
+        verb = "overwrites the change" if step.undoes_manual_change else "last applied"
+        details.append(f"{verb} by {step.undoes}")
+    headline, explanation = f"{symbol} {step.title}{place}", "; ".join(filter(None, details))
+    return f"{headline}: {explanation}" if explanation else headline
+
+
+def describe_changes(step: Step) -> Iterator[str]:
+    """Yield a line for each key. A key that becomes a secret, or stops being one, has only one."""
+    values: dict[str, list[str]] = {}  # The old and the new value, or "" if it is not set.
+    for change in step.changes:
+        is_secret = is_reference(change)
+        if is_secret and step.is_new:
+            continue  # The steps that store the secrets already name this group.
+        key = change.key.removesuffix(f".{KEY}") if is_secret else change.key
+        shown = values.setdefault(key, ["", ""])
+        for side, value in enumerate((change.before, change.after)):
+            if value is not None:
+                shown[side] = SECRET if is_secret else format_config_value(value)
+    for key, (before, after) in values.items():
+        yield f"{key}: {before} → {after or '(none)'}" if before else f"{key} = {after}"
+
+
+def is_reference(change: KeyChange) -> bool:
+    values = [value for value in (change.before, change.after) if value is not None]
+    are_in_ring = all(isinstance(value, str) and value.startswith(f"{RING}:") for value in values)
+    return change.key.endswith(f".{KEY}") and are_in_ring
