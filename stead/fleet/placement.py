@@ -252,7 +252,9 @@ def plan_settings(old: Declaration, new: Declaration) -> Iterator[Step]:
         reason, untrusted = "its settings differ", list_untrusted_origins(old, new)
         if untrusted:
             reason += f"; hosts can no longer install packages of {summarize_names(untrusted)}"
-        yield Step("change", "fleet", reason, changes=changes, is_removal=bool(untrusted))
+        step = Step("change", "fleet", reason, changes=changes, is_removal=bool(untrusted))
+        is_first = old == Declaration()
+        yield replace(step, is_new=True, shown_reason="") if is_first else step
     elif old.depot_authority != new.depot_authority:
         yield Step("change", "fleet", "the depot's certificate differs")
     for name in sorted(new.deployers.keys() - old.deployers.keys()):
@@ -310,13 +312,14 @@ def _describe_identity(host: DeclaredHost) -> str:
 
 
 def _plan_new_host(key: str, host: DeclaredHost, *, is_grant: bool) -> Step:
-    roles = f"roles: {', '.join(host.roles) or 'none'}"
-    reason = f"{_describe_identity(host)}; {roles}"
+    names = ", ".join(host.roles)
+    reason = f"{_describe_identity(host)}; roles: {names or 'none'}"
+    roles = f"for {names}" if names else "without roles"
     if is_grant:
         reason += "; verify this ID, because the host gets secrets or permits"
         shown = f"{roles}; verify its ID: {host.member_id}"
     elif host.member_id:  # This is the one place that links a login to the member's name.
-        shown = f"{key}; {roles}" if "@" in key else roles
+        shown = f"{key}, {roles}" if "@" in key else roles
     else:
         shown = reason
     return Step("add", f"host {key}", reason, is_grant=is_grant, shown_reason=shown)

@@ -1,7 +1,6 @@
 """Write the steps of a fleet's plan for a person. `--json` has their complete fields.
 
-    + configure shop.default
-        port = 8080
+    + configure shop.default: port = 8080
     ~ configure db.default on db1: version 3 differs
         pool: 10 → 20
         password = (secret)
@@ -18,7 +17,7 @@ from typing import Final
 from hart.config.secret_reference import KEY, RING
 from stead.fleet.steps import Step
 from steadlib.cli.console import format_value, get_output_width, show_lines
-from steadlib.cli.text_layout import wrap
+from steadlib.cli.text_layout import display_width, wrap
 from steadlib.listing import summarize_names
 from supervisor.cli.configuration.config_view import format_config_value
 from supervisor.model.messages.config_view import KeyChange
@@ -26,14 +25,21 @@ from supervisor.model.messages.config_view import KeyChange
 ADDING_ACTIONS: Final = ("add", "build", "set up", "start", "store", "upload")
 SECRET: Final = "(secret)"  # noqa: S105  This is shown in place of a value.
 INDENT: Final = " " * 4
+PIPED_WIDTH: Final = 100  # A CI log has no width of its own.
 
 
 def show_steps(steps: Sequence[Step]) -> None:
     width = get_output_width()
     for step in steps:
         headline = format_value(describe_step(step))
+        changes = list(map(format_value, describe_changes(step)))
+        one_line = f"{headline}: {', '.join(changes)}"
+        has_only_values = step.is_new and changes and not step.shown_reason
+        if has_only_values and display_width(one_line) <= (width or PIPED_WIDTH):
+            show_lines([one_line])
+            continue
         show_lines([headline] if width is None else wrap(headline, width, hang=INDENT))
-        show_lines(INDENT + format_value(line) for line in describe_changes(step))
+        show_lines(INDENT + line for line in changes)
 
 
 def describe_step(step: Step) -> str:

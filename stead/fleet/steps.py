@@ -45,13 +45,14 @@ class Step(Struct, frozen=True):
     is_grant: bool = False  # Whether it trusts a host because of the name that the host reports.
     advice: str = ""  # What to do instead of confirming the step.
     # These only affect the text of the plan, which omits what the JSON has for programs.
-    is_new: bool = False  # Whether it gives a group its first configuration or electors.
+    is_new: bool = False  # Whether it sets the first values of something, such as a group.
     shown_subject: str = ""
     shown_reason: str | None = None
 
     @property
     def title(self) -> str:
-        return f"{self.action} {self.shown_subject or self.subject}"
+        action = "set" if self.is_new and self.action == "change" else self.action
+        return f"{action} {self.shown_subject or self.subject}"
 
     def __str__(self) -> str:
         return f"{self.action} {self.subject}"

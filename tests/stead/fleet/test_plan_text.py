@@ -2,6 +2,7 @@
 
 import json
 import re
+from pathlib import Path
 
 import pytest
 
@@ -13,6 +14,8 @@ from tests.support.sim.fleet import fleet_files
 from tests.support.sim.fleet.fleet_files import apply, plan
 
 fleet = fleet_files.fleet
+EXAMPLE = Path(__file__).parents[3] / "examples/three-tier/fleet.toml"
+BINDS = "database=port\nbackend=port\n"
 REFERENCE = "ring:web.default/password"
 FILE = """
 [hosts]
@@ -61,6 +64,26 @@ def test_only_the_json_has_references_and_the_ids_that_need_no_verification(flee
     assert "(none)" not in result.stdout
     assert max(map(len, result.stdout.splitlines())) <= 80
     assert (result.stdout + result.stderr).count("store secret login") == 1
+
+
+@pytest.mark.simulation
+def test_the_first_plan_of_the_three_tier_example_fits_on_one_screen(fleet):
+    """The simulator has no SSH and builds nothing, so it gets member IDs and stand-in packages."""
+    text = EXAMPLE.read_text().partition("[environments")[0].replace('"shop"', '"fleet"')
+    text = re.sub(r'plan = "(?:\./)?(\w+)"', r'ident = "t/\1"', text)
+    text = re.sub("publish = .*", "", text)
+    fleet_files.add_host(fleet)
+    for number, name in enumerate(("postgresql", "api", "nginx")):
+        files = {"default.toml": f"port = {8080 + number}", "BINDS_OPTIONAL": BINDS}
+        fleet.publish(f"t/{name}/1", files)
+        member_id = fleet.hosts[number].internals.sys.member_id
+        text = text.replace(f"deploy@app{number + 1}.example.org", member_id)
+
+    lines = apply(fleet, text, "--dry-run", code=12).stdout.splitlines()
+
+    # This leaves room for the heading, the prompt, warnings, and the depot, key and tunnel of SSH.
+    assert len(lines) <= 14
+    assert max(map(len, lines)) <= 100
 
 
 @pytest.mark.simulation

@@ -65,6 +65,7 @@ def test_only_a_permitted_host_counts_as_converged(key, service):
         FleetHost(
             name="h1",
             member_id=key.id.hex(),
+            address="127.0.0.1",
             is_reachable=True,
             is_supported=True,
             roles=["web"],
