@@ -62,6 +62,8 @@ class Agent:
     runs on the local machine, with the additional variables in `environ`.
     """
 
+    member_name = ""  # The host's name in the ring of a fleet, once it is known.
+
     def __init__(
         self, ssh: Ssh | None, *, as_root: bool = True, environ: Mapping[str, str] | None = None
     ) -> None:
@@ -69,7 +71,6 @@ class Agent:
         self.is_remote = ssh is not None
         self._runs_as_root = as_root  # An agent that only builds does not run as root.
         self.label = ssh.login.label if ssh is not None else "this machine"
-        self.shown_name = self.label  # In a fleet, this becomes the host's name in the ring.
         self._stderr_file = tempfile.TemporaryFile()  # noqa: SIM115  closed by `close`
         if ssh is not None:
             command = [PROGRAM, "agent"] if as_root else [PROGRAM, "agent", "--builder"]
@@ -198,6 +199,10 @@ class Agent:
         self._stderr_file.close()
         if not self._operation_lock.locked():
             self._incoming_frames.close()
+
+    @property
+    def shown_name(self) -> str:
+        return self.member_name or self.label
 
     def _add_host_to_error(self, error: SteadError) -> SteadError:
         """Add the host's name to an error, and make its suggested command run there over SSH."""

@@ -192,8 +192,8 @@ class Connections(ExitStack):
             raise ConflictError(
                 entry, f"is not in the ring {self.fleet.name}", next=f"correct {self.fleet.source}"
             )
-        if all(other.shown_name != status.name for other in list(self._agents.values())):
-            host.shown_name = status.name
+        if all(other.member_name != status.name for other in list(self._agents.values())):
+            host.member_name = status.name
         return host
 
     def read_state(self, entry: str) -> RingState:

@@ -72,8 +72,10 @@ class FleetView:
     def hosts(self) -> list[FleetHost]:
         hosts = list(reports.iter_hosts(self.host.records, self.host.ring.members, self.document))
         name_counts = Counter(member.name for member in hosts)
-        for member in hosts:
-            member.has_namesake = name_counts[member.name] > 1
+        hosts = [
+            replace(member, has_namesake=True) if name_counts[member.name] > 1 else member
+            for member in hosts
+        ]
         return sorted(hosts, key=lambda member: (member.name, member.member_id))
 
     @cached_property
