@@ -5,7 +5,10 @@ BIN    := $(VENV)/bin
 READY  := $(VENV)/.ready
 AWS    := $(VENV)/.aws-ready
 MUTMUT := $(VENV)/.mutmut-ready
-INSTALL = $(BIN)/python -m pip install --quiet --disable-pip-version-check --require-hashes --only-binary :all:
+DEMO_VENV := .demo/venv
+DEMO   := $(DEMO_VENV)/.ready
+PIP_OPTIONS := --quiet --disable-pip-version-check --require-hashes --only-binary :all:
+INSTALL = $(BIN)/python -m pip install $(PIP_OPTIONS)
 
 # Some machines disable cached bytecode. With it, test and demo processes start a third faster.
 unexport PYTHONDONTWRITEBYTECODE
@@ -13,9 +16,9 @@ unexport PYTHONDONTWRITEBYTECODE
 # Name missing Debian packages now, before the environment is created or a test fails obscurely.
 ifneq ($(filter demo test check,$(MAKECMDGOALS)),)
   need = $(shell { $(1); } >/dev/null 2>&1 || echo $(2))
-  MISSING := $(call need,command -v git,git) $(call need,command -v cc,gcc) \
-    $(call need,cc -E -include stdio.h - </dev/null,libc6-dev)
+  MISSING := $(call need,command -v git,git)
   ifneq ($(filter test check,$(MAKECMDGOALS)),)
+    MISSING += $(call need,command -v cc,gcc) $(call need,cc -E -include stdio.h - </dev/null,libc6-dev)
     MISSING += $(call need,command -v curl,curl) $(call need,command -v ip,iproute2) \
       $(call need,command -v ssh-keygen,openssh-client) $(call need,command -v xz,xz-utils) \
       $(call need,test -e /usr/share/zoneinfo/Europe/Berlin,tzdata)
@@ -25,14 +28,15 @@ ifneq ($(filter demo test check,$(MAKECMDGOALS)),)
   endif
 endif
 
-.PHONY: help docs screenshots demo test test-scrambled test-postgres plans check lint types kill-loops change-seeds fleet-seeds rollouts mutants benchmarks fix lock release clean
+.PHONY: help docs screenshots recording demo test test-scrambled test-postgres plans check lint types kill-loops change-seeds fleet-seeds rollouts mutants benchmarks fix lock release clean
 
 help:
-	@echo "make demo            Roll back a bad release on three local hosts; FULL=1 runs the whole tour"
+	@echo "make demo            Deploy to three local hosts, and survive a bad commit and a lost leader"
 	@echo "make test            Run make check, the simulations, the tutorials and the stored formats"
 	@echo "make check           Run the linter, the type checker, the import rules and the fast tests"
 	@echo "make docs            Build the manual in site/ and check its links"
 	@echo "make screenshots     Regenerate the manual's screenshots (needs Chromium)"
+	@echo "make recording       Regenerate the README's recording of the demo"
 	@echo "make fix             Regenerate the command index and references, format and fix the code"
 	@echo "make lock            Pin the dependencies again (needs uv)"
 	@echo "make release         Build the host bundle and install.sh in dist/; SIGNING_KEY=FILE signs them"
@@ -51,15 +55,19 @@ help:
 	@echo "make rollouts        Run rollouts of real processes with random faults: COUNT=100"
 	@echo "make mutants         Check that the tests notice faults in the decision logic: SEED=1 COUNT=200"
 
-$(READY): requirements/dev.lock pyproject.toml
+define create_environment
 	@$(PYTHON) -c 'import sys; sys.exit(sys.version_info < (3, 11))' || { \
 	  echo "error: stead needs Python 3.11 or newer, but $(PYTHON) is $$($(PYTHON) --version 2>&1)" >&2; \
 	  echo "  next: make PYTHON=/path/to/python3.12 $(MAKECMDGOALS)" >&2; exit 1; }
 	@$(PYTHON) -c 'import ensurepip, venv' 2>/dev/null || { \
 	  echo "error: $(PYTHON) has no venv module" >&2; \
 	  echo "  next: on Debian and Ubuntu, apt-get install python3-venv" >&2; exit 1; }
-	@echo "creating the environment in $(VENV) (once)"
-	@rm -rf $(VENV) && $(PYTHON) -m venv $(VENV)
+	@echo "creating the environment in $(1) (once)"
+	@rm -rf $(1) && $(PYTHON) -m venv $(1)
+endef
+
+$(READY): requirements/dev.lock pyproject.toml
+	$(call create_environment,$(VENV))
 	@$(INSTALL) -r requirements/pip.lock
 	@$(INSTALL) --no-compile -r requirements/dev.lock
 	@$(BIN)/python -m pip install --quiet --disable-pip-version-check --no-deps --no-build-isolation --editable .
@@ -73,8 +81,15 @@ $(MUTMUT): $(READY) requirements/mutants.lock
 	@$(INSTALL) --no-compile -r requirements/mutants.lock
 	@touch $(MUTMUT)
 
-demo: $(READY)
-	@$(BIN)/python examples/demo/demo.py $(if $(FULL),--full)
+# The demo needs none of the development tools, which take a while to install.
+$(DEMO): requirements/package.lock
+	$(call create_environment,$(DEMO_VENV))
+	@$(DEMO_VENV)/bin/python -m pip install $(PIP_OPTIONS) --no-compile -r $<
+	@cd $(DEMO_VENV)/lib/python3*/site-packages && echo "$(CURDIR)" >stead.pth
+	@touch $@
+
+demo: $(DEMO)
+	@$(DEMO_VENV)/bin/python examples/demo/demo.py
 
 check: $(AWS)
 	@$(MAKE) --no-print-directory --jobs 2 --output-sync --keep-going test-fast lint types docs
@@ -89,6 +104,9 @@ docs: $(READY)
 
 screenshots: $(READY)
 	@$(BIN)/python -m tests.support.fleet.screenshots
+
+recording: $(READY)
+	@$(BIN)/python -m tests.support.recording
 
 types: $(READY)
 	@$(BIN)/mypy --no-error-summary

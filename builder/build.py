@@ -254,7 +254,7 @@ def build_place(place: PlanPlace, options: Options, target: Target, reporter: Re
         if key is not None and (cached_build := reuse(key, options, target, reporter)):
             return cached_build
         if reason := buildcache.explain_miss(options.root, inputs):
-            reporter.note(f"rebuilding because {reason}")
+            reporter.progress(f"rebuilding because {reason}")
     ident = Ident(plan.origin, plan.name, plan.version, release)
     is_release_from_clock = options.release is None and not given_epoch(options)
     if is_release_from_clock:
@@ -552,7 +552,7 @@ def reuse(key: str, options: Options, target: Target, reporter: Reporter) -> Bui
         return None
     ident, path, relocatable = cache_entry
     artifact = copy_to_results(path, ident, target, options, relocatable=relocatable)
-    reporter.note(f"{ident} is unchanged: skipping the build")
+    reporter.progress(f"{ident} is unchanged: skipping the build")
     return Built(
         ident=ident,
         target=target,

@@ -187,7 +187,7 @@ class Session:
 
     def report_start(self) -> None:
         """Report which package is being built and which host tools it uses."""
-        self.reporter.note(f"building {self.ident} for {self.target}")
+        self.reporter.progress(f"building {self.ident} for {self.target}")
         if tools := [tool for tool in self.dependencies.host_tools if not tool.is_base_system]:
             self.reporter.note(describe_host_packages(tools))
 

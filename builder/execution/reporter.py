@@ -35,13 +35,19 @@ EXCERPT_LINES = 6  # The number of lines that are shown from each end of a progr
 class Reporter:
     """The progress display for one build.
 
-    The `on_step_start` callback receives the name of each step as it starts.
+    The `on_step_start` callback receives the name of each step as it starts. A brief reporter omits
+    the progress of a build that goes well.
     """
 
     def __init__(
-        self, *, verbose: bool = False, on_step_start: Callable[[str], None] = lambda _step: None
+        self,
+        *,
+        verbose: bool = False,
+        is_brief: bool = False,
+        on_step_start: Callable[[str], None] = lambda _step: None,
     ) -> None:
         self.verbose = verbose
+        self._is_brief = is_brief
         self.on_step_start = on_step_start
         self.live_line: LiveLine | LoggedLine | None = None
         self._log: Log | None = None
@@ -51,6 +57,11 @@ class Reporter:
 
     def note(self, text: str) -> None:
         write_stderr_line(text)
+
+    def progress(self, text: str) -> None:
+        """Print a line that only shows how far the build has come."""
+        if not self._is_brief:
+            self.note(text)
 
     def note_once(self, text: str) -> None:
         """Print a note unless this method has already printed it."""
@@ -99,7 +110,8 @@ class Reporter:
         duration = describe_duration(time.monotonic() - self.started_s)
         failure = "interrupted" if isinstance(sys.exception(), KeyboardInterrupt) else "failed"
         status = colorize("ok", GREEN, sys.stderr) if ok else colorize(failure, RED, sys.stderr)
-        self.note(f"  {self.step:<10} {duration:>8}  {status}")
+        report = self.progress if ok else self.note
+        report(f"  {self.step:<10} {duration:>8}  {status}")
         self.step = ""
 
     def clear(self) -> None:

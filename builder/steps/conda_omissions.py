@@ -23,9 +23,10 @@ HOST_INTERPRETER: Final = re.compile(
     rb"#! *((?:/usr(?:/local)?)?/bin/(?!(?:env|sh|bash)\s)[\w.-]+)"
 )
 LISTED_LIBRARIES_MAX: Final = 8
-# Common packages bring these files, whose needs concern few services: Python's Tk, and nginx's XSLT
-# module and font converter.
-RARELY_USED_PREFIXES: Final = ("libtk", "ngx_http_xslt_", "bdftogd")
+# Common packages bring these files, whose needs concern few services: Python's Tk, PostgreSQL's
+# obsolete xml2 extension, and nginx's XSLT module and font converter.
+RARELY_USED_PREFIXES: Final = ("libtk", "pgxml", "ngx_http_xslt_", "bdftogd")
+HOST_LIBRARIES: Final = (*BASE_LIBRARIES, "libuuid.so.1")  # Every host with systemd has the last.
 # No metadata reveals these needs. Each key is a program and the path that it needs.
 UNDECLARED_NEEDS: Final = {
     ("bin/orterun", "bin/ssh"): "Open MPI's mpirun needs ssh, even on a single host; "
@@ -95,7 +96,7 @@ def _load_missing_libraries(tree: Path, cache: Path) -> list[str]:
 
 
 def _list_missing_libraries(tree: Path) -> list[str]:
-    present, users = set(BASE_LIBRARIES), dict[str, str]()
+    present, users = set(HOST_LIBRARIES), dict[str, str]()
     for path, entry in walk(tree):
         present.add(entry.name)
         if entry.name.startswith(RARELY_USED_PREFIXES):

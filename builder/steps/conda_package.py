@@ -66,7 +66,7 @@ def provide_environment(
         if package and (has_archive or environment.role != "deps" or package.path.is_symlink()):
             _warn_if_yanked(package, options, reporter)
             return package
-        reporter.note(f"packaging {environment.describe()} from conda-forge as {ident}")
+        reporter.progress(f"packaging {environment.describe()} from conda-forge as {ident}")
         with claimed(options.root, ident) as directory:
             try:
                 session = _create_session(environment, ident, directory, options, reporter)

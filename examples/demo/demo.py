@@ -1,357 +1,201 @@
-"""Run `make demo`: build real software, deploy it to three hosts and verify each step.
+"""Run `make demo`: deploy an API and replicated PostgreSQL to three hosts, and then break things.
 
-Every step prints the `stead` command that it runs. A release is an edit of the source, followed by
-`stead apply`. The builder keeps its deployer key, downloads and artifacts in `.demo/build`;
-everything else starts empty. The demo exits with 0 only if every check passes, and it stops all
-processes that it started.
+The demo prints the real output of each command, and exits with 0 only if all of its checks pass. It
+stops every process that it has started. Later runs reuse the builds in `.demo/build`.
 """
 
 from __future__ import annotations
 
-import argparse
-import json
+import fcntl
+import os
+import pwd
 import shutil
 import signal
-import socket
-import subprocess
 import sys
 import time
-import urllib.error
-import urllib.parse
-import urllib.request
 from collections.abc import Iterator
 from contextlib import contextmanager
+from pathlib import Path
 
-from fleet import (
-    GUESTBOOK_SERVICES,
-    HELLO_SERVICE,
-    grow_to_three,
-    roll_back_bad_configuration,
-    roll_back_bad_release,
-    roll_out,
-    write_fleet_file,
-)
+from customers import Customers, Tally, list_api_ports, send
+from hosts import Hosts
 from stage import (
     BUILD,
-    DEPOT,
+    CLONE,
     HOME,
-    HOST,
-    HOSTS,
-    LOGS,
-    ORIGIN,
-    PLANS,
-    STEAD,
-    WAIT_S,
+    PROJECT,
+    RUN,
     ClaimError,
-    Demo,
-    Ports,
     check,
-    copy_plan,
-    edit_guestbook,
-    find_free_port,
-    find_leftover_processes,
-    get_services,
-    make_environment,
-    request_page,
-    set_host_port,
+    colorize,
+    query,
+    run_git,
+    run_shown,
+    show_claim,
+    show_command,
+    show_step,
+    wait_until,
 )
 
-
-def run_steps(demo: Demo) -> None:
-    """Run all steps in order."""
-    ports = Ports(
-        web=find_free_port(),
-        redis=find_free_port(),
-        others=(find_free_port(), find_free_port()),
-        ring=(find_free_port(), find_free_port(), find_free_port()),
-        gateway=find_free_port(),
-    )
-    start_depot(demo)
-    supervisor = start_supervisor(demo, ports)
-    if demo.is_full_tour:
-        run_first_service(demo)
-    deploy_guestbook(demo, ports)
-    if demo.is_full_tour:
-        visitor = use_guestbook(demo, ports)
-        reconfigure(demo, ports)
-        edit_and_revert(demo, ports, visitor)
-    others = grow_to_three(demo, ports)
-    roll_back_bad_release(demo, ports)
-    roll_out(demo, ports)
-    if demo.is_full_tour:
-        roll_back_bad_configuration(demo, ports)
-    stop_everything(demo, [*others, supervisor], ports)
+EXIT_ROLLED_BACK = 11
+SOURCE = CLONE / "api/app/orders.py"
+HEALTH_ROUTE = """\
+        if self.path == "/health":
+"""
+LIST_ROUTE = """\
+        if self.path == "/orders":
+            with psycopg.connect(**CONFIG["database"]) as connection:
+                numbers = [number for (number,) in connection.execute("SELECT number FROM orders")]
+            self.send_response(HTTPStatus.OK)
+            self.end_headers()
+            self.wfile.write(json.dumps(numbers).encode())
+        elif self.path == "/health":
+"""
+STEADY_S = 2.0  # After a failover, no order must fail for this long.
 
 
-def start_depot(demo: Demo) -> None:
-    """Start a depot, and store the environment variables that an upload to it needs."""
-    demo.step(
-        "Start a depot",
-        "The depot is one process with a SQLite file and a directory. It needs no configuration.",
-    )
-    depot_url = f"http://127.0.0.1:{find_free_port()}"
-    demo.serve(
-        "depot",
-        "serve",
-        "--data",
-        str(DEPOT),
-        "--listen",
-        depot_url.removeprefix("http://"),
-        root=BUILD,
-        log="depot.log",
-    )
-    demo.wait_until(
-        "the depot responds",
-        lambda: urllib.request.urlopen(f"{depot_url}/v1/status", timeout=5).status == 200,  # noqa: S310
-    )
-    token_json = demo.stead(
-        "depot",
-        "token",
-        "create",
-        "--data",
-        str(DEPOT),
-        "--account",
-        "you",
-        "--scope",
-        "admin",
-        "--expires",
-        "1d",
-        "--json",
-        root=BUILD,
-    )
-    token = json.loads(token_json)["token"]
-    demo.depot_variables = {"STEAD_DEPOT_URL": depot_url, "STEAD_TOKEN": token}
-    demo.stead("origin", "create", ORIGIN, root=BUILD, **demo.depot_variables)
-    demo.claim(f"the depot is listening on {depot_url} and has the origin {ORIGIN}")
+def create_clone(hosts: Hosts) -> None:
+    """Create the repository of the shop, with the fleet file and the API."""
+    shutil.copytree(PROJECT / "examples/three-tier/api", CLONE / "api")
+    started_s = time.monotonic()
+    query(hosts.members[0].root, "sup", "status")
+    # A slow machine needs longer to start the API, which must not cause a rollback.
+    deadline_s = max(8, round(25 * (time.monotonic() - started_s)))
+    text = Path(__file__).with_name("fleet.toml").read_text()
+    text = text.replace("DEPOT_URL", hosts.depot_url).replace("DEADLINE", f"{deadline_s}s")
+    (CLONE / "fleet.toml").write_text(text)
+    run_git("init", "--quiet", "--initial-branch=main")
+    run_git("config", "user.name", "You")
+    run_git("config", "user.email", "you@example.org")
+    run_git("add", ".")
+    run_git("commit", "--quiet", "--message", "Describe the fleet")
 
 
-def start_supervisor(demo: Demo, ports: Ports) -> subprocess.Popen[bytes]:
-    """Start the first supervisor, which has both roles."""
-    demo.step(
-        "Start a supervisor",
-        "The supervisor runs unprivileged in its own root directory. It learns the depot and the "
-        "keys to trust from `stead apply`.",
-    )
-    listen_options = (
-        "--listen-gossip",
-        f"127.0.0.1:{ports.ring[0]}",
-        "--listen-http",
-        f"127.0.0.1:{ports.gateway}",
-    )
-    supervisor = demo.serve(
-        "sup",
-        "run",
-        "--own-user",
-        *("--hostname", HOST.name),
-        *("--role", "web", "--role", "cache"),
-        *listen_options,
-        root=HOST,
-        log="supervisor.log",
-    )
-    demo.stead("sup", "status", "--wait", f"{WAIT_S:g}", "--json", root=HOST)
-    demo.claim("the supervisor responds on its socket")
-    return supervisor
+def commit_edit(old: str, new: str, message: str) -> None:
+    text = SOURCE.read_text()
+    check(text.count(old) == 1, f"{SOURCE} does not contain {old!r} exactly once")
+    SOURCE.write_text(text.replace(old, new))
+    show_command("git", "commit", "-am", message)
+    run_git("commit", "--quiet", "-am", message)
 
 
-def run_first_service(demo: Demo) -> None:
-    """Generate a minimal plan, and run it as a service."""
-    demo.step(
-        "Build a first service",
-        "`stead plan init` writes a plan that prints a greeting, and `stead apply` runs it.",
-    )
-    demo.stead("plan", "init", str(PLANS / "hello"), root=BUILD, STEAD_ORIGIN=ORIGIN)
-    write_fleet_file(demo, HELLO_SERVICE)
-    demo.apply()
-    demo.wait_until(
-        "the service has printed its greeting",
-        lambda: "Hello" in demo.stead("svc", "logs", "hello", root=HOST, show=False),
-    )
-    demo.run_and_print("svc", "logs", "hello", root=HOST)
-    demo.claim("the first service is running, and its log contains the greeting")
+def apply(hosts: Hosts, *options: str, expected_code: int = 0) -> None:
+    root = hosts.members[0].root
+    run_shown(root, "apply", *options, expected_code=expected_code, **hosts.variables)
 
 
-def deploy_guestbook(demo: Demo, ports: Ports) -> None:
-    """Apply a file with redis and the guestbook, and wait until both are ready and healthy."""
-    demo.step(
-        "Build and deploy two services",
-        "`stead apply` builds each plan, signs and uploads the package, and starts it on the hosts "
-        "with its role. Redis comes from conda-forge and Flask from PyPI, pinned by SHA-256. Later "
-        "runs reuse the builds in .demo/build.",
-    )
-    copy_plan("redis")
-    copy_plan("guestbook")
-    set_host_port(HOST, ports.web)
-    services = GUESTBOOK_SERVICES.format(redis_port=ports.redis, deadline_s=demo.deadline_s())
-    write_fleet_file(demo, services)
-    demo.apply()
-    demo.wait_until(
-        "both services are ready and healthy",
-        lambda: (
-            {name: (row["ready"], row["health"]) for name, row in get_services(demo).items()}
-            == {"redis": (True, "healthy"), "guestbook": (True, "healthy")}
-        ),
-    )
-    demo.run_and_print("svc", "status", root=HOST)
-    demo.claim("redis and guestbook are ready and healthy")
+def get_group(root: Path, name: str) -> dict[str, object]:
+    groups: list[dict[str, object]] = query(root, "fleet", "status")["groups"]
+    return next(row for row in groups if row["group"] == f"{name}.default")
 
 
-def use_guestbook(demo: Demo, ports: Ports) -> str:
-    """Sign the guestbook, read the entry back and return the visitor's name."""
-    demo.step(
-        "Use the application",
-        "One request writes to redis through the web application, and another reads the entry "
-        "back.",
-    )
-    visitor = f"a visitor at {time.strftime('%H:%M:%S')}"
-    request_page(ports.page, {"name": visitor})
-    response = request_page(ports.page)
-    print(f"   GET {ports.page} → {json.dumps(response)}", flush=True)
-    check(response["entries"] == [visitor], f"{response} does not show {visitor!r}")
-    stored = demo.stead(
-        "pkg",
-        "exec",
-        f"{ORIGIN}/redis",
-        "redis-cli",
-        "-p",
-        str(ports.redis),
-        "lrange",
-        "guestbook:entries",
-        "0",
-        "-1",
-        root=HOST,
-    )
-    check(stored.strip() == visitor, f"redis contains {stored!r}")
-    demo.claim("the application stored the entry in redis and read it back; redis-cli shows it too")
-    return visitor
+def claim_no_failure(outcome: str, tally: Tally) -> None:
+    check(tally.stored and not tally.failed, f"{tally.failed} orders have failed")
+    show_claim(f"{outcome}, and none of {tally.stored} orders failed meanwhile")
 
 
-def reconfigure(demo: Demo, ports: Ports) -> None:
-    """Check that a valid configuration change is applied and an invalid one is rejected."""
-    demo.step(
-        "Change one config value",
-        "The change is validated against the package's schema, rendered, and reloaded by the "
-        "running process.",
-    )
-    before = get_services(demo)["guestbook"]["pid"]
-    demo.stead("config", "apply", "guestbook.default", root=HOST, stdin='title = "Our guests"\n')
-    demo.wait_until(
-        "the page has the new title", lambda: request_page(ports.page)["title"] == "Our guests"
-    )
-    check(get_services(demo)["guestbook"]["pid"] == before, "the process was restarted")
-    demo.claim("the page's title is `Our guests`; the process was not restarted")
-    refused = subprocess.run(
-        [*STEAD, "config", "apply", "guestbook.default"],
-        input='titel = "Oops"\n',
-        capture_output=True,
-        text=True,
-        env=make_environment(HOST),
-        check=False,
-    )
-    demo.show("config", "apply", "guestbook.default", stdin='titel = "Oops"\n')
-    print("   " + refused.stderr.strip().replace("\n", "\n   "), flush=True)
-    check(
-        refused.returncode == 3 and request_page(ports.page)["title"] == "Our guests",
-        f"a misspelled key was accepted ({refused.returncode})",
-    )
-    demo.claim("a misspelled key is rejected with a suggestion, and nothing changed")
+def deploy(hosts: Hosts) -> None:
+    show_step("1. One file starts an API and replicated PostgreSQL on three hosts")
+    apply(hosts, "--yes")
+    check(len(list_api_ports(hosts.members[0])) == 3, "not every host serves the API")
 
 
-def edit_and_revert(demo: Demo, ports: Ports, visitor: str) -> None:
-    """Release an edit of the source, and return to the first release by reverting the edit."""
-    demo.step(
-        "Release an edit",
-        "Only the plan whose sources have changed is built. The host installs the new release next "
-        "to the old one, then updates the service.",
-    )
-    first_release = request_page(ports.page)["release"]
-    original = '"entries": entries,'
-    edited = '"entries": entries, "signed": book.llen("guestbook:entries"),'
-    edit_guestbook(original, edited)
-    demo.apply()
-    response = request_page(ports.page)
-    print(f"   GET {ports.page} → {json.dumps(response)}", flush=True)
-    check(response.get("signed") == 1, f"the page lacks the edit: {response}")
-    check(
-        (response["entries"], response["title"]) == ([visitor], "Our guests"),
-        f"data or configuration was lost: {response}",
-    )
-    demo.claim(
-        f"the service was updated to {response['release']}; entries and configuration are unchanged"
-    )
-
-    demo.step(
-        "Revert the edit",
-        "The sources determine the release, and the depot already has the one for these sources.",
-    )
-    edit_guestbook(edited, original)
-    demo.apply()
-    release = request_page(ports.page)["release"]
-    check(release == first_release, f"the service runs {release} instead of {first_release}")
-    demo.claim(f"the service runs {first_release} again; nothing was built")
+def release_good_commit(hosts: Hosts, customers: Customers) -> None:
+    show_step("2. A good commit reaches one host after the other, under load")
+    first = hosts.members[0]
+    commit_edit(HEALTH_ROUTE, LIST_ROUTE, "List the orders")
+    with customers.ordering(first) as tally:
+        apply(hosts)
+    listings = [send("GET", port, "/orders") for port in list_api_ports(first)]
+    check(len(listings) == 3 and all(listings), "not every host lists the orders")
+    claim_no_failure("all hosts have the new page", tally)
 
 
-def stop_everything(demo: Demo, supervisors: list[subprocess.Popen[bytes]], ports: Ports) -> None:
-    """Stop all supervisors and check that no process or open port remains."""
-    demo.step(
-        "Stop everything", "Each supervisor stops its services in order; nothing is left running."
+def release_bad_commit(hosts: Hosts, customers: Customers) -> None:
+    show_step("3. A bad commit stops at the first host, and is rolled back")
+    first = hosts.members[0]
+    good_releases = get_group(first.root, "api")["releases"]
+    commit_edit("SELECT FROM orders LIMIT", "SELECT FROM ordres LIMIT", "Misspell a table")
+    with customers.ordering(first) as tally:
+        apply(hosts, expected_code=EXIT_ROLLED_BACK)
+    group = get_group(first.root, "api")
+    check((group["releases"], group["healthy"]) == (good_releases, 3), f"the API is {group}")
+    claim_no_failure("all hosts run the good release", tally)
+    show_command("git", "revert", "HEAD")
+    run_git("revert", "--no-commit", "HEAD")
+    run_git("commit", "--quiet", "--no-edit")
+    apply(hosts)
+
+
+def lose_leader(hosts: Hosts, customers: Customers) -> None:
+    name = get_group(hosts.members[0].root, "postgresql")["leader"]
+    show_step(f"4. The database's leader, {name}, loses power")
+    leader = next(host for host in hosts.members if host.name == name)
+    survivor = next(host for host in hosts.members if host is not leader)
+    with customers.ordering(survivor) as tally:
+        wait_until("orders are stored", lambda: tally.stored)
+        lost_s = time.monotonic()
+        leader.cut_power()
+        wait_until("orders fail", lambda: tally.failed)
+        stored = tally.stored
+        wait_until(
+            "orders are stored again",
+            lambda: (
+                tally.stored > stored + 1 and time.monotonic() > tally.last_failure_s + STEADY_S
+            ),
+        )
+    run_shown(survivor.root, "fleet", "status")
+    missing = customers.confirmed - set(send("GET", list_api_ports(survivor)[0], "/orders"))
+    check(not missing, f"{len(missing)} confirmed orders are lost")
+    show_claim(
+        f"writes resumed after {tally.last_failure_s - lost_s:.0f} s, and the new leader has all "
+        f"{len(customers.confirmed)} confirmed orders"
     )
-    for root, supervisor in zip([*HOSTS[1:], HOST], supervisors, strict=True):
-        demo.stead("sup", "term", root=root, show=root is HOST)
-        supervisor.wait()
-        check(supervisor.returncode == 0, f"the supervisor exited with {supervisor.returncode}")
-        demo.children.remove(supervisor)
-    demo.stop()
-    left = find_leftover_processes()
-    check(not left, f"still running: {left}")
-    for port in (ports.web, ports.redis, *ports.others):
-        with socket.socket() as probe:
-            check(probe.connect_ex(("127.0.0.1", port)) != 0, f"port {port} is still open")
-    demo.claim("all supervisors exited with 0, all ports are closed, no process is left")
 
 
 @contextmanager
-def lock_demo_directory() -> Iterator[None]:
+def lock_directory() -> Iterator[None]:
     """Lock and reset the demo's directory, so that concurrent runs cannot interfere."""
-    import fcntl
-
-    HOME.mkdir(parents=True, exist_ok=True)
+    BUILD.mkdir(parents=True, exist_ok=True)
     with (HOME / "LOCK").open("w") as lock:
         try:
             fcntl.flock(lock, fcntl.LOCK_EX | fcntl.LOCK_NB)
         except BlockingIOError:
             raise ClaimError(f"another demo is running in {HOME}") from None
-        for stale in (DEPOT, *HOSTS, LOGS, PLANS):
+        for stale in (CLONE, RUN):
             shutil.rmtree(stale, ignore_errors=True)
-        LOGS.mkdir()
         yield
 
 
+def run_steps() -> None:
+    hosts, customers = Hosts(), Customers()
+    try:
+        hosts.start()
+        create_clone(hosts)
+        deploy(hosts)
+        release_good_commit(hosts, customers)
+        release_bad_commit(hosts, customers)
+        lose_leader(hosts, customers)
+    finally:
+        hosts.stop()
+
+
 def main() -> int:
-    parser = argparse.ArgumentParser(description=__doc__)
-    parser.add_argument(
-        "--full", action="store_true", help="add more steps, and show the output of each command"
-    )
-    demo = Demo(is_full_tour=parser.parse_args().full)
+    if os.geteuid() == 0:  # PostgreSQL refuses to run as root, and the demo must create no users.
+        mapping = ("--map-user=nobody", f"--map-group={pwd.getpwnam('nobody').pw_gid}")
+        os.execvp("unshare", ["unshare", *mapping, sys.executable, __file__])  # noqa: S606
     for number in (signal.SIGTERM, signal.SIGHUP):
         signal.signal(number, lambda *_: sys.exit(143))
-    print(demo.colorize("1", "Stead: from two plans to running, healthy services."), flush=True)
-    print(f"Everything stays under {HOME}", flush=True)
     try:
-        with lock_demo_directory():
-            run_steps(demo)
+        with lock_directory():
+            run_steps()
     except (ClaimError, OSError) as failure:
-        print(f"\n{demo.colorize('31', 'failed:')} {failure}\n  logs: {LOGS}", file=sys.stderr)
+        print(f"{colorize('31', 'failed:')} {failure}\n  logs: {RUN}", file=sys.stderr)
         return 1
     except KeyboardInterrupt:
-        print("\nstopped; nothing is left running", file=sys.stderr)
+        print("stopped; nothing is left running", file=sys.stderr)
         return 130
-    finally:
-        demo.stop()
-    seconds = time.monotonic() - demo.started_s
-    print(
-        f"\n{demo.colorize('1;32', f'All {demo.claims} claims checked')} in {seconds:.0f} s. Next: "
-        + ("docs/index.md" if demo.is_full_tour else "make demo FULL=1, or docs/index.md")
-    )
+    print("\nAll checks passed, and nothing is left running. Next: docs/tutorials/fleet.md")
     return 0
 
 

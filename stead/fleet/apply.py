@@ -34,7 +34,7 @@ from stead.fleet.certificates import fetch_certificates, run_certificate_steps
 from stead.fleet.checks import build_removed_drafts, check_references
 from stead.fleet.commits import Clone, plan_undo
 from stead.fleet.configuration import build_drafts
-from stead.fleet.confirmation import confirm_fleet, show_addresses
+from stead.fleet.confirmation import confirm_fleet
 from stead.fleet.data_keys import BackupEntry
 from stead.fleet.fleet_file import FleetFile
 from stead.fleet.implied.complete import complete_file
@@ -48,8 +48,10 @@ from stead.fleet.postgresql_versions import choose_plans
 from stead.fleet.ring import Ring, RingState, build_too_old_error
 from stead.fleet.secrets.runner import SecretRunner, read_inputs
 from stead.fleet.steps import Step, StepLog, confirm
+from stead.fleet.summary import describe_services
 from stead.fleet.verdicts import fetch_verdicts, require_valid, stage_configs
 from steadlib.cli.console import hint_rewriters, say, show_json, warn
+from steadlib.cli.invocation import describe_running_time
 from steadlib.errors import (
     EXIT_DIFFERS,
     InputError,
@@ -65,7 +67,7 @@ from supervisor.features.fleet.core.document import FORMAT
 from supervisor.features.fleet.core.outcome import Kind, judge
 from supervisor.features.fleet.core.state import FleetRevision
 from supervisor.features.fleet.core.validation import validate
-from supervisor.features.fleet.messages import AwaitFleet, GetFleet, PublishFleet
+from supervisor.features.fleet.messages import AwaitFleet, GetFleet, GetFleetStatus, PublishFleet
 
 
 class ApplyOptions(Struct, frozen=True, kw_only=True):
@@ -138,10 +140,17 @@ def apply_to_ring(
         delete_old_builds(plan, site)
         if options.wait_s and plan.state.fleet.format >= FORMAT:
             confirm_fleet(ring, fleet, revision, options.wait_s)
-            show_addresses(fleet)
+            show_summary(ring, fleet, plan)
             if site.finish is not None:
                 site.finish()
     return show_result(plan, setup, revision, options)
+
+
+def show_summary(ring: Ring, fleet: FleetFile, plan: FleetPlan) -> None:
+    # A step's subject is a service, or its group.
+    changed = {step.subject.partition(".")[0] for step in plan.steps}
+    for line in describe_services(fleet, ring.send(GetFleetStatus()).groups, changed):
+        say(line)
 
 
 def report_transfers(ring: Ring, plan: FleetPlan, options: ApplyOptions) -> list[str]:
@@ -386,7 +395,7 @@ def show_result(plan: FleetPlan, setup: HostSetup, revision: int, options: Apply
     elif not differs and revision == plan.state.fleet.revision:
         say("nothing to do: the fleet matches the file")
     elif options.wait_s and not options.dry_run:
-        say("done")
+        say(f"done in {describe_running_time()}")
     return EXIT_DIFFERS if options.dry_run and differs else 0
 
 

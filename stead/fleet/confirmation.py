@@ -13,7 +13,7 @@ from stead.fleet.certificates import needs_certificates
 from stead.fleet.fleet_file import FleetFile
 from stead.fleet.ring import Ring
 from stead.hosts.site_settings import DEFAULT_AUTHORITY
-from steadlib.cli.console import say, warn
+from steadlib.cli.console import warn
 from steadlib.errors import ServiceError, UnavailableError
 from supervisor.base.domain_names import can_be_certified
 from supervisor.features.fleet.core.outcome import Finding, Kind, describe
@@ -65,14 +65,3 @@ def _build_error(problems: Sequence[Finding], revision: int) -> ServiceError | U
         next=first.next_step,
         hosts=sorted({finding.host for finding in problems}),
     )
-
-
-def show_addresses(fleet: FleetFile) -> None:
-    scheme = "https" if needs_certificates(fleet) else "http"
-    for name, service in fleet.services.items():
-        site = service.site
-        if not service.spec.should_run or not fleet.list_hosts(service.roles):
-            continue
-        for domain in (domain for domain in site.domains if "*" not in domain):
-            prefix = f"{scheme if can_be_certified(domain) else 'http'}://{domain}"
-            say(f"{name}: {', '.join(prefix + path for path in site.paths or ('/',))}")

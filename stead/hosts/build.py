@@ -128,7 +128,7 @@ class Builder:
                 self._local_image.send_runtime()
                 if self._generated_files:  # The generated plan now has a lock file.
                     self._generated_files = set(read_plan_files(self._source.directory))
-        say(f"building on {self.agent.label}")
+        self._announce_build()
         with self._share_sources():
             release = self.build_package(".", anew=force)
         self._finish_build(release)
@@ -136,10 +136,14 @@ class Builder:
 
     def build_included_plan(self, name: str, *, force: bool = False) -> str:
         """Build an included plan in the version that the builder finds, and return its release."""
-        say(f"building on {self.agent.label}")
+        self._announce_build()
         release = self.build_package(name, anew=force)
         self._finish_build(release)
         return release
+
+    def _announce_build(self) -> None:
+        if self.agent.is_remote or not self._source.is_brief:
+            say(f"building on {self.agent.label}")
 
     def _finish_build(self, release: str) -> None:
         self.agent.call(TidyBuilds(home=self._build_dir, ident=release))
@@ -221,6 +225,7 @@ class Builder:
             received_image=received_image,
             sandbox=self._source.sandbox,
             may_leave_sandbox=self._source.may_leave_sandbox,
+            is_brief=self._source.is_brief,
         )
         return self.agent.call(request, told=show_indented)
 

@@ -21,6 +21,7 @@ class BuildSource(Struct, frozen=True, kw_only=True):
         check_plan: Raises an error if the plan, once it exists, must not be built.
         may_leave_sandbox: Whether a plan that needs the machine's files may be built again without
             the sandbox.
+        is_brief: Whether to omit the progress of a build that goes well.
     """
 
     origin: str
@@ -34,3 +35,4 @@ class BuildSource(Struct, frozen=True, kw_only=True):
     check_plan: Callable[[], None] = lambda: None
     sandbox: bool = True
     may_leave_sandbox: bool = True
+    is_brief: bool = False

@@ -142,6 +142,7 @@ class BuildPackage(Operation[str], tag="build_package"):
     received_image: tuple[str, str] | None = None  # The `cache` and `inputs` of HasImage.
     sandbox: bool = True
     may_leave_sandbox: bool = True
+    is_brief: bool = False
 
 
 class ProbeBuilder(Operation[BuilderFacts], tag="probe_builder"):

@@ -13,6 +13,7 @@ from __future__ import annotations
 import json
 import os
 import sys
+import threading
 import time
 import traceback
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
@@ -48,6 +49,8 @@ DIM = "2"
 DEFAULT_WIDTH: Final = 80
 # The escape sequence that erases the status line of live_line.py, while one is shown.
 erase_sequence = ""
+ERASE_LINE: Final = "\r\x1b[K"
+stderr_lock: Final = threading.RLock()  # It keeps `erase_sequence` in step with the screen.
 last_message_s = time.monotonic()  # The time of the last message.
 _warning_collectors: Final[list[Callable[[str], None]]] = []
 
@@ -160,14 +163,16 @@ def colorize(text: str, code: str, stream: IO[str] | None) -> str:
 
 def write_stderr_line(line: str) -> None:
     """Write a line to standard error, if it is open."""
-    global last_message_s  # noqa: PLW0603  stderr is global as well
+    global erase_sequence, last_message_s  # noqa: PLW0603  stderr is global as well
     last_message_s = time.monotonic()
     if sys.stderr is None:  # print() would fall back to standard output.
         return
     try:
         # Use a single write so that lines from different threads do not interleave.
         text = hint_rewriters.messages(line)
-        print(f"{erase_sequence}{text}\n", end="", file=sys.stderr, flush=True)
+        with stderr_lock:
+            print(f"{erase_sequence}{text}\n", end="", file=sys.stderr, flush=True)
+            erase_sequence = erase_sequence and ERASE_LINE  # Nothing above is to be erased.
     except OSError:
         sys.stderr = None  # Otherwise Python fails at exit when it flushes the unwritten text.
 

@@ -1,12 +1,16 @@
 """Let a command inspect how it was invoked, and invoke other commands."""
 
+import time
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 from typing import Any, Final
 
 import click
 
+from steadlib.cli.duration import describe_duration
+
 NESTED: Final = "nested"
+STARTED_S: Final = time.monotonic()
 _RELAYS: list[tuple[str, Callable[..., Any]]] = []
 
 
@@ -40,3 +44,8 @@ def run_nested(args: list[str]) -> int:
 def is_nested() -> bool:
     """Return whether another command has called the running one."""
     return click.get_current_context().obj is NESTED
+
+
+def describe_running_time() -> str:
+    """Return how long the command has been running, as in "1 min 12 s"."""
+    return describe_duration(max(1, round(time.monotonic() - STARTED_S)))

@@ -18,42 +18,45 @@ from typing import Final
 
 from steadlib.cli import console
 
-ERASE: Final = "\r\x1b[K"
+ERASE: Final = console.ERASE_LINE
+ERASE_ABOVE: Final = "\x1b[A\x1b[K"
 QUIET_PERIOD_S: Final = 10  # After this many seconds without output, users start to suspect a hang.
 REPEAT_PERIOD_S: Final = 20  # A step of ten minutes then adds 30 lines to a log.
 
 
 class LiveLine:
-    """A self-updating status line. `text` builds it from the elapsed seconds."""
+    """A self-updating status of one or more lines. `text` builds it from the elapsed seconds."""
 
     def __init__(self, text: Callable[[int], str], *, after_s: float = 0) -> None:
         self._text = text
         self._after_s = after_s  # The line appears only after this many seconds.
         self._started_s = time.monotonic()
         self._stopped = threading.Event()
-        self._draw_lock = threading.Lock()
 
     def start(self) -> None:
         console.erase_sequence = ERASE
         threading.Thread(target=self._run, name="live line", daemon=True).start()
 
     def stop(self) -> None:
-        with self._draw_lock:
+        with console.stderr_lock:
             self._stopped.set()
+            write(console.erase_sequence or ERASE)
             console.erase_sequence = ""
-            write(ERASE)
 
     def _run(self) -> None:
         while True:
             elapsed_s = time.monotonic() - self._started_s
-            with self._draw_lock:
+            with console.stderr_lock:
                 if self._stopped.is_set():
                     return
                 if elapsed_s >= self._after_s:
-                    text = self._text(int(elapsed_s))
-                    max_length = console.get_terminal_width(sys.stderr) - 1
-                    write(ERASE + text[:max_length])
+                    self._draw(self._text(int(elapsed_s)).split("\n"))
             self._stopped.wait(1 - elapsed_s % 1)  # Wake up at the next whole second.
+
+    def _draw(self, lines: list[str]) -> None:
+        max_length = console.get_terminal_width(sys.stderr) - 1
+        write(console.erase_sequence + "\n".join(line[:max_length] for line in lines))
+        console.erase_sequence = ERASE + ERASE_ABOVE * (len(lines) - 1)
 
 
 class LoggedLine:

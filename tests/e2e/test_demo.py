@@ -15,9 +15,7 @@ from tests.support.fleet.demo_stages import find_processes_in
 from tests.support.paths import PROJECT
 
 NOBODY = 65534
-SHORT_DEMO_LINES_MAX = 150  # About three screens.
-# The full tour builds hello, redis, its conda package and four releases of the guestbook.
-ARTIFACT_COUNT = 7
+LINES_MAX = 80
 pytestmark = [pytest.mark.network, pytest.mark.slow, pytest.mark.timeout(1800)]
 
 
@@ -32,9 +30,9 @@ def build_environment(home: Path) -> dict[str, str]:
 
 
 def test_the_demo_runs_unprivileged_and_reuses_its_builds(request: pytest.FixtureRequest) -> None:
-    """An unprivileged user runs the full tour in a new clone. The short demo runs next.
+    """An unprivileged user runs the demo in a new clone, and then the test's own user does.
 
-    The second run must build no package and send no packet to another machine.
+    The second run must reuse the downloads and send no packet to another machine.
     """
     isolation = request.config.stash[ISOLATION]
     home = Path("/tmp") / f"stead-demo-{os.getpid()}"
@@ -47,14 +45,14 @@ def test_the_demo_runs_unprivileged_and_reuses_its_builds(request: pytest.Fixtur
         if unprivileged:
             for path in (home, *home.rglob("*")):
                 os.chown(path, NOBODY, NOBODY, follow_symlinks=False)
-        run_demo(["make", "demo", "FULL=1"], clone, **unprivileged)
-        artifacts = list_artifacts(clone)
-        assert len(artifacts) == ARTIFACT_COUNT
+        output = run_demo(["make", "demo"], clone, **unprivileged)
+        assert len(output.splitlines()) <= LINES_MAX, output
+        assert "warning: the conda-forge" not in output
+        for path in (home, *home.rglob("*")):
+            os.chown(path, os.getuid(), os.getgid(), follow_symlinks=False)
         with isolation.entered() if isolation is not None else nullcontext():
-            output = run_demo([str(clone / ".venv/bin/python"), "examples/demo/demo.py"], clone)
-        assert list_artifacts(clone) == artifacts
+            run_demo(["make", "demo"], clone)
         assert isolation is None or isolation.sent() == []
-        assert len(output.splitlines()) <= SHORT_DEMO_LINES_MAX
     finally:
         shutil.rmtree(home)
 
@@ -75,14 +73,10 @@ def run_demo(command: list[str], clone: Path, **user: Any) -> str:
     output = result.stdout + result.stderr
     assert result.returncode == 0, output
     assert "\x1b[" not in output, "The output has colors, although it is not a terminal."
-    assert re.search(r"All \d+ claims checked", output)
+    assert output.count("checked: ") == 3
     assert not find_processes_in(clone.parent)
     assert not (clone.parent / ".local").exists(), "The builder's state is outside .demo/."
     return output
-
-
-def list_artifacts(clone: Path) -> list[Path]:
-    return sorted((clone / ".demo/build/stead/root/cache/artifacts").glob("*.hart"))
 
 
 def copy_checkout(clone: Path) -> Path:

@@ -16,7 +16,8 @@ from stead.project.database import upgrade
 from stead.project.up import Request, Result
 from stead.project.up import up as bring_up
 from steadlib.cli import declare
-from steadlib.cli.console import show_json, show_lines
+from steadlib.cli.console import say, show_json, show_lines
+from steadlib.cli.invocation import describe_running_time
 from steadlib.cli.options import json_option
 from steadlib.errors import UsageError
 
@@ -258,7 +259,9 @@ def show_result(result: Result, *, as_json: bool) -> None:
         details += f" (commit {result.commit[:7]}{changes_note})"
     if as_json:
         show_json(result)
-    elif result.addresses:
+        return
+    if result.addresses:
         show_lines([f"{address} serves {release} {details}" for address in result.addresses])
     else:
         show_lines([f"{release} is running {details}"])
+    say(f"done in {describe_running_time()}")

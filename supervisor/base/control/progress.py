@@ -8,6 +8,7 @@ from __future__ import annotations
 
 from collections.abc import Callable, Iterator, Mapping
 from contextlib import contextmanager, suppress
+from enum import StrEnum
 from typing import Self
 
 from msgspec import Struct, ValidationError, convert, field
@@ -47,10 +48,20 @@ class TrafficSummary(Struct, kw_only=True, frozen=True):
         )
 
 
+class GroupState(StrEnum):
+    """What a group of a changing fleet does while it has no rollout in progress."""
+
+    QUEUED = "queued"  # Other groups change first, or the group has no hosts.
+    STARTING = "starting"
+    SETTLING = "settling"  # It runs, and waits for something else, such as a removal.
+    FAILING = "failing"
+    DONE = "done"
+
+
 class RolloutEvent(Struct, tag="rollout", kw_only=True, omit_defaults=True, frozen=True):
     """The state of a rollout in progress, and of the host that it waits for."""
 
-    state: str  # A RolloutState.
+    state: str  # A RolloutState, or in a FleetEvent also a GroupState.
     host: str = ""
     step: str = ""  # The host's RolloutStep. It is empty if the host is unreachable.
     reason: str = ""  # The host's human-readable description of what it is doing.
@@ -62,6 +73,8 @@ class RolloutEvent(Struct, tag="rollout", kw_only=True, omit_defaults=True, froz
     # The number of hosts in the rollout. It is 0 if the supervisor is too old to say.
     total: int = 0
     traffic: TrafficSummary | None = None
+    detail: str = ""  # In a FleetEvent, a sentence that says what the group waits for.
+    is_blocked: bool = False  # Whether that wait probably needs the operator, if it lasts.
 
     @property
     def is_rolling_back(self) -> bool:
@@ -76,6 +89,12 @@ class RolloutEvent(Struct, tag="rollout", kw_only=True, omit_defaults=True, froz
         return self.step == "switching"
 
 
+class FleetEvent(Struct, tag="fleet", frozen=True):
+    """The progress of each group that a change of the fleet has affected so far, by its name."""
+
+    groups: dict[str, RolloutEvent]
+
+
 class WarningEvent(Struct, tag="warning", frozen=True, omit_defaults=True):
     """A marker for messages that clients should show even if they hide ordinary progress."""
 
@@ -83,7 +102,7 @@ class WarningEvent(Struct, tag="warning", frozen=True, omit_defaults=True):
     is_slow_start: bool = False
 
 
-ProgressEvent = RolloutEvent | WarningEvent
+ProgressEvent = RolloutEvent | FleetEvent | WarningEvent
 
 
 class Progress(str):

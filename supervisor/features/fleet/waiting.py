@@ -13,16 +13,17 @@ from math import inf
 from typing import Final
 
 from supervisor.api.host import Host
-from supervisor.api.waiter import QUIET_WAIT_S, wait_for_change
+from supervisor.api.waiter import wait_for_change
 from supervisor.base import clock
 from supervisor.base.control.client import ProgressCallback
-from supervisor.base.control.progress import warning
+from supervisor.base.control.progress import FleetEvent, Progress, warning
 from supervisor.features.fleet import drift
 from supervisor.features.fleet.core import outcome
 from supervisor.features.fleet.core.document import read_document
 from supervisor.features.fleet.core.outcome import Finding, Kind
 from supervisor.features.fleet.fleet_view import FleetView
 from supervisor.features.fleet.messages import APPLY_AGAIN, AwaitFleet
+from supervisor.features.fleet.progress import list_group_events
 from supervisor.model.groups.change_outcome import ChangeOutcome, ChangeState
 
 PAUSE_PER_HOST_S: Final = 0.002  # A waiting command reads the reports of a large ring less often.
@@ -33,24 +34,25 @@ class FleetWatch:
 
     def __init__(self, host: Host, revision: int, say: ProgressCallback) -> None:
         self._host, self._revision, self._say = host, revision, say
-        self._progress, self._quiet_until = "", clock.now() + QUIET_WAIT_S
+        self._reported: tuple[str, FleetEvent] = ("", FleetEvent({}))
         self._revision_id = b""
         self._kind_since: dict[Kind, float] = {}
         self.findings: list[Finding] = []
         self._outcome, self._due_at = ChangeOutcome(ChangeState.PENDING), -inf
 
     def observe(self) -> ChangeOutcome:
-        """Return the outcome so far, and print any new progress, at most every QUIET_WAIT_S."""
+        """Return the outcome so far, and report any new progress."""
         if clock.now() >= self._due_at:
             self._outcome = self._judge()
             self._due_at = clock.now() + PAUSE_PER_HOST_S * len(self._host.ring.members)
-        progress = (
-            outcome.summarize_progress(self.findings) if clock.now() >= self._quiet_until else ""
-        )
-        if progress and progress != self._progress:
-            self._progress, self._quiet_until = progress, clock.now() + QUIET_WAIT_S
-            self._say(progress)
         return self._outcome
+
+    def _report_progress(self, view: FleetView) -> None:
+        text = outcome.summarize_progress(self.findings)
+        event = FleetEvent(list_group_events(view, self.findings, self._reported[1].groups))
+        if text and (text, event) != self._reported:
+            self._reported = (text, event)
+            self._say(Progress(text, event))
 
     def _judge(self) -> ChangeOutcome:
         subject = f"revision {self._revision} of the fleet"
@@ -62,7 +64,9 @@ class FleetWatch:
         if (document.revision, document.content.id) != (self._revision, self._revision_id):
             reason = "was replaced by another change"
             return ChangeOutcome(ChangeState.SUPERSEDED, subject, reason, APPLY_AGAIN)
-        self.findings = drift.list_findings(FleetView(self._host, document))
+        view = FleetView(self._host, document)
+        self.findings = drift.list_findings(view)
+        self._report_progress(view)
         kind, now = self.findings[0].kind if self.findings else Kind.NOTICE, clock.now()
         # The clock starts again whenever the most important kind changes.
         self._kind_since = {kind: self._kind_since.get(kind, now)}

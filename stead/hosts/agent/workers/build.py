@@ -51,7 +51,7 @@ def build_package(request: BuildPackage) -> str:
         may_leave_sandbox=request.may_leave_sandbox,
     )
     with lock_releases(options.root):
-        return str(build(Path(request.plan), options, Reporter()).ident)
+        return str(build(Path(request.plan), options, Reporter(is_brief=request.is_brief)).ident)
 
 
 def check_packages(request: CheckPackages) -> list[PackageUpdate]:

@@ -5,6 +5,8 @@ Legacy plans (`strict=False`) predate the sandbox and get fewer restrictions.
 
 from __future__ import annotations
 
+import fnmatch
+
 from builder.execution.sandbox.bubblewrap import (
     Identity,
     build_bwrap_arguments,
@@ -147,7 +149,11 @@ def test_unroutable_ipv4_and_ipv6_packets_are_counted() -> None:
 def test_blocked_path_is_found_in_step_output() -> None:
     """A file that does not exist on the host either is not blamed on the sandbox."""
     mounts = [Mount("/usr", Access.READ, "/usr"), Mount("/w/root", Access.EMPTY)]
-    exists_on_host = {"/root/.ssh/id_rsa", "/hab/cache/keys", "/w/root/x", "/usr/x"}.__contains__
+    host_files = ["/root/.ssh/id_rsa", "/hab/cache/keys/a.key", "/w/root/x", "/usr/x"]
+
+    def exists_on_host(pattern: str) -> bool:
+        return bool(fnmatch.filter(host_files, pattern))
+
     assert "read /root/.ssh/id_rsa," in str(
         find_refusal(
             ["cat: /root/.ssh/id_rsa: No such file or directory", "make: *** 1"],
