@@ -102,12 +102,16 @@ def _raise_syntax_error(message: str, text: str, subject: str) -> NoReturn:
         line, column = int(match["line"]), int(match["column"])
     else:  # The error is at the end of the document.
         line, column = text.count("\n") + 1, len(text) - text.rfind("\n")
-    character = text.split("\n")[line - 1][column - 1 : column]
+    from hart.toml_hints import suggest_correction  # Most documents are valid.
+
+    source_line = text.split("\n")[line - 1]
     # If the character only looks like valid syntax, as a typographic quote does, say so instead.
-    problem = describe_lookalike(character) or match["cause"]
+    lookalike = describe_lookalike(source_line[column - 1 : column])
+    problem = lookalike or match["cause"]
     raise FormatError(
         subject,
         f"line {line}, column {column}: {problem}",
+        next="" if lookalike else suggest_correction(source_line, problem),
         line=line,
         column=column,
         problem=problem,

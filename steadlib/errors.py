@@ -30,6 +30,8 @@ from __future__ import annotations
 from collections.abc import Iterator, Sequence
 from enum import StrEnum, auto
 
+from steadlib.sentences import join_sentence
+
 EXIT_DIFFERS = 12
 EXIT_BUG = 70
 
@@ -91,12 +93,15 @@ class SteadError(Exception):
         error_code: str = "",
         **data: object,
     ) -> None:
-        super().__init__(f"{thing}: {cause}")
+        super().__init__(thing, cause)
         self.thing = thing
         self.cause = cause
         self.next = next
         self.error_code = str(error_code or self.error_code)
         self.data = data  # Additional values for --json and tests. They must never contain secrets.
+
+    def __str__(self) -> str:
+        return join_sentence(self.thing, self.cause)
 
 
 def with_next(error: Exception) -> str:

@@ -13,7 +13,6 @@ from typing import Final
 from msgspec import Struct
 
 from builder.conda.core.environment import MACHINES, Request
-from builder.conda.download import CHANNEL, download_package, extract_package
 from builder.conda.lock import LOCK_NAME, read_lock
 from builder.execution.environment import HOST_PATH
 from builder.plan.conda_dependency import CondaDependency
@@ -45,6 +44,9 @@ def provide_program(program: PinnedProgram, context: FetchContext) -> Path:
     path = context.cache / "programs" / f"{program.name}-{program.version}-{subdir}" / program.name
     if path.is_file():
         return path
+    # The HTTP client is slow to import, and most builds download nothing.
+    from builder.conda.download import CHANNEL, download_package, extract_package
+
     context.report(f"fetching {program.name} {program.version} from {CHANNEL}")
     make_dirs(path.parent)
     if subdir in program.files:

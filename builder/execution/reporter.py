@@ -149,7 +149,7 @@ class Reporter:
         try:
             yield self.tee(log)
         except SteadError as error:
-            log.line(f"failed: {error.thing}: {error.cause}")
+            log.line(f"failed: {error}")
             self.end(ok=False)
             error.data.setdefault("log", str(log.path))
             raise

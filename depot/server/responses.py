@@ -99,7 +99,7 @@ def error_response(error: SteadError, *, as_problem_document: bool) -> web.Respo
 
 def _format_error(error: SteadError) -> str:
     """Format an error as its subject and cause, followed by the suggested next step, if any."""
-    message = f"{error.thing}: {error.cause}"
+    message = str(error)
     return f"{message}\n{error.next}" if error.next else message
 
 

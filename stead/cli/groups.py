@@ -13,17 +13,51 @@ class Group(NamedTuple):
     synonyms: str = ""
 
 
-# `stead --help` lists these first: those of a project, then those of a fleet.
-COMMON_COMMANDS: Final = (
-    *("up", "status", "logs", "set", "rollback"),
-    *("pkg build", "pkg upload", "sup run", "svc load", "svc status"),
-)
+# What `stead --help` lists. These summaries hold for fleets and for projects, unlike the commands'
+# own. `stead help --all` lists every command.
+OVERVIEW: Final = {
+    "Run a fleet, in the directory of fleet.toml": {
+        "apply": "Build what has changed, and make the hosts match the file",
+        "status": "Show what is wrong, and what runs where",
+        "logs": "Show the logs of all hosts",
+        "releases": "List what has been deployed",
+        "rollback": "Return to the previous deployment",
+        "run": "Run a command in a service's environment",
+        "open": "Open the dashboard in a browser",
+        "database": "Open a shell for a database, dump it, or import a dump",
+        "backup": "Back up the data now, or list and test the backups",
+        "restore": "Restore data from a backup",
+        "host": "Reboot or remove a host",
+        "why": "Explain a host's decisions about a service",
+        "down": "Stop everything, and keep the data",
+    },
+    "Deploy one application without a fleet file, and then use the same commands": {
+        "up": "Build and deploy the application in this directory",
+        "set": "Show or change its variables and secrets",
+    },
+    "Package an application": {
+        "plan init": "Generate a plan, which is a build recipe, from the source code",
+        "plan test": "Build a plan, start it, and run its checks",
+    },
+}
+INTRODUCTION: Final = """\
+Stead runs your services on plain Linux hosts. One file, fleet.toml, says what runs where, and
+`stead apply` makes it so:
+
+\b
+  [hosts]
+  "deploy@web1.example.org" = ["web"]
+  [service.site]
+  plan = "./site"
+  roles = ["web"]
+"""
+EPILOG: Final = """\
+\b
+`--env staging` selects another environment, and `--on HOST` selects a host.
+`stead help COMMAND` explains a command, and `stead help --all` lists them all.
+"""
 GROUPS: Final = {
-    "": Group(
-        "Stead packages applications and runs them on plain Linux hosts.\n\n"
-        "To deploy one application, start with `stead up`. For a fleet, build signed packages "
-        "from plans, serve them from a depot, and run them under supervisors."
-    ),
+    "": Group(INTRODUCTION),
     "host": Group("Manage the hosts of this project", Section.DEPLOY),
     "database": Group(
         "Access the databases of this project or fleet", Section.DEPLOY, synonyms="db pg"

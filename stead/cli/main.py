@@ -47,7 +47,7 @@ def main(argv: list[str] | None = None) -> NoReturn:
     try:
         exit_code = run(sys.argv[1:] if argv is None else argv)
     except SteadError as error:
-        show_error(error)
+        show_error(error, find_excerpt(error))
         exit_code = error.exit_code
     except KeyboardInterrupt:
         exit_code = EXIT_INTERRUPTED
@@ -65,6 +65,14 @@ def main(argv: list[str] | None = None) -> NoReturn:
         if flush_error_code := flush_output():
             exit_code = flush_error_code
     sys.exit(exit_code)
+
+
+def find_excerpt(error: SteadError) -> str:
+    if ".toml" not in error.thing:
+        return ""
+    from stead.cli.file_excerpt import quote_mistake  # Most errors are not about a file.
+
+    return quote_mistake(error)
 
 
 def flush_output() -> int:

@@ -22,7 +22,6 @@ TOP_LEVEL_SYNONYMS: Final = {
         for command, entry in VERBS.items()
     },
     "--version": "version",
-    "--help": "help",
 }
 # A wrong guess at one of these commands could affect other hosts or users.
 RISKY_COMMANDS: Final = frozenset(

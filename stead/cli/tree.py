@@ -9,12 +9,13 @@ from typing import Any, Final
 import click
 
 from stead.cli import index
-from stead.cli.groups import COMMON_COMMANDS, FORMER_NAMES, GROUPS
+from stead.cli.groups import EPILOG, FORMER_NAMES, GROUPS, OVERVIEW
 from stead.cli.index import VERBS
 from stead.cli.suggestions import suggest_command
 from steadlib.cli.declare import Section
 
 HELP_OPTIONS: Final = ["-h", "--help"]
+FULL_HELP: Final = "stead.full_help"  # With this key in the context, the root lists every command.
 ON_HELP: Final = (
     "Run the command on a remote supervisor: a host name, `all`, or https://HOST:9631. "
     "Requires STEAD_SUP_TOKEN, except for diagnostic commands in a project's directory."
@@ -81,18 +82,25 @@ class LazyGroup(click.Group):
             )
         return super().resolve_command(ctx, args)
 
+    def format_options(self, ctx: click.Context, formatter: click.HelpFormatter) -> None:
+        if self._path or ctx.meta.get(FULL_HELP):
+            super().format_options(ctx, formatter)
+            return
+        width = max(len(name) for summaries in OVERVIEW.values() for name in summaries)
+        for heading, summaries in OVERVIEW.items():
+            with formatter.section(heading):
+                formatter.write_dl([(name.ljust(width), text) for name, text in summaries.items()])
+        formatter.write_paragraph()
+        formatter.write_text(EPILOG)
+
     def format_commands(self, ctx: click.Context, formatter: click.HelpFormatter) -> None:
         words = self.list_commands(ctx)
         width = max(map(len, words))
-        common = () if self._path else COMMON_COMMANDS
-        if common:
-            with formatter.section("Common commands"):
-                formatter.write_dl([(path.ljust(width), get_summary(path)) for path in common])
         for section in (*Section, None):
             paths = {
                 word: self._children[word]
                 for word in words
-                if get_section(self._children[word]) == section and word not in common
+                if get_section(self._children[word]) == section
             }
             if paths:
                 with formatter.section(section or "Commands"):

@@ -55,6 +55,7 @@ from steadlib.cli.invocation import describe_running_time
 from steadlib.errors import (
     EXIT_DIFFERS,
     InputError,
+    NotFoundError,
     SteadError,
     UnavailableError,
     joined,
@@ -405,6 +406,10 @@ def plan_new_ring(fleet: FleetFile) -> list[Step]:
     check_references(fleet, state)
     declaration = placement.build_declaration(fleet, state, HostSetup())
     validate(declaration)
+    for plan in fleet.plans.values():
+        if not plan.directory.is_dir():
+            advice = "correct the path in the fleet file"
+            raise NotFoundError(f"plan {plan.text}", "is not a directory", next=advice)
     builds = [Step("build", name, f"plan: {plan.text}") for name, plan in fleet.plans.items()]
     return [*builds, *map(hide_placeholders, placement.plan_services(declaration, state))]
 

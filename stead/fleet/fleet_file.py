@@ -59,7 +59,7 @@ from stead.fleet.sites import (
 from stead.hosts.login import Login
 from stead.hosts.site_settings import parse_authority, parse_trusted_proxies
 from steadlib.cli.file_arguments import read_argument_text
-from steadlib.errors import FormatError, SteadError
+from steadlib.errors import FormatError, NotFoundError, SteadError
 from steadlib.fields import Fields
 from steadlib.limits import HOST_FILE_MAX, KEY_TEXT_MAX, TOML_MAX
 from steadlib.messages import from_plain
@@ -291,7 +291,14 @@ def name_source(file: str) -> str:
 
 def read_document(file: str) -> dict[str, Any]:
     """Read the TOML of a host file or a fleet file. `-` is standard input."""
-    return loads(read_host_file(file), thing=name_source(file), limit=HOST_FILE_MAX)
+    try:
+        data = read_host_file(file)
+    except NotFoundError as error:
+        error.next = (
+            "change to the file's directory; docs/tutorials/fleet.md shows how to write one"
+        )
+        raise
+    return loads(data, thing=name_source(file), limit=HOST_FILE_MAX)
 
 
 def parse_fleet_file(

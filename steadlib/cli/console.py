@@ -366,8 +366,11 @@ def wrap_message(message: str) -> list[str]:
     ]
 
 
-def show_error(error: SteadError) -> None:
-    """Print an error's subject, cause and next step to stderr, as JSON with `--json`."""
+def show_error(error: SteadError, excerpt: str = "") -> None:
+    """Print an error's subject, cause and next step to stderr, as JSON with `--json`.
+
+    `excerpt` is the line of a file that has caused the error.
+    """
     if "--json" in sys.argv:
         document: dict[str, object] = {
             "error": type(error).__name__,
@@ -381,11 +384,13 @@ def show_error(error: SteadError) -> None:
             document["data"] = error.data
         write_stderr_line(format_json(document, stream=sys.stderr))
         return
-    message = escape_controls(f"{error.thing}: {error.cause}")
+    message = escape_controls(str(error))
     first_line, *other_lines = wrap_message(f"error: {message}")
     write_stderr_line(colorize("error:", RED, sys.stderr) + first_line.removeprefix("error:"))
     for line in other_lines:
         write_stderr_line(line)
+    if excerpt:
+        say(excerpt)
     if error.next:  # Do not wrap this line, because users copy it.
         write_stderr_line(f"  next: {escape_controls(error.next)}")
 

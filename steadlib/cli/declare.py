@@ -17,12 +17,12 @@ F = TypeVar("F", bound=Callable[..., Any])
 
 
 class Section(StrEnum):
-    """A heading of `stead --help`."""
+    """A heading of `stead help --all`."""
 
-    DEPLOY = "Deploy an app"
+    FLEET = "Operate a fleet"
+    DEPLOY = "Operate a fleet, or one application"
     BUILD = "Build and publish"
     RUN = "Run services"
-    FLEET = "Operate a fleet"
 
 
 class Traits(TypedDict, total=False):

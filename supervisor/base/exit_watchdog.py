@@ -19,7 +19,7 @@ from typing import Final
 from steadlib.errors import SteadError
 from steadlib.files import write_atomic
 from steadlib.limits import SUPERVISOR_EXIT_TIMEOUT_S
-from supervisor.base.text import one_line
+from supervisor.base.text import shorten_line
 
 # The name of a file next to the holder's socket. It is removed once the next supervisor has
 # started.
@@ -47,7 +47,7 @@ def record_exit_reason(directory: Path) -> Iterator[None]:
             with suppress(SteadError, OSError):
                 write_atomic(
                     directory / REASON_FILE,
-                    f"{one_line(reason, REASON_MAX)}\n".encode(),
+                    f"{shorten_line(reason, REASON_MAX)}\n".encode(),
                     mode=0o600,
                     durable=False,
                 )

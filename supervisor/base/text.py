@@ -33,9 +33,9 @@ def one_line(text: object, max_bytes: int) -> str:
     return line.encode(errors="replace")[:max_bytes].decode(errors="ignore").strip()
 
 
-def shorten_line(text: str, max_bytes: int) -> str:
+def shorten_line(text: object, max_bytes: int) -> str:
     """Return `one_line`, but omit the middle of a long text. Errors often end with their cause."""
-    data = text.encode(errors="replace")
+    data = text.encode(errors="replace") if isinstance(text, str) else b""
     if len(data) > max_bytes:
         half = (max_bytes - len(OMISSION)) // 2
         text = OMISSION.join(part.decode(errors="ignore") for part in (data[:half], data[-half:]))

@@ -142,4 +142,4 @@ class GroupLog:
 
 def _omit_numbers(text: str) -> str:
     """Remove counts and times, but not the digits in a name such as web2."""
-    return re.sub(r"(?<![\w.-])\d[\d.]*", "", text)
+    return re.sub(r" ?(?<![\w.-])\d[\d.]*( (s|min|h|d)\b)?", "", text)

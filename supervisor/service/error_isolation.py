@@ -21,7 +21,7 @@ from typing import TYPE_CHECKING, Any, Final, Protocol
 from steadlib.errors import ErrorCode, UnavailableError
 from supervisor.base import clock
 from supervisor.base.journal.writer import Journal
-from supervisor.base.text import one_line
+from supervisor.base.text import shorten_line
 from supervisor.model.lifecycle.restart_backoff import get_restart_delay
 
 if TYPE_CHECKING:
@@ -53,10 +53,10 @@ def report(
     """
     if isinstance(error, UnavailableError) and error.error_code == ErrorCode.HOLDER_UNAVAILABLE:
         # This is not a bug. The holder was killed, and the next supervisor will continue.
-        message = f"{operation}: {error.thing}: {error.cause}"
+        message = f"{operation}: {error}"
         host.journal.write(kind, subject, message, level="warning")
         return message
-    summary = one_line(redact(f"{type(error).__name__}: {error}"), MESSAGE_MAX)
+    summary = shorten_line(redact(f"{type(error).__name__}: {error}"), MESSAGE_MAX)
     message = (
         f"internal error in {operation}: {summary}; please report it with the traceback in "
         f"{host.journal.path}"

@@ -22,7 +22,7 @@ from steadlib.files import write_atomic
 from steadlib.limits import FACT_REASON_MAX, KIB, LOG_QUOTE_CHARS, LOG_QUOTE_LINES, LOG_TAIL_BYTES
 from supervisor.base import clock
 from supervisor.base.crash_output import strip_stack_trace
-from supervisor.base.text import one_line, shorten_line
+from supervisor.base.text import shorten_line
 from supervisor.holder.log_writer import format_timestamp
 from supervisor.model.groups.census import ServiceFailure
 from supervisor.model.lifecycle.events import ServiceState
@@ -212,7 +212,7 @@ class FailureReporter:
         return "; last output: ".join([reason, *self._service.start_log.last_lines()[-1:]])
 
     def _to_message(self, reason: str) -> str:
-        return one_line(self._service.secrets.redact(reason), FACT_REASON_MAX)
+        return shorten_line(self._service.secrets.redact(reason), FACT_REASON_MAX)
 
     def _build_report(self, since: float, reason: str, *, out_of_memory: bool) -> ServiceFailure:
         record = self._service.records.current

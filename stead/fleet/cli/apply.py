@@ -22,7 +22,10 @@ from supervisor.cli.options import seconds_option
 
 
 @declare.command(
-    "apply", "Configure a fleet or this host from a file", section=declare.Section.RUN, scope="host"
+    "apply",
+    "Configure a fleet or this host from a file",
+    section=declare.Section.FLEET,
+    scope="host",
 )
 @click.argument("file", metavar="[FILE|-]", required=False)
 @selector_option

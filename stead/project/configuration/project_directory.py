@@ -54,12 +54,15 @@ def find_project(
     values = values or {}
     path = find_project_path(cwd)
     if path is None and "hosts" not in values:
-        next_step = "in the application's directory, run: stead up --host USER@HOST --domain DOMAIN"
+        next_step = (
+            "for a fleet, change to the directory of fleet.toml; for one application, run this in "
+            "its directory: stead up --host USER@HOST --domain DOMAIN"
+        )
         if local_command:
             next_step += f"; for services on this machine: {local_command}"
         raise NotFoundError(
             PROJECT_FILE,
-            "not found in the current directory or any parent directory",
+            "was not found in the current directory or any parent directory",
             next=next_step,
         )
     if path is None:

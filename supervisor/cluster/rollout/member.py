@@ -20,7 +20,7 @@ from steadlib.limits import (
 )
 from supervisor.base import clock
 from supervisor.base.condition import IDLE_POLL_S
-from supervisor.base.text import one_line
+from supervisor.base.text import shorten_line
 from supervisor.cluster.rollout import member_store
 from supervisor.cluster.rollout.core.alarms import find_alarm_blocker
 from supervisor.cluster.rollout.core.decision import MemberInputs, RolloutAction, RolloutDecision
@@ -314,7 +314,7 @@ class LocalMember:
     def record_failure(self, reason: str) -> bool:
         """Record a service failure, and return whether it is the first one."""
         is_first = not self.failure_reason
-        self.failure_reason = self.failure_reason or one_line(reason, FAILURE_REASON_MAX)
+        self.failure_reason = self.failure_reason or shorten_line(reason, FAILURE_REASON_MAX)
         return is_first
 
     def forget_observations(self) -> None:

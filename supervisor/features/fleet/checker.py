@@ -25,7 +25,7 @@ from supervisor.api.host import Host
 from supervisor.base import clock
 from supervisor.base.condition import ChangeWatch
 from supervisor.base.part import HostPart
-from supervisor.base.text import one_line
+from supervisor.base.text import shorten_line
 from supervisor.features.fleet.core.document import pack, read_document, unpack
 from supervisor.features.fleet.core.outcome import Finding, Kind
 from supervisor.features.fleet.core.reports import UNPACKED_MAX
@@ -107,7 +107,7 @@ class Checker(HostPart):
         )
         checks = HostChecks(host, view.declaration, view.declaration.list_services(roles))
         return tuple(
-            replace(finding, text=one_line(finding.text, REASON_MAX))
+            replace(finding, text=shorten_line(finding.text, REASON_MAX))
             for finding in sorted(await checks.run())[:FINDINGS_MAX]
         )
 

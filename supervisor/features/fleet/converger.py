@@ -33,7 +33,7 @@ from supervisor.api.host import Host
 from supervisor.base import clock
 from supervisor.base.condition import ChangeWatch
 from supervisor.base.part import HostPart
-from supervisor.base.text import one_line
+from supervisor.base.text import shorten_line
 from supervisor.features.fleet import permits
 from supervisor.features.fleet.core import reports
 from supervisor.features.fleet.core.declaration import Declaration
@@ -210,7 +210,7 @@ class Converger(HostPart):
             if document.content.id:
                 return await self._follow(document)
         except SteadError as error:
-            problem = one_line(with_next(error), REASON_MAX)
+            problem = shorten_line(with_next(error), REASON_MAX)
             report = replace(report, revision=self.memory.current.revision, problem=problem)
         for driver in self._drivers.values():
             driver.end_tasks()

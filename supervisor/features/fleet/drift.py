@@ -142,9 +142,9 @@ def _examine_group(view: FleetView, group: str) -> Iterator[Finding]:
             text = _describe_failed_step(change, progress)
         # Only hosts with Stead 0.4.0 publish rejections, when they undo a spec.
         elif reason := view.states.rejections.get(group.partition(".")[0]):
-            text = f"rolled back: {reason}"
+            text = f"was rolled back: {reason}"
         else:
-            text = f"rolled back from the file's version {version}"
+            text = f"was rolled back from the file's version {version}"
         yield Finding(Kind.UNDONE, text, group, RETRY_HINT, is_about_config)
 
 
@@ -153,11 +153,11 @@ def _describe_failed_step(change: ChangeProgress, progress: StepProgress) -> str
     # A step that may not return is never cancelled, so its reason is its own.
     has_own_reason = not progress.step.may_return and bool(progress.reason)
     if has_own_reason or cause.startswith(f"{progress.step.group} "):
-        return f"rolled back: {progress.reason}"
+        return f"was rolled back: {progress.reason}"
     culprit = cause.partition(" ")[0]
     # A step `is_ahead` if an unfinished earlier change had already changed the group.
     has_begun = progress.state is not StepState.WAITING or progress.step.is_ahead
-    outcome_text = "rolled back" if has_begun else "not changed"
+    outcome_text = "was rolled back" if has_begun else "was not changed"
     return f"{outcome_text}, because {culprit} has failed"
 
 
@@ -259,7 +259,8 @@ def _examine_rollout(view: FleetView, rollout: Rollout) -> Finding:
         kind = Kind.BLOCKED
     else:
         kind = Kind.PENDING
-    return Finding(kind, f"{situation.state}: {situation.reason}", group, _hint(group))
+    text = f"is {situation.state}: {situation.reason}"
+    return Finding(kind, text, group, _hint(group))
 
 
 def _hint(group: str) -> str:

@@ -104,7 +104,7 @@ def _describe_first(findings: Sequence[Finding], group: ServiceGroup) -> str:
     if not findings[0].service:
         return findings[0].text
     shortened = [
-        replace(finding, text=finding.text.removeprefix(f"{group.service}: "))
+        replace(finding, text=finding.text.removeprefix(group.service).lstrip(": "))
         for finding in findings
     ]
     return describe(shortened)[0]

@@ -20,7 +20,7 @@ from typing import Any, Final
 from steadlib.errors import InputError
 from steadlib.limits import FACT_REASON_MAX
 from steadlib.wire import decode_map, encode
-from supervisor.base.text import one_line
+from supervisor.base.text import shorten_line
 from supervisor.gossip.messages import MemberId
 from supervisor.gossip.records.records import Records
 from supervisor.model.groups.fact_view import read_host_fact
@@ -31,7 +31,7 @@ FACT_NAME: Final = "at-risk"
 def encode_risk_fact(reason: str, *, is_leaving: bool = False) -> bytes:
     """Encode the body of the at-risk fact."""
     flags = {"leaving": True} if is_leaving else {}
-    return encode({"because": one_line(reason, FACT_REASON_MAX), **flags})
+    return encode({"because": shorten_line(reason, FACT_REASON_MAX), **flags})
 
 
 def _read_fact(records: Records, member: MemberId) -> Mapping[Any, object] | None:
@@ -48,7 +48,7 @@ def read_risk_reason(records: Records, member: MemberId) -> str:
     """Return the reason why a host is at risk, or "" if it is not at risk."""
     if (fact := _read_fact(records, member)) is None:
         return ""
-    return one_line(fact.get("because"), FACT_REASON_MAX) or "no reason given"
+    return shorten_line(fact.get("because"), FACT_REASON_MAX) or "no reason given"
 
 
 def is_leaving(records: Records, member: MemberId) -> bool:

@@ -51,7 +51,7 @@ from steadlib.limits import (
 )
 from steadlib.text import decode_text
 from steadlib.wire import decode_map, encode
-from supervisor.base.text import coerce_timestamp, one_line
+from supervisor.base.text import coerce_timestamp, one_line, shorten_line
 from supervisor.gossip.messages import Record
 from supervisor.model.groups.census_cache import RecordReader
 from supervisor.model.spec.spec import ServiceGroup
@@ -150,11 +150,11 @@ class ConfigDocument(Struct, frozen=True):
             "text": self.text,
             "by": one_line(self.author, GROUP_AUTHOR_MAX),
             "at": self.applied_at,
-            "why": one_line(self.reason, GROUP_REASON_MAX),
+            "why": shorten_line(self.reason, GROUP_REASON_MAX),
         }
         if self.failure:
             fields |= {
-                "failure": one_line(self.failure, GROUP_REASON_MAX),
+                "failure": shorten_line(self.failure, GROUP_REASON_MAX),
                 "failed_hook": self.failed_hook,
             }
         if self.restore_id:
@@ -217,10 +217,10 @@ def parse_body(version: int, raw: bytes) -> ConfigDocument:
         text,
         author=one_line(body.get("by"), GROUP_AUTHOR_MAX),
         applied_at=coerce_timestamp(body.get("at")),
-        reason=one_line(body.get("why"), GROUP_REASON_MAX),
+        reason=shorten_line(body.get("why"), GROUP_REASON_MAX),
         uses_rollout=body.get("rolled") is True,
         reverted_version=undoes if type(undoes) is int and 0 < undoes < version else 0,
-        failure=one_line(body.get("failure"), GROUP_REASON_MAX),
+        failure=shorten_line(body.get("failure"), GROUP_REASON_MAX),
         failed_hook=one_line(body.get("failed_hook"), GROUP_AUTHOR_MAX),
         restore_id=one_line(body.get("restore"), GROUP_AUTHOR_MAX),
         copied_version=copies if type(copies) is int and 0 < copies < version else 0,

@@ -40,7 +40,7 @@ from steadlib.limits import (
     ROLLOUT_LEGACY_MEMBERS_MAX,
 )
 from steadlib.wire import decode, encode
-from supervisor.base.text import one_line, to_serializable
+from supervisor.base.text import shorten_line, to_serializable
 from supervisor.gossip.messages import MemberHealth, MemberId, Record
 from supervisor.gossip.record_types import classify_key, fact_prefix
 from supervisor.model.groups import file_reports, secret_reports
@@ -190,7 +190,7 @@ def encode_service_fact(member: GroupMember) -> bytes:
             "in_force": report.active_revision,
             **({"hash": report.active_hash} if report.active_hash else {}),
             "outcome": str(report.outcome),
-            "because": one_line(report.failure_reason, FACT_REASON_MAX),
+            "because": shorten_line(report.failure_reason, FACT_REASON_MAX),
         },
     }
     return encode({INACTIVE_KEY: fact} if member.is_inactive else fact)
@@ -202,7 +202,7 @@ def _encode_optional_settings(member: GroupMember) -> dict[str, object]:
     if member.membership_epoch:
         values["life"] = member.membership_epoch
     if member.update_blocked_reason:
-        values["channel"] = one_line(member.update_blocked_reason, FACT_REASON_MAX)
+        values["channel"] = shorten_line(member.update_blocked_reason, FACT_REASON_MAX)
     if member.channel_head:
         values["head"] = member.channel_head
     if member.followed_channel:
@@ -272,11 +272,11 @@ def _encode_firewall(member: GroupMember) -> dict[str, object]:
 
 def encode_failure(failure: ServiceFailure) -> dict[str, object]:
     values: dict[str, object] = {
-        "because": one_line(failure.reason, FACT_REASON_MAX),
+        "because": shorten_line(failure.reason, FACT_REASON_MAX),
         "since": failure.since,
     }
     if failure.last_change:
-        values["changed"] = one_line(failure.last_change, FACT_REASON_MAX)
+        values["changed"] = shorten_line(failure.last_change, FACT_REASON_MAX)
         values["changed_at"] = failure.changed_at
     values["oom"] = failure.out_of_memory
     return values

@@ -13,7 +13,7 @@ from collections.abc import Collection, Iterable, Mapping
 from typing import Final
 
 from steadlib.limits import FACT_NAME_MAX, FACT_REASON_MAX
-from supervisor.base.text import one_line
+from supervisor.base.text import shorten_line
 from supervisor.model.groups.acknowledgements import (
     MemberOutcome,
     MemberReport,
@@ -27,7 +27,7 @@ MAX_REPORTED_FILES: Final = 8  # The number of most recently changed files that 
 
 def to_wire(reports: Mapping[str, FileReport]) -> dict[str, list[int | str]]:
     return {
-        name: [report.revision, one_line(report.hook_error, FACT_REASON_MAX)]
+        name: [report.revision, shorten_line(report.hook_error, FACT_REASON_MAX)]
         for name, report in [*reports.items()][-MAX_REPORTED_FILES:]
     }
 
@@ -45,7 +45,7 @@ def from_wire(value: object) -> dict[str, FileReport] | None:
             case [int(revision), str(hook_error)] if (
                 isinstance(name, str) and len(name) <= FACT_NAME_MAX
             ):
-                reports[name] = FileReport(revision, one_line(hook_error, FACT_REASON_MAX))
+                reports[name] = FileReport(revision, shorten_line(hook_error, FACT_REASON_MAX))
             case _:
                 pass
     return reports

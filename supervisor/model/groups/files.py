@@ -27,7 +27,7 @@ from msgspec import Struct
 from steadlib.errors import FormatError, InputError, LimitError
 from steadlib.limits import FACT_REASON_MAX, GROUP_AUTHOR_MAX, GROUP_FILE_MAX, RING_FILE_MAX
 from steadlib.wire import decode_map, encode
-from supervisor.base.text import coerce_timestamp, one_line
+from supervisor.base.text import coerce_timestamp, one_line, shorten_line
 from supervisor.gossip.messages import Record
 from supervisor.model.groups.census_cache import RecordReader
 from supervisor.model.spec.spec import ServiceGroup
@@ -82,7 +82,7 @@ class RingFile(Struct, frozen=True, kw_only=True):
         fields = {"data": self.data, "by": one_line(self.by, GROUP_AUTHOR_MAX), "at": self.at}
         if self.reverted_revision:
             fields["undoes"] = self.reverted_revision
-            fields["failure"] = one_line(self.failure, FACT_REASON_MAX)
+            fields["failure"] = shorten_line(self.failure, FACT_REASON_MAX)
         return encode(fields)
 
 
@@ -110,7 +110,7 @@ def read(record: Record) -> RingFile:
         data=data,
         by=one_line(body.get("by"), GROUP_AUTHOR_MAX),
         at=coerce_timestamp(body.get("at")),
-        failure=one_line(body.get("failure"), FACT_REASON_MAX),
+        failure=shorten_line(body.get("failure"), FACT_REASON_MAX),
         reverted_revision=undoes
         if type(undoes) is int and 0 < undoes < record.version.major
         else 0,
@@ -158,5 +158,5 @@ class RingFiles:
             try:
                 files.append(read(record))
             except InputError as error:
-                errors.append(f"{error.thing}: {error.cause}")
+                errors.append(str(error))
         return files, errors

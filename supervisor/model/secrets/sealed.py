@@ -49,7 +49,7 @@ from steadlib.errors import (
 )
 from steadlib.limits import FACT_REASON_MAX, GROUP_AUTHOR_MAX, RING_FILE_MAX
 from steadlib.wire import decode, decode_map, encode
-from supervisor.base.text import coerce_timestamp, one_line
+from supervisor.base.text import coerce_timestamp, one_line, shorten_line
 from supervisor.gossip.keys.identity import MemberKey, member_id, seal_for
 from supervisor.gossip.messages import MemberId, Record
 from supervisor.gossip.records.records import Records
@@ -84,7 +84,7 @@ class SealedSecret(Struct, frozen=True):
             "undoes": self.undoes,
             "exposed": self.is_exposed,
             "admitted": self.admitted,
-            "failure": one_line(self.failure, FACT_REASON_MAX),
+            "failure": shorten_line(self.failure, FACT_REASON_MAX),
         }
         return {
             "box": self.box,

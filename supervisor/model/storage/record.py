@@ -35,7 +35,7 @@ from steadlib.errors import FormatError, InputError
 from steadlib.files import make_dirs, translate_os_errors, write_atomic
 from steadlib.limits import FACT_REASON_MAX
 from steadlib.messages import from_plain, to_plain
-from supervisor.base.text import one_line
+from supervisor.base.text import shorten_line
 from supervisor.model.groups.config import ConfigId, parse_hash
 from supervisor.model.lifecycle.last_good import NO_GOOD_STATES, GoodState, GoodStates
 from supervisor.model.lifecycle.release_choice import ChannelHead, ReleaseChoice
@@ -245,7 +245,7 @@ class ServiceRecord:
             "base": choice.fallback_release if choice else None,
             "quarantined": choice.quarantined if choice else None,
             "quarantine_reason": (
-                one_line(choice.quarantine_reason, FACT_REASON_MAX)
+                shorten_line(choice.quarantine_reason, FACT_REASON_MAX)
                 if choice and choice.quarantined
                 else None
             ),

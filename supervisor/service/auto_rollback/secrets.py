@@ -27,7 +27,7 @@ from msgspec.structs import replace
 from steadlib.errors import ConflictError, InputError, SteadError
 from steadlib.limits import FACT_REASON_MAX
 from supervisor.base import clock
-from supervisor.base.text import one_line
+from supervisor.base.text import shorten_line
 from supervisor.model.groups import secret_reports
 from supervisor.model.groups.census import SecretReport, UpdateOutcome
 from supervisor.model.groups.turns import HELD_STEPS
@@ -171,7 +171,7 @@ class SecretTrial:
 
     def _reject(self, stamps: Mapping[str, float], reason: str) -> None:
         service = self._service
-        reason = one_line(service.secrets.redact(reason), FACT_REASON_MAX)
+        reason = shorten_line(service.secrets.redact(reason), FACT_REASON_MAX)
         previous_failures, self._failures = self._failures, {}
         for location, stamp in stamps.items():
             good_stamp = service.records.current.good_secrets.get(location, NO_GOOD_VALUE)

@@ -28,7 +28,7 @@ from msgspec.structs import replace
 
 from steadlib.errors import ConfigError, FormatError, SteadError, with_next
 from steadlib.limits import BALANCER_TIMEOUT_S
-from supervisor.base.text import one_line
+from supervisor.base.text import shorten_line
 from supervisor.model.lifecycle.events import Event, ServiceState
 from supervisor.model.lifecycle.registration import LoadBalancerResult
 from supervisor.model.lifecycle.restart_backoff import get_restart_delay
@@ -365,7 +365,7 @@ class Registration(ServicePart):
         """Store a load balancer's result, and write it to the journal if it has changed."""
         service, previous = self._service, self._results.get(name)
         result = replace(
-            result, reason=one_line(service.secrets.redact(result.reason), MESSAGE_MAX)
+            result, reason=shorten_line(service.secrets.redact(result.reason), MESSAGE_MAX)
         )
         self._results[name] = result
         if previous is None or (previous.ok, previous.reason) != (result.ok, result.reason):

@@ -17,7 +17,7 @@ from msgspec.structs import replace
 
 from hart.runtime import service_dir
 from steadlib.errors import InputError, NotFoundError, SteadError, StorageError, TemplateError
-from supervisor.base.text import one_line, quote_log_lines
+from supervisor.base.text import quote_log_lines, shorten_line
 from supervisor.model.groups.census import Census, ConfigReport, GroupMember
 from supervisor.model.groups.config import NO_REVISION, ConfigDocument, ConfigId, find_document
 from supervisor.model.lifecycle import order
@@ -298,7 +298,7 @@ class ServiceConfiguration:
 
     def fall_back(self, failed: ConfigId, good: ConfigDocument, reason: str) -> None:
         """Use a good document on this host alone, for as long as the failed one is the newest."""
-        fallback = LocalFallback(failed, good.id, one_line(reason, FALLBACK_REASON_MAX))
+        fallback = LocalFallback(failed, good.id, shorten_line(reason, FALLBACK_REASON_MAX))
         self._service.records.save(fallback=fallback)
 
     def _list_candidates(self, min_version: int) -> Sequence[ConfigDocument | None]:

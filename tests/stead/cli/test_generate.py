@@ -45,7 +45,7 @@ def test_the_help_lists_every_top_level_command_under_a_heading():
     ] == []
     headings = [
         line
-        for line in forked.stead("--help").stdout.splitlines()
+        for line in forked.stead("help", "--all").stdout.splitlines()
         if line.endswith(":") and line[0] != " "
     ]
-    assert headings == ["Options:", "Common commands:", *(f"{section}:" for section in Section)]
+    assert headings == ["Options:", *(f"{section}:" for section in Section)]

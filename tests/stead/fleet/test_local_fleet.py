@@ -2,6 +2,7 @@
 
 import json
 import os
+import shlex
 import shutil
 import signal
 import subprocess
@@ -64,6 +65,7 @@ class LocalFleet:
     def __init__(self, base):
         self.base, self.home, self.directory = base, base / "home", base / "shop"
         self.home.mkdir()
+        self.environ = {"PATH": os.environ["PATH"], "HOME": str(self.home)}
         (self.directory / "api").mkdir(parents=True)
         (self.directory / "fleet.toml").write_text(FLEET)
         self.git("init")
@@ -84,7 +86,7 @@ class LocalFleet:
         result = subprocess.run(
             [*STEAD, "--env", "local", *arguments],
             cwd=self.directory,
-            env={"PATH": os.environ["PATH"], "HOME": str(self.home)},
+            env=self.environ,
             stdin=subprocess.DEVNULL,
             capture_output=True,
             text=True,
@@ -228,3 +230,12 @@ def test_a_build_leaves_the_sandbox_only_on_request(fleet):
     assert outside.read_text() == ""
     assert "build" in fleet.apply("--no-sandbox")
     assert outside.read_text() == "x\n"
+
+
+def test_the_advice_of_a_fleet_that_is_not_running_starts_it(fleet):
+    fleet.commit_word("first")
+    advice = json.loads(fleet.run("status", "--json", code=None).stderr)["next"]
+    program, *arguments = shlex.split(advice)
+    assert program == "stead"
+    assert subprocess.call([*STEAD, *arguments], cwd=fleet.directory, env=fleet.environ) == 0
+    fleet.run("status")

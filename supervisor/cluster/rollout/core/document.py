@@ -47,7 +47,7 @@ from steadlib.limits import (
 )
 from steadlib.messages import to_plain
 from steadlib.wire import decode_map, encode
-from supervisor.base.text import coerce_timestamp, one_line
+from supervisor.base.text import coerce_timestamp, one_line, shorten_line
 from supervisor.cluster.rollout.core.fleet_mark import RESULTS, FleetMark, parse_mark
 from supervisor.cluster.rollout.core.steps import (
     NO_REVISION_ID,
@@ -219,7 +219,7 @@ class Rollout:
         success, failure = RESULTS[mark.state]
         if self.result is Result.DONE:
             return structs.replace(mark, state=success)
-        reason = one_line(self._describe_failure(), ROLLOUT_REASON_MAX)
+        reason = shorten_line(self._describe_failure(), ROLLOUT_REASON_MAX)
         return structs.replace(mark, state=failure, reason=reason)
 
     def _describe_failure(self) -> str:
@@ -298,7 +298,11 @@ class Rollout:
     def body(self) -> bytes:
         """Encode this revision as the body of a ring record."""
         quarantine_rows = [
-            [str(entry.release), one_line(entry.reason, ROLLOUT_REASON_MAX), entry.quarantined_at]
+            [
+                str(entry.release),
+                shorten_line(entry.reason, ROLLOUT_REASON_MAX),
+                entry.quarantined_at,
+            ]
             for entry in self.quarantine
         ]
         encoded: dict[str, Any] = {
@@ -330,7 +334,7 @@ class Rollout:
         if self.channel_head is not None:
             encoded["head"] = str(self.channel_head)
         if self.alarm_reason:
-            encoded["alarm"] = one_line(self.alarm_reason, ROLLOUT_REASON_MAX)
+            encoded["alarm"] = shorten_line(self.alarm_reason, ROLLOUT_REASON_MAX)
         if self.replaced_steps_summary:
             encoded["overtook"] = one_line(self.replaced_steps_summary, ROLLOUT_REASON_MAX)
         if self.replaced_ids:
@@ -549,10 +553,10 @@ def _encode_outcomes(outcomes: tuple[RolloutOutcome, ...]) -> list[list[Any]]:
         if not (is_failed or is_skipped or (has_given_up and is_first_reason)):
             reason = ""
         elif full_reasons_left:
-            reason = one_line(outcome.reason, ROLLOUT_REASON_MAX)
+            reason = shorten_line(outcome.reason, ROLLOUT_REASON_MAX)
             full_reasons_left -= 1
         else:
-            reason = one_line(outcome.reason, SHORT_REASON_MAX)
+            reason = shorten_line(outcome.reason, SHORT_REASON_MAX)
         rows.append([outcome.id, one_line(outcome.name, HOST_NAME_MAX), outcome.step, reason])
     return rows
 
@@ -590,7 +594,7 @@ def _parse_outcomes(value: object, subject: str) -> tuple[RolloutOutcome, ...]:
                 member_id,
                 one_line(name, HOST_NAME_MAX),
                 one_line(step, ROLLOUT_ID_MAX),
-                one_line(reason, ROLLOUT_REASON_MAX),
+                shorten_line(reason, ROLLOUT_REASON_MAX),
             )
         )
     return tuple(outcomes)
@@ -616,7 +620,7 @@ def _parse_quarantine(
     return tuple(
         QuarantinedRelease(
             Ident.parse_full(release),
-            one_line(reason, ROLLOUT_REASON_MAX),
+            shorten_line(reason, ROLLOUT_REASON_MAX),
             coerce_timestamp(at),
             by_restore=index in by_restore,
             by_command=isinstance(by_command, list) and index in by_command,

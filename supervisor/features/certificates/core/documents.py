@@ -39,7 +39,7 @@ from steadlib.limits import (
 from steadlib.messages import from_plain, to_plain
 from steadlib.wire import decode_map, encode
 from supervisor.base.domain_names import to_ascii
-from supervisor.base.text import coerce_timestamp, one_line
+from supervisor.base.text import coerce_timestamp, one_line, shorten_line
 from supervisor.features.certificates.core.schedule import (
     CertificateRequest,
     ProblemKind,
@@ -191,7 +191,7 @@ def encode_request(request: CertificateRequest) -> bytes:
     if request.problem is not None:
         problem_fields = {
             "trouble": str(request.problem.kind),
-            "because": one_line(request.problem.reason, FACT_REASON_MAX),
+            "because": shorten_line(request.problem.reason, FACT_REASON_MAX),
             "next": one_line(request.problem.next_step, FACT_REASON_MAX),
         }
     return encode(

@@ -6,7 +6,7 @@ from collections.abc import Iterable, Iterator
 
 from steadlib.compat import legacy_text
 from steadlib.limits import FACT_REASON_MAX
-from supervisor.base.text import one_line
+from supervisor.base.text import shorten_line
 from supervisor.cluster.rollout.core.document import Mode, Rollout
 from supervisor.cluster.rollout.core.progress import View
 from supervisor.cluster.rollout.core.status import assess_rollout
@@ -92,4 +92,4 @@ def build_fleet_entries(history: Iterable[FleetRevision]) -> Iterator[Entry]:
 
 
 def with_reason(text: str, reason: str) -> str:
-    return f"{text}: {one_line(reason, 2 * FACT_REASON_MAX)}" if reason else text
+    return f"{text}: {shorten_line(reason, 2 * FACT_REASON_MAX)}" if reason else text

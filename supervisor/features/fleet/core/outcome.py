@@ -15,6 +15,7 @@ from msgspec import Struct
 
 from steadlib.errors import ErrorCode
 from steadlib.listing import summarize_names
+from steadlib.sentences import join_sentence
 from steadlib.spelling import find_nearest
 from supervisor.features.fleet.core.declaration import Declaration
 from supervisor.features.fleet.core.state import Convergence, FleetHost, FleetService
@@ -52,6 +53,15 @@ STATES: Final = {
     Kind.QUEUED: (ChangeState.PENDING, ChangeState.PENDING),
     Kind.UNDONE: (ChangeState.ROLLED_BACK, ChangeState.ROLLED_BACK),
     Kind.NOTICE: (ChangeState.APPLIED, ChangeState.APPLIED),
+}
+
+
+# How an error's sentence about the revision begins. A wait that expires has its own beginning.
+VERDICTS: Final = {
+    ChangeState.FAILING: "is failing: ",
+    ChangeState.FAILED: "has failed: ",
+    ChangeState.ROLLED_BACK: "has failed: ",
+    ChangeState.UNCONFIRMED: "is incomplete: ",
 }
 
 
@@ -122,7 +132,8 @@ def examine_host(declaration: Declaration, host: FleetHost) -> Iterator[Finding]
             if service.state is not Convergence.CONVERGED:
                 kind = _classify(service, is_assigned=name in assigned)
                 hint = service.next_step or f"stead --on {host.target} why {name}"
-                yield Finding(kind, f"{name}: {service.reason}", host.label, hint, service=name)
+                text = join_sentence(name, service.reason)
+                yield Finding(kind, text, host.label, hint, service=name)
 
 
 def _classify(service: FleetService, *, is_assigned: bool) -> Kind:
@@ -138,7 +149,13 @@ def describe(findings: Sequence[Finding]) -> list[str]:
     hosts: dict[str, list[str]] = {}
     for finding in findings:
         hosts.setdefault(finding.text, []).append(finding.host)
-    return [f"{summarize_names(names)}: {text}" for text, names in hosts.items()]
+    return [_name_subjects(names, text) for text, names in hosts.items()]
+
+
+def _name_subjects(names: Sequence[str], text: str) -> str:
+    if len(names) == 1:
+        return join_sentence(names[0], text)
+    return f"{summarize_names(names)}: {text}"
 
 
 def summarize_progress(findings: Sequence[Finding]) -> str:
@@ -171,4 +188,5 @@ def judge(subject: str, findings: Sequence[Finding], lasted_s: float) -> ChangeO
     if undone and all(finding.is_about_config for finding in undone):
         codes = ChangeCodes(rolled_back=ErrorCode.CONFIG_ROLLED_BACK)
     next_step = (undone or findings)[0].next_step
-    return ChangeOutcome(state, subject, "; ".join(lines), next_step, codes=codes, data=hosts)
+    reason = VERDICTS.get(state, "") + "; ".join(lines)
+    return ChangeOutcome(state, subject, reason, next_step, codes=codes, data=hosts)

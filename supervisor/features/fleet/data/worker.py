@@ -21,7 +21,7 @@ from steadlib.limits import MIB
 from supervisor.api.host import Host
 from supervisor.base import clock
 from supervisor.base.control.client import ProgressCallback, error_from_wire, ignore
-from supervisor.base.text import one_line
+from supervisor.base.text import shorten_line
 from supervisor.model.backups.tasks import ROOT_VARIABLE, WORKER_MODULE, Outcome, Task
 from supervisor.service import error_isolation
 
@@ -51,7 +51,7 @@ async def run_task(host: Host, task: Task[Result], say: ProgressCallback = ignor
     try:
         process.stdin.write(msgspec.msgpack.encode(task))
         async for line in process.stderr:
-            last_line = one_line(line.decode(errors="replace"), PROBLEM_MAX)
+            last_line = shorten_line(line.decode(errors="replace"), PROBLEM_MAX)
             host.journal.write("service", task.service, last_line)
             say(f"{task.service}: {last_line}")
         outcome = msgspec.msgpack.decode(await output, type=Outcome)
@@ -123,7 +123,7 @@ class Activity:
         try:
             await work()
         except (SteadError, OSError) as error:
-            self._record_failure(one_line(with_next(error), PROBLEM_MAX))
+            self._record_failure(shorten_line(with_next(error), PROBLEM_MAX))
         except Exception as error:  # noqa: BLE001  The services must keep running.
             self._record_failure(error_isolation.report(self._host, self._service, "data", error))
         else:

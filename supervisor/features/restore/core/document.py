@@ -25,7 +25,7 @@ from steadlib.errors import FormatError, InputError
 from steadlib.fields import Fields
 from steadlib.limits import GROUP_AUTHOR_MAX, GROUP_REASON_MAX, RING_CONFIG_MAX, ROLLOUT_ID_MAX
 from steadlib.wire import decode_map, encode
-from supervisor.base.text import coerce_timestamp, one_line
+from supervisor.base.text import coerce_timestamp, one_line, shorten_line
 from supervisor.cluster.rollout.core.document import Result, Rollout
 from supervisor.cluster.rollout.core.target import RolloutTarget, encode_hashes
 from supervisor.gossip.messages import Record
@@ -130,7 +130,7 @@ class Restore(Struct, frozen=True, kw_only=True):
                 "over": step.previewed_rollout_id,
                 "expect": step.previewed_version,
                 "state": str(step.state),
-                "because": one_line(step.reason, STEP_REASON_MAX),
+                "because": shorten_line(step.reason, STEP_REASON_MAX),
             }
             for step in self.steps
         ]
@@ -144,7 +144,7 @@ class Restore(Struct, frozen=True, kw_only=True):
                 },
                 "undo": self.is_undo,
                 "by": one_line(self.by, GROUP_AUTHOR_MAX),
-                "why": one_line(self.reason, GROUP_REASON_MAX),
+                "why": shorten_line(self.reason, GROUP_REASON_MAX),
                 "at": self.started_at,
                 "policy": dict(self.policy),
                 "urgent": self.urgent,
@@ -174,7 +174,7 @@ def parse_restore(record: Record | None) -> Restore | None:
             },
             is_undo=fields.flag("undo"),
             by=one_line(fields.text("by"), GROUP_AUTHOR_MAX),
-            reason=one_line(fields.text("why"), GROUP_REASON_MAX),
+            reason=shorten_line(fields.text("why"), GROUP_REASON_MAX),
             started_at=coerce_timestamp(fields.table.get("at")),
             policy=fields.subtable("policy").table,
             urgent=fields.flag("urgent"),
@@ -195,7 +195,7 @@ def _parse_step(fields: Fields) -> RestoreStep:
         previewed_rollout_id=fields.text("over", most=ROLLOUT_ID_MAX),
         previewed_version=fields.integer("expect"),
         state=fields.choice("state", StepState),
-        reason=one_line(fields.text("because"), STEP_REASON_MAX),
+        reason=shorten_line(fields.text("because"), STEP_REASON_MAX),
     )
 
 

@@ -27,7 +27,7 @@ from typing import Any, Final
 from steadlib.errors import InputError
 from steadlib.limits import FACT_REASON_MAX, RING_FACT_MAX
 from steadlib.wire import decode_map, encode
-from supervisor.base.text import coerce_timestamp, one_line
+from supervisor.base.text import coerce_timestamp, one_line, shorten_line
 from supervisor.features.symptoms.core.incidents import IncidentKind, Symptom
 from supervisor.model.groups.facts import parse_failure
 from supervisor.model.verdict import Level
@@ -48,7 +48,7 @@ def encode_symptoms(symptoms: Iterable[Symptom], host: str) -> bytes:
             "next": one_line(symptom.next_step, FACT_REASON_MAX),
             "waits_s": symptom.report_after_s,
             "trouble": {
-                "because": one_line(symptom.failure.reason, FACT_REASON_MAX),
+                "because": shorten_line(symptom.failure.reason, FACT_REASON_MAX),
                 "since": symptom.failure.since,
             },
         }
@@ -84,11 +84,11 @@ def _decode_row(row: Any, host: str) -> Symptom | None:
     return Symptom(
         kind=IncidentKind(row["kind"]),
         level=Level(level),
-        group=one_line(row.get("group"), FACT_REASON_MAX),
-        host=host if row.get("local") else one_line(row.get("peer", ""), FACT_REASON_MAX),
-        topic=one_line(row.get("topic"), FACT_REASON_MAX),
+        group=shorten_line(row.get("group"), FACT_REASON_MAX),
+        host=host if row.get("local") else shorten_line(row.get("peer", ""), FACT_REASON_MAX),
+        topic=shorten_line(row.get("topic"), FACT_REASON_MAX),
         failure=failure,
-        next_step=one_line(row.get("next"), FACT_REASON_MAX),
+        next_step=shorten_line(row.get("next"), FACT_REASON_MAX),
         # A duration is validated in the same way as a timestamp.
         report_after_s=coerce_timestamp(row.get("waits_s")),
     )

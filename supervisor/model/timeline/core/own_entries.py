@@ -22,7 +22,7 @@ from steadlib.limits import (
     ROLLOUT_ID_MAX,
 )
 from steadlib.wire import decode_map, encode
-from supervisor.base.text import coerce_timestamp, one_line
+from supervisor.base.text import coerce_timestamp, one_line, shorten_line
 from supervisor.model.timeline.core.entry import Entry, EntryCode, EntryKind
 
 FACT_NAME: Final = "events"
@@ -55,7 +55,7 @@ class OwnEntries:
         entry_id = blake2b(
             f"{at} {self.recorded_count} {text}".encode(errors="replace"), digest_size=6
         ).hexdigest()
-        text, by = one_line(text, FACT_REASON_MAX), one_line(by, GROUP_AUTHOR_MAX)
+        text, by = shorten_line(text, FACT_REASON_MAX), one_line(by, GROUP_AUTHOR_MAX)
         self._entries.append(
             Entry(
                 at=at,
@@ -120,7 +120,7 @@ def decode_entries(body: bytes) -> list[Entry]:
                 at=coerce_timestamp(at),
                 kind=one_line(kind, FACT_NAME_MAX),
                 group=one_line(group, 2 * FACT_NAME_MAX),
-                text=one_line(text, FACT_REASON_MAX),
+                text=shorten_line(text, FACT_REASON_MAX),
                 by=one_line(author, GROUP_AUTHOR_MAX),
                 rollout=rollout,
                 code=code,
