@@ -93,14 +93,15 @@ class SteadError(Exception):
         error_code: str = "",
         **data: object,
     ) -> None:
-        super().__init__(thing, cause)
+        super().__init__(join_sentence(thing, cause))
         self.thing = thing
         self.cause = cause
         self.next = next
         self.error_code = str(error_code or self.error_code)
         self.data = data  # Additional values for --json and tests. They must never contain secrets.
 
-    def __str__(self) -> str:
+    def describe(self) -> str:
+        """Return the present subject and cause. `str` keeps those with which it was raised."""
         return join_sentence(self.thing, self.cause)
 
 

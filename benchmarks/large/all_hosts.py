@@ -122,7 +122,7 @@ def measure(position: str, names: list[str], hung: list[str], delay_s: float) ->
         gateway.stop_event.set()
         gateway.shutdown()
     timed_out, responded = (
-        re.findall(r"host (\S+): did not respond", result.stderr),
+        re.findall(r"host (\S+) did not respond", result.stderr),
         re.findall(r"^member.id +(\S+)", result.stdout, re.MULTILINE),
     )
     if sorted(timed_out) != hung or sorted([*timed_out, *responded]) != names:

@@ -320,7 +320,7 @@ def build_not_found_error(
     """
     names = " ".join(map(str, errors))
     reasons = (
-        error.cause if is_package_missing(error, dependency) else str(error)
+        error.cause if is_package_missing(error, dependency) else error.describe()
         for dependency, error in errors.items()
     )
     cause = "; ".join(dict.fromkeys(reasons))
@@ -432,6 +432,6 @@ def attribute_errors_to(dependencies: Sequence[Ident]) -> Iterator[None]:
     except SteadError as error:
         raise type(error)(
             f"dependency {', '.join(map(str, dependencies))}",
-            str(error),
+            error.describe(),
             next=error.next,
         ) from error

@@ -149,7 +149,7 @@ class Reporter:
         try:
             yield self.tee(log)
         except SteadError as error:
-            log.line(f"failed: {error}")
+            log.line(f"failed: {error.describe()}")
             self.end(ok=False)
             error.data.setdefault("log", str(log.path))
             raise

@@ -172,7 +172,7 @@ def combine_failures(failures: list[SteadError]) -> SteadError:
     for candidate_class in (NotFoundError, PlanError, TrustError):  # The most serious is last.
         if any(isinstance(error, candidate_class) for error in failures):
             error_class = candidate_class
-    listing = "".join(f"\n  {error}" for error in failures)
+    listing = "".join(f"\n  {error.describe()}" for error in failures)
     hint = next(
         (error.next for error in failures if isinstance(error, error_class) and error.next), ""
     )

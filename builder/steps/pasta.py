@@ -60,7 +60,7 @@ def fetch_package(context: FetchContext) -> Path:
         try:
             return download_package(url, cache)
         except (DeniedError, NotFoundError, TrustError, UnavailableError) as error:
-            failures.append(f"\n  {error}")
+            failures.append(f"\n  {error.describe()}")
     raise UnavailableError(
         "pasta, which connects images to the network",
         f"cannot be downloaded from Debian{''.join(failures)}",

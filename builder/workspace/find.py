@@ -135,7 +135,7 @@ def combine_errors(problems: list[SteadError]) -> SteadError:
     """Combine the errors of one or more plans into a single error."""
     if len(problems) == 1:
         return problems[0]
-    details = "".join(f"\n  {error}" for error in problems)
+    details = "".join(f"\n  {error.describe()}" for error in problems)
     return PlanError(
         "plans",
         f"{len(problems)} cannot be read{details}",

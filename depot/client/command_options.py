@@ -70,7 +70,7 @@ def create_depot_client(url: str | None, auth: str | None) -> Depot:
     from depot.client.default_depot import DefaultDepot, get_default_depot
 
     def warn_retry(error: SteadError, wait_s: float) -> None:
-        warn(f"{error}; next attempt in {describe_duration(wait_s)}")
+        warn(f"{error.describe()}; next attempt in {describe_duration(wait_s)}")
 
     token_variable = next(
         (name for name in ("STEAD_TOKEN", "HAB_AUTH_TOKEN") if os.environ.get(name)), "STEAD_TOKEN"

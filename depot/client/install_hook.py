@@ -162,7 +162,7 @@ def run_uninstall_hook(
         )
     except SteadError as error:
         raise ServiceError(
-            subject, f"cannot be run: {error}", next=error.next or skip_advice
+            subject, f"cannot be run: {error.describe()}", next=error.next or skip_advice
         ) from error
     if run.code != 0:
         cause = f"{_describe_failure(run, effective_timeout_s)}, so the package was not removed"

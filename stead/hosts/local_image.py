@@ -246,7 +246,7 @@ class LocalImage:
         self._report_deferral(error)
 
     def _report_deferral(self, error: SteadError) -> None:
-        say(f"on this machine, {error}; trying {self._agent.label} instead")
+        say(f"on this machine, {error.describe()}; trying {self._agent.label} instead")
 
     def _obtain(
         self, job: ImageJob, cache: LayerCache, inputs: InputHashes

@@ -384,7 +384,7 @@ def show_error(error: SteadError, excerpt: str = "") -> None:
             document["data"] = error.data
         write_stderr_line(format_json(document, stream=sys.stderr))
         return
-    message = escape_controls(str(error))
+    message = escape_controls(error.describe())
     first_line, *other_lines = wrap_message(f"error: {message}")
     write_stderr_line(colorize("error:", RED, sys.stderr) + first_line.removeprefix("error:"))
     for line in other_lines:

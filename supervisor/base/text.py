@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import datetime as dt
+import sys
 from collections.abc import Mapping
 from typing import Any, Final
 
@@ -35,11 +36,12 @@ def one_line(text: object, max_bytes: int) -> str:
 
 def shorten_line(text: object, max_bytes: int) -> str:
     """Return `one_line`, but omit the middle of a long text. Errors often end with their cause."""
-    data = text.encode(errors="replace") if isinstance(text, str) else b""
-    if len(data) > max_bytes:
-        half = (max_bytes - len(OMISSION)) // 2
-        text = OMISSION.join(part.decode(errors="ignore") for part in (data[:half], data[-half:]))
-    return one_line(text, max_bytes)
+    data = one_line(text, sys.maxsize).encode()
+    if len(data) <= max_bytes:
+        return data.decode()
+    kept = max_bytes - len(OMISSION)
+    start, end = data[: kept - kept // 2], data[-(kept // 2) :]
+    return OMISSION.join(part.decode(errors="ignore") for part in (start, end))
 
 
 def coerce_timestamp(value: object) -> float:

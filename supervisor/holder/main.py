@@ -601,7 +601,7 @@ def main() -> None:
     try:
         sys.exit(run(sys.argv[1:]))
     except SteadError as error:
-        message = str(error)
+        message = error.describe()
         if error.next:
             message += f"\n  {upgrade.HINT_PREFIX} {error.next}"
         log_message(message)

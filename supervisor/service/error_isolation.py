@@ -53,7 +53,7 @@ def report(
     """
     if isinstance(error, UnavailableError) and error.error_code == ErrorCode.HOLDER_UNAVAILABLE:
         # This is not a bug. The holder was killed, and the next supervisor will continue.
-        message = f"{operation}: {error}"
+        message = f"{operation}: {error.describe()}"
         host.journal.write(kind, subject, message, level="warning")
         return message
     summary = shorten_line(redact(f"{type(error).__name__}: {error}"), MESSAGE_MAX)

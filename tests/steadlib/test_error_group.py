@@ -26,7 +26,7 @@ def test_multiple_errors_are_joined() -> None:
     combined = one_of(ExceptionGroup("", errors))
     assert (type(combined), str(combined)) == (
         ServiceError,
-        "service a: crashed; service b: is gone",
+        "service a: crashed; service b is gone",
     )
     assert isinstance(combined, SteadError)
     assert combined.next == "look"

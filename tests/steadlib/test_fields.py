@@ -66,8 +66,8 @@ def test_integral_float_is_accepted_as_an_integer() -> None:
 @pytest.mark.parametrize(
     ("read", "message"),
     [
-        (lambda: TABLE.text("none"), "a file: is missing none"),
-        (lambda: TABLE.text("null"), "a file: is missing null"),
+        (lambda: TABLE.text("none"), "a file is missing none"),
+        (lambda: TABLE.text("null"), "a file is missing null"),
         (lambda: TABLE.text("three"), "a file: three is not text"),
         (
             lambda: Fields({"x": "a\x1b[2J"}, "a fact").text("x", most=20),
@@ -98,7 +98,7 @@ def test_integral_float_is_accepted_as_an_integer() -> None:
         (lambda: TABLE.choice("words", Colour), "a file: words ['a', 'b'] is not one of red, blue"),
         (lambda: TABLE.subtable("word"), "a file: word is not a table"),
         (lambda: TABLE.subtable("below").text("x"), "a file [below]: x is not text"),
-        (lambda: Fields([], "a file"), "a file: is not a table"),
+        (lambda: Fields([], "a file"), "a file is not a table"),
     ],
 )
 def test_error_names_the_table_the_key_and_the_expected_type(

@@ -54,7 +54,7 @@ def test_instances_have_their_own_directories_configuration_and_group(root: Root
             ["start web-b"],
         ]
         assert not root.service("web").exists()
-        with pytest.raises(ConflictError, match="web-a: is already loaded"):
+        with pytest.raises(ConflictError, match="web-a is already loaded"):
             host.load("t/web", name="web-a")
         with raises_error("format", thing="service name '../a'"):
             host.load("t/web", name="../a")
@@ -197,7 +197,7 @@ def test_service_starts_after_its_dependencies_and_stops_before_them(root: Root)
             ),
         )
         with pytest.raises(
-            ConflictError, match="service db: would wait for itself: db after web after db"
+            ConflictError, match="service db would wait for itself: db after web after db"
         ):
             host.load("t/db", force=True, after=["web"])
         (root.service("db") / "data" / "open").touch()

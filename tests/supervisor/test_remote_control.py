@@ -57,8 +57,8 @@ COMMANDS: dict[str, tuple[str, str, tuple[int, str]]] = {
     "ring members": ("", VIEW, (OK, "this member")),
     "ring records": ("", VIEW, (OK, "service/web.default")),
     "ring join": ("127.0.0.1:1 --wait 0.1", ADMINISTER, (7, "no member responded")),
-    "ring depart": ("nowhere", ADMINISTER, (5, "member nowhere: is not known")),
-    "ring expel": ("nowhere", ADMINISTER, (5, "member nowhere: is not known")),
+    "ring depart": ("nowhere", ADMINISTER, (5, "member nowhere is not known")),
+    "ring expel": ("nowhere", ADMINISTER, (5, "member nowhere is not known")),
     "ring conflicts": ("--json", VIEW, (OK, "[]")),
     "ring resolve": ("abcd --keep current", ADMINISTER, (5, "conflict abcd")),
     "ring operators": ("--json", VIEW, (OK, '"locked": false')),
@@ -75,7 +75,7 @@ COMMANDS: dict[str, tuple[str, str, tuple[int, str]]] = {
     "config diff": (
         "web.default 1 2",
         VIEW,
-        (5, "configuration 2 of web.default: is not in the history"),
+        (5, "configuration 2 of web.default is not in the history"),
     ),
     "config revert": ("web.default 1", OPERATE, (OK, "nothing to change")),
     "config secret-readers": ("web.default", ADMINISTER, (OK, "stores no secrets for web.default")),
@@ -177,7 +177,7 @@ def test_command_requires_token_and_encrypted_connection(
 ) -> None:
     argv = [*verb.split(), *COMMANDS[verb][0].split()]
     for token, target, cause in (
-        ("", "web-1", "STEAD_SUP_TOKEN: is not set"),
+        ("", "web-1", "STEAD_SUP_TOKEN is not set"),
         ("x", "http://192.0.2.1:9631", "is not encrypted"),
     ):
         monkeypatch.setenv("STEAD_SUP_TOKEN", token)
@@ -218,14 +218,14 @@ def test_on_all_queries_every_host(fleet: Fleet) -> None:
 @pytest.mark.parametrize(
     ("argv", "environ", "code", "text"),
     [
-        (("--on", "nowhere", "svc", "status"), {}, 5, "member nowhere: is not known"),
+        (("--on", "nowhere", "svc", "status"), {}, 5, "member nowhere is not known"),
         (("--on", "all", "pkg", "list"), {}, 2, "is not a per-host command"),
         (("--on", "web-1", "pkg", "list"), {}, 2, "only runs locally"),
         (
             ("--on", "web-1", "svc", "status"),
             {"STEAD_SUP_TOKEN": ""},
             8,
-            "STEAD_SUP_TOKEN: is not set",
+            "STEAD_SUP_TOKEN is not set",
         ),
         (
             ("--on", "web-1", "svc", "status"),

@@ -310,7 +310,7 @@ async def submit_password_form(context: RequestContext) -> web.Response:
             "password.html",
             routes.status_of(error),
             account=account,
-            error=str(error),
+            error=error.describe(),
             done=False,
             provider="",
         )

@@ -291,7 +291,7 @@ def collect_result(
             show_error(error)
         entry: dict[str, object] = {
             "error": type(error).__name__,
-            "cause": str(error),
+            "cause": error.describe(),
             "next": error.next,
         }
         return entry, error.exit_code

@@ -65,7 +65,7 @@ async def show(context: PageContext, member: str, name: str) -> tuple[str, dict[
     except SteadError as error:
         failed = True
         next_step = f". Next: {error.next}" if error.next else ""
-        notes.append(f"{error}{next_step}")
+        notes.append(f"{error.describe()}{next_step}")
     _trim_to_page_size(lines)
     is_limit_reached = read_count >= limit
     if is_limit_reached and filters["text"]:

@@ -375,7 +375,7 @@ async def show_host(context: PageContext, member: str) -> Page:
     try:
         rows = await context.send(GetStatus(), on=member)
     except SteadError as error:
-        error_text = str(error)
+        error_text = error.describe()
     details: dict[str, object] = {
         "events": await events_page.fetch_recent_events(context, hosts=[host_line.name]),
         "troubles": [

@@ -220,7 +220,7 @@ class CensusCache:
             return facts.parse_service_fact(record)
         except InputError as error:
             self.invalid_fact_count += 1
-            message = str(error)
+            message = error.describe()
             if previous is None or previous.member_or_error != message:
                 self._errors.append(message)
             return message

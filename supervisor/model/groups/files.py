@@ -158,5 +158,5 @@ class RingFiles:
             try:
                 files.append(read(record))
             except InputError as error:
-                errors.append(str(error))
+                errors.append(error.describe())
         return files, errors

@@ -171,7 +171,7 @@ class SpecDir:
             spec = self._read(file)
             has_failed = file.read_bytes() == self._read_failed_spec(spec.name)
         except InputError as error:
-            return str(error)
+            return error.describe()
         except OSError as error:
             return f"{file}: {error.strerror}" if os.path.lexists(file) else None
         if not has_failed:

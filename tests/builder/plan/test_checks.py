@@ -440,7 +440,7 @@ def test_missing_source_file_is_a_warning(tmp_path: Path) -> None:
         (
             Severity.WARNING,
             (
-                f"source file a.c: is not a regular file in {tmp_path}; next: "
+                f"source file a.c is not a regular file in {tmp_path}; next: "
                 "correct the path, or create the file"
             ),
         )

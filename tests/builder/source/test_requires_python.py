@@ -31,13 +31,13 @@ UV_OUTPUT = (
     [
         (
             PIP_OUTPUT.format(wanted="Django==6.0"),
-            "Django 6.0: requires Python >=3.12, but the build uses 3.11.2",
+            "Django 6.0 requires Python >=3.12, but the build uses 3.11.2",
         ),
         (
             PIP_OUTPUT.format(wanted="Django>=6"),
-            "Django 6.1: requires Python >=3.13, but the build uses 3.11.2",
+            "Django 6.1 requires Python >=3.13, but the build uses 3.11.2",
         ),
-        (UV_OUTPUT, "django 6.0: requires Python >=3.12, but the build uses 3.11.2"),
+        (UV_OUTPUT, "django 6.0 requires Python >=3.12, but the build uses 3.11.2"),
     ],
 )
 def test_error_reports_the_python_required_by_the_requested_release(

@@ -38,7 +38,7 @@ def test_missing_checksums_are_reported_at_once_and_written_into_the_plan(tmp_pa
         f"pypi {name}==1.0": add_wheel(index, name).rpartition(":")[2] for name in ("alpha", "beta")
     }
     plan_dir = workshop.plan(PLAN)
-    with pytest.raises(PlanError, match="2 sources: have no sha256") as caught:
+    with pytest.raises(PlanError, match="2 sources have no sha256") as caught:
         workshop.build(plan_dir, environ=make_pip_environ(index))
     assert caught.value.data["sources"] == hashes
     assert caught.value.next.endswith(f"stead plan pin {plan_dir}")

@@ -321,7 +321,7 @@ async def test_package_signed_with_a_revoked_key_is_not_copied(tmp_path: Path) -
         await depots.run("origin sign", "acme", "stable", url=depots.source.url)
         await depots.run("origin key revoke", KEY.key, url=depots.source.url)
         with pytest.raises(
-            TrustError, match=r"acme/web/1.0/.*: was not copied because hosts would reject it"
+            TrustError, match=r"acme/web/1.0/.* was not copied because hosts would reject it"
         ):
             await depots.copy("acme")
         assert (

@@ -271,7 +271,7 @@ def test_process_exit_code_matches_the_error_class(tmp_path: Path) -> None:
         [*program, "export", "acme"], env=environment, capture_output=True, text=True, check=False
     )
     assert (export_result.returncode, export_result.stdout) == (5, "")  # 5 is NotFoundError.
-    assert export_result.stderr.startswith("error: public signing key of acme: ")
+    assert export_result.stderr.startswith("error: public signing key of acme ")
     assert "\n  next: stead origin key download acme\n" in export_result.stderr
     generate_result = subprocess.run(
         [*program, "generate", "acme", "--json"],

@@ -27,7 +27,7 @@ def test_hint_suggests_the_newest_matching_local_artifact(
         Path("results", f"{name}-{host_target()}.hart").touch()
     with (
         pytest.raises(
-            UnavailableError, match="package me/web: was built locally but is not installed"
+            UnavailableError, match="package me/web was built locally but is not installed"
         ) as caught,
         suggest_local_install("me/web", Root(tmp_path / "root")),
     ):

@@ -172,14 +172,14 @@ STEAD = [sys.executable, "-m", "stead"]
     # Exit code 9 is a storage error, and 2 is a usage error.
     ("arguments", "redirection", "code", "cause"),
     [
-        ("pkg path acme/lib", ">&-", 9, "standard output: is closed"),
+        ("pkg path acme/lib", ">&-", 9, "standard output is closed"),
         ("pkg env acme/web", "> /dev/full", 9, "standard output: no space left on device"),
         ("pkg list", "> /dev/full", 9, "standard output: no space left on device"),
         ("pkg hash README.md", "> /dev/full", 9, "standard output: no space left on device"),
-        ("pkg hash", "<&-", 2, "standard input: is closed"),
-        ("origin key import", "<&-", 2, "standard input: is closed"),
+        ("pkg hash", "<&-", 2, "standard input is closed"),
+        ("origin key import", "<&-", 2, "standard input is closed"),
         ("origin key export acme", "> /dev/full", 9, "standard output: no space left on device"),
-        ("origin key export acme", ">&-", 9, "standard output: is closed"),
+        ("origin key export acme", ">&-", 9, "standard output is closed"),
     ],
 )
 def test_closed_and_full_streams_are_errors(

@@ -55,6 +55,7 @@ def test_every_command_that_prints_data_accepts_json_option() -> None:
         "fleet database shell",
         "fleet run",
         "fleet schema",  # It always prints JSON.
+        "help",
         "run",
         "svc exec",
         "pkg exec",
@@ -335,7 +336,7 @@ def test_error_shows_subject_cause_and_suggested_command(
     assert exit_info.value.code == EXIT_NOT_FOUND
     assert (
         capsys.readouterr().err
-        == "error: package core/x: is not installed\n  next: stead pkg install core/x\n"
+        == "error: package core/x is not installed\n  next: stead pkg install core/x\n"
     )
 
 

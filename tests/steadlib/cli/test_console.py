@@ -230,7 +230,7 @@ def test_error_shows_subject_cause_and_next_step_as_text_or_json(
     captured = capsys.readouterr()
     assert (captured.out, captured.err) == (
         "",
-        "error: x.hart: is not signed\n  next: get it again\n",
+        "error: x.hart is not signed\n  next: get it again\n",
     )
     monkeypatch.setattr(sys, "argv", ["stead", "pkg", "verify", "x.hart", "--json"])
     console.show_error(error)
@@ -258,7 +258,7 @@ def test_long_error_is_wrapped_but_its_suggested_command_is_not(
     assert last == f"  next: {command}"
     assert len(cause) == 2
     assert all(len(line) <= 80 for line in cause)
-    assert cause[0].startswith("error: web: is not ready yet is")
+    assert cause[0].startswith("error: web is not ready yet is")
 
 
 def test_control_characters_in_messages_are_escaped(
@@ -269,7 +269,7 @@ def test_control_characters_in_messages_are_escaped(
     console.warn("b\x9bc")
     console.say("one\ntwo\x08")
     assert capsys.readouterr().err == (
-        "error: a\\x1b]0;owned\\x07\\udcff: is\\r bad\n  next: rm 'a\\x1b[A'\nwarning: b\\x9bc\n"
+        "error: a\\x1b]0;owned\\x07\\udcff is\\r bad\n  next: rm 'a\\x1b[A'\nwarning: b\\x9bc\n"
         "one\ntwo\\x08\n"
     )
 
@@ -350,7 +350,7 @@ OUTPUT_STATEMENTS = [
 
 @pytest.mark.parametrize("statement", OUTPUT_STATEMENTS)
 @pytest.mark.parametrize(
-    ("redirection", "cause"), [(">/dev/full", "no space left on device"), (">&-", "is closed")]
+    ("redirection", "cause"), [(">/dev/full", ": no space left on device"), (">&-", " is closed")]
 )
 def test_unwritable_stdout_raises_storage_error(
     statement: str, redirection: str, cause: str
@@ -359,7 +359,7 @@ def test_unwritable_stdout_raises_storage_error(
     assert run_redirected(statement, redirection) == (
         "",
         "",
-        f"StorageError: standard output: {cause}",
+        f"StorageError: standard output{cause}",
     )
 
 
@@ -389,7 +389,7 @@ def test_a_closed_standard_input_is_an_error() -> None:
     """Python sets sys.stdin to None in this case."""
     assert (
         run_redirected("console.standard_input()", "<&-")[2]
-        == "UsageError: standard input: is closed"
+        == "UsageError: standard input is closed"
     )
     assert run_redirected("print(console.standard_input().read())", "<<< a") == (
         "b'a\\n'\n",

@@ -159,7 +159,7 @@ def test_utc_works_without_tzdata(zone: str) -> None:
 def test_unknown_time_zone_is_reported_when_evaluated_and_when_parsed() -> None:
     """Distributions have moved old zone names to the tzdata-legacy package."""
     with pytest.raises(
-        FormatError, match="time zone 'US/Atlantis': is not in this host's time zone database"
+        FormatError, match="time zone 'US/Atlantis' is not in this host's time zone database"
     ) as evaluation_error:
         due_after(Schedule(cron="0 3 * * *", time_zone="US/Atlantis"), 0.0)
     with pytest.raises(

@@ -59,7 +59,7 @@ def test_renewed_certificate_is_served_even_with_a_different_key_type(
         new.key.replace(files.key)
         assert [fetch_certificate(tls.get_context()) for _ in range(2)] == [before] * 2
         assert len(reported) == 1
-        assert f"{files.key}: does not match the certificate" in str(reported.pop())
+        assert f"{files.key} does not match the certificate" in str(reported.pop())
         new.certificate.replace(files.certificate)
         assert fetch_certificate(tls.get_context()) == files.certificate.read_text() != before
         assert reported == [None]

@@ -104,7 +104,7 @@ def test_period_includes_its_entire_end_date() -> None:
     [
         ("2026-11-27T13:00", None, "is in the future: the current time is 12:00 UTC"),
         ("2026-11-28", "2026-11-29", "is in the future"),
-        ("1h", "2h", "--until 2h: is before --since 1h"),
+        ("1h", "2h", "--until 2h is before --since 1h"),
         ("2026-11-20T10:00", "2026-11-20T09:00", "is before"),
     ],
 )

@@ -72,7 +72,7 @@ def test_hanging_host_times_out_and_results_keep_their_order(
         test_finished.set()
     printed = capsys.readouterr()
     assert [row.get("cause") or row["result"] for row in json.loads(printed.out)] == [
-        "host a: did not respond within 1 s",
+        "host a did not respond within 1 s",
         "b: refuses",
         {"from": "c"},
     ]

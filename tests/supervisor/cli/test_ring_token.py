@@ -36,7 +36,7 @@ def test_revoking_by_token_text_sends_only_the_token_id(monkeypatch: pytest.Monk
         {"command": "ring token revoke", "by": get_login_name(), "id": token.signing_key.id.hex()}
     ]
     error = CliRunner().invoke(ring_token.revoke, [token.text()[:-1]]).exception
-    assert str(error) == "ID: is not a valid join token, or is incomplete"
+    assert str(error) == "ID is not a valid join token, or is incomplete"
 
 
 def test_invalid_join_rules_are_rejected_locally(tmp_path: Path) -> None:

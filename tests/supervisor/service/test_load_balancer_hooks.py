@@ -128,7 +128,7 @@ async def test_custom_balancer_works_through_same_interface(tmp_path: Path) -> N
 async def test_error_or_timeout_becomes_failed_result(tmp_path: Path) -> None:
     balancer, web = UnreachableBalancer(), FakeService(tmp_path)
     assert await await_balancer_result(balancer.register(web)) == LoadBalancerResult(
-        ok=False, reason="balancer lb-1: does not answer", responded=False
+        ok=False, reason="balancer lb-1 does not answer", responded=False
     )
     assert await await_balancer_result(
         balancer.deregister(web), timeout_s=0.0

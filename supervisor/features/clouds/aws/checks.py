@@ -39,7 +39,7 @@ async def read_facts(aws: Caller, kind: str, name: str) -> Mapping[str, object]:
     except SteadError as error:
         if error.data.get("code") in NOT_FOUND_CODES:
             return {"exists": False}
-        return {ERROR: str(error)}
+        return {ERROR: error.describe()}
 
 
 async def read_security_group(aws: Caller, name: str) -> Mapping[str, object]:

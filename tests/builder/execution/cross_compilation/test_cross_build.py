@@ -82,7 +82,7 @@ def test_one_release_can_be_built_for_both_targets(workshop: Workshop) -> None:
 def test_dependency_for_foreign_target_is_rejected(workshop: Workshop) -> None:
     plan_dir = workshop.plan('[package]\nname = "tool"\nversion = "1"\ndeps = ["acme/openssl"]\n')
     with pytest.raises(
-        ConflictError, match=f"dependency acme/openssl: is needed for {FOREIGN_TARGET}"
+        ConflictError, match=f"dependency acme/openssl is needed for {FOREIGN_TARGET}"
     ):
         workshop.build(plan_dir)
 

@@ -102,7 +102,7 @@ def test_host_tools_satisfy_build_dependencies(
 
 def test_runtime_dependency_is_never_taken_from_the_host(workshop: Workshop) -> None:
     """`resolve` takes the build dependencies first, and the runtime dependencies second."""
-    with pytest.raises(NotFoundError, match=r"^dependency core/glibc: is not installed") as caught:
+    with pytest.raises(NotFoundError, match=r"^dependency core/glibc is not installed") as caught:
         resolve(
             [Ident.parse("core/gcc")],
             [Ident.parse("core/glibc")],

@@ -118,7 +118,7 @@ def test_attach_fails_without_a_terminal(tmp_path: Path) -> None:
     """Otherwise a CI build would hang forever."""
     workshop = Workshop(tmp_path)
     with pytest.raises(
-        BuildError, match=r"attach on line 7 of plan\.sh: requires an interactive terminal"
+        BuildError, match=r"attach on line 7 of plan\.sh requires an interactive terminal"
     ) as caught:
         workshop.build(workshop.plan(PLAN, file="plan.sh"))
     assert "run the build in a terminal" in caught.value.next

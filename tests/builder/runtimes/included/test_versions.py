@@ -45,7 +45,7 @@ def test_runtime_copied_from_the_host_cannot_be_cross_compiled(tmp_path: Path) -
     with pytest.raises(
         NotFoundError,
         match=(
-            f"php for {other}: cannot be cross-compiled, because it is copied from the build host"
+            f"php for {other} cannot be cross-compiled, because it is copied from the build host"
         ),
     ):
         choose_program_version(Ident("included", "php"), context)

@@ -89,7 +89,7 @@ async def test_missing_ipv6_support_suggests_an_ipv4_address(
 
     monkeypatch.setattr(listener.socket, "socket", fail_socket)
     with pytest.raises(
-        UnavailableError, match=r"\[::\]:9636: cannot listen: address family not supported"
+        UnavailableError, match=r"\[::\]:9636 cannot listen: address family not supported"
     ) as caught:
         await listen("::", 9636)
     # An error's `next` is the suggested next step.
@@ -99,7 +99,7 @@ async def test_missing_ipv6_support_suggests_an_ipv4_address(
 async def test_port_in_use_error_suggests_how_to_find_the_process() -> None:
     with closing(await listen("127.0.0.1", 0)) as port, pytest.raises(UnavailableError) as caught:
         await listen("127.0.0.1", port)
-    assert str(caught.value) == f"127.0.0.1:{port}: cannot listen: address already in use"
+    assert str(caught.value) == f"127.0.0.1:{port} cannot listen: address already in use"
     assert "ss -ltnp" in caught.value.next
 
 

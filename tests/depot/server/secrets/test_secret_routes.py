@@ -76,7 +76,7 @@ async def test_missing_encryption_key_is_reported(
                 response.status,
                 b"is missing the encryption key for its stored secrets" in response.data,
             ) == (500, True)
-        assert f"{tmp_path}/secrets: does not contain" in (stderr := capsys.readouterr().err)
+        assert f"{tmp_path}/secrets does not contain" in (stderr := capsys.readouterr().err)
         assert "copy this directory from a backup" in stderr
 
 

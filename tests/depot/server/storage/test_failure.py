@@ -252,5 +252,5 @@ def test_only_storage_errors_are_sanitized(error: SteadError, status: int, messa
     """File system errors such as ENOENT must not become client errors such as 404."""
     sanitized = sanitize_error(error)
     assert routes.status_of(sanitized) == status
-    assert message in str(sanitized)
+    assert message in f"{sanitized.thing}: {sanitized.cause}"
     assert "/data" not in f"{sanitized} {sanitized.next}"

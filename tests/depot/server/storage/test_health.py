@@ -28,7 +28,7 @@ async def test_concurrent_checks_share_one_probe_and_cache_its_result() -> None:
     assert await asyncio.gather(*(storage_health.check(probe) for _ in range(9))) == [None] * 9
     # That result expires, and the second probe fails.
     now[0] += OUTCOME_TTL_S
-    assert [str(await storage_health.check(probe)) for _ in range(2)] == ["it: is full"] * 2
+    assert [str(await storage_health.check(probe)) for _ in range(2)] == ["it is full"] * 2
     # Recording a success replaces the cached failure without a third probe.
     storage_health.record(None)
     now[0] += OUTCOME_TTL_S - 1

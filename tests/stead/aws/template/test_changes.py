@@ -115,7 +115,7 @@ def test_a_template_is_compared_with_the_running_stack(aws: AwsProxy) -> None:
     """moto does not report replacements, so the test adds one to its response."""
     # Before the stack exists, the command exits with 5 (not found).
     missing = compare()
-    assert (missing.returncode, "stack fleet: does not exist" in missing.stderr) == (5, True), (
+    assert (missing.returncode, "stack fleet does not exist" in missing.stderr) == (5, True), (
         missing.stderr
     )
     generated = forked.stead(

@@ -109,7 +109,7 @@ def test_a_bundle_is_loaded_stopped_started_and_unloaded_as_one(root: Root) -> N
         (
             '[service.web]\nident = "t/db"\n',
             ConflictError,
-            "service web: is already loaded as a standalone service",
+            "service web is already loaded as a standalone service",
         ),
     ],
 )

@@ -84,8 +84,8 @@ def test_wait_reports_every_service_that_is_not_ready(crashing_host: SimulatedSu
     crashing_host.load("t/hang", wait_s=0)
     result = crashing_host.stead("svc", "status", "--wait", "1")
     assert result.returncode == 11
-    assert "service crash: " in result.stderr
-    assert "service hang: " in result.stderr
+    assert "service crash " in result.stderr
+    assert "service hang " in result.stderr
     crashing_host.send_command("unload", name="hang")
 
 
@@ -325,7 +325,7 @@ def test_status_accepts_several_names_and_the_habitat_format(host: SimulatedSupe
         5,
         ["third", "good"],
     )
-    assert "service god: is not loaded; did you mean good?" in result.stderr
+    assert "service god is not loaded; did you mean good?" in result.stderr
     rows = json.loads(host.stead("svc", "status", "god", "good", "--json").stdout)
     assert [(row["service"], row.get("error")) for row in rows] == [
         ("good", None),

@@ -269,7 +269,7 @@ def test_late_disk_error_is_reported_without_a_traceback(tmp_path: Path) -> None
         assert "Traceback" not in "".join(stderr_lines)
         result = stead(root, "svc", "status")
         # Exit code 7 means "unavailable".
-        assert (result.returncode, "control.sock: is a directory" in result.stderr) == (7, True), (
+        assert (result.returncode, "control.sock is a directory" in result.stderr) == (7, True), (
             result.stderr
         )
     finally:

@@ -588,7 +588,7 @@ def test_conflicting_config_secret_is_reported_and_kept(
     for command in ("add", "renew"):
         assert f"next: {forget}" in run_certificate_cli(host, command, "web", NAME, code=6)
     assert (
-        f"cannot be renewed: secret {key} of web.default: contains a value that is not a "
+        f"cannot be renewed: secret {key} of web.default contains a value that is not a "
         "certificate" in run_certificate_cli(host, "list")
     )
     ((_, description, advice),) = doctor_probes.find_certificate_problems(

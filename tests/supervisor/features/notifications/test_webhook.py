@@ -83,7 +83,7 @@ async def test_failed_delivery_is_retried_with_the_same_id(status: int) -> None:
     async with run_receiver(200, status, 200) as (url, requests):
         accepted, error = await send_each(Webhook(url, SECRET, ring="prod"), EVENTS)
         assert accepted == EVENTS[:1]
-        assert str(error) == f"webhook: returned HTTP {status}"
+        assert str(error) == f"webhook returned HTTP {status}"
         assert classify_error(error) is (
             Recovery.TRANSIENT if status in (429, 500) else Recovery.PERMANENT
         ), "after a permanent error, another host may still succeed"
@@ -177,7 +177,7 @@ async def test_command_hook_receives_the_event_on_stdin(tmp_path: Path) -> None:
     accepted, error = await send_each(
         CommandHook(str(hook), ring="prod"), [EVENTS[0], HOST_LOST, EVENTS[1]]
     )
-    assert (accepted, str(error)) == (EVENTS[:1], f"{hook}: exited with code 3: no pager")
+    assert (accepted, str(error)) == (EVENTS[:1], f"{hook} exited with code 3: no pager")
     assert (tmp_path / "got").read_bytes() == build_body(EVENTS[0], "prod")
     _, error = await send_each(CommandHook(str(tmp_path / "none"), ring=""), EVENTS)
     assert "cannot be started: No such file" in str(error)

@@ -122,6 +122,6 @@ def test_restore_from_a_missing_or_empty_s3_snapshot_fails(tmp_path, monkeypatch
         monkeypatch.setattr(fleet.aws, "_snapshot_version", 0)  # The object is deleted.
         for options in ((), ("--force",)):
             output = run(host, "ring", "snapshot", "restore", *options, code=5)
-            assert f"{SNAPSHOT_URL}: does not exist" in output
+            assert f"{SNAPSHOT_URL} does not exist" in output
         assert not fleet.aws.snapshot
         fleet.until("the host saves the snapshot again", lambda: fleet.aws.snapshot)

@@ -270,7 +270,7 @@ def test_persistent_store_error_becomes_an_incident(store, tmp_path):
         parts=[create_keeper, SymptomWatch],
     ) as host:
         host.wait(400)
-        assert "S3: is down" in run(host, "incident", "list")
+        assert "S3 is down" in run(host, "incident", "list")
 
 
 def test_a_store_that_never_responds_counts_as_unreachable(store, tmp_path):

@@ -106,7 +106,7 @@ def test_input_is_converted_to_the_field_type_and_unknown_fields_are_ignored() -
     ],
 )
 def test_invalid_input_is_rejected_with_the_field_name(key: str, text: str, cause: str) -> None:
-    with pytest.raises(FormatError, match=f"{key}: .*{cause}"):
+    with pytest.raises(FormatError, match=f"^{key}:? .*{cause}"):
         build_edit_from_fields(FIELDS, {key: text}, unset=[], group_keys=APPLIED_KEYS)
 
 
@@ -116,7 +116,7 @@ def test_toml_editor_sends_only_changed_keys() -> None:
     assert build_edit_from_text(
         REDACTED_CONFIG, text.replace("port = 80", "new = 1"), APPLIED_KEYS
     ) == ConfigEdit(values={"new": 1}, unset=["port"])
-    with pytest.raises(FormatError, match=r"db\.pass: contains \*\*\*"):
+    with pytest.raises(FormatError, match=r"db\.pass contains \*\*\*"):
         build_edit_from_text(REDACTED_CONFIG, text.replace("password =", "pass ="), APPLIED_KEYS)
 
 

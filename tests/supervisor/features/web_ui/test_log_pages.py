@@ -49,7 +49,7 @@ async def test_lines_are_filtered_by_text_and_time(tmp_path: Path) -> None:
         assert "2 lines" in html
         assert "&lt;b&gt;early" in html
         assert "started" not in html
-        assert "since yesterday: is not a valid time" in await read("?since=yesterday")
+        assert "since yesterday is not a valid time" in await read("?since=yesterday")
 
 
 async def test_secret_is_neither_shown_nor_searchable(tmp_path: Path) -> None:

@@ -105,7 +105,7 @@ def test_dependency_cycle_is_rejected_with_its_path() -> None:
     }
     assert find_dependency_cycle({**specs, "c": make_spec("c")}, "a") == []
     with pytest.raises(
-        ConflictError, match=r"service a: would wait for itself: a after (b after|x after) "
+        ConflictError, match=r"service a would wait for itself: a after (b after|x after) "
     ):
         check_no_cycle(specs, "a")
     with raises_error("conflict", thing="service own"):

@@ -11,7 +11,7 @@ from supervisor.model.template_rendering.config_fallback import apply_newest_val
 # Versions 7, 6 and 2, in order of preference. None means running without a group configuration.
 DOCUMENTS = [ConfigDocument(7, "seven"), ConfigDocument(6, "six"), ConfigDocument(2, "two"), None]
 REJECTION = (
-    "configuration version 7 was not applied ({}): configuration of web.default: does not like 7"
+    "configuration version 7 was not applied ({}): configuration of web.default does not like 7"
 )
 
 

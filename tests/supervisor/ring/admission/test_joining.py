@@ -267,7 +267,7 @@ def test_invalid_join_options_exit_with_an_error(tmp_path: Path) -> None:
         (
             ["--join-with=aws-sts:role"],
             2,
-            "--join-with aws-sts:role: is not a supported join method",
+            "--join-with aws-sts:role is not a supported join method",
         ),
         ([f"--join-with=stead-join.prod.{'0' * 32}.secret"], 2, "does not accept a literal token"),
         (

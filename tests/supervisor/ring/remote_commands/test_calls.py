@@ -107,7 +107,7 @@ async def test_a_failure_is_recorded_with_its_reason(tmp_path: Path) -> None:
     for _ in range(2):
         with pytest.raises(ConflictError):
             await calls.run_once(make_call("a"), refuse)
-    assert calls.read_outcome("a") == CallOutcome("failed", "restart, by ann: web: is stopping")
+    assert calls.read_outcome("a") == CallOutcome("failed", "restart, by ann: web is stopping")
     # An unknown call has no state.
     assert calls.read_outcome("b") == CallOutcome(None)
 
@@ -147,7 +147,7 @@ async def test_configuration_values_in_errors_are_redacted_in_the_journal(tmp_pa
         await calls.run_once(make_call("a"), fail)
     assert caught.value.cause == "cannot reach db.example.org"
     assert calls.read_outcome("a") == CallOutcome(
-        "failed", "restart, by ann: service web: cannot reach {{cfg.db.host}}"
+        "failed", "restart, by ann: service web cannot reach {{cfg.db.host}}"
     )
     lines = list(journal.lines())
     assert "db.example.org" not in str(history.parse(lines, restore=False))

@@ -65,7 +65,7 @@ def test_command_requires_its_role_or_a_higher_one(
             with pytest.raises(
                 DeniedError,
                 match=(
-                    f"ann: has the role {role}, but {request_['command']} requires the role "
+                    f"ann has the role {role}, but {request_['command']} requires the role "
                     f"{required_role}"
                 ),
             ):

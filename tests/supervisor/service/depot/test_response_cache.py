@@ -70,7 +70,7 @@ async def test_last_response_is_served_while_depot_is_unavailable(
         failed = await read_cache()
         assert (failed.rows, str(failed.error), depot.request_count) == (
             first.rows,
-            "depot: is away",
+            "depot is away",
             2,
         )
         assert await read_cache() == failed

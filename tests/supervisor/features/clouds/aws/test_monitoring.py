@@ -53,7 +53,7 @@ def test_logs_decisions_metrics_and_events_arrive(tmp_path: Path, aws: AwsProxy)
         host.load("t/web", strategy="rolling", policy={"min_healthy_time": "1s"})
         host.until(
             "the missing log group is reported",
-            lambda: "log group /stead/test: does not exist" in read_journal(),
+            lambda: "log group /stead/test does not exist" in read_journal(),
         )
         call_logs_api("CreateLogGroup")
         with (root.service("web") / "logs" / "run.log").open("a") as log:

@@ -179,5 +179,5 @@ async def test_error_quotes_the_response_but_redacts_the_webhook_url(padding: in
                 SECRET,
                 ring="",
             )(EVENTS[0])
-    assert str(raised.value).startswith("webhook: returned HTTP 400: Unknown channel")
+    assert str(raised.value).startswith("webhook returned HTTP 400: Unknown channel")
     assert "zq" not in str(raised.value).lower()

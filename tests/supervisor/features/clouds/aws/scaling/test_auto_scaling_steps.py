@@ -190,7 +190,7 @@ def test_unavailable_metadata_service_is_retried_at_a_fixed_interval():
                 await host.scaling.run()
 
     asyncio.run(main())
-    assert host.journal_lines == ["notices: metadata service: does not answer; retrying every 5 s"]
+    assert host.journal_lines == ["notices: metadata service does not answer; retrying every 5 s"]
 
 
 def test_rebalance_recommendation_is_published_once_and_services_keep_running():
