@@ -183,6 +183,7 @@ def run_steps() -> None:
 def main() -> int:
     if os.geteuid() == 0:  # PostgreSQL refuses to run as root, and the demo must create no users.
         mapping = ("--map-user=nobody", f"--map-group={pwd.getpwnam('nobody').pw_gid}")
+        os.environ["LOGNAME"] = "nobody"
         os.execvp("unshare", ["unshare", *mapping, sys.executable, __file__])  # noqa: S606
     for number in (signal.SIGTERM, signal.SIGHUP):
         signal.signal(number, lambda *_: sys.exit(143))

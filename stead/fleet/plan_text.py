@@ -20,6 +20,7 @@ from steadlib.cli.console import format_value, get_output_width, show_lines
 from steadlib.cli.text_layout import display_width, wrap
 from steadlib.listing import summarize_names
 from supervisor.cli.configuration.config_view import format_config_value
+from supervisor.cli.options import get_login_name
 from supervisor.model.messages.config_view import KeyChange
 
 ADDING_ACTIONS: Final = ("add", "build", "set up", "start", "store", "upload")
@@ -50,7 +51,7 @@ def describe_step(step: Step) -> str:
     details = [step.reason if step.shown_reason is None else step.shown_reason]
     if step.is_new and step.changes and all(map(is_reference, step.changes)):
         details.append("only secrets")
-    if step.undoes:
+    if step.undoes and (step.undoes_manual_change or step.undoes != get_login_name()):
         verb = "overwrites the change" if step.undoes_manual_change else "last applied"
         details.append(f"{verb} by {step.undoes}")
     headline, explanation = f"{symbol} {step.title}{place}", "; ".join(filter(None, details))

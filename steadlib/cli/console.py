@@ -196,7 +196,14 @@ def collect_warnings() -> Iterator[list[str]]:
 def warn(text: str) -> None:
     for collect in _warning_collectors:
         collect(escape_controls(text))
-    write_stderr_line(f"{colorize('warning:', YELLOW, sys.stderr)} {escape_controls(text)}")
+    _write_labelled("warning:", YELLOW, text)
+
+
+def _write_labelled(label: str, color: str, text: str) -> None:
+    lines = wrap_message(f"{label} {escape_controls(text)}")
+    lines[0] = colorize(label, color, sys.stderr) + lines[0].removeprefix(label)
+    for line in lines:
+        write_stderr_line(line)
 
 
 def standard_input() -> BinaryIO:
@@ -384,11 +391,7 @@ def show_error(error: SteadError, excerpt: str = "") -> None:
             document["data"] = error.data
         write_stderr_line(format_json(document, stream=sys.stderr))
         return
-    message = escape_controls(error.describe())
-    first_line, *other_lines = wrap_message(f"error: {message}")
-    write_stderr_line(colorize("error:", RED, sys.stderr) + first_line.removeprefix("error:"))
-    for line in other_lines:
-        write_stderr_line(line)
+    _write_labelled("error:", RED, error.describe())
     if excerpt:
         say(excerpt)
     if error.next:  # Do not wrap this line, because users copy it.

@@ -78,7 +78,8 @@ class RolloutDisplay:
             self._live_lines.start()
 
     def _print(self, line: str) -> None:
-        console.say(self._indent + line)
+        for wrapped in console.wrap_message(line):
+            console.say(self._indent + wrapped)
 
     def _print_once(self, line: str) -> None:
         if line and line not in self._printed:

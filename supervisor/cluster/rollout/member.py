@@ -15,6 +15,7 @@ from steadlib.errors import SteadError
 from steadlib.limits import (
     ROLLOUT_MIN_PASSED_CHECKS,
     ROLLOUT_POLL_S,
+    ROLLOUT_REASON_MAX,
     ROLLOUT_WRITE_RETRY_S,
     STALL_GRACE_S,
 )
@@ -74,7 +75,6 @@ if TYPE_CHECKING:
 # restart are shorter than this.
 REASON_DEBOUNCE_S: Final = 0.5
 MIGRATION_HOOKS = ("hooks/init", "hooks/release")
-FAILURE_REASON_MAX: Final = 1000
 HANDOVER_S: Final = 3.0  # The time for the handover and the health checks after a traffic check.
 
 
@@ -314,7 +314,7 @@ class LocalMember:
     def record_failure(self, reason: str) -> bool:
         """Record a service failure, and return whether it is the first one."""
         is_first = not self.failure_reason
-        self.failure_reason = self.failure_reason or shorten_line(reason, FAILURE_REASON_MAX)
+        self.failure_reason = self.failure_reason or shorten_line(reason, ROLLOUT_REASON_MAX)
         return is_first
 
     def forget_observations(self) -> None:

@@ -269,7 +269,7 @@ def test_control_characters_in_messages_are_escaped(
     console.warn("b\x9bc")
     console.say("one\ntwo\x08")
     assert capsys.readouterr().err == (
-        "error: a\\x1b]0;owned\\x07\\udcff is\\r bad\n  next: rm 'a\\x1b[A'\nwarning: b\\x9bc\n"
+        "error: a\\x1b]0;owned\\x07\\udcff: is\\r bad\n  next: rm 'a\\x1b[A'\nwarning: b\\x9bc\n"
         "one\ntwo\\x08\n"
     )
 

@@ -298,11 +298,7 @@ class Rollout:
     def body(self) -> bytes:
         """Encode this revision as the body of a ring record."""
         quarantine_rows = [
-            [
-                str(entry.release),
-                shorten_line(entry.reason, ROLLOUT_REASON_MAX),
-                entry.quarantined_at,
-            ]
+            [str(entry.release), one_line(entry.reason, ROLLOUT_REASON_MAX), entry.quarantined_at]
             for entry in self.quarantine
         ]
         encoded: dict[str, Any] = {
@@ -334,7 +330,7 @@ class Rollout:
         if self.channel_head is not None:
             encoded["head"] = str(self.channel_head)
         if self.alarm_reason:
-            encoded["alarm"] = shorten_line(self.alarm_reason, ROLLOUT_REASON_MAX)
+            encoded["alarm"] = one_line(self.alarm_reason, ROLLOUT_REASON_MAX)
         if self.replaced_steps_summary:
             encoded["overtook"] = one_line(self.replaced_steps_summary, ROLLOUT_REASON_MAX)
         if self.replaced_ids:
@@ -553,10 +549,10 @@ def _encode_outcomes(outcomes: tuple[RolloutOutcome, ...]) -> list[list[Any]]:
         if not (is_failed or is_skipped or (has_given_up and is_first_reason)):
             reason = ""
         elif full_reasons_left:
-            reason = shorten_line(outcome.reason, ROLLOUT_REASON_MAX)
+            reason = one_line(outcome.reason, ROLLOUT_REASON_MAX)
             full_reasons_left -= 1
         else:
-            reason = shorten_line(outcome.reason, SHORT_REASON_MAX)
+            reason = one_line(outcome.reason, SHORT_REASON_MAX)
         rows.append([outcome.id, one_line(outcome.name, HOST_NAME_MAX), outcome.step, reason])
     return rows
 
@@ -594,7 +590,7 @@ def _parse_outcomes(value: object, subject: str) -> tuple[RolloutOutcome, ...]:
                 member_id,
                 one_line(name, HOST_NAME_MAX),
                 one_line(step, ROLLOUT_ID_MAX),
-                shorten_line(reason, ROLLOUT_REASON_MAX),
+                one_line(reason, ROLLOUT_REASON_MAX),
             )
         )
     return tuple(outcomes)
@@ -620,7 +616,7 @@ def _parse_quarantine(
     return tuple(
         QuarantinedRelease(
             Ident.parse_full(release),
-            shorten_line(reason, ROLLOUT_REASON_MAX),
+            one_line(reason, ROLLOUT_REASON_MAX),
             coerce_timestamp(at),
             by_restore=index in by_restore,
             by_command=isinstance(by_command, list) and index in by_command,

@@ -33,7 +33,7 @@ from steadlib.compat import legacy_text
 from steadlib.errors import FormatError
 from steadlib.limits import RING_FACT_MAX, ROLLOUT_ID_MAX, ROLLOUT_REASON_MAX
 from steadlib.wire import decode_map, encode
-from supervisor.base.text import coerce_timestamp, shorten_line
+from supervisor.base.text import coerce_timestamp, one_line
 from supervisor.cluster.rollout.core.target import ANY_STATE, RolloutTarget
 from supervisor.model.spec.update_policy import DEFAULT_POLICY, Policy
 from supervisor.model.traffic.tally import Tally
@@ -150,7 +150,7 @@ class MemberReport(Struct, frozen=True, kw_only=True):
             "at": str(self.running_state),
             "serving": self.serving,
             "failed": self.failed,
-            "because": shorten_line(self.reason, ROLLOUT_REASON_MAX),
+            "because": one_line(self.reason, ROLLOUT_REASON_MAX),
         }
         if self.turn_began_at:
             encoded["began"] = self.turn_began_at
@@ -158,7 +158,7 @@ class MemberReport(Struct, frozen=True, kw_only=True):
             encoded["inherited"] = True
         if self.earlier_failure is not None:
             failed_release, failure = self.earlier_failure
-            encoded["bad"] = [failed_release, shorten_line(failure, ROLLOUT_REASON_MAX)]
+            encoded["bad"] = [failed_release, one_line(failure, ROLLOUT_REASON_MAX)]
         if self.initialized:
             encoded["initialized"] = True
         if self.never_served:
@@ -209,7 +209,7 @@ class MemberReport(Struct, frozen=True, kw_only=True):
             running_state=running_state,
             serving=fields.get("serving") is True,
             failed=fields.get("failed") is True,
-            reason=shorten_line(reason, ROLLOUT_REASON_MAX),
+            reason=one_line(reason, ROLLOUT_REASON_MAX),
             turn_began_at=coerce_timestamp(fields.get("began")),
             is_failure_inherited=fields.get("inherited") is True,
             earlier_failure=_parse_failed_release(fields.get("bad")),
@@ -228,7 +228,7 @@ def _parse_failed_release(value: object) -> tuple[str, str] | None:
     match value:
         case [str(release), str(reason)]:
             try:
-                return str(Ident.parse_full(release)), shorten_line(reason, ROLLOUT_REASON_MAX)
+                return str(Ident.parse_full(release)), one_line(reason, ROLLOUT_REASON_MAX)
             except FormatError:
                 return None
         case _:
