@@ -30,7 +30,8 @@ INTRODUCTION: Final = """# Commands
 
 <!-- `make fix` generates this page from the declarations of the commands. -->
 
-`--help` after a command prints the same information. Defaults are in square brackets.
+`stead help COMMAND` prints the same information, and `stead help --all` lists the commands.
+Defaults are in square brackets.
 
 ## Shared options
 
