@@ -323,10 +323,6 @@ def _load_validated(
     return plan, prepare_for_packaging(plan, folder), text
 
 
-class _RemountNeededError(Exception):
-    """A running plan.sh has asked for conda-forge packages that its sandbox cannot see."""
-
-
 def _run_steps(session: Session) -> tuple[Ident, BuiltArtifact]:
     """Run the plan's steps, and return the package's final ident and its artifact.
 
@@ -352,7 +348,7 @@ def _run_steps(session: Session) -> tuple[Ident, BuiltArtifact]:
             session.inputs.mark_unknown("the plan adds dependencies while it runs")
         if any(package.ident not in mounted for package in resolved.aliases.values()):
             mounted.update((package.ident, package) for package in resolved.direct)
-            raise _RemountNeededError
+            raise plan_sh_steps.RemountNeededError
         return resolved
 
     def run(isolated: Session) -> tuple[Ident, BuiltArtifact]:
@@ -363,7 +359,7 @@ def _run_steps(session: Session) -> tuple[Ident, BuiltArtifact]:
         return session.ident, plan_steps.run(isolated)
 
     for _ in range(STARTS_MAX):
-        with suppress(_RemountNeededError):
+        with suppress(plan_sh_steps.RemountNeededError):
             return run_isolated(session, run)
         session.reporter.clear()
         session.reporter.note("restarting the build with the dependencies that the plan has added")

@@ -154,8 +154,10 @@ class _Index:
         # The sysroot decides which glibc a compiler's output needs.
         sysroots = [f"sysroot_{name} <={OLDEST_GLIBC}" for name in SUBDIRS.values()]
         same_versions = tuple(f"{package.name} =={package.version}" for package in runtimes)
+        optional = [spec for entry in request.dependencies for spec in list_specs(entry)[:-1]]
+        absent = [spec for spec in optional if not await self._query([spec], request.target)]
         for specs, constraints in product(
-            iter_spec_lists(request), dict.fromkeys((same_versions, ()))
+            iter_spec_lists(request, absent), dict.fromkeys((same_versions, ()))
         ):
             try:
                 return await rattler.solve(

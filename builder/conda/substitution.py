@@ -20,16 +20,19 @@ from builder.conda.core.environment import Environment
 from builder.conda.core.habitat_defaults import Defaults, find_defaults, select_file_changes
 from builder.conda.core.habitat_names import (
     BASE_SYSTEM_NAMES,
-    REFRESH_CHANNELS,
+    HOST_PROGRAM_NAMES,
     REFRESH_VARIABLE,
     SCAFFOLDING_TOOLS,
     find_equivalents,
+    iter_known_equivalents,
 )
+from builder.conda.core.habitat_series import REFRESH_CHANNELS, STABLE_SERIES, UNPINNED_SERIES
 from builder.conda.lock import LOCK_NAME, read_contents
 from builder.execution.deps import ResolvedDependencies, list_unpublished
 from builder.execution.host_tools.host_packages import HostPackage, find_host_packages, list_aliases
 from builder.execution.options import Options
 from builder.execution.reporter import Reporter
+from builder.plan.accepted_version import satisfies
 from builder.plan.conda_dependency import CondaDependency
 from builder.plan.model import Plan
 from hart.ident import Ident
@@ -88,12 +91,13 @@ def list_locked_substitutions(
     That build may have followed any refresh channel. If several fit, `channel` takes precedence.
     """
     requires = {text for environment in locked for text in environment.requires}
-    return {
-        dependency: packages
-        for candidate in (*REFRESH_CHANNELS, channel)
-        for dependency, packages in _list_equivalents(plan, candidate).items()
-        if requires.issuperset(map(str, packages))
-    }
+    substitutions = {}
+    for dependency, preferred in _list_equivalents(plan, channel).items():
+        for packages in (preferred, *iter_known_equivalents(dependency)):
+            if requires.issuperset(map(str, packages)):
+                substitutions[dependency] = packages
+                break
+    return substitutions
 
 
 def _list_equivalents(plan: Plan, channel: str) -> Substitutions:
@@ -129,6 +133,24 @@ def list_file_changes(environment: Environment, substitutions: Substitutions) ->
     )
 
 
+def describe_other_series(
+    dependency: Ident, packages: Sequence[CondaDependency], versions: Mapping[str, str]
+) -> str:
+    """Return a warning if a replacement has asked for the original's series and got another."""
+    series = STABLE_SERIES.get(dependency.name)
+    if not series or dependency.version or packages != find_equivalents(dependency):
+        return ""
+    name = packages[0].name
+    if name not in versions or satisfies(versions[name], series):
+        return ""
+    return (
+        f"{dependency} is version {series} in Habitat, but gets {name} {versions[name]}, because "
+        f"conda-forge has no {name} {series} that fits the other dependencies; next: check the "
+        f"plan's options and configuration against this version and depend on conda:{name}, or "
+        f"build {dependency.name} from habitat-sh/core-plans"
+    )
+
+
 def add_original_names(
     resolved: ResolvedDependencies, substitutions: Substitutions, say: Callable[[str], None]
 ) -> ResolvedDependencies:
@@ -137,6 +159,10 @@ def add_original_names(
     for dependency, equivalents in substitutions.items():
         if dependency.name in BASE_SYSTEM_NAMES:
             say(f"{dependency} → the hosts' base system (glibc {OLDEST_GLIBC} or later)")
+            host_tools.append(_describe_base_system(dependency))
+            continue
+        if dependency.name in HOST_PROGRAM_NAMES:
+            say(f"{dependency} → the hosts' own programs; install them if the service runs them")
             host_tools.append(_describe_base_system(dependency))
             continue
         package = resolved.aliases[str(equivalents[0])]
@@ -150,6 +176,8 @@ def add_original_names(
             replacement = f"{archive.name} {archive.version} from Maven Central"
         elif dependency.name in SCAFFOLDING_TOOLS:
             replacement = f"Stead's scaffolding, with {replacement}"
+        elif series := UNPINNED_SERIES.get(dependency.name):
+            replacement += f" (Habitat's stable channel has version {series})"
         say(f"{dependency} → {replacement}")
     resolved = replace(resolved, aliases=aliases, host_tools=tuple(host_tools))
     return _add_build_defaults(resolved, substitutions)

@@ -17,6 +17,7 @@ from builder.conda.substitution import (
     add_original_names,
     apply_substitutions,
     choose_substitutions,
+    describe_other_series,
     list_file_changes,
 )
 from builder.conda.update import add_to_lock, choose_environments
@@ -121,14 +122,8 @@ def add_conda_dependencies(
     )
     environments = choose_environments(requests, locked, context)
     refuse_new_overlaps(environments, locked, context)
-    fallbacks = {
-        describe_fallback(dependency.name, version, dependency.version)
-        for environment in environments
-        for dependency in environment.request.dependencies
-        if (version := environment.versions.get(dependency.name))
-    }
-    for warning in sorted(fallbacks - {""}):
-        reporter.warning(warning)
+    for warning in _list_version_warnings(environments, substitutions):
+        reporter.warn_once(warning)
     for environment in environments:
         changes = list_file_changes(environment, substitutions)
         package = provide_environment(environment, plan.origin, options, reporter, changes)
@@ -143,6 +138,24 @@ def add_conda_dependencies(
     if lock_path and (added := [entry for entry in environments if entry not in locked]):
         add_to_lock(lock_path, added, reporter.note, keeps_replaced=is_running)
     return resolved
+
+
+def _list_version_warnings(
+    environments: Iterable[Environment], substitutions: Substitutions
+) -> list[str]:
+    """Return a warning for each dependency that did not get the version it prefers."""
+    originals = {packages[0]: ident for ident, packages in substitutions.items() if packages}
+    warnings = set()
+    for environment in environments:
+        versions = environment.versions
+        for dependency in environment.request.dependencies:
+            warning = ""
+            if original := originals.get(dependency):
+                warning = describe_other_series(original, substitutions[original], versions)
+            if not warning and (version := versions.get(dependency.name)):
+                warning = describe_fallback(dependency.name, version, dependency.version)
+            warnings.add(warning)
+    return sorted(warnings - {""})
 
 
 def _add_package(

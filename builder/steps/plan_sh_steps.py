@@ -178,6 +178,10 @@ class HostNeededError(Exception):
     """A plan.sh without a `network` setting tried to read host files while being sourced."""
 
 
+class RemountNeededError(Exception):
+    """A running plan.sh has asked for conda-forge packages that its sandbox cannot see."""
+
+
 def read_variables(
     location: PlanPlace,
     directory: BuildDirectory,
@@ -778,7 +782,7 @@ def run_bash(
             )
         redacting_writer.close()
         shell_build.finish(ok=exit_status == ExitStatus(0))
-    except NetworkNeededError:
+    except (NetworkNeededError, RemountNeededError):
         shell_build.abandon()
         raise
     except ExceededError as error:

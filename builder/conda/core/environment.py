@@ -9,7 +9,7 @@ from __future__ import annotations
 
 import hashlib
 import re
-from collections.abc import Iterable, Iterator
+from collections.abc import Collection, Iterable, Iterator
 from itertools import islice, product
 from typing import Annotated, Final, Literal
 
@@ -183,11 +183,20 @@ def adapt_to_cross_build(requests: Iterable[Request], build_target: Target) -> l
     return [*kept, *native]
 
 
-def iter_spec_lists(request: Request) -> Iterator[list[str]]:
-    """Yield the lists of conda match specifications to try, in order of preference."""
+def iter_spec_lists(request: Request, absent: Collection[str] = ()) -> Iterator[list[str]]:
+    """Yield the lists of conda match specifications to try, in order of preference.
+
+    The `absent` specifications match no package, so they are skipped. The least preferred list is
+    always tried, because it accepts the most.
+    """
     dependencies = request.dependencies
     companions = [name for entry in dependencies for name in COMPANIONS.get(entry.name, ())]
-    for specs in islice(product(*map(list_specs, dependencies)), SOLVES_MAX):
+    choices = [
+        [spec for spec in list_specs(entry) if spec not in absent] or list_specs(entry)[-1:]
+        for entry in dependencies
+    ]
+    last = tuple(specs[-1] for specs in choices)
+    for specs in dict.fromkeys((*islice(product(*choices), SOLVES_MAX - 1), last)):
         yield [*specs, *companions]
 
 

@@ -88,6 +88,7 @@ DEFAULTS: Final = {
     ),
     # conda-forge's gemrc overrides GEM_HOME. A build cannot install gems into a dependency.
     r"bundler|ruby[\d_]*": Defaults(removed=("etc/gemrc",), variables={"GEM_HOME": "$HOME/.local"}),
+    r"runit": Defaults(scripts={"bin/chpst": "chpst.sh"}),
     r"scaffolding-go": Defaults(
         scripts={"lib/scaffolding.sh": "scaffolding-go.bash"}, variables=_GO_VARIABLES
     ),

@@ -21,6 +21,7 @@ shift $((OPTIND - 1))
 # shellcheck disable=SC2086
 set -- env ${set_ids:-} "$@"
 if [ -n "$account" ] && [ "$(id -u)" = 0 ]; then
-  exec "${0%/*}/chroot" --skip-chdir --userspec="$account" / "$@"
+  chroot=$(PATH=${0%/*}:$PATH:/usr/sbin command -v chroot) || exit 111
+  exec "$chroot" --skip-chdir --userspec="$account" / "$@"
 fi
 exec "$@"

@@ -19,14 +19,14 @@ scaffolding_load() {
 
 # Print the dependency for the version in package.json or .nvmrc.
 _node_choose_package() {
-  local wanted default_major=22
+  local wanted default_major=14 recent_major=22
   wanted=$(jq -r '.engines.node // ""' "$SRC_PATH/package.json")
   if [[ -z "$wanted" && -f "$SRC_PATH/.nvmrc" ]]; then wanted=$(trim "$(<"$SRC_PATH/.nvmrc")"); fi
   wanted=${wanted##*||} # The last alternative is usually the newest.
   if [[ "$wanted" =~ ^[=v\ ]*([0-9]+\.[0-9]+\.[0-9]+)$ ]]; then
     echo "core/node/${BASH_REMATCH[1]}"
-  elif [[ "$wanted" =~ ^\ *\>[=v\ ]*([0-9]+)[^\<]*$ ]] && ((BASH_REMATCH[1] <= default_major)); then
-    echo core/node
+  elif [[ "$wanted" =~ ^\ *\>[=v\ ]*([0-9]+)[^\<]*$ ]] && ((BASH_REMATCH[1] <= recent_major)); then
+    if ((BASH_REMATCH[1] <= default_major)); then echo core/node; else echo "core/node/$recent_major"; fi
   elif [[ "$wanted" =~ [0-9]+ ]]; then
     echo "core/node/${BASH_REMATCH[0]}"
   else

@@ -543,12 +543,21 @@ _stead_scaffold() {
   _stead_scaffolded=yes
 }
 
+# As in Habitat, these callbacks start in the plan's directory, and a `cd` in one of them persists.
 _stead_callback() {
   _stead_phase=$1
   _stead_ask begin "$1"
-  cd "$2"
   "do_$1"
-  cd "$PLAN_CONTEXT"
+}
+
+# Only do_prepare, do_build, do_check and do_install start in the source directory.
+_stead_source_callback() {
+  local _stead_outer=$PWD
+  _stead_phase=$1
+  _stead_ask begin "$1"
+  cd "$SRC_PATH"
+  "do_$1"
+  cd "$_stead_outer" 2>/dev/null || cd "$PLAN_CONTEXT"
 }
 
 cd "$PLAN_CONTEXT"
@@ -563,23 +572,22 @@ if [[ -n "${pkg_dirname:-}" ]]; then _stead_dirname_given=yes; fi
 _stead_tell loaded
 _stead_derive
 
-_stead_callback begin "$PLAN_CONTEXT"
+_stead_callback begin
 _stead_phase=resolve
 _stead_tell resolve
 if [[ -n "${pkg_scaffolding:-}" ]]; then
   _stead_phase=scaffold
   _stead_ask begin scaffold
   _stead_scaffold
-  cd "$PLAN_CONTEXT"
   _stead_tell resolve
 fi
-_stead_callback setup_environment "$PLAN_CONTEXT"
-_stead_callback before "$PLAN_CONTEXT"
+_stead_callback setup_environment
 mkdir -p "$HAB_CACHE_SRC_PATH"
-_stead_callback download "$HAB_CACHE_SRC_PATH"
-_stead_callback verify "$HAB_CACHE_SRC_PATH"
-_stead_callback clean "$HAB_CACHE_SRC_PATH"
-_stead_callback unpack "$HAB_CACHE_SRC_PATH"
+_stead_callback before
+_stead_callback download
+_stead_callback verify
+_stead_callback clean
+_stead_callback unpack
 _stead_phase=flags
 _stead_tell flags
 if [[ -d "$SRC_PATH" && -n "$pkg_source" ]]; then
@@ -592,23 +600,22 @@ if [[ "$pkg_version" == 0.version-not-set-yet || "$pkg_version" == _* ]]; then
   exit_with "the version is not known yet: call update_pkg_version in do_before" 21
 fi
 mkdir -p "$SRC_PATH" "$CACHE_PATH" 2>/dev/null || true
-_stead_callback prepare "$SRC_PATH"
-_stead_callback build "$SRC_PATH"
-if [[ -n "${DO_CHECK:-}" ]] && declare -F do_check >/dev/null; then _stead_callback check "$SRC_PATH"; fi
+_stead_source_callback prepare
+_stead_source_callback build
+if [[ -n "${DO_CHECK:-}" ]] && declare -F do_check >/dev/null; then _stead_source_callback check; fi
 _stead_phase=install
 _stead_ask prefix "$pkg_prefix"
 mkdir -p "$pkg_prefix"
 for _stead_name in "${pkg_bin_dirs[@]}" "${pkg_lib_dirs[@]}" "${pkg_include_dirs[@]}" "${pkg_pconfig_dirs[@]}"; do
   mkdir -p "$pkg_prefix/$_stead_name"
 done
-_stead_callback install "$SRC_PATH"
-_stead_callback build_config "$SRC_PATH"
-_stead_callback build_service "$SRC_PATH"
-_stead_callback strip "$SRC_PATH"
-_stead_callback after "$SRC_PATH"
+_stead_source_callback install
+_stead_callback build_config
+_stead_callback build_service
+_stead_callback strip
+_stead_callback after
 _stead_phase=package
-cd "$PLAN_CONTEXT"
 _stead_tell package
-_stead_callback end "$PLAN_CONTEXT"
+_stead_callback end
 if declare -F do_after_success >/dev/null; then (do_after_success) || warn "do_after_success failed"; fi
 _stead_ask done

@@ -333,8 +333,8 @@ class ReleaseFinder:
         # Any other edit during the build would record the release under the wrong hash.
         edits = before.list_edits(after, with_pins=False)
         refuse_edits(name, before.omit_outputs(edits))
-        is_pinned = False
-        if after.files != before.files:
+        is_pinned = before.gains_only_conda_lock(after)
+        if after.files != before.files and not is_pinned:
             # The build has pinned a download or corrected a guess, or the user has edited the plan
             # meanwhile. Only after an edit does the builder find something to do.
             first_release, release = release, builder.build_application()

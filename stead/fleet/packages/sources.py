@@ -87,6 +87,12 @@ class Sources(Struct, frozen=True, kw_only=True):
         changed = (name for name in names if self.files.get(name) != later.files.get(name))
         return sorted(name for name in changed if with_pins or Path(name).name not in PINNING_FILES)
 
+    def gains_only_conda_lock(self, later: Sources) -> bool:
+        """Return whether a new conda.lock, which a first build writes, is the only difference."""
+        edits = self.list_edits(later)
+        is_new_lock = (Path(name).name == "conda.lock" and name not in self.files for name in edits)
+        return bool(edits) and all(is_new_lock)
+
     def omit_outputs(self, edits: Iterable[str]) -> list[str]:
         """Return the edits that a build which started from this state cannot have made itself."""
         if not self.is_built_in_place:

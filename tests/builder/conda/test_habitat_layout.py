@@ -160,3 +160,16 @@ def test_tomcat_comes_from_maven_with_its_checksum(mirror, workshop, monkeypatch
     else:
         with pytest.raises(TrustError):
             workshop.build(plan, environ=environ)
+
+
+def test_a_root_service_needs_neither_chpst_nor_hab_on_its_host(mirror, workshop):
+    mirror.add("nginx", "1.0")
+    app = build(
+        workshop,
+        render_plan_sh("core/nginx core/sudo", line="pkg_svc_user=root"),
+        hooks__run="#!/bin/sh\nexec chpst -u root:hab echo started\n",
+        **{"config__nginx.conf": "user hab hab;\ndaemon off;\n"},
+    )
+    hook = (app.path / "hooks/run").read_text().replace("{{pkg.path}}", str(app.path))
+    assert run("sh", "-c", hook, cwd=app.path) == "started\n"
+    assert (app.path / "config/nginx.conf").read_text().split() == ["daemon", "off;"]

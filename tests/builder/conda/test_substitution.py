@@ -193,3 +193,25 @@ def test_a_lock_keeps_its_versions_in_another_refresh_channel(mirror, workshop, 
         locks.add((plan / "conda.lock").read_text())
     pin(plan, cache=workshop.root.sources, environ=mirror.environ, allow_private=False, say=print)
     assert locks == {(plan / "conda.lock").read_text()}
+
+
+@pytest.mark.parametrize(("published", "warnings"), [(("1.7", "3.7"), 0), (("3.7",), 1)])
+def test_a_replacement_has_the_originals_series_or_a_warning(
+    mirror, workshop, capsys, published, warnings
+):
+    for version in published:
+        mirror.add("traefik", version)
+    plan = workshop.plan(render_plan(["core/traefik"]))
+    workshop.build(plan)
+    assert read_versions(plan) == {"traefik": published[0]}
+    assert capsys.readouterr().err.count("warning: core/traefik") == warnings
+
+
+@pytest.mark.parametrize("name", ["traefik", "mysql-client"])
+def test_a_lock_from_an_earlier_table_keeps_its_versions(mirror, workshop, name):
+    for version in ("1.7", "9.7"):
+        mirror.add(name, version)
+    plan = workshop.plan(render_plan([f"conda:{name}"]))
+    workshop.build(plan)
+    workshop.build(workshop.plan(render_plan([f"core/{name}"])))
+    assert read_versions(plan) == {name: "9.7"}

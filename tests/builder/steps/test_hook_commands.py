@@ -1,8 +1,10 @@
 """Hooks work without the program `hab`, and as a service's own user."""
 
+import subprocess
+
 import pytest
 
-from builder.steps.hook_commands import replace_hab_commands, replace_owner
+from builder.steps.hook_commands import HAB_OR_CURRENT_ACCOUNT, replace_hab_commands, replace_owner
 
 
 @pytest.mark.parametrize(
@@ -24,3 +26,31 @@ def test_only_the_package_and_its_dependencies_are_reached_without_hab(hook, exp
 def test_only_the_owner_hab_becomes_the_services_user():
     assert replace_owner(b"chown -R hab:hab x") == b"chown -R {{pkg.svc_user}}:{{pkg.svc_group}} x"
     assert replace_owner(b"chown habit x; chown root hab x") == b"chown habit x; chown root hab x"
+
+
+@pytest.mark.parametrize(
+    ("hook", "expected"),
+    [
+        ('chown -R "root:hab" hab', 'chown -R "root:G" hab'),
+        ("chown hab.hab x; chgrp -R hab x", "chown U:G x; chgrp -R G x"),
+        ("chown {{pkg.svc_user}}:hab x", "chown {{pkg.svc_user}}:G x"),
+        (
+            "chpst \\\n -U root:hab \\\n -u hab app -u hab",
+            "chpst \\\n -U root:G \\\n -u U app -u hab",
+        ),
+        ("install -d -m 750 -o hab -g hab x", "install -d -m 750 -o U -g G x"),
+        ("sudo -E -u hab psql -U hab", "sudo -E -u U psql -U hab"),
+    ],
+)
+def test_hab_is_replaced_wherever_a_command_takes_an_account(hook, expected):
+    assert replace_owner(hook.encode(), (b"U", b"G")).decode() == expected
+
+
+@pytest.mark.parametrize(
+    ("id_function", "expected"),
+    [("id() { echo ${2:-me}; }", b"hab:hab\n"), ('id() { [ -z "$2" ] && echo me; }', b"me:me\n")],
+)
+def test_a_root_hook_uses_hab_only_if_the_host_has_it(id_function, expected):
+    hook = replace_owner(b"chown hab:hab", HAB_OR_CURRENT_ACCOUNT).decode()
+    script = f'{id_function}; chown() {{ echo "$1"; }}; {hook}'
+    assert subprocess.check_output(["sh", "-c", script]) == expected

@@ -591,3 +591,15 @@ def test_do_after_failure_does_not_run_on_success(workshop: Workshop) -> None:
     )
     workshop.build(plan_dir)
     assert not (plan_dir / "told").exists()
+
+
+def test_callbacks_start_in_the_same_directories_as_in_habitat(workshop: Workshop) -> None:
+    in_source = ("prepare", "build", "install")
+    text = SMALL + "pkg_source=unused\n"
+    for name in set(CALLBACKS) - {"check"}:
+        expected = "$SRC_PATH" if name in in_source else "$PLAN_CONTEXT"
+        leave = "cd /" if name in in_source else ":"
+        text += f'do_{name}() {{ [[ "$PWD" == "{expected}" ]] || exit 1; {leave}; }}\n'
+    text += 'do_after() { pwd >"$pkg_prefix/last"; }\ndo_strip() { cd "$pkg_prefix"; }\n'
+    package = workshop.install(workshop.build(write_plan_sh(workshop, text)))
+    assert (package.path / "last").read_text().strip().endswith(str(package.ident))

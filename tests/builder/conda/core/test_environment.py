@@ -2,7 +2,7 @@
 
 import pytest
 
-from builder.conda.core.environment import list_requests, list_specs
+from builder.conda.core.environment import Request, iter_spec_lists, list_requests, list_specs
 from builder.conda.core.habitat_names import EQUIVALENTS, find_equivalents
 from builder.plan.conda_dependency import CondaDependency
 from hart.ident import Ident
@@ -75,3 +75,10 @@ def test_virtualenv_is_solved_together_with_the_runtime_python():
         deps=[python], build_deps=[virtualenv], target=target, build_target=target
     )
     assert request.dependencies == [python, virtualenv]
+
+
+def test_many_alternatives_still_reach_the_versions_that_exist():
+    requires = tuple(f"conda:tool{number}/1,1+" for number in range(8))
+    request = Request(Target.X86_64_LINUX, "deps", requires)
+    assert next(iter_spec_lists(request, absent={"tool0 1.*"}))[:2] == ["tool0 >=1", "tool1 1.*"]
+    assert all(spec.endswith(">=1") for spec in list(iter_spec_lists(request))[-1])

@@ -8,7 +8,7 @@ import pytest
 from builder.plan.questions import QUESTIONS_FILE, Question, render_questions
 from stead.clones import run_git
 from stead.fleet.fleet_file import parse_fleet_file
-from stead.fleet.packages.sources import read_sources
+from stead.fleet.packages.sources import Sources, read_sources
 from stead.fleet.plan_source import PlanSource
 from stead.hosts.plan_questions import require_answers
 from steadlib.errors import ConflictError
@@ -189,3 +189,13 @@ def test_correcting_a_generated_plan_is_no_edit_during_a_build(clone, name):
     write(clone / name, "# Corrected.\n")
     assert before.list_edits(read(clone)) == [name]
     assert not before.list_edits(read(clone), with_pins=False)
+
+
+def test_only_a_new_conda_lock_needs_no_second_build():
+    def create(files):
+        return Sources(files={"plan.sh": "a", **files}, settings={}, local_files={})
+
+    locked = create({"habitat/conda.lock": "a"})
+    assert create({}).gains_only_conda_lock(locked)
+    assert not create({"plan.sh": "b"}).gains_only_conda_lock(locked)
+    assert not create({"habitat/conda.lock": "b"}).gains_only_conda_lock(locked)
