@@ -117,6 +117,8 @@ EQUIVALENTS: Final = {
     "protobuf-cpp": "libprotobuf",
     "python": "python/3.11",
     "python2": "python/2.7",
+    # Python.h includes crypt.h in these versions, and the glibc in `core` has that header.
+    **{f"python3{minor}": f"python/3.{minor} libxcrypt" for minor in "678"},
     "rabbitmq": "rabbitmq-server",
     "redis": "redis-server",
     "ruby": "ruby/3",
@@ -130,7 +132,10 @@ EQUIVALENTS: Final = {
     "yarn": "yarn/1",
 }
 # Locks from earlier versions of Stead have these, which lack parts of the originals.
-_FORMER_EQUIVALENTS: Final = {name: name for name in ("clang", "libxslt", "mysql-client")}
+_FORMER_EQUIVALENTS: Final = {
+    **{name: name for name in ("clang", "libxslt", "mysql-client")},
+    **{f"python3{minor}": f"python/3.{minor}" for minor in "678"},
+}
 # A scaffolding stands for these `core` packages. habitat_defaults.py adds its library.
 SCAFFOLDING_TOOLS: Final = {
     "scaffolding-go": ("go", "gcc", "git", "make"),
@@ -213,10 +218,12 @@ def _look_up(name: str, table: Mapping[str, str], versions: Mapping[str, str]) -
         # Another package shares the version if it is a versioned part of the same software.
         others = [re.sub(r"/.*", f"/{series}", word) for word in others]
         return " ".join((f"{first.partition('/')[0]}/{series}", *others))
+    if name in table:
+        return table[name]
     for pattern, replacement in VERSIONED_NAMES.items():
         if match := re.fullmatch(pattern, name):
             return match.expand(replacement)
-    return table.get(name)
+    return None
 
 
 def suggest_dependencies(dependency: Ident) -> list[str]:

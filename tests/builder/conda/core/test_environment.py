@@ -82,3 +82,8 @@ def test_many_alternatives_still_reach_the_versions_that_exist():
     request = Request(Target.X86_64_LINUX, "deps", requires)
     assert next(iter_spec_lists(request, absent={"tool0 1.*"}))[:2] == ["tool0 >=1", "tool1 1.*"]
     assert all(spec.endswith(">=1") for spec in list(iter_spec_lists(request))[-1])
+
+
+@pytest.mark.parametrize(("name", "part"), [("python37", "libxcrypt"), ("mysql-client", "mysql")])
+def test_a_replacement_includes_the_package_with_the_originals_headers(name, part):
+    assert part in [package.name for package in find_equivalents(Ident("core", name))]
