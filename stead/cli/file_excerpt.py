@@ -1,7 +1,7 @@
 """Find the line of a fleet, project or plan file that an error is about.
 
-Such files belong in Git, so their lines may be shown. A configuration can contain passwords, so
-neither its values nor any other kind of file is shown.
+Such files belong in Git, so their lines may be shown. A configuration, a variable, a secret's table
+or a URL can contain a password, so neither their values nor any other kind of file is shown.
 """
 
 from __future__ import annotations
@@ -23,7 +23,10 @@ PLACE: Final = re.compile(
     r"(?P<tables>(?: \[[^]]+\])*)(?P<rest>.*)"
 )
 PUBLIC_FILES: Final = ("fleet.toml", "plan.toml", "stead.toml")
-FLEET_TABLE: Final = re.compile(r"(?m)^\[(fleet|hosts|service\.[\w-]+)\]\s*$")
+# A fleet file of another name. An application's own configuration can have either line alone.
+FLEET_LINES: Final = (r"(?m)^\[service\.[\w-]+\]\s*$", r"(?m)^roles = \[")
+PRIVATE_TABLE: Final = re.compile(r"\b(env|secrets?)\b")
+PRIVATE_LINE: Final = re.compile(r"(?i)password|token|notif|hook.*://|://\S*[@?]")
 TABLE_HEADER: Final = re.compile(r"""\[\w[\w."'-]*\]""")
 ASSIGNMENT: Final = re.compile(r"""\w[\w."'-]* = """)
 LINE_LENGTH_MAX: Final = 200
@@ -36,11 +39,12 @@ def quote_mistake(error: SteadError) -> str:
         return ""
     with suppress(SteadError):
         text = read_text(Path(place["file"]), limit=TOML_MAX)
-        if Path(place["file"]).name in PUBLIC_FILES or FLEET_TABLE.search(text):
+        is_fleet_file = all(re.search(pattern, text) for pattern in FLEET_LINES)
+        if Path(place["file"]).name in PUBLIC_FILES or is_fleet_file:
             number = error.data.get("line") or _find_line(text, place, error.cause)
             lines = text.split("\n")
             if isinstance(number, int) and 0 < number <= len(lines):
-                return f"{number:>4} | {_hide_configuration(lines[:number])[:LINE_LENGTH_MAX]}"
+                return f"{number:>4} | {_hide_private_value(lines[:number])[:LINE_LENGTH_MAX]}"
     return ""
 
 
@@ -66,13 +70,21 @@ def _find_line(text: str, place: re.Match[str], cause: str) -> int:
     return candidates.get((), 0)
 
 
-def _hide_configuration(lines: Sequence[str]) -> str:
-    """Return the last of these lines, or only its key if it may be part of a configuration.
-
-    The file may be invalid, so every line after the first mention of a configuration counts.
-    """
+def _hide_private_value(lines: Sequence[str]) -> str:
+    """Return the last of these lines, or only its key if its value may be private."""
     line = lines[-1].rstrip()
-    if not any("config" in text for text in lines) or TABLE_HEADER.fullmatch(line):
+    if TABLE_HEADER.fullmatch(line) or not _may_be_private(lines):
         return line
     assignment = ASSIGNMENT.match(line)
     return f"{assignment[0]}…" if assignment else "…"
+
+
+def _may_be_private(lines: Sequence[str]) -> bool:
+    """Judge the last line. The file may be invalid, so this relies on words, not on its syntax."""
+    headers = (index for index, text in enumerate(lines) if TABLE_HEADER.fullmatch(text.rstrip()))
+    table = lines[max(headers, default=0) :]
+    return (
+        any("config" in text for text in lines)
+        or any(map(PRIVATE_TABLE.search, table))
+        or PRIVATE_LINE.search(lines[-1][:LINE_LENGTH_MAX]) is not None
+    )

@@ -148,9 +148,14 @@ def apply_to_ring(
 
 
 def show_summary(ring: Ring, fleet: FleetFile, plan: FleetPlan) -> None:
+    try:
+        groups = ring.send(GetFleetStatus()).groups
+    except SteadError as error:  # The change is already confirmed, so the command succeeds.
+        warn(f"the fleet matches the file, but its status is not available: {error.describe()}")
+        return
     # A step's subject is a service, or its group.
     changed = {step.subject.partition(".")[0] for step in plan.steps}
-    for line in describe_services(fleet, ring.send(GetFleetStatus()).groups, changed):
+    for line in describe_services(fleet, groups, changed):
         say(line)
 
 

@@ -94,7 +94,7 @@ def _list_latecomers(view: FleetView) -> set[tuple[str, str]]:
         member_ids = {member.sys.member_id for member in view.list_members(group)}
         if member_ids and is_about_to_change(view, group):
             outsiders = (host for host in view.hosts if host.member_id not in member_ids)
-            latecomers |= {(host.name, group.service) for host in outsiders}
+            latecomers |= {(host.label, group.service) for host in outsiders}
     return latecomers
 
 

@@ -116,17 +116,16 @@ class FleetView:
 
     def list_start_statuses(self, group: str) -> dict[str, FleetService]:
         """Return how far each reachable host has come with a group's desired state, by name."""
-        parsed = ServiceGroup.parse(group)
-        if self.declaration.find_service(group) is None:
+        parsed, service = ServiceGroup.parse(group), self.declaration.find_service(group)
+        if service is None:
             # The file only configures this group, so no host reports on it, and its members count.
             members = self.host.census.reachable_members(parsed)
             return {member.sys.hostname: CONVERGED for member in members}
+        roles = set(service.roles)
         return {
-            member.name: member.services[parsed.service]
+            member.label: member.services[parsed.service]
             for member in self.settled_hosts
-            if member.is_reachable
-            and member.is_supported
-            and parsed.service in self.declaration.list_services(member.roles)
+            if member.is_reachable and member.is_supported and not roles.isdisjoint(member.roles)
         }
 
     @cached_property

@@ -27,15 +27,17 @@ def list_group_events(
     view: FleetView, findings: Sequence[Finding], followed: Collection[str]
 ) -> dict[str, RolloutEvent]:
     """Return the event of each service that is changing, or is done and among the `followed`."""
+    groups = {name: item.parse().service_group for name, item in view.declaration.services.items()}
+    names = {str(group): name for name, group in groups.items()}
+    findings_by_service: dict[str, list[Finding]] = {}
+    for finding in findings:
+        if finding.kind is not Kind.NOTICE:
+            # In a finding about a group, the field `host` has the group's name.
+            name = finding.service or names.get(finding.host, "")
+            findings_by_service.setdefault(name, []).append(finding)
     events = {}
-    for name, service in view.declaration.services.items():
-        group = service.parse().service_group
-        own = [
-            finding
-            for finding in findings
-            if finding.kind is not Kind.NOTICE
-            and (finding.service == name or finding.host == str(group))
-        ]
+    for name, group in groups.items():
+        own = findings_by_service.get(name, [])
         if unresolved := [finding for finding in own if finding.kind in OPEN_KINDS]:
             events[name] = _describe_group(view, group, unresolved)
         elif name in followed and not own:

@@ -179,7 +179,7 @@ def check_secrets_do_not_leak(ann: Laptop, lab: Lab, hosts: list[str]) -> None:
 def check_variables_change_while_down(ann: Laptop, lab: Lab, hosts: list[str]) -> None:
     assert "--yes" in ann.stead("down", code=Exit.CONFLICT)
     ann.stead("down", "--yes")
-    assert "greeter: is down" in ann.stead("status", code=Exit.NOT_FOUND)
+    assert "greeter is down" in ann.stead("status", code=Exit.NOT_FOUND)
     ann.stead("set", "MOOD=rested")
     ann.stead("up")
     assert fetch_pages(lab, hosts) == {"three rested"}

@@ -84,8 +84,24 @@ def test_a_value_of_a_configuration_is_not_shown(addition):
     assert "hunter2" not in quote_mistake(catch_error(f"{FILE}{addition}\n"))
 
 
-def test_no_line_of_another_kind_of_file_is_shown():
-    assert quote_mistake(catch_error("password = hunter2\n", "settings.toml")) == ""
+@pytest.mark.parametrize(
+    "addition",
+    [
+        "env.STRIPE_KEY = hunter2",
+        "[service.api.env]\nSTRIPE_KEY = hunter2",
+        "[secret.stripe]\nvalue = hunter2",
+        "depot = https://ann:hunter2@depot.example.org",
+        "notify = https://chat.example.org/hunter2",
+    ],
+)
+def test_only_the_key_of_a_variable_or_a_credential_is_shown(addition):
+    key = addition.splitlines()[-1].partition(" ")[0]
+    assert quote_mistake(catch_error(f"{FILE}{addition}\n")).endswith(f"| {key} = …")
+
+
+@pytest.mark.parametrize("table", ["", "[hosts]", "[fleet]", "[service.mail]"])
+def test_no_line_of_another_kind_of_file_is_shown(table):
+    assert quote_mistake(catch_error(f"{table}\nlogin = hunter2\n", "settings.toml")) == ""
 
 
 def test_a_first_dry_run_notices_a_missing_plan():

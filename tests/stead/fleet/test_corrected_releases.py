@@ -62,3 +62,14 @@ def test_a_corrected_ident_replaces_one_that_the_depot_lacks(fleet):
     corrected = fleet.publish("t/api/2")
     apply(fleet, declare_api(corrected))
     assert serves(fleet, "api", release=corrected)
+
+
+def test_the_old_error_of_a_host_with_a_namesake_is_ignored_too(fleet, monkeypatch):
+    broken = fleet.publish("t/api/1")
+    refuse_release(fleet.hosts[0], broken, monkeypatch)
+    apply(fleet, declare_api(broken), code=11)
+    fleet.add_host(hostname="h1")
+    fleet.wait(60)
+    corrected = fleet.publish("t/api/2")
+    apply(fleet, declare_api(corrected))
+    assert fleet.hosts[0].serves("api", release=corrected)

@@ -2,8 +2,11 @@
 
 import pytest
 
+from stead.fleet.ring import Ring
+from steadlib.errors import UnavailableError
 from supervisor.base.control.progress import FleetEvent, GroupState, get_event
 from supervisor.cli.rollout_progress import RolloutDisplay
+from supervisor.features.fleet.messages import GetFleetStatus
 from tests.support.sim.fleet.fleet import simulated_fleet
 from tests.support.sim.fleet.fleet_files import apply
 from tests.support.sim.fleet.service import CRASHES
@@ -76,3 +79,24 @@ def test_the_summary_has_the_changed_services_and_the_open_ports(fleet):
     assert "t/web/1" in summary
     assert "h1:5001" in summary
     assert "t/db/1" not in summary
+
+
+def test_a_confirmed_change_succeeds_without_its_summary(fleet, monkeypatch):
+    send = Ring.send
+
+    def lose_status(ring, request, **options):
+        if isinstance(request, GetFleetStatus):
+            raise UnavailableError("h1", "the connection was lost")
+        return send(ring, request, **options)
+
+    monkeypatch.setattr(Ring, "send", lose_status)
+    assert "the connection was lost" in apply(fleet, build_file(declare("web")), code=0).stderr
+
+
+def test_hosts_with_the_same_name_are_counted_separately(fleet, events):
+    namesake = fleet.add_host(hostname="h2")
+    fleet.wait(10)
+    member_ids = (host.internals.sys.member_id for host in (fleet.hosts[1], namesake))
+    hosts = "".join(f'{member_id} = ["app"]\n' for member_id in member_ids)
+    apply(fleet, f"[hosts]\n{hosts}" + declare("web"))
+    assert {groups["web"].total for groups in events if "web" in groups} == {2}
