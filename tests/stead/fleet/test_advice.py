@@ -21,7 +21,12 @@ SUGGESTED_COMMAND = re.compile(r"stead ([^;,()]+)")
 
 
 def run_suggestion(fleet, words):
-    """Run a command. With `--on`, it runs on that host, as it does over SSH."""
+    """Run a command. With `--on`, it runs on that host, as it does over SSH.
+
+    A command with a placeholder such as FILE is only parsed.
+    """
+    if any(word.isupper() for word in words):
+        words = [*words, "--help"]
     if words[0] != "--on":
         return fleet.hosts[0].stead(*words)
     (host,) = (host for host in fleet.hosts if host.name == words[1])
