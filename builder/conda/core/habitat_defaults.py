@@ -86,6 +86,10 @@ DEFAULTS: Final = {
         copies={"lib/libpython/libpython2.7.so.1.0": "lib/libpython2.7.so.1.0"},
         exported={"LD_LIBRARY_PATH": "$prefix/lib/libpython"},
     ),
+    # These link extensions with --sysroot=/, where the compiler's C library is missing.
+    r"python3[678]": Defaults(
+        variables={"LDSHARED": "gcc -shared -L$environment/lib -Wl,-rpath,$environment/lib"}
+    ),
     # conda-forge's gemrc overrides GEM_HOME. A build cannot install gems into a dependency.
     r"bundler|ruby[\d_]*": Defaults(removed=("etc/gemrc",), variables={"GEM_HOME": "$HOME/.local"}),
     r"runit": Defaults(scripts={"bin/chpst": "chpst.sh"}),

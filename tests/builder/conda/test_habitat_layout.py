@@ -173,3 +173,13 @@ def test_a_root_service_needs_neither_chpst_nor_hab_on_its_host(mirror, workshop
     hook = (app.path / "hooks/run").read_text().replace("{{pkg.path}}", str(app.path))
     assert run("sh", "-c", hook, cwd=app.path) == "started\n"
     assert (app.path / "config/nginx.conf").read_text().split() == ["daemon", "off;"]
+
+
+def test_an_old_python_links_extensions_with_the_compilers_own_sysroot(mirror, workshop):
+    for name, version in (("python", "3.7.12"), ("pip", "1"), ("libxcrypt", "4.4")):
+        mirror.add(name, version)
+    install = 'printf %s "$LDSHARED" >"$pkg_prefix/value"'
+    app = build(workshop, render_plan_sh("core/python37", install=install))
+    assert (
+        f"-L{workshop.root.package(app.metadata.deps[0])}/lib" in (app.path / "value").read_text()
+    )
