@@ -21,7 +21,7 @@ one published declaration. `FORMAT` is the version of its format that this comma
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Collection, Sequence
 from contextlib import ExitStack, suppress
 
 from msgspec import Struct
@@ -48,7 +48,7 @@ from stead.fleet.postgresql_versions import choose_plans
 from stead.fleet.ring import Ring, RingState, build_too_old_error
 from stead.fleet.secrets.runner import SecretRunner, read_inputs
 from stead.fleet.steps import Step, StepLog, confirm
-from stead.fleet.summary import describe_services
+from stead.fleet.summary import describe_services, list_other_addresses
 from stead.fleet.verdicts import fetch_verdicts, require_valid, stage_configs
 from steadlib.cli.console import hint_rewriters, say, show_json, warn
 from steadlib.cli.invocation import describe_running_time
@@ -127,7 +127,7 @@ def apply_to_ring(
     plan.steps[:0] = plan_undo(find_undone_revision(plan, options))
     setup = replace(setup, steps=(*setup.steps, *releases.steps))
     show_plan(plan, releases, options)
-    revision = plan.state.fleet.revision
+    revision, addresses = plan.state.fleet.revision, list[str]()
     if options.dry_run:
         for obstacle in plan.secrets.obstacles:
             warn(with_next(obstacle))
@@ -141,20 +141,21 @@ def apply_to_ring(
         delete_old_builds(plan, site)
         if options.wait_s and plan.state.fleet.format >= FORMAT:
             confirm_fleet(ring, fleet, revision, options.wait_s)
-            show_summary(ring, fleet, plan)
+            # A step's subject is a service, or its group.
+            changed = {step.subject.partition(".")[0] for step in plan.steps}
+            show_summary(ring, fleet, changed)
+            addresses = list_other_addresses(fleet, changed)
             if site.finish is not None:
                 site.finish()
-    return show_result(plan, setup, revision, options)
+    return show_result(plan, setup, revision, options, addresses)
 
 
-def show_summary(ring: Ring, fleet: FleetFile, plan: FleetPlan) -> None:
+def show_summary(ring: Ring, fleet: FleetFile, changed: Collection[str]) -> None:
     try:
         groups = ring.send(GetFleetStatus()).groups
     except SteadError as error:  # The change is already confirmed, so the command succeeds.
         warn(f"the fleet matches the file, but its status is not available: {error.describe()}")
         return
-    # A step's subject is a service, or its group.
-    changed = {step.subject.partition(".")[0] for step in plan.steps}
     for line in describe_services(fleet, groups, changed):
         say(line)
 
@@ -388,8 +389,15 @@ def publish_depot(
     return code
 
 
-def show_result(plan: FleetPlan, setup: HostSetup, revision: int, options: ApplyOptions) -> int:
+def show_result(
+    plan: FleetPlan,
+    setup: HostSetup,
+    revision: int,
+    options: ApplyOptions,
+    addresses: Sequence[str],
+) -> int:
     """Print the outcome, and return the exit code."""
+    place = f"; serving {summarize_names(addresses)}" if addresses else ""
     differs = bool(plan.steps or plan.drift or setup.steps or setup.failures)
     if options.as_json:
         steps = [step.to_json_row() for step in (*setup.steps, *plan.steps)]
@@ -399,9 +407,9 @@ def show_result(plan: FleetPlan, setup: HostSetup, revision: int, options: Apply
         source = describe_source(plan.state.fleet.ring, options)
         show_json({**result, "applied": not options.dry_run, **source})
     elif not differs and revision == plan.state.fleet.revision:
-        say("nothing to do: the fleet matches the file")
+        say(f"nothing to do: the fleet matches the file{place}")
     elif options.wait_s and not options.dry_run:
-        say(f"done in {describe_running_time()}")
+        say(f"done in {describe_running_time()}{place}")
     return EXIT_DIFFERS if options.dry_run and differs else 0
 
 

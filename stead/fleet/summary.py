@@ -19,20 +19,33 @@ SERVICES_MAX: Final = 10  # `stead status` lists all of them.
 def describe_services(
     fleet: FleetFile, groups: Sequence[GroupStatus], changed: Collection[str]
 ) -> list[str]:
-    """Return a line for each service that has changed, or that has a public address."""
+    """Return a line for each service that has changed."""
     statuses = {status.group: status for status in groups}
     lines = []
-    for name, service in fleet.services.items():
+    for name, service in _list_running(fleet).items():
         status = statuses.get(str(service.spec.service_group))
-        if status is None or not (status.declared and service.spec.should_run):
+        if name not in changed or status is None or not status.declared:
             continue
         addresses = summarize_names(list(_iter_addresses(fleet, service)))
-        if addresses or name in changed:
-            place = f", at {addresses}" if addresses else ""
-            lines.append(f"{name}: {_describe_status(service, status)}{place}")
+        place = f", at {addresses}" if addresses else ""
+        lines.append(f"{name}: {_describe_status(service, status)}{place}")
     if len(lines) > SERVICES_MAX:
         lines[SERVICES_MAX:] = [f"and {len(lines) - SERVICES_MAX} more services"]
     return lines
+
+
+def list_other_addresses(fleet: FleetFile, changed: Collection[str]) -> list[str]:
+    """Return the public addresses of the services that have not changed."""
+    return [
+        address
+        for name, service in _list_running(fleet).items()
+        if name not in changed and fleet.list_hosts(service.roles)
+        for address in _iter_addresses(fleet, service)
+    ]
+
+
+def _list_running(fleet: FleetFile) -> dict[str, ServiceEntry]:
+    return {name: service for name, service in fleet.services.items() if service.spec.should_run}
 
 
 def _describe_status(service: ServiceEntry, status: GroupStatus) -> str:

@@ -55,11 +55,11 @@ INSTALLED_PATTERNS: Final = (
     "sup/default/*.sock",
     *(f"svc/*/{name}" for name in ("config", "config_install", "files", "hooks", "run", "PID")),
 )
-DATA_PATTERNS: Final = ("svc/*", "scratch/*", "sup/*", "cache/keys", "cache/ssl")
+DATA_PATTERNS: Final = ("svc/*", "scratch/*", "service-data/*", "sup/*", "cache/keys", "cache/ssl")
 # Habitat's launcher, and the package of its command.
 HABITAT_PATHS: Final = ("launcher", *(f"pkgs/{origin}/hab" for origin in ("core", "chef")))
 HOST_ID_FILE: Final = ".host"  # Projects record by this ID which host has their data.
-STEAD_DIRECTORIES: Final = ("bin", "cache", "projects", "scratch", "sup", "svc")
+STEAD_DIRECTORIES: Final = ("bin", "cache", "projects", "scratch", "service-data", "sup", "svc")
 
 
 class Installation(Struct, frozen=True, kw_only=True):

@@ -17,7 +17,7 @@ from supervisor.cluster.rollout.core.fleet_mark import StepState
 from supervisor.features.fleet.core.outcome import Finding, Kind, describe
 from supervisor.features.fleet.core.state import Convergence
 from supervisor.features.fleet.fleet_view import FleetView
-from supervisor.model.spec.spec import BindingMode, ServiceGroup
+from supervisor.model.spec.spec import ServiceGroup
 
 # The findings that waiting can resolve.
 OPEN_KINDS = frozenset({Kind.UNDOING, Kind.FAILED, Kind.BLOCKED, Kind.PENDING, Kind.QUEUED})
@@ -47,13 +47,9 @@ def list_group_events(
 
 
 def _blame_binds(view: FleetView, name: str, events: Mapping[str, RolloutEvent]) -> RolloutEvent:
-    """Return a service's event, as queued if it cannot start before the services that it binds."""
+    """Return a service's event, as queued while it starts and none of its servers has."""
     spec, event = view.declaration.services[name].parse(), events[name]
-    if (
-        event.state != GroupState.STARTING
-        or event.is_blocked
-        or spec.binding_mode is not BindingMode.STRICT
-    ):
+    if event.state != GroupState.STARTING or event.is_blocked:
         return event
     servers = sorted({ServiceGroup.parse(bind.group).service for bind in spec.binds} - {name})
     awaited = [server for server in servers if server in events and not events[server].finished]

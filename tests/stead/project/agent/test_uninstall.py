@@ -38,6 +38,7 @@ DATA_FILES = {
     "hab/projects/web/backup.key",
     "hab/projects/web/before-restore-1/guests",
     "hab/scratch/web/former/guests",
+    "hab/service-data/web/key",
     "hab/sup/default/ring/identity",
     "hab/svc/web/data/guests",
     "hab/svc/web/var/cache",
