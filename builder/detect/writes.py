@@ -456,6 +456,9 @@ DATA_VARIABLE = re.compile(
     r"""(?i:env(?:iron)?)(?:(?:\.|::)[a-z_]+!?)*[.(\[]?\s*["'`]?((?:[A-Z0-9]+_)*(?:DATA|DB|DATABASE|SQLITE|STORAGE|UPLOADS?)_(?:[A-Z0-9]+_)*"""
     r"""(?:DIR|DIRECTORY|FOLDER|PATH|FILE|LOCATION))\b[^\n;]{0,120}?["'`]([\w.-]*/[\w./-]*|[\w-]+\.(?:db|sqlite3?|json))["'`]"""
 )
+DIRECTORY_VARIABLE = re.compile(r".*_(DIR|DIRECTORY|FOLDER)")
+# Matches the default "." after a variable's name, to which the code then appends something.
+WORKING_DIR_DEFAULT = re.compile(r"""["'`]?\)?\s*(,|\|\||\?\?|or)\s*["'`]\.?["'`]\)*\s*[,/+]""")
 
 
 def find_data_variables(application: Application, *suffixes: str) -> dict[str, str]:
@@ -468,7 +471,12 @@ def find_data_variables(application: Application, *suffixes: str) -> dict[str, s
     for usage in application.search_all(DATA_VARIABLE, *suffixes):
         variable, default_path = usage.match.groups()
         default = PurePosixPath(default_path)
-        if (
+        is_directory = DIRECTORY_VARIABLE.fullmatch(variable) or WORKING_DIR_DEFAULT.match(
+            usage.match.string, usage.match.end(1)
+        )
+        if is_directory and default.suffix:  # This names a file inside the variable's directory.
+            variables.setdefault(variable, "data/")
+        elif (
             default.name
             and not default.is_relative_to("/dev")
             and not application.has(str(default))

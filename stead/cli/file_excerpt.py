@@ -64,9 +64,15 @@ def _find_line(text: str, place: re.Match[str], cause: str) -> int:
         if path[: len(prefix) + len(table)] == (*prefix, *table)
     }
     for word in reversed(words):
-        for path, number in candidates.items():
-            if word in path or (table and f'"{word}"' in lines[number - 1]):
-                return number
+        matches = [
+            number
+            for path, number in candidates.items()
+            if word in path or (table and f'"{word}"' in lines[number - 1])
+        ]
+        # Without a table, a name may occur in several, and no line is better than a wrong one.
+        tables = {path[0] for path in candidates if word in path}
+        if matches:
+            return matches[0] if table or len(tables) == 1 else 0
     return candidates.get((), 0)
 
 

@@ -50,7 +50,7 @@ from stead.fleet.secrets.runner import SecretRunner, read_inputs
 from stead.fleet.steps import Step, StepLog, confirm
 from stead.fleet.summary import describe_services, list_other_addresses
 from stead.fleet.verdicts import fetch_verdicts, require_valid, stage_configs
-from steadlib.cli.console import hint_rewriters, say, show_json, warn
+from steadlib.cli.console import hint_rewriters, say, say_wrapped, show_json, warn
 from steadlib.cli.invocation import describe_running_time
 from steadlib.errors import (
     EXIT_DIFFERS,
@@ -157,7 +157,7 @@ def show_summary(ring: Ring, fleet: FleetFile, changed: Collection[str]) -> None
         warn(f"the fleet matches the file, but its status is not available: {error.describe()}")
         return
     for line in describe_services(fleet, groups, changed):
-        say(line)
+        say_wrapped(line)
 
 
 def report_transfers(ring: Ring, plan: FleetPlan, options: ApplyOptions) -> list[str]:

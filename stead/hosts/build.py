@@ -46,7 +46,7 @@ from stead.hosts.plan_files import (
 )
 from stead.hosts.preflight import check_glibc
 from stead.hosts.replies import IncludedPackage, PackageUpdate
-from steadlib.cli.console import say
+from steadlib.cli.console import say, say_wrapped
 from steadlib.cli.live_line import show_still_running
 from steadlib.files import read_text, write_atomic
 from steadlib.limits import LOCK_FILE_MAX
@@ -267,4 +267,4 @@ class Builder:
 
 
 def show_indented(line: str) -> None:
-    say(f"  {line}")
+    say_wrapped(f"  {line}")

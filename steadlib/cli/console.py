@@ -182,6 +182,12 @@ def say(text: str) -> None:
     write_stderr_line(escape_controls(text))
 
 
+def say_wrapped(text: str) -> None:
+    """Print a message that may be long. A terminal gets it wrapped between words."""
+    for line in wrap_message(text):
+        say(line)
+
+
 @contextmanager
 def collect_warnings() -> Iterator[list[str]]:
     """Record the warnings that this process prints inside the block."""

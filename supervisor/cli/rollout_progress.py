@@ -78,8 +78,7 @@ class RolloutDisplay:
             self._live_lines.start()
 
     def _print(self, line: str) -> None:
-        for wrapped in console.wrap_message(line):
-            console.say(self._indent + wrapped)
+        console.say_wrapped(self._indent + line)
 
     def _print_once(self, line: str) -> None:
         if line and line not in self._printed:

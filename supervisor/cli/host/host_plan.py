@@ -271,9 +271,9 @@ def parse_group(name: str, subject: str) -> ServiceGroup:
     try:
         return ServiceGroup.parse(name)
     except FormatError as error:
-        raise FormatError(
-            subject, f"{error.thing} {error.cause}", next='[config."web.default"]'
-        ) from None
+        example = f"{name.partition('.')[0]}.default"
+        advice = f'name the group in quotes, as in [config."{example}"]'
+        raise FormatError(subject, error.describe(), next=advice) from None
 
 
 def render_host_file(host_state: CurrentHost, *, secrets: bool) -> tuple[str, list[str]]:

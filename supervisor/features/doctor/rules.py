@@ -239,8 +239,8 @@ def check_disks(facts: Facts) -> Iterator[HostFinding]:
                 level,
                 summary,
                 impact,
-                f"{du_hint}; free space with stead pkg uninstall ORIGIN/NAME --keep-latest 2, or "
-                "delete cache/artifacts",
+                f"on that host, {du_hint}; free space with stead pkg uninstall ORIGIN/NAME "
+                "--keep-latest 2, or delete cache/artifacts",
             )
         else:
             yield HostFinding("disk", level, summary)

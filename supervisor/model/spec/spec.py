@@ -115,7 +115,7 @@ class Bind:
             raise FormatError(
                 f"bind {text!r}",
                 "is not NAME:SERVICE.GROUP",
-                next="for example --bind redis:redis.default",
+                next="write it like redis:redis.default",
             ) from None
 
     def __str__(self) -> str:

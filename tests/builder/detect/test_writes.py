@@ -272,6 +272,22 @@ def test_written_paths_are_detected(name: str) -> None:
     )
 
 
+@pytest.mark.parametrize(
+    ("expression", "is_directory"),
+    [
+        ('os.path.join(os.environ.get("DATA_DIR", "."), "notes.db")', True),
+        ('Path(os.environ["DATA_DIR"]) / "notes.db"', True),
+        ('Path(os.getenv("DATA_PATH", ".")) / "notes.db"', True),
+        ('path.join(process.env.DATA_PATH || ".", "notes.db")', True),
+        ('os.getenv("DB_PATH", os.path.join(".", "notes.db"))', False),
+        ('cmp.Or(os.Getenv("DB_PATH"), "notes.db")', False),
+    ],
+)
+def test_a_variable_that_precedes_a_file_name_is_a_directory(expression, is_directory):
+    paths = find_written_paths(make_application({"app.py": f"DB = {expression}"}), "", ".py")
+    assert [entry.is_directory for entry in paths if entry.variable] == [is_directory]
+
+
 def test_compose_variable_that_points_into_a_volume_is_a_data_path() -> None:
     """Only variables that the code reads are considered."""
     texts = {

@@ -49,6 +49,10 @@ def test_the_line_of_an_invalid_setting_is_shown(line):
     assert quote_mistake(catch_error(f"{FILE}{line}\n", "shop.toml")).split(" | ") == ["   7", line]
 
 
+def test_no_line_is_shown_for_a_name_that_several_tables_have():
+    assert quote_mistake(catch_error(f"{FILE}[config.api]\nport = 1\n")) == ""
+
+
 def test_an_environment_has_its_own_lines():
     text = f'{FILE}[environments.qa]\nhosts.qa1 = ["web"]\nservice.api.roles = "web"\n'
     assert quote_mistake(catch_error(text, environment="qa")).split()[0] == "9"
