@@ -60,3 +60,9 @@ def replace_owner(hook: bytes, account: tuple[bytes, bytes] = SERVICE_ACCOUNT) -
 
     hook = OWNER.sub(replace_names, hook)
     return SWITCH_COMMAND.sub(lambda match: ACCOUNT_OPTION.sub(replace_names, match[0]), hook)
+
+
+def replace_service_path(template: bytes, package_name: str) -> bytes:
+    """Replace /hab/svc/PACKAGE, because a service may have another name than its package."""
+    names = rb"(?:\{\{ *pkg\.name *\}\}|%s)" % re.escape(package_name.encode())
+    return re.sub(rb"(?<![\w./}])/hab/svc/%s(?![\w.{-])" % names, b"{{pkg.svc_path}}", template)

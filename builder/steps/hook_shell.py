@@ -21,6 +21,7 @@ from builder.steps.hook_commands import (
     SERVICE_ACCOUNT,
     replace_hab_commands,
     replace_owner,
+    replace_service_path,
 )
 from steadlib.files import translate_os_errors
 from steadlib.linux.account import HABITAT_USER
@@ -38,7 +39,7 @@ def choose_shell(hook: bytes) -> bytes:
 
 
 def adapt_hooks(session: Session, tree: Path) -> None:
-    """Rewrite the hooks in a package's tree that expect Habitat's shell, program or user."""
+    """Rewrite the hooks and templates that expect Habitat's shell, program, user or paths."""
     resolved, service = session.dependencies, session.plan.service
     names = [name for name, package in resolved.aliases.items() if package in resolved.run]
     names += [str(package.ident.family) for package in resolved.run_closure]
@@ -61,7 +62,9 @@ def adapt_hooks(session: Session, tree: Path) -> None:
             if not has_chpst and CHPST_COMMAND.search(hook):
                 hook = CHPST_COMMAND.sub(b"{{pkg.path}}/" + CHPST_NAME.encode(), hook)
                 _add_chpst(tree / CHPST_NAME)
-            _rewrite(path, hook)
+            _rewrite(path, replace_service_path(hook, session.ident.name))
+        for path in _list_files(tree / "config"):
+            _rewrite(path, replace_service_path(path.read_bytes(), session.ident.name))
         if "core/nginx" in resolved.aliases:  # Its replacement chooses hab if the host has it.
             for path in _list_files(tree / "config"):
                 if path.suffix == ".conf":

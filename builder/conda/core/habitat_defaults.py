@@ -93,6 +93,8 @@ DEFAULTS: Final = {
     # conda-forge's gemrc overrides GEM_HOME. A build cannot install gems into a dependency.
     r"bundler|ruby[\d_]*": Defaults(removed=("etc/gemrc",), variables={"GEM_HOME": "$HOME/.local"}),
     r"runit": Defaults(scripts={"bin/chpst": "chpst.sh"}),
+    # conda-forge has only stable compilers, which accept unstable features with this variable.
+    r"rust-nightly": Defaults(variables={"RUSTC_BOOTSTRAP": "1"}),
     r"scaffolding-go": Defaults(
         scripts={"lib/scaffolding.sh": "scaffolding-go.bash"}, variables=_GO_VARIABLES
     ),

@@ -60,6 +60,7 @@ EQUIVALENTS: Final = {
     **dict.fromkeys(BASE_SYSTEM_NAMES - {"glibc"}, ""),
     **dict.fromkeys(HOST_PROGRAM_NAMES, ""),
     **dict.fromkeys(("busybox", "busybox-static"), "bash coreutils gawk grep sed"),
+    "rust-nightly": "rust",
     "R": "r-base",
     "acl": "libacl",
     "apr": "libapr",

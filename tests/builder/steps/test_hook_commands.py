@@ -4,7 +4,12 @@ import subprocess
 
 import pytest
 
-from builder.steps.hook_commands import HAB_OR_CURRENT_ACCOUNT, replace_hab_commands, replace_owner
+from builder.steps.hook_commands import (
+    HAB_OR_CURRENT_ACCOUNT,
+    replace_hab_commands,
+    replace_owner,
+    replace_service_path,
+)
 
 
 @pytest.mark.parametrize(
@@ -54,3 +59,15 @@ def test_a_root_hook_uses_hab_only_if_the_host_has_it(id_function, expected):
     hook = replace_owner(b"chown hab:hab", HAB_OR_CURRENT_ACCOUNT).decode()
     script = f'{id_function}; chown() {{ echo "$1"; }}; {hook}'
     assert subprocess.check_output(["sh", "-c", script]) == expected
+
+
+@pytest.mark.parametrize(
+    ("template", "expected"),
+    [
+        (b"root /hab/svc/{{pkg.name}}/data/;", b"root {{pkg.svc_path}}/data/;"),
+        (b'cd "/hab/svc/web"', b'cd "{{pkg.svc_path}}"'),
+        (b"/hab/svc/web-db/data /hab/svc/other /srv/hab/svc/web", None),
+    ],
+)
+def test_the_fixed_path_of_the_service_follows_its_name(template, expected):
+    assert replace_service_path(template, "web") == (expected or template)
