@@ -126,10 +126,12 @@ class PublishedState:
     def _track_restart(self) -> None:
         """Note when a serving member begins to restart, and when it has recovered or failed to."""
         service, machine = self._service, self._service.machine
+        obstacle = service.preparation.data_obstacle
         is_expected_back = (
             not service.serving
             and machine.is_expected_to_serve
             and not service.out_of_rotation_reason
+            and not (obstacle is not None and obstacle.has_moved)
         )
         if not is_expected_back and self._restart_timer is not None:
             self._restart_timer.cancel()

@@ -53,7 +53,7 @@ from steadlib.linux.service_user import resolve_service_account
 from steadlib.text import decode_text
 from supervisor.base.journal.writer import Journal
 from supervisor.model.aws_role import build_role_environment
-from supervisor.model.groups.census import Sys
+from supervisor.model.groups.census import GroupMember, Sys
 from supervisor.model.groups.config import NO_REVISION, ConfigDocument, GroupConfigs
 from supervisor.model.groups.web_table import (
     WEB_KEY,
@@ -223,6 +223,8 @@ class Rendering(Struct, frozen=True, kw_only=True):
     digests: Mapping[str, str]
     inputs: RenderInputs | None  # None unless the schema marks keys that need no restart.
     membership: Mapping[str, Any] = field(default_factory=dict)  # See core/membership.py.
+    # The members of each bind from which the files were rendered.
+    binds: Mapping[str, Sequence[GroupMember]] = field(default_factory=dict)
     term: int = 0  # This member's lease token as rendered, or 0 if it is not the leader.
     # Whether the templates received empty values because there is no leader.
     has_placeholder_leader: bool = False

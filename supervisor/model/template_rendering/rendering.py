@@ -110,6 +110,7 @@ def render_release(
         origins=origins,
         context=data,
         membership=membership,
+        binds=binds,
         files=files,
         digests=digests,
         inputs=inputs,

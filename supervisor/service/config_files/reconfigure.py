@@ -45,6 +45,7 @@ from supervisor.model.template_rendering.core.timing import (
     restore_leader,
 )
 from supervisor.model.template_rendering.release import PreparedRelease, Rendering
+from supervisor.service.config_files.lost_servers import has_lost_servers
 from supervisor.service.config_files.restart_delay import RestartDelay
 from supervisor.service.part import ServicePart
 
@@ -252,6 +253,7 @@ class Reconfiguration(ServicePart):
             changes_leader=action in (FileAction.RESTART, FileAction.RECONFIGURE)
             and changes_own_leader(service, rendering),
             changes_bound_leader=any(leaders.values()),
+            has_lost_servers=action is not FileAction.NOTHING and has_lost_servers(service),
             changes_config=self._is_new_config(rendering),
             is_applied_at_once=document is not None
             and not document.uses_rollout

@@ -19,6 +19,7 @@ class DataObstacle(Struct, frozen=True):
     next_step: str = ""
     needs_operator: bool = False
     is_failure: bool = False  # Whether the release has failed, so that a rollout should return.
+    has_moved: bool = False  # Whether another host has taken over, so that clients need not wait.
 
 
 class DataGuard:

@@ -50,7 +50,7 @@ def describe_obstacle(
         case Verdict.CONVERT | Verdict.NO_PRIMARY:
             return _describe_conversion(verdict, problem)
         case Verdict.SUPERSEDED:
-            return DataObstacle("is stopped, because its data has moved on")
+            return DataObstacle("is stopped, because its data has moved on", has_moved=True)
         case Verdict.HELD_ELSEWHERE:
             return _describe_holders(seen, holders, accept)
         case Verdict.LOST | Verdict.UNKNOWN_DATA | Verdict.EMPTIED:

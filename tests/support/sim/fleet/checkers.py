@@ -81,7 +81,8 @@ class BudgetChecker:
     A member counts from the moment that Stead deregisters or stops it until it is healthy at the
     load balancer again. A host that shuts down or loses power does not count, because Stead did not
     choose that. Neither does a member whose configuration lists a host behind a partition, because
-    it cannot distinguish that host from a dead one.
+    it cannot distinguish that host from a dead one. A member whose databases have all stopped,
+    while another one serves, is already down.
     """
 
     def __init__(self, fleet: Fleet, max_unavailable: float) -> None:
@@ -115,7 +116,7 @@ class BudgetChecker:
         host = next(host for host in self._fleet.hosts if host.name == name)
         if host.is_shutting_down or name not in self._fleet.balancer.healthy:
             return
-        if self._is_suspended or self._names_unreachable_host(host):
+        if self._is_suspended or self._names_unreachable_host(host) or self._has_lost_servers(host):
             return
         self._taken_out[host] = host.boot_count
         self.most_unavailable = max(self.most_unavailable, len(self._taken_out))
@@ -134,6 +135,12 @@ class BudgetChecker:
         return any(
             ip in named and side != sides.get(host.address) for (ip, _), side in sides.items()
         )
+
+    def _has_lost_servers(self, host: FleetHost) -> bool:
+        process = host.process()
+        named = set(process.config["db"].split()) if process else set()
+        serving = {other.address[0] for other in self._fleet.hosts if other.serves("db")}
+        return bool(named and serving) and named.isdisjoint(serving)
 
     def _forget_recovered(self) -> None:
         healthy = self._fleet.balancer.healthy

@@ -28,6 +28,9 @@ RESTART, RELOAD = FileAction.RESTART, FileAction.RECONFIGURE
         (RESTART, "lacks_leader changes_leader", Timing.NOW),
         (RESTART, "lacks_strict_bind", Timing.WHEN_BOUND),
         (RESTART, "lacks_strict_bind changes_config", Timing.NOW),
+        # A client of stopped servers needs no turn, but it must be able to start again.
+        (RESTART, "is_rolling has_lost_servers", Timing.NOW),
+        (RESTART, "is_rolling has_lost_servers lacks_strict_bind", Timing.WHEN_BOUND),
         # A reload stops no process, unless the service has workers.
         (RELOAD, "is_rolling lacks_strict_bind", Timing.NOW),
         (RELOAD, "is_rolling has_workers", Timing.IN_TURN),
