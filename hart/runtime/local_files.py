@@ -18,6 +18,10 @@ from steadlib.listing import summarize_names
 SQLITE_FILE: Final = re.compile(r"\.(?:db|sqlite3?)(?:-wal|-shm|-journal)?$")
 # Captures `uploads` in `{{pkg.svc_data_path}}/uploads`.
 DATA_PATH: Final = re.compile(r"pkg\.svc_data_path\s*\}\}[\"']?/([\w.@+-][\w./@+-]*)")
+# Captures `DATA_DIR` in `DATA_DIR={{sh pkg.svc_data_path}}`, unless the line is a comment.
+DATA_VARIABLE: Final = re.compile(
+    r"^[^#\n]*?\b(\w+)=[\"']?\{\{[\w ]*pkg\.svc_data_path\s*\}\}(?![\"']?/)", re.MULTILINE
+)
 # Matches `.first/`, where Stead records the directory's initial contents, an image's list of
 # volumes, and the caches and histories that programs leave in any home directory.
 NOT_DATA: Final = re.compile(r"\.(?:first|cache|npm)/|\.\w+_history$|\.volumes$")
@@ -46,6 +50,11 @@ def find_data_paths(templates: Iterable[str]) -> list[str]:
     return sorted(
         {path for line in lines for path in DATA_PATH.findall(line) if not NOT_DATA.match(path)}
     )
+
+
+def has_data_variable(script: str) -> bool:
+    """Return whether a script passes the whole data directory on, other than as the home."""
+    return any(name != "HOME" for name in DATA_VARIABLE.findall(script))
 
 
 def list_declared_data(metadata: Metadata) -> list[str]:

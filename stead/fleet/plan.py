@@ -20,6 +20,7 @@ from stead.fleet import placement
 from stead.fleet.backups.plan import (
     check_renames,
     plan_data,
+    warn_about_backups_left_behind,
     warn_about_changed_hosts,
     warn_about_missing_backups,
 )
@@ -148,6 +149,7 @@ def build_plan(inputs: PlanInputs) -> FleetPlan:
             *warn_about_outages(secrets.inputs, verdicts),
             *warn_about_missing_backups(fleet, state),
             *warn_about_changed_hosts(fleet, new, state),
+            *warn_about_backups_left_behind(new, state),
         ],
     )
 

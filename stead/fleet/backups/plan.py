@@ -24,6 +24,7 @@ from supervisor.cli.host.host_plan import diff_fields
 from supervisor.features.fleet.core.data_reports import DataStatus
 from supervisor.features.fleet.core.data_states import HOST_BOUND_PACKAGES
 from supervisor.features.fleet.core.declaration import Declaration, DeclaredData
+from supervisor.features.fleet.core.releases import is_bundled
 from supervisor.model.spec.spec import ServiceSpec, Topology
 
 BOUND_REASON: Final = "it belongs to its former hosts, so it is neither moved nor restored"
@@ -171,15 +172,45 @@ def warn_about_changed_hosts(fleet: FleetFile, new: Declaration, state: RingStat
             yield f"the data of {name} on {summarize_names(removed)} stays behind"
 
 
-def list_services_with_data(fleet: FleetFile, state: RingState) -> list[str]:
-    """Return the services that have data, or whose packages are known to store some."""
+def warn_about_backups_left_behind(new: Declaration, state: RingState) -> Iterator[str]:
+    """Warn if other hosts may take over the backups, and the location is a directory."""
+    old, place = state.fleet.declaration, new.backups.place
+    if not place or place != old.backups.place or BackupPlace.parse(place).kind != "folder":
+        return
+    old_hosts, new_hosts = place_services(old, state), place_services(new, state)
+    for status in state.fleet.data:
+        name = status.service
+        if not (status.has_data and status.saved and name in new.backups.services):
+            continue
+        before, after = old_hosts[name], new_hosts[name]
+        # No host is responsible for the backups if that host is lost, or the service is stopped.
+        writers = {status.backup_host} if status.backup_host else (before - after or before)
+        if writers and (writers - after or after - before):
+            yield (
+                f"the earlier backups of {name} stay on "
+                f"{summarize_names(name_hosts(writers, old, state))}, and another host can neither "
+                f"restore nor continue them, unless {format_location(place)} is a network file "
+                "system; a host that takes over starts new backups"
+            )
+
+
+def list_services_with_data(
+    fleet: FleetFile, state: RingState, *, includes_likely: bool = False
+) -> list[str]:
+    """Return the services that have data, or whose packages are known to store some.
+
+    `includes_likely` adds those that are only told where their data directory is.
+    """
     names = []
     for name, service in sorted(fleet.services.items()):
         needs = fleet.needs.get(name)
         package = fleet.plans[name].directory.name if name in fleet.plans else ""
         is_server = not BACKING_SERVICES.keys().isdisjoint((package, service.spec.ident.name))
         has_data = is_server or (needs and needs.local_files) or _find_status(state, name)
-        if has_data and not service.data.is_disposable:
+        is_likely = includes_likely and needs is not None and needs.has_data_variable
+        # The reverse proxy's files are copies of the ring's certificates.
+        is_disposable = service.data.is_disposable or is_bundled(service.spec.ident)
+        if (has_data or is_likely) and not is_disposable:
             names.append(name)
     return names
 
@@ -225,7 +256,7 @@ def warn_about_missing_backups(fleet: FleetFile, state: RingState) -> Iterator[s
     if fleet.backups.is_declined or list(fleet.hosts) == [LOCAL_HOST]:
         return
     old, place = state.fleet.declaration, fleet.backups.place
-    names = list_services_with_data(fleet, state)
+    names = list_services_with_data(fleet, state, includes_likely=True)
     if old.backups.place == place:
         names = [name for name in names if name not in old.services]
     if not names:

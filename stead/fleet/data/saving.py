@@ -35,7 +35,10 @@ def back_up(task: BackUp) -> None:
     with data.lock():
         _continue_history(data, task)
         with record_run(data, is_first=not task.has_data):
-            prepare_repository(data.open_repository(), was_used=bool(data.read_state().saved))
+            state = data.read_state()
+            # Older versions stored another host's time in `saved`, but never its `sequence`.
+            was_used = bool(state.saved and state.sequence)
+            prepare_repository(data.open_repository(), was_used=was_used)
             package = databases.find_package(task.service, task.group.release)
             packages = {task.kind or APPLICATION: package}
             settings = ServiceSettings(
@@ -60,7 +63,10 @@ def back_up(task: BackUp) -> None:
 
 
 def prepare_repository(repository: Repository, *, was_used: bool) -> None:
-    """Create a missing repository, unless it is a directory that may only be unmounted."""
+    """Create a missing repository, unless this host has used a directory that is now missing.
+
+    That directory may only be unmounted.
+    """
     if not (was_used and repository.is_local):
         repository.create()
     elif not Path(repository.address, "config").exists():
@@ -72,11 +78,14 @@ def prepare_repository(repository: Repository, *, was_used: bool) -> None:
 
 
 def _continue_history(data: DataSet, task: BackUp) -> None:
-    """Adopt the group's location, and the times of a later backup by another host."""
+    """Adopt the group's location, and the times of a later backup by another host.
+
+    A directory may be on each host's own disk, so there a host relies only on its own backups.
+    """
     state = data.read_state()
     if state.place != get_place(task):
         state = state.for_new_place(get_place(task), clock.wall())
-    if task.saved > state.saved:
+    if task.saved > state.saved and not state.is_on_data_host:
         state = replace(
             state,
             saved=task.saved,

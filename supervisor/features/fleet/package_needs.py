@@ -17,7 +17,12 @@ from typing import Any
 from hart.config.secret_names import is_internal_secret, is_session_key
 from hart.runtime.allowed_hosts import ALLOWED_HOSTS_VARIABLES
 from hart.runtime.backing_services import BACKING_SERVICES
-from hart.runtime.local_files import find_data_paths, list_declared_data, select_used_paths
+from hart.runtime.local_files import (
+    find_data_paths,
+    has_data_variable,
+    list_declared_data,
+    select_used_paths,
+)
 from hart.runtime.postgresql_variant import Variant, read_declared_variant
 from hart.runtime.server_login import TABLE, read_declared_login
 from hart.toml import loads
@@ -49,6 +54,7 @@ def read_needs(release: ReleaseSettings) -> PackageNeeds:
         allowed_hosts=tuple(name for name in ALLOWED_HOSTS_VARIABLES if name in variables),
         own_secrets=_list_own_secrets(release),
         local_files=tuple(select_used_paths(data_paths, binds)),
+        has_data_variable=has_data_variable(metadata.manifest),
         postgresql=variant.plan_name if variant != Variant() else "",
         port=(parse_port(defaults.get("port")) or 0) if "port" in metadata.exports.values() else 0,
         has_exports=bool(metadata.exports),

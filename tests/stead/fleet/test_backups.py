@@ -5,10 +5,15 @@ import shutil
 import tomllib
 
 import pytest
+from msgspec.structs import replace
 
+from hart.runtime.local_files import has_data_variable
 from hart.toml import dumps
 from stead.fleet.backups import keys
+from stead.fleet.backups.plan import warn_about_missing_backups
+from stead.fleet.ring import RingState
 from steadlib.errors import ConflictError, DeniedError, FormatError, UnavailableError, UsageError
+from supervisor.features.fleet.core.needs import PackageNeeds
 from supervisor.features.fleet.data.backups import read_location
 from supervisor.features.fleet.data.keeper import DataKeeper
 from tests.support.fleet_planning import build_file
@@ -331,6 +336,71 @@ def test_a_corrected_location_is_searched_again(fleet, worker):
     apply(fleet, mistaken, "--yes", code=UnavailableError.exit_code)
     apply(fleet, render(hosts), "--yes")
     assert list_data(fleet.hosts[0], "db") == {"1"}
+
+
+@pytest.mark.parametrize(("location", "count"), [("/var/backups/mine", 1), (LOCATION, 0)])
+@pytest.mark.parametrize("is_lost", [False, True])
+def test_the_plan_says_that_backups_in_a_directory_stay_behind(
+    fleet, worker, location, count, is_lost
+):
+    def list_warnings(hosts):
+        result = apply(fleet, render(hosts, {"backup-to": location}), "--dry-run", code=12)
+        return [line for line in result.stderr.splitlines() if "backups of db" in line]
+
+    apply(fleet, render({"h1": ["web"], "h2": ["db"]}, {"backup-to": location}), "--yes")
+    write(fleet, fleet.hosts[1], "1")
+    fleet.wait(5)
+    assert not list_warnings({"h1": ["web"], "h2": ["db", "web"]})
+    if is_lost:
+        fleet.lose_host(fleet.hosts[1])
+        fleet.wait(60)
+
+    warnings = list_warnings({"h1": ["web", "db"]} | ({} if is_lost else {"h2": []}))
+
+    assert ["h2" in line for line in warnings] == [True] * count
+
+
+@pytest.mark.parametrize(("location", "count"), [("/var/backups/mine", 1), (LOCATION, 0)])
+def test_a_host_that_takes_over_backs_up_to_its_directory_at_once(fleet, worker, location, count):
+    settings = {"backup-to": location, "backup-at": "0 0 1 1 *"}
+    apply(fleet, render({"h1": ["db", "web"], "h2": ["db"]}, settings), "--yes")
+    fleet.wait(60)
+    saved = worker.backups[f"{location}/fleet.fleet", "db"]
+    count_before = len(saved)
+    responsible = min(fleet.hosts, key=lambda host: host.internals.sys.member_id)
+
+    assert responsible.stead("svc", "stop", "db").returncode == 0
+    fleet.wait(120)
+
+    assert len(saved) == count_before + count
+
+
+@pytest.mark.parametrize(
+    ("ident", "needs", "count"),
+    [
+        ("t/web", {}, 0),
+        ("t/web", {"local_files": ("uploads",)}, 1),
+        ("t/web", {"has_data_variable": True}, 1),
+        ("stead/web-server", {"local_files": ("certificates",)}, 0),
+    ],
+)
+def test_the_plan_warns_about_data_without_backups(ident, needs, count):
+    file = replace(build_file({"ident": ident}), needs={"web": PackageNeeds(release="", **needs)})
+    assert len([*warn_about_missing_backups(file, RingState.build_empty(""))]) == count
+
+
+@pytest.mark.parametrize(
+    ("line", "is_found"),
+    [
+        ("export DATA_DIR={{sh pkg.svc_data_path}}", True),
+        ('STORE="{{ pkg.svc_data_path }}" exec app', True),
+        ("export HOME={{sh pkg.svc_data_path}}", False),
+        ("export XDG_CACHE_HOME={{sh pkg.svc_data_path}}/.cache", False),
+        ("# export DATA_DIR={{sh pkg.svc_data_path}}", False),
+    ],
+)
+def test_a_variable_with_the_data_directory_is_a_sign_of_data(line, is_found):
+    assert has_data_variable(f"cd app\n{line}\n") == is_found
 
 
 def test_a_supplied_key_replaces_that_of_a_stack(environ, monkeypatch):

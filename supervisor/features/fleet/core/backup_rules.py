@@ -3,7 +3,8 @@
 - The *responsible* host is the group's leader, or else the serving member with the lowest ID. A
   group is therefore backed up once.
 - A backup is due on the schedule, and as soon as the last one lacks the current generation of the
-  data, a secret or the running release.
+  data, a secret or the running release. If the location is a directory, a backup is also due when
+  another host has made the last one.
 
 A *generation* is one line of a service's data: a restore or a move begins the next. Each host
 publishes a `BackupReport`, whose state has the backups' `place`, and the times of the last backup
@@ -69,7 +70,9 @@ def inherit(own: BackupReport, others: Iterable[BackupReport]) -> BackupReport:
         tested=last.state.tested,
         dumped=last.state.dumped,
     )
-    return replace(own, state=state, settings_digest=last.settings_digest)
+    # This host's directory may lack that backup. Without a digest, the next one is due at once.
+    digest = "" if state.is_on_data_host else last.settings_digest
+    return replace(own, state=state, settings_digest=digest)
 
 
 def find_due_time(

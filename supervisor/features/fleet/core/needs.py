@@ -38,6 +38,7 @@ class PackageNeeds(Struct, frozen=True, kw_only=True, omit_defaults=True):
         allowed_hosts: The variables in which the application expects its domains.
         own_secrets: The keys, such as Django's SECRET_KEY, for which any random value works.
         local_files: The paths in which it stores data on its host.
+        has_data_variable: Whether a variable, such as DATA_DIR, gives it its whole data directory.
         postgresql: The variant of PostgreSQL that it asks for, such as `postgresql@17+vector`.
         port: The default of its setting `port`, if that is exported.
         has_login_table: Whether it is a server with an `[application]` table.
@@ -49,6 +50,7 @@ class PackageNeeds(Struct, frozen=True, kw_only=True, omit_defaults=True):
     allowed_hosts: tuple[str, ...] = ()
     own_secrets: tuple[str, ...] = ()
     local_files: tuple[str, ...] = ()
+    has_data_variable: bool = False
     postgresql: str = ""
     port: int = 0
     has_exports: bool = False
