@@ -49,6 +49,10 @@ class Defaults(Struct, frozen=True, kw_only=True):
 
 # Many plans are older than Go's modules. conda-forge's Go calls its compiler by a longer name.
 _GO_VARIABLES: Final = {"GO111MODULE": "auto", "CC": "gcc", "CXX": "g++"}
+# Python before 3.9 links extensions with --sysroot=/, where the compiler's C library is missing.
+_OLD_PYTHON_VARIABLES: Final = {
+    "LDSHARED": "gcc -shared -L$environment/lib -Wl,-rpath,$environment/lib"
+}
 _NGINX_INCLUDES: Final = ("fastcgi.conf", "fastcgi_params", "mime.types", "scgi_params")
 _TOMCAT: Final = ("org.apache.tomcat", "tomcat")
 _TOMCAT_7_SHA256: Final = "ebfeb051e6da24bce583a4105439bfdafefdc7c5bdd642db2ab07e056211cb31"
@@ -85,11 +89,9 @@ DEFAULTS: Final = {
     r"python2": Defaults(
         copies={"lib/libpython/libpython2.7.so.1.0": "lib/libpython2.7.so.1.0"},
         exported={"LD_LIBRARY_PATH": "$prefix/lib/libpython"},
+        variables=_OLD_PYTHON_VARIABLES,
     ),
-    # These link extensions with --sysroot=/, where the compiler's C library is missing.
-    r"python3[678]": Defaults(
-        variables={"LDSHARED": "gcc -shared -L$environment/lib -Wl,-rpath,$environment/lib"}
-    ),
+    r"python3[678]": Defaults(variables=_OLD_PYTHON_VARIABLES),
     # conda-forge's gemrc overrides GEM_HOME. A build cannot install gems into a dependency.
     r"bundler|ruby[\d_]*": Defaults(removed=("etc/gemrc",), variables={"GEM_HOME": "$HOME/.local"}),
     r"runit": Defaults(scripts={"bin/chpst": "chpst.sh"}),

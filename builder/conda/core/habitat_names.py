@@ -117,8 +117,8 @@ EQUIVALENTS: Final = {
     "protobuf": "libprotobuf",
     "protobuf-cpp": "libprotobuf",
     "python": "python/3.11",
-    "python2": "python/2.7",
     # Python.h includes crypt.h in these versions, and the glibc in `core` has that header.
+    "python2": "python/2.7 libxcrypt",
     **{f"python3{minor}": f"python/3.{minor} libxcrypt" for minor in "678"},
     "rabbitmq": "rabbitmq-server",
     "redis": "redis-server",
@@ -135,6 +135,7 @@ EQUIVALENTS: Final = {
 # Locks from earlier versions of Stead have these, which lack parts of the originals.
 _FORMER_EQUIVALENTS: Final = {
     **{name: name for name in ("clang", "libxslt", "mysql-client")},
+    "python2": "python/2.7 libxcrypt",
     **{f"python3{minor}": f"python/3.{minor}" for minor in "678"},
 }
 # A scaffolding stands for these `core` packages. habitat_defaults.py adds its library.
