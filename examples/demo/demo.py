@@ -196,7 +196,7 @@ def main() -> int:
     except KeyboardInterrupt:
         print("stopped; nothing is left running", file=sys.stderr)
         return 130
-    print("\nAll checks passed, and nothing is left running. Next: docs/tutorials/fleet.md")
+    print("All checks passed, and nothing is left running. Next: docs/tutorials/fleet.md")
     return 0
 
 

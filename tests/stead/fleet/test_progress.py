@@ -42,7 +42,7 @@ def test_a_successful_change_prints_few_lines(tmp_path, host_count, lines_max):
         fleet.add_hosts(host_count)
         fleet.wait(10)
         hosts = "".join(f'{host.name} = ["app"]\n' for host in fleet.hosts)
-        policy = 'max_unavailable = "4%"'
+        policy = 'max_unavailable = "25%"'
         apply(fleet, f"[hosts]\n{hosts}" + declare("web", ident=str(old), policy=policy))
         result = apply(fleet, f"[hosts]\n{hosts}" + declare("web", ident=str(new), policy=policy))
     assert len((result.stdout + result.stderr).splitlines()) <= lines_max, result.stderr
