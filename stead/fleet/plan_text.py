@@ -12,9 +12,11 @@ never sees.
 from __future__ import annotations
 
 from collections.abc import Iterator, Sequence
+from itertools import chain
 from typing import Final
 
 from hart.config.secret_reference import KEY, RING
+from hart.runtime.resource_limits import LIMITS, format_exact_amount
 from stead.fleet.steps import Step
 from steadlib.cli.console import format_value, get_output_width, show_lines
 from steadlib.cli.text_layout import display_width, wrap
@@ -61,7 +63,7 @@ def describe_step(step: Step) -> str:
 def describe_changes(step: Step) -> Iterator[str]:
     """Yield a line for each key. A key that becomes a secret, or stops being one, has only one."""
     values: dict[str, list[str]] = {}  # The old and the new value, or "" if it is not set.
-    for change in step.changes:
+    for change in chain.from_iterable(map(split_table, step.changes)):
         is_secret = is_reference(change)
         if is_secret and step.is_new:
             continue  # The steps that store the secrets already name this group.
@@ -69,9 +71,31 @@ def describe_changes(step: Step) -> Iterator[str]:
         shown = values.setdefault(key, ["", ""])
         for side, value in enumerate((change.before, change.after)):
             if value is not None:
-                shown[side] = SECRET if is_secret else format_config_value(value)
+                shown[side] = SECRET if is_secret else format_setting(key, value)
     for key, (before, after) in values.items():
         yield f"{key}: {before} → {after or '(none)'}" if before else f"{key} = {after}"
+
+
+def split_table(change: KeyChange) -> list[KeyChange]:
+    """Return the changes of a table's keys, or else the change itself."""
+    before, after = (
+        value if isinstance(value, dict) else {} for value in (change.before, change.after)
+    )
+    are_tables = all(isinstance(value, dict | None) for value in (change.before, change.after))
+    if not are_tables or not (before or after):
+        return [change]
+    return [
+        KeyChange(f"{change.key}.{key}", before.get(key), after.get(key))
+        for key in sorted({*before, *after})
+        if before.get(key) != after.get(key)
+    ]
+
+
+def format_setting(key: str, value: object) -> str:
+    table, _, name = key.partition(".")
+    if table == "limits" and name in LIMITS and isinstance(value, float):
+        return format_exact_amount(name, value)
+    return format_config_value(value)
 
 
 def is_reference(change: KeyChange) -> bool:

@@ -143,7 +143,7 @@ class Builder:
 
     def _announce_build(self) -> None:
         if self.agent.is_remote or not self._source.is_brief:
-            say(f"building on {self.agent.label}")
+            say(f"building on {self.agent.shown_name}")
 
     def _finish_build(self, release: str) -> None:
         self.agent.call(TidyBuilds(home=self._build_dir, ident=release))

@@ -62,8 +62,6 @@ class Agent:
     runs on the local machine, with the additional variables in `environ`.
     """
 
-    member_name = ""  # The host's name in the ring of a fleet, once it is known.
-
     def __init__(
         self, ssh: Ssh | None, *, as_root: bool = True, environ: Mapping[str, str] | None = None
     ) -> None:
@@ -202,7 +200,7 @@ class Agent:
 
     @property
     def shown_name(self) -> str:
-        return self.member_name or self.label
+        return self._ssh.shown_name if self._ssh is not None else self.label
 
     def _add_host_to_error(self, error: SteadError) -> SteadError:
         """Add the host's name to an error, and make its suggested command run there over SSH."""

@@ -34,7 +34,7 @@ def forward_dashboard(
         suppress(KeyboardInterrupt),
     ):
         show_link(link, opens_browser=opens_browser, as_json=as_json)
-        say(f"forwarding the dashboard of {host.label}; press Ctrl-C to stop")
+        say(f"forwarding the dashboard of {host.shown_name}; press Ctrl-C to stop")
         wait_for_interrupt(host.refresh_ring_status)
 
 

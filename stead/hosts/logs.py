@@ -29,8 +29,9 @@ def show_merged_logs(hosts: Sequence[HostConnection], request: ReadLogs) -> None
 
     def handle_line(source: HostConnection, line: str) -> None:
         with output_lock:
+            label = source.label if request.json else source.shown_name
             formatted = add_host_label(
-                source.label, line, as_json=request.json, is_only_host=len(hosts) == 1
+                label, line, as_json=request.json, is_only_host=len(hosts) == 1
             )
             if request.follow:
                 show_lines([formatted])

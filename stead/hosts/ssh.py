@@ -91,6 +91,7 @@ class Ssh:
         if shutil.which("ssh") is None:
             raise NotFoundError("ssh", "is not on PATH", next="install the OpenSSH client")
         self.login = login
+        self.shown_name = login.label  # A fleet replaces this with the host's name in its ring.
         self._config = read_config(login)
         # Use /tmp because socket paths are limited to about 100 bytes, and TMPDIR on macOS takes up
         # 50.

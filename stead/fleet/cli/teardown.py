@@ -106,7 +106,7 @@ def stop_ssh_hosts(fleet: FleetFile, *, purge: bool, yes: bool) -> list[str]:
         notes = [
             f"{name} is in the ring but not in the file, so it keeps running" for name in others
         ]
-        confirm_plan(teardown.describe(surveys, purge=purge), yes=yes, notes=notes)
+        confirm_plan(teardown.describe(connections, surveys, purge=purge), yes=yes, notes=notes)
         teardown.stop_hosts(connections, list(surveys), purge=purge)
         if connections.failures:
             raise joined(list(connections.failures.values()))
@@ -164,7 +164,7 @@ def remove_host(
         surveys = teardown.survey_hosts(connections, entries)
         member_ids = identify_members(connections, entries, state)
         plan = [f"remove {entry} from the fleet {fleet.name} and from {file}" for entry in entries]
-        confirm_plan([*plan, *teardown.describe(surveys, purge=purge)], yes=yes)
+        confirm_plan([*plan, *teardown.describe(connections, surveys, purge=purge)], yes=yes)
         # The services move away first. Then the file is saved, and the hosts stop and leave the
         # ring.
         apply_without_hosts(fleet, text, state, yes=yes)

@@ -279,7 +279,7 @@ class ReleaseFinder:
         if depot is None or archives is None:
             return False
         self._record_step(
-            Step("upload", release, f"the depot lacks it, and {archives.agent.label} has it")
+            Step("upload", release, f"the depot lacks it, and {archives.agent.shown_name} has it")
         )
         if not self._is_dry_run:
             depot.store(archives, self._list_trusted_keys(), channel)

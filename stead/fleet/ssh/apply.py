@@ -109,7 +109,10 @@ def set_up_hosts(setup: Setup, options: ApplyOptions) -> list[Step]:
     state = read_ring(setup)
     setup.place_depot(state.fleet if state else None)
     setup.programs.choose(state, is_new_ring=setup.is_new_ring)
-    steps = [Step("set up", host, ", ".join(lines)) for host, lines in setup.describe().items()]
+    steps = [
+        Step("set up", entry, ", ".join(lines), shown_subject=setup.connections.introduce(entry))
+        for entry, lines in setup.describe().items()
+    ]
     # An invalid file is rejected before the setup changes any host.
     if setup.is_new_ring:
         plan_new_ring(fleet)

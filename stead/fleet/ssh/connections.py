@@ -10,7 +10,7 @@ The hosts are those that the file lists as USER@HOST, or else the instances of i
 from __future__ import annotations
 
 import threading
-from collections import defaultdict
+from collections import Counter, defaultdict
 from collections.abc import Callable, Collection, Iterable, Mapping
 from contextlib import ExitStack, suppress
 from functools import partial
@@ -23,6 +23,7 @@ from stead.clones import get_deployer_name
 from stead.fleet.cloud import CloudHosts, open_instances
 from stead.fleet.fleet_file import FleetFile
 from stead.fleet.ring import RingState
+from stead.fleet.ssh.rules import SURVEY_SCRIPT, HostSurvey
 from stead.hosts.host import HostConnection, is_set_up, map_concurrently
 from stead.hosts.login import Login
 from stead.hosts.operations import Forward, Lock
@@ -66,6 +67,8 @@ class Connections(ExitStack):
         self._sessions: dict[str, Ssh] = {}
         self._agents: dict[str, HostConnection] = {}
         self._locks: dict[str, threading.RLock] = defaultdict(threading.RLock)
+        self._names: dict[str, str] = {}
+        self._names_lock = threading.Lock()
         # Only one login at a time may prompt on the terminal.
         self._prompt_lock = threading.Lock()
         self.former_logins: dict[str, Login] = {}  # The hosts that are no longer in the file.
@@ -192,9 +195,29 @@ class Connections(ExitStack):
             raise ConflictError(
                 entry, f"is not in the ring {self.fleet.name}", next=f"correct {self.fleet.source}"
             )
-        if all(other.member_name != status.name for other in list(self._agents.values())):
-            host.member_name = status.name
+        self._record_name(entry, status.name)
         return host
+
+    def survey(self, entry: str) -> HostSurvey:
+        """Inspect a host, which need not have Stead."""
+        survey = HostSurvey.parse(self.log_in(entry).run(SURVEY_SCRIPT))
+        if entry not in self._names:
+            self._record_name(entry, survey.hostname)
+        return survey
+
+    def _record_name(self, entry: str, name: str) -> None:
+        """Show the hosts under their names in the ring, or under their logins if those collide."""
+        with self._names_lock:
+            self._names[entry] = name
+            counts = Counter(self._names.values())
+            for other, other_name in self._names.items():
+                ssh, is_unique = self._sessions[other], other_name and counts[other_name] == 1
+                ssh.shown_name = other_name if is_unique else ssh.login.label
+
+    def introduce(self, entry: str) -> str:
+        """Return a host's name with its entry, for a plan in which the user must recognize both."""
+        name = self._sessions[entry].shown_name
+        return name if name == entry.rpartition("@")[2] else f"{name} ({entry})"
 
     def read_state(self, entry: str) -> RingState:
         """Return the state of the ring, as one host sees it."""

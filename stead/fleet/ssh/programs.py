@@ -120,7 +120,7 @@ class HostPrograms:
             return
         self._firewall_attempts.add(entry)
         ssh = self._connections.log_in(entry)
-        say(f"{ssh.login.label}: installing nftables")
+        say(f"{ssh.shown_name}: installing nftables")
         if cause := nftables.install(ssh):
             warn(f"{cause}, so its ports stay open; next: {nftables.INSTALL_ADVICE}")
 

@@ -20,6 +20,7 @@ UNIT_MARK: Final = "# Managed by stead apply."
 # This shell script runs on each host. `tell NAME VALUE` prints one fact for `HostSurvey.parse`.
 # `depot_unit` is the first line of the depot's unit, which is UNIT_MARK if Stead has written it.
 SURVEY_SCRIPT: Final = rf"""{preflight.SURVEY_SCRIPT}
+tell hostname "$(uname -n)"
 tell keys "$(cd /hab/cache/keys 2>/dev/null && ls | sed -n 's/\.sym\.key$//p' | xargs)"
 tell supervisor "$(systemctl is-active stead 2>/dev/null)"
 tell depot "$(systemctl is-active {DEPOT_UNIT} 2>/dev/null)"
@@ -34,6 +35,7 @@ class HostSurvey(Struct, frozen=True, kw_only=True):
     """The facts that `SURVEY_SCRIPT` reads from a host, without changing anything."""
 
     system: preflight.Survey
+    hostname: str = ""  # This is the name that the host has, or will have, in the ring.
     ring_keys: frozenset[str] = frozenset()  # Each name is RING-REVISION.
     runs_supervisor: bool = False
     runs_depot: bool = False
@@ -48,6 +50,7 @@ class HostSurvey(Struct, frozen=True, kw_only=True):
         facts = preflight.parse_facts(output)
         return cls(
             system=preflight.Survey.parse(output),
+            hostname=facts.get("hostname", ""),
             ring_keys=frozenset(facts.get("keys", "").split()),
             runs_supervisor=facts.get("supervisor") == "active",
             runs_depot=facts.get("depot") == "active",

@@ -53,8 +53,7 @@ class Setup:
         return not any(survey.ring_keys for survey in self.surveys.values())
 
     def survey_host(self, entry: str) -> None:
-        output = self.connections.log_in(entry).run(rules.SURVEY_SCRIPT)
-        self.surveys[entry] = HostSurvey.parse(output)
+        self.surveys[entry] = self.connections.survey(entry)
 
     def survey(self) -> None:
         """Inspect the hosts, and raise an error if the file must not be applied to them."""

@@ -35,7 +35,7 @@ def survey_hosts(connections: Connections, entries: Sequence[str]) -> dict[str, 
     surveys: dict[str, HostSurvey] = {}
 
     def inspect(entry: str) -> None:
-        surveys[entry] = HostSurvey.parse(connections.log_in(entry).run(rules.SURVEY_SCRIPT))
+        surveys[entry] = connections.survey(entry)
 
     connections.try_each(inspect, entries)
     surveys = {
@@ -58,16 +58,17 @@ def survey_hosts(connections: Connections, entries: Sequence[str]) -> dict[str, 
     return surveys
 
 
-def describe(surveys: dict[str, HostSurvey], *, purge: bool) -> list[str]:
+def describe(connections: Connections, surveys: dict[str, HostSurvey], *, purge: bool) -> list[str]:
     lines = []
     for entry, survey in surveys.items():
         services = summarize_names(survey.system.services) or "the supervisor"
+        host = connections.introduce(entry)
         if purge:
-            lines.append(f"{entry}: stop {services}; delete Stead and all data, logs and secrets")
+            lines.append(f"{host}: stop {services}; delete Stead and all data, logs and secrets")
         else:
-            lines.append(f"{entry}: stop {services}; keep all data")
+            lines.append(f"{host}: stop {services}; keep all data")
         if purge and survey.has_own_depot:
-            lines.append(f"{entry}: delete the depot, with its channels and all uploaded releases")
+            lines.append(f"{host}: delete the depot, with its channels and all uploaded releases")
     return lines
 
 
@@ -82,7 +83,7 @@ def stop_hosts(connections: Connections, entries: Sequence[str], *, purge: bool)
             host.say("stopped")
         elif remaining := host.call(PurgeHost()):
             raise StorageError(
-                host.label,
+                host.shown_name,
                 f"still has {summarize_names(remaining)}",
                 next="delete these by hand; Stead deletes neither mounts nor the files of others",
             )

@@ -132,7 +132,7 @@ class Programs:
                 archives[ssh] = builds.provide(name)
             elif name not in self._installed[ssh]:
                 raise NotFoundError(
-                    ssh.login.label,
+                    ssh.shown_name,
                     f"lacks {TITLES[name]}, and this machine has none that suits the host's Stead "
                     f"(release {self._get_stead_release(ssh)})",
                     next="fix any warning above; or upgrade your Stead; or unset STEAD_RELEASE",

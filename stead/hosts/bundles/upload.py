@@ -58,13 +58,13 @@ mv "$work/release" .release
 def send(ssh: Ssh, archive: Archive, program: str = "") -> None:
     """Install Stead with everything else in an archive, or else only the named program."""
     title = TITLES[program] if program else "Stead"
-    say(f"{ssh.login.label}: installing {title}, {archive.path.stat().st_size // 10**6} MB")
+    say(f"{ssh.shown_name}: installing {title}, {archive.path.stat().st_size // 10**6} MB")
     try:
         ssh.run(UNPACK_SCRIPT, archive.sha256, archive.release, program, given=archive.path)
     except SteadError as error:
         if error.data.get("exit_code") == EXIT_INCOMPLETE:
             raise SteadError(
-                ssh.login.label,
+                ssh.shown_name,
                 "the upload of the Stead archive was incomplete",
                 next="run the command again",
             ) from None

@@ -27,6 +27,8 @@ from supervisor.features.fleet.messages import (
 from supervisor.model.backups.backup_state import describe_age
 
 COLUMNS = ("group", "declared", "running", "healthy", "release", "leader", "drift")
+NARROW_COLUMNS = ("group", "healthy", "release", "leader", "drift")
+FULL_TABLE_WIDTH = 100  # With all columns, a typical release and leader need this many characters.
 PROBLEMS_SHOWN = 4  # With their symptoms and remedies, these fill most of a screen.
 HISTORY_COLUMNS = ("revision", "at", "by", "commit", "summary")
 
@@ -144,8 +146,12 @@ def show_groups(reply: FleetStatus, *, is_drift_explained: bool) -> None:
         for row in reply.groups
     ]
     columns: Sequence[str] = COLUMNS
-    if is_drift_explained and get_output_width() is not None:
-        columns = [column for column in COLUMNS if column != "drift"]
+    width = get_output_width()
+    if width is not None and width < FULL_TABLE_WIDTH:
+        columns = NARROW_COLUMNS
+        rows = [row | {"healthy": f"{row['healthy']} of {row['declared']}"} for row in rows]
+    if width is not None and (is_drift_explained or not any(row["drift"] for row in rows)):
+        columns = [column for column in columns if column != "drift"]
     show_rows(rows, columns, as_json=False, empty_message="the file declares no services")
 
 

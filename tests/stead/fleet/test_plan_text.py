@@ -43,6 +43,11 @@ port = 8081
         ([("key.secret", REFERENCE, None)], ["key: (secret) → (none)"]),
         ([("key", "a", None), ("key.secret", None, REFERENCE)], ['key: "a" → (secret)']),
         ([("key.secret", None, "env:KEY")], ['key.secret = "env:KEY"']),  # The user wrote this.
+        ([("limits", None, {"memory": 2.0**28})], ["limits.memory = 256MiB"]),
+        (
+            [("limits", {"cpu": 1.0, "pids": 9.0}, {"cpu": 1.5, "pids": 9.0})],
+            ["limits.cpu: 1 → 1.5"],
+        ),
     ],
 )
 def test_each_changed_key_has_one_line(changes, lines):

@@ -6,6 +6,7 @@ that another one explains is shown as a *symptom* of that cause:
 - A full disk or a lack of memory explains what fails on its host.
 - Failing or lost members explain why their group is down, has no leader, or has not converged.
 - A group that is down or has no leader explains the failures of the groups that bind to it.
+- A group that is stopped on all of its hosts explains its own failed checks, and its clients.
 - A lost depot explains the services that have not started.
 
 A lost quorum is never a symptom, because it needs its own command.
@@ -26,12 +27,13 @@ from supervisor.features.fleet.core.observations import (
     ProblemKind,
     list_observations,
 )
-from supervisor.features.fleet.core.state import Problem
+from supervisor.features.fleet.core.state import Convergence, Problem
 from supervisor.model.verdict import Level
 
 CHANGING: Final = "changing"  # The level of a difference that needs no operator.
 LEVELS: Final[dict[ProblemKind, str]] = {
     ProblemKind.DEPOT_LOST: Level.AT_RISK,
+    ProblemKind.STOPPED: Level.AT_RISK,
     ProblemKind.CHANGING: CHANGING,
     ProblemKind.HOST_RETIRED: Level.AT_RISK,
     ProblemKind.NOTICE: Level.AT_RISK,
@@ -159,6 +161,14 @@ def _build_problem(similar: Sequence[Observation], effects: Sequence[Observation
     )
 
 
+def _is_group_stopped(evidence: Evidence, observation: Observation) -> bool:
+    if observation.kind is not ProblemKind.STOPPED:
+        return False
+    name = observation.group.partition(".")[0]
+    hosts = [host for host in evidence.hosts if host.is_reachable and name in host.services]
+    return all(host.services[name].state is Convergence.STOPPED for host in hosts)
+
+
 class Causes:
     """An index of the observations that can explain others. They must be sorted by rank."""
 
@@ -179,9 +189,9 @@ class Causes:
                 lost_hosts[item.host] = item
             elif item.kind is ProblemKind.DEPOT_LOST:
                 self._lost_depot = item
-            if item.kind in (ProblemKind.NO_QUORUM, *SERVICE_FAILURES):
+            if item.kind in (ProblemKind.NO_QUORUM, ProblemKind.STOPPED, *SERVICE_FAILURES):
                 self._failures.setdefault(item.group, item)
-            if item.kind in OUTAGES:
+            if item.kind in OUTAGES or _is_group_stopped(evidence, item):
                 self._outages.setdefault(item.group, item)
         self._add_host_failures(evidence, lost_hosts)
 
@@ -215,7 +225,7 @@ class Causes:
         if kind not in SERVICE_EFFECTS:
             return None
         outage = self._outages.get(effect.group)
-        if outage is not None and outage.kind is ProblemKind.NO_QUORUM:
+        if outage is not None and outage.kind in (ProblemKind.NO_QUORUM, ProblemKind.STOPPED):
             return outage
         outages = map(self._outages.get, self._binds.get(effect.group, ()))
         return next(filter(None, outages), None)

@@ -20,7 +20,7 @@ from supervisor.features.fleet.core.data_reports import DataStatus
 from supervisor.features.fleet.core.declaration import Declaration
 from supervisor.features.fleet.core.depot_access import find_declared_depot_host
 from supervisor.features.fleet.core.outcome import Finding, Kind
-from supervisor.features.fleet.core.state import FleetHost
+from supervisor.features.fleet.core.state import Convergence, FleetHost
 from supervisor.features.symptoms.core.incidents import (
     IncidentKind,
     Symptom,
@@ -42,6 +42,7 @@ class ProblemKind(StrEnum):
     CRASH_LOOP = "crash loop"
     UNHEALTHY = "unhealthy"
     NOT_STARTED = "not started"
+    STOPPED = "stopped"  # An operator has stopped the service.
     GROUP_DOWN = "group down"
     NO_LEADER = "no leader"
     HOST_ABSENT = "host absent"  # The file lists a host that has never joined the ring.
@@ -214,6 +215,8 @@ class Observer:
                 if finding.service and finding.kind in (Kind.FAILED, Kind.BLOCKED):
                     kind = ProblemKind.NOT_STARTED
                 service = host.services.get(finding.service)
+                if service is not None and service.state is Convergence.STOPPED:
+                    kind = ProblemKind.STOPPED
                 yield Observation(
                     kind=kind,
                     group=self._groups.get(finding.service, finding.service),

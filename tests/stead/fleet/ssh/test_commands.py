@@ -8,6 +8,8 @@ from stead.fleet.destination import read_fleet
 from stead.fleet.selector import Selector
 from stead.fleet.ssh.commands import list_service_hosts
 from stead.fleet.ssh.connections import Connections
+from stead.hosts.preflight import OUTPUT_PREFIX
+from stead.hosts.ssh import Ssh
 
 
 def read(tmp_path, text):
@@ -27,6 +29,27 @@ def test_a_cloned_file_does_not_receive_the_users_token(tmp_path, monkeypatch, v
 def test_a_mistake_in_a_service_does_not_hide_the_hosts(tmp_path):
     fleet = read(tmp_path, 'hosts."me@a" = ["web"]\n[service.api]\nidnet = "t/api"')
     assert fleet.ssh_hosts == ["me@a"]
+
+
+@pytest.mark.parametrize(
+    ("hostnames", "shown"),
+    [
+        (["a", "b"], ["a", "b"]),
+        (["one", "two"], ["one (me@a)", "two (me@b)"]),
+        (["debian", "debian"], ["a", "b"]),
+    ],
+)
+def test_a_new_host_has_its_name_in_the_ring_unless_that_collides(
+    tmp_path, monkeypatch, hostnames, shown
+):
+    reports = (f"{OUTPUT_PREFIX}hostname {name}" for name in hostnames)
+    monkeypatch.setattr(Ssh, "become_root", lambda _: None)
+    monkeypatch.setattr(Ssh, "run", lambda *_: next(reports))
+    fleet = read(tmp_path, 'fleet.name = "shop"\n[hosts]\n"me@a" = []\n"me@b" = []')
+    with Connections(fleet) as connections:
+        for entry in connections.entries:
+            connections.survey(entry)
+        assert list(map(connections.introduce, connections.entries)) == shown
 
 
 def test_logs_come_from_a_host_of_the_service(tmp_path):

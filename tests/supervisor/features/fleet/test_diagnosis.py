@@ -3,6 +3,7 @@
 from supervisor.features.fleet.core.declaration import Declaration, DeclaredHost, DeclaredService
 from supervisor.features.fleet.core.diagnosis import diagnose
 from supervisor.features.fleet.core.observations import Evidence, MissingLeader
+from supervisor.features.fleet.core.outcome import Finding, Kind
 from supervisor.features.fleet.core.state import Convergence, FleetHost, FleetService
 from supervisor.features.symptoms.core.incidents import IncidentKind, build_host_symptom
 from supervisor.model.groups.census import Census, ServiceFailure
@@ -76,3 +77,26 @@ def test_groups_that_bind_to_each_other_have_one_cause():
         [build_host(1, "db", "web")], services, missing_leaders=lack_leaders("db", "web")
     )
     assert summarize(problems) == [("not started", "db.default", 1, 3)]
+
+
+def stop(host, name):
+    host.services[name] = FleetService(state=Convergence.STOPPED, reason="was stopped")
+    return host
+
+
+def test_a_group_that_is_stopped_everywhere_explains_its_failed_check_and_its_clients():
+    hosts = [stop(build_host(1), "db"), stop(build_host(2, "web"), "db")]
+    check = Finding(Kind.FAILED, "the site returns 502", "h1", service="db")
+
+    problems = list_problems(hosts, check_findings=[check])
+
+    assert summarize(problems) == [("stopped", "db.default", 2, 2)]
+
+
+def test_a_client_is_not_blamed_on_one_stopped_member():
+    running = build_host(2, "web")
+    running.services["db"] = FleetService(state=Convergence.CONVERGED)
+
+    problems = list_problems([stop(build_host(1), "db"), running])
+
+    assert [problem.kind for problem in problems] == ["not started", "stopped"]
