@@ -27,7 +27,6 @@ class HttpConnection(web.RequestHandler):
     """
 
     __slots__ = (
-        "_has_partial_headers",
         "_slot",
         "awaiting_headers_since",
         "idle_since",
@@ -45,7 +44,6 @@ class HttpConnection(web.RequestHandler):
             **options,
         )
         self._slot = slot
-        self._has_partial_headers = False  # Whether part of the next request's headers has arrived.
 
     def connection_made(self, transport: asyncio.BaseTransport) -> None:
         # When the connection opened, or when the first byte of incomplete headers arrived.
@@ -67,11 +65,9 @@ class HttpConnection(web.RequestHandler):
         has_complete_headers = not self._is_awaiting_headers and self._request_count
         if has_complete_headers:
             self.awaiting_headers_since = None
-            self._has_partial_headers = False
-        elif data.strip(b"\r\n"):  # Some clients send an empty line after a body.
-            self._has_partial_headers = True
-            if self.awaiting_headers_since is None:
-                self.awaiting_headers_since = self._loop.time()
+        elif self.awaiting_headers_since is None and data.strip(b"\r\n"):
+            # Some clients send an empty line after a body, which does not begin a request.
+            self.awaiting_headers_since = self._loop.time()
 
     async def finish_response(
         self, request: web.BaseRequest, resp: web.StreamResponse, start_time: float | None
