@@ -28,7 +28,7 @@ ifneq ($(filter demo test check,$(MAKECMDGOALS)),)
   endif
 endif
 
-.PHONY: help docs screenshots recording demo test test-scrambled test-postgres plans check lint types kill-loops change-seeds fleet-seeds rollouts mutants benchmarks fix lock release clean
+.PHONY: help docs screenshots recording demo test test-scrambled test-postgres plans check lint types kill-loops change-seeds fleet-seeds soak rollouts mutants benchmarks fix lock release clean
 
 help:
 	@echo "make demo            Deploy to three local hosts, and survive a bad commit and a lost leader"
@@ -52,6 +52,7 @@ help:
 	@echo "make kill-loops      Kill supervisor, holder and services repeatedly: LOOPS='--minutes 60'"
 	@echo "make change-seeds    Simulate rollouts and leases with random faults: COUNT=5000"
 	@echo "make fleet-seeds     Simulate fleets of whole supervisors with random faults: SEEDS=2000"
+	@echo "make soak            Operate three tiers on test hosts, with faults: SEED=1 MINUTES=30"
 	@echo "make rollouts        Run rollouts of real processes with random faults: COUNT=100"
 	@echo "make mutants         Check that the tests notice faults in the decision logic: SEED=1 COUNT=200"
 
@@ -146,6 +147,10 @@ fleet-seeds: $(READY)
 	@$(BIN)/python -m tests.support.sim.fleet.seeds --count $(SEEDS) --jobs 2 --declared
 	@$(BIN)/python -m tests.support.sim.fleet.file_seeds --count $(SEEDS) --jobs 2
 	@$(BIN)/python -m tests.support.sim.fleet.file_seeds --count $(SEEDS) --jobs 2 --pairs
+
+MINUTES ?= 30
+soak: $(AWS)
+	@$(BIN)/python -m tests.support.soak.run --seed $(SEED) --minutes $(MINUTES) $(OPTIONS)
 
 rollouts: $(READY)
 	@$(BIN)/python benchmarks/rollouts.py --count $(COUNT)

@@ -66,6 +66,10 @@ class Host:
     health_events: list[HealthEvent] = field(default_factory=list)
     log_lines: list[str] = field(default_factory=list)
 
+    @property
+    def name(self) -> str:
+        return f"host{self.number}"
+
     def send_command(self, command: str, **fields: Any) -> Any:
         return client.send_raw(
             Settings(root=self.root).control_socket, {"command": command, **fields}, lambda _: None
@@ -91,6 +95,7 @@ class Host:
             f"--root={self.root.path}",
             f"--listen-gossip={self.address}",
             f"--peer={peer}",
+            f"--hostname={self.name}",
             f"--listen-http=127.0.0.1:{gateway_port}",
         ]
         process = subprocess.Popen(

@@ -1,4 +1,4 @@
-# Run every test suite each night, with a new seed. Each suite gets its own machine.
+# Run every test suite and the soak test each night, with a new seed. Each gets its own machine.
 # Also check the pinned dependencies for known vulnerabilities.
 name: Nightly
 
@@ -22,7 +22,7 @@ jobs:
           python3 - >>"$GITHUB_OUTPUT" <<'END'
           import json
           from tests.suites import SUITES
-          print(f"suites={json.dumps(list(SUITES))}")
+          print(f"suites={json.dumps([*SUITES, 'soak'])}")
           END
 
   suite:
@@ -54,7 +54,12 @@ jobs:
         run: apt-get install -y -qq --no-install-recommends qemu-system-x86 qemu-system-arm qemu-utils
       # Ubuntu's kernel otherwise denies the build sandbox to unprivileged users.
       - run: sysctl kernel.apparmor_restrict_unprivileged_userns=0
-      - run: make test-${{ matrix.suite }} SEED=${{ github.run_number }}
+      - if: matrix.suite != 'soak'
+        run: make test-${{ matrix.suite }} SEED=${{ github.run_number }}
+      - if: matrix.suite == 'soak'
+        run: |
+          make soak SEED=${{ github.run_number }}
+          make soak OPTIONS=--planted
       - if: matrix.suite == 'plans'
         run: make plans
 

@@ -64,6 +64,9 @@ PROGRAMS: Final = {
     "declaration": Program(
         "A declaration of 50 services on 1,000 simulated hosts", "benchmarks/large/declaration.py"
     ),
+    "real-fleet": Program(
+        "Ten services on 100 real supervisors", "benchmarks/large/real_fleet.py", long=True
+    ),
     "large-depot": Program(
         "Depot throughput with 100,000 packages",
         "benchmarks/depot.py --packages 100000",

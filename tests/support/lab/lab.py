@@ -275,6 +275,10 @@ class Lab:
     def address(self, host: str) -> str:
         return f"192.0.2.{10 + int(host.partition('web')[2].removesuffix('.test'))}"
 
+    def get_directory(self, host: str) -> Path:
+        """Return the directory that has a host's disk."""
+        return self.folder / host.removeprefix("deploy@").removesuffix(".test")
+
     def get_namespace(self, host: str) -> Path:
         """Return the network namespace of a running host."""
         return Path(f"/proc/{self._hosts[host].pid}/ns/net")
