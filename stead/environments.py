@@ -14,6 +14,7 @@ if TYPE_CHECKING:
     from steadlib.fields import Fields
 
 PRODUCTION: Final = "production"
+FLEET_FILE: Final = "fleet.toml"
 ENVIRONMENT_VARIABLE: Final = "STEAD_ENV"
 # These choose a supervisor without any file, and take precedence unless an environment is named.
 TARGET_VARIABLES: Final = ("STEAD_ROOT", "STEAD_SUP_TOKEN", "STEAD_SUP_URL")

@@ -18,7 +18,7 @@ from stead.cli import habitat
 from stead.cli.index import VERBS, load
 from stead.cli.project_commands import parse_project_command
 from stead.cli.tree import HELP_OPTIONS, OutputClosedError, command_tree
-from stead.environments import DEFAULT_SUPERVISOR_DIR, ENVIRONMENT_VARIABLE
+from stead.environments import DEFAULT_SUPERVISOR_DIR, ENVIRONMENT_VARIABLE, FLEET_FILE
 from steadlib.cli.console import hint_rewriters, show_bug, show_error, write_stderr_line
 from steadlib.collector import collect_less_often
 from steadlib.errors import EXIT_BUG, SteadError, UsageError
@@ -27,7 +27,6 @@ from steadlib.files import translate_os_errors
 EXIT_OUTPUT_LOST: Final = 120  # Python uses the same code.
 EXIT_INTERRUPTED: Final = 130
 EXIT_BROKEN_PIPE: Final = 141
-FLEET_FILE: Final = "fleet.toml"
 FILE_SYSTEM_ERRNOS: Final = (
     errno.EACCES,
     errno.EPERM,

@@ -185,8 +185,7 @@ def confirm_plan(plan: FleetPlan, options: ApplyOptions) -> None:
     """Raise an error unless the plan can be carried out, and the user accepts it."""
     if plan.secrets.obstacles:
         raise joined(plan.secrets.obstacles)
-    needs_revision = len(plan.steps) > len(plan.secrets.rotations)  # A rotation alone needs none.
-    if plan.state.fleet.format < FORMAT and needs_revision:
+    if plan.state.fleet.format < FORMAT and plan.needs_revision:
         raise build_too_old_error()
     if not options.yes:
         confirm(plan.steps, can_prompt=options.can_prompt)
@@ -232,8 +231,7 @@ def find_releases(
 
 def find_undone_revision(plan: FleetPlan, options: ApplyOptions) -> FleetRevision | None:
     """Return the revision that this apply would undo, because the checkout lacks its commit."""
-    has_changes = len(plan.steps) > len(plan.secrets.rotations)
-    if not has_changes or options.clone is None or options.may_undo:
+    if not plan.needs_revision or options.clone is None or options.may_undo:
         return None
     fleet = plan.state.fleet
     keeps_releases = all(

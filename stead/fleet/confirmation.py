@@ -21,6 +21,7 @@ from supervisor.features.fleet.messages import CheckFleet
 
 # A restart, a new route or a new certificate may still be on its way to a host.
 PATIENCE_S: Final = 30.0
+# The error names the first problems, and `stead status` has the rest.
 LINES_MAX: Final = 3
 
 

@@ -84,6 +84,11 @@ class FleetPlan(Struct, frozen=True, kw_only=True):
     drift: list[str]
     notes: list[str]
 
+    @property
+    def needs_revision(self) -> bool:
+        """Whether the file must be published, which a rotation alone does not require."""
+        return len(self.steps) > len(self.secrets.rotations)
+
 
 def build_plan(inputs: PlanInputs) -> FleetPlan:
     """Return the plan, or raise an error if the file cannot be applied to this ring."""

@@ -16,12 +16,11 @@ from typing import Final, NamedTuple
 
 import click
 
-from stead.environments import ENVIRONMENT_VARIABLE, PRODUCTION
+from stead.environments import ENVIRONMENT_VARIABLE, FLEET_FILE, PRODUCTION
 from stead.project_location import find_project_path
 from steadlib.cli.console import hint_rewriters
 from steadlib.errors import UsageError
 
-FLEET_FILE: Final = "fleet.toml"
 SELECTOR_HELP: Final = (
     "Environment to use, such as staging, or another fleet file with an optional environment "
     f"[default: STEAD_ENV, or production in {FLEET_FILE}]."

@@ -23,6 +23,7 @@ from supervisor.features.fleet.secrets.messages import CopyFleetSecret
 from supervisor.model.messages.host_file import GetHostState
 from supervisor.model.spec.spec import ServiceSpec
 
+# Adopting the running services downloads and restarts nothing.
 ADOPTION_WAIT_S: Final = 120.0
 
 

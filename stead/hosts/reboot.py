@@ -65,10 +65,12 @@ def confirm_and_reboot(
 ) -> list[str]:
     """Reboot the named hosts, or all of them, and return their labels in order."""
     known_labels = [host.label for host in hosts.members]
-    labels = list(dict.fromkeys(Login.parse(name).label for name in names)) or known_labels
+    by_name = {host.shown_name: host.label for host in hosts.members}
+    named = (by_name.get(name) or Login.parse(name).label for name in names)
+    labels = list(dict.fromkeys(named)) or known_labels
     for label in labels:
         if label not in known_labels:
-            cause = f"is not in {hosts.file}{did_you_mean(label, known_labels)}"
+            cause = f"is not in {hosts.file}{did_you_mean(label, by_name)}"
             raise NotFoundError(f"host {label}", cause)
     order, plan = plan_reboots(hosts, labels, wait_s)
     confirm_plan(plan, yes=yes)
@@ -88,7 +90,7 @@ def plan_reboots(
     for label in order:
         (host,) = (host for host in hosts.members if host.label == label)
         plan += running_jobs.plan(hosts.select_jobs(host), wait_s)
-        line = f"{label}: drain and reboot"
+        line = f"{host.shown_name}: drain and reboot"
         if interrupted := reboot_rules.list_interrupted_services(label, services):
             line += f"; unavailable until it is back: {', '.join(interrupted)}"
         plan.append(line)
@@ -102,7 +104,7 @@ def require_others_serving(hosts: RebootedHosts, label: str) -> None:
         if down and host.label != label:
             raise ConflictError(
                 label,
-                f"cannot be rebooted while {host.label} is not serving {', '.join(down)}",
+                f"cannot be rebooted while {host.shown_name} is not serving {', '.join(down)}",
                 next=hosts.status_command,
             )
 

@@ -104,6 +104,7 @@ def correct_plan_from_trial(session: Session) -> Session:
         context=session.fetch_context,
         recorded=Selection.from_plan(session.plan_text),
     )
+    is_new_result = TrialCache(session).result is None
     result = get_trial_result(session, application, regenerate)
     warn_about_failure(session, result)
     # A failure still improves the plan if it reveals a required variable or backing service.
@@ -121,7 +122,7 @@ def correct_plan_from_trial(session: Session) -> Session:
     if original is None or improved is None:
         return session
     for finding in improved.findings:
-        if finding.seen:  # Report only what the trial run observed.
+        if finding.seen and is_new_result:  # Report only what this build has observed.
             session.reporter.note(str(finding))
     is_edited = not is_unedited(original, session.plan_location.directory)
     check_data_is_kept(session, result, is_edited=is_edited)

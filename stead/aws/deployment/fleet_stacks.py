@@ -46,7 +46,7 @@ class FleetStacks:
     """The stacks as they are now. `record` is None until the hosts stack exists."""
 
     def __init__(self, account: Account, ring: str, *, may_wait: bool) -> None:
-        self._account, self._ring = account, ring
+        self._account = account
         self.data_name, self.hosts_name = name_data_stack(ring), name_hosts_stack(ring)
         self.hosts: Stack | None = stacks.fetch_idle_stack(
             account, self.hosts_name, may_wait=may_wait

@@ -21,6 +21,7 @@ from supervisor.base import clock
 from supervisor.features.fleet.planning_messages import CheckDepot
 
 START_LIMIT_S: Final = 900.0  # After this time, Auto Scaling gives up an instance without Stead.
+# A refresh replaces the instances in turns, each with its data.
 REFRESH_LIMIT_S: Final = 4 * 3600.0
 REFRESH_FAILURES: Final = ("Failed", "Cancelled", "RollbackFailed", "RollbackSuccessful")
 CONTACTS_MAX: Final = 3  # If the oldest instances do not respond, the others are unlikely to.

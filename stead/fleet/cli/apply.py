@@ -8,8 +8,9 @@ import click
 from click.core import ParameterSource
 
 from hart.toml import dumps
+from stead.environments import FLEET_FILE
 from stead.fleet.fleet_file import is_fleet_file, name_source, parse_fleet_file, read_document
-from stead.fleet.selector import FLEET_FILE, Selector, repeat_in_hints, selector_option
+from stead.fleet.selector import Selector, repeat_in_hints, selector_option
 from stead.fleet.steps import FLEET_WAIT_S, has_terminal
 from steadlib.cli import declare
 from steadlib.cli.console import say, show_json, show_toml

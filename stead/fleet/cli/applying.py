@@ -56,7 +56,7 @@ def promote(fleet: FleetFile, options: ApplyOptions, source: Selector) -> int:
     with Connections(other) as connections:
         try:
             connections.choose_contact(connections.entries)
-            contact = connections.open_member(connections.contact)
+            contact = connections.open_contact()
             state, status = contact.send(GetFleet()), contact.send(GetFleetStatus())
         except SteadError as error:  # Its advice is for the other environment, not for this one.
             error.next = source.rewrite_hints(error.next)

@@ -109,10 +109,16 @@ def backup(
 
 
 def show_backups(ring: Ring, state: RingState, services: Sequence[str], *, as_json: bool) -> None:
-    catalogs = {
-        name: ring.send_to(choose_host(state, name), ListServiceBackups(service=name))
-        for name in services
-    }
+    catalogs, errors = {}, []
+    for name in services:
+        try:
+            catalogs[name] = ring.send_to(
+                choose_host(state, name), ListServiceBackups(service=name)
+            )
+        except SteadError as error:  # The other services' backups are still worth listing.
+            errors.append(error)
+    if not catalogs:
+        raise joined(errors)
     rows = [
         {"service": name, **to_plain(row), "at": clock.format_timestamp(row.at)}
         for name, catalog in catalogs.items()
@@ -124,6 +130,8 @@ def show_backups(ring: Ring, state: RingState, services: Sequence[str], *, as_js
             # The start is rounded up, so that it can be restored.
             period = f"{describe_moment(since + 0.001)} to {describe_moment(until)}"
             say(f"{name} can be restored to any moment from {period}")
+    if errors:
+        raise joined(errors)
 
 
 @declare.command(

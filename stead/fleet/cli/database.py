@@ -17,6 +17,7 @@ from stead.fleet.destination import can_log_in, select_fleet
 from stead.fleet.selector import selector_option
 from stead.fleet.ssh.connections import Connections
 from stead.fleet.ssh.databases import FleetDatabases
+from stead.hosts.dashboard import clean_up_on_signals
 from stead.hosts.database import access, importing
 from stead.hosts.options import yes_option
 from steadlib.cli import declare
@@ -37,7 +38,7 @@ def connect_fleet(selector: str) -> Iterator[FleetDatabases]:
     if not can_log_in(fleet):
         cause = "lists no hosts as USER@HOST, which this command needs"
         raise UsageError(fleet.source, cause, next="connect with the database's own client")
-    access.interrupt_on_signals()
+    clean_up_on_signals()
     with Connections(fleet) as connections:
         say(f"using the fleet {fleet.name} from {fleet.source}")
         yield FleetDatabases(connections)

@@ -15,10 +15,10 @@ from msgspec.structs import replace
 
 from hart.keys.format import parse_key
 from hart.toml import dumps
+from stead.environments import FLEET_FILE
 from stead.fleet.export import export_declaration, survey_hosts
 from stead.fleet.from_project import adapt_document, choose_role
 from stead.fleet.ring import Ring
-from stead.fleet.selector import FLEET_FILE
 from stead.hosts.operations import ReadFile
 from stead.project.cli.operate import connect_hosts
 from stead.project.cli.options import env_option

@@ -55,7 +55,8 @@ def connect(text: str) -> Iterator[RebootedHosts]:
             yield describe_for_reboot(hosts)
         return
     if not can_log_in(fleet):
-        raise UsageError(fleet.source, "lists no hosts as USER@HOST, which this command needs")
+        cause = "lists no hosts as USER@HOST, which this command needs"
+        raise UsageError(fleet.source, cause, next="set reboot-at in [fleet], or reboot each host")
     with Connections(fleet) as connections:
         say(f"using the fleet {fleet.name} from {fleet.source}")
         members = map_concurrently(connections.entries, connections.open_member)
@@ -107,4 +108,6 @@ def reboot(
     """
     with connect(selector) as hosts:
         order = confirm_and_reboot(hosts, names, wait_s or REBOOT_TIMEOUT_S, yes=yes)
-    show_outcome({"rebooted": order}, f"rebooted {', '.join(order)}", as_json=as_json)
+    shown_names = {host.label: host.shown_name for host in hosts.members}
+    outcome = f"rebooted {', '.join(shown_names[label] for label in order)}"
+    show_outcome({"rebooted": order}, outcome, as_json=as_json)

@@ -110,7 +110,7 @@ def fetch_fleet_state(fleet: FleetFile) -> FleetState:
 
         with Connections(fleet) as connections:
             connections.choose_contact(connections.entries)
-            return connections.open_member(connections.contact).send(GetFleet())
+            return connections.open_contact().send(GetFleet())
     if destination is Destination.THIS_MACHINE:
         use_local_supervisor(fleet)
     state = Ring(root=None).send(GetFleet())

@@ -62,7 +62,7 @@ def list_service_hosts(
             yield connections, [connections.find_entry(host)]
             return
         connections.choose_contact(connections.entries)
-        state = connections.open_member(connections.contact).send(GetFleet())
+        state = connections.open_contact().send(GetFleet())
         declaration = state.declaration
         if service not in declaration.services:
             raise NotFoundError(
@@ -150,7 +150,7 @@ def run(
         return run_nested(arguments)
     with list_service_hosts(fleet, service, host) as (connections, entries):
         connections.choose_contact(entries)
-        target = connections.open_member(connections.contact)
+        target = connections.open_contact()
         show_equivalent_command(arguments, target.shown_name)
         return target.ssh.run_attached([PROGRAM, *arguments])
 

@@ -173,11 +173,13 @@ def remove_host(
         teardown.stop_hosts(connections, list(surveys), purge=purge)
         connections.choose_contact(fleet.ssh_hosts)
         for member_id in member_ids:
-            contact = connections.open_member(connections.contact)
+            contact = connections.open_contact()
             contact.send(DepartRing(member=member_id, reason="it was removed from the fleet"))
         if purge and connections.failures:
             raise joined(list(connections.failures.values()))
-    outcome = f"removed {', '.join(entries)} from the fleet {fleet.name}; commit {file}"
+    outcome = f"removed {', '.join(entries)} from the fleet {fleet.name}"
+    if present.hosts.keys() & entries:
+        outcome += f"; commit {file}"
     show_outcome({"fleet": fleet.name, "removed": entries}, outcome, as_json=as_json)
 
 
@@ -186,13 +188,22 @@ def find_entry(fleet: FleetFile, host: str) -> str:
     labels = {Login.parse(entry).label: entry for entry in fleet.ssh_hosts}
     if (entry := labels.get(Login.parse(host).label)) is not None:
         return entry
-    if "@" not in host:
-        raise NotFoundError(
-            f"host {host}",
-            f"is not an SSH host of {fleet.source}{did_you_mean(host, labels)}",
-            next="if its line is already gone, give its login as USER@HOST",
-        )
-    return host
+    if "@" in host:
+        return host
+    if labels and (entry := find_named_entry(fetch_fleet_state(fleet), host)):
+        return entry
+    raise NotFoundError(
+        f"host {host}",
+        f"is not an SSH host of {fleet.source}{did_you_mean(host, labels)}",
+        next="if its line is already gone, give its login as USER@HOST",
+    )
+
+
+def find_named_entry(state: FleetState, name: str) -> str:
+    """Return the SSH login of the member that the status shows under a name, or ""."""
+    member_ids = {host.member_id for host in state.hosts if host.target == name}
+    declared = state.declaration.hosts.items()
+    return next((key for key, host in declared if "@" in key and host.member_id in member_ids), "")
 
 
 def identify_members(
@@ -214,7 +225,8 @@ def identify_members(
 def apply_without_hosts(fleet: FleetFile, text: str, state: FleetState, *, yes: bool) -> None:
     """Apply the edited text with the running releases, whatever the working tree's sources are."""
     clone = find_clone(str(fleet.path))
-    if clone is not None:  # The file is saved only once the hosts have left.
+    if clone is not None and hash_text(text) != clone.checkout.file_hash:
+        # The file is saved only once the hosts have left.
         checkout = replace(clone.checkout, dirty=True, file_hash=hash_text(text))
         clone = replace(clone, checkout=checkout)
     options = ApplyOptions(

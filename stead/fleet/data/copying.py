@@ -31,6 +31,7 @@ from steadlib.errors import SteadError, UnavailableError
 from steadlib.files import make_dirs, read_optional
 from steadlib.limits import KIB
 from supervisor.model.backups.tasks import FetchCopy, ServeCopies, TakeCopy, TakenCopy
+from supervisor.model.settings import format_listen_address
 
 MOVE_DIR: Final = "move"
 
@@ -92,7 +93,7 @@ def fetch_copy(task: FetchCopy) -> None:
     directory.check_replaceable()
     source = Repository(
         program=find_restic(),
-        address=f"rest:http://{copy_server.format_authority(task.ip, task.port)}/",
+        address=f"rest:http://{format_listen_address((task.ip, task.port))}/",
         password=task.key,
         project_dir=data.directory,
         credentials={

@@ -57,6 +57,7 @@ from supervisor.model.backups.tasks import (
 )
 
 EMPTY_PURPOSE: Final = "empty"
+# More damaged backups in a row mean that the repository is broken.
 READ_ATTEMPTS_MAX: Final = 5
 
 

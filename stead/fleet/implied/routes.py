@@ -18,7 +18,7 @@ implies a value unless the user has chosen one.
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Mapping
+from collections.abc import Iterator
 from typing import Final
 
 from msgspec.structs import replace
@@ -32,6 +32,7 @@ from stead.fleet.placement import place_services
 from steadlib.errors import ConfigError, ConflictError
 from steadlib.listing import summarize_names
 from supervisor.features.fleet.core.declaration import ConfigScope
+from supervisor.model.groups.config_form import flatten_leaves
 from supervisor.model.groups.web_table import WEB_KEY, has_domains
 from supervisor.model.reverse_proxy import PROXY_GROUP, PROXY_PACKAGE, WEB_SERVER
 from supervisor.model.spec.publication import PUBLIC_SOURCES
@@ -49,17 +50,9 @@ def split_proxy_settings(fleet: FleetFile) -> tuple[FleetFile, Implied]:
     table = tables.pop(ServiceGroup.parse(PROXY_GROUP), None)
     if table is None or not fleet.domains:
         return fleet, Implied()
-    settings = Implied(values={PROXY_GROUP: dict(_iter_values(table))})
+    values = {path: value for path, value in flatten_leaves(table).items() if value != {}}
+    settings = Implied(values={PROXY_GROUP: values})
     return replace(fleet, desired=replace(fleet.desired, config=tables)), settings
-
-
-def _iter_values(table: Mapping[str, object]) -> Iterator[tuple[KeyPath, object]]:
-    """Yield each value with its key path. A secret's reference counts as one value."""
-    for key, value in table.items():
-        if isinstance(value, Mapping) and set(value) != {"secret"}:
-            yield from (((key, *path), item) for path, item in _iter_values(value))
-        else:
-            yield (key,), value
 
 
 def imply_routes(inputs: Inputs) -> Iterator[Implied]:

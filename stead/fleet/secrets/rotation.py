@@ -21,6 +21,7 @@ from collections.abc import Iterator, Mapping, Sequence
 
 from msgspec.structs import replace
 
+from stead.fleet.data_keys import ACCESS_SECRET
 from stead.fleet.fleet_file import SecretKey, to_variable
 from stead.fleet.placement import list_pinned
 from stead.fleet.secrets.actions import NewValue, Planned, RotateSecret
@@ -67,6 +68,10 @@ def plan_rotation(inputs: Inputs, name: str) -> Planned[RotateSecret]:
     stages = order_keys(secret.keys)
     order = ", then ".join(" and ".join(map(str, keys)) for keys in stages)
     reason = f"{source} for {order}; the old value is lost, as is any data encrypted with it"
+    if name == ACCESS_SECRET:
+        reason = (
+            "the hosts get new credentials for the backup location; revoke the old ones afterwards"
+        )
     # Clients may switch only when the server has its second key, unless they fail anyway.
     has_new_second_key = len(stages) > 1 and not all(map(inputs.is_in_use, stages[0]))
     action = RotateSecret(

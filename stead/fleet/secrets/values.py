@@ -22,8 +22,8 @@ from collections.abc import Mapping, Sequence
 
 from msgspec.structs import replace
 
-from hart.config.secret_reference import KEY, RING, SecretReference
 from hart.toml import loads
+from stead.fleet.configuration import build_reference
 from stead.fleet.fleet_file import SecretEntry, SecretKey
 from stead.fleet.secrets.actions import (
     CopiedValue,
@@ -180,7 +180,7 @@ class ValuePlanner:
 
     def _has_other_value(self, key: SecretKey) -> bool:
         """Return whether the key is set in plain text, or from another source of secrets."""
-        return self._get_setting(key) not in (None, "", _build_reference(key))
+        return self._get_setting(key) not in (None, "", build_reference(key))
 
     def _takes_effect(self, key: SecretKey) -> bool:
         """Return whether storing a value changes the fleet, even if nothing is published."""
@@ -189,7 +189,7 @@ class ValuePlanner:
         if is_key_group(key.group):
             return False  # The hosts need it as soon as a revision gives them its service.
         is_running = bool(self._inputs.state.get_group(key.group).members)
-        is_referenced = is_running and self._get_setting(key) == _build_reference(key)
+        is_referenced = is_running and self._get_setting(key) == build_reference(key)
         is_published = str(key) in self._inputs.state.fleet.declaration.secret_names
         return needs_no_reference or is_referenced or is_published
 
@@ -249,7 +249,3 @@ class ValuePlanner:
             new_readers.difference_update(self._list_readers(value.source))
             obstacles += check_identities(self._inputs, f"readers of secret {name}", new_readers)
         return tuple(obstacles)
-
-
-def _build_reference(key: SecretKey) -> dict[str, str]:
-    return {KEY: str(SecretReference(RING, f"{key.group}/{key.key}"))}

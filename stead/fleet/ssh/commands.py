@@ -48,7 +48,8 @@ def relay_requests(
     names_member = path == "ring depart" and bool(arguments) and not arguments[0].startswith("-")
     needs_host = is_per_host and not (host or names_member)
     if needs_host and path not in ANY_HOST_COMMANDS | ALL_HOSTS_COMMANDS:
-        example = next(iter(fleet.ssh_hosts), "HOST")
+        entries = fleet.list_hosts(list_service_roles(fleet, arguments)) or fleet.ssh_hosts
+        example = next(iter(entries), "HOST")
         raise UsageError(
             f"stead {path}",
             f"applies to one host of {fleet.source}",
@@ -59,7 +60,7 @@ def relay_requests(
             connections.choose_contact(
                 list_service_hosts(connections, arguments) or connections.entries
             )
-            name = connections.open_member(connections.contact).shown_name
+            name = connections.open_contact().shown_name
             say(f"on {name} of {fleet.name}; choose another host with stead --on HOST {path}")
         else:
             say(f"using the fleet {fleet.name} from {fleet.source}")
@@ -76,10 +77,12 @@ def relay_requests(
 
 def list_service_hosts(connections: Connections, arguments: Sequence[str]) -> list[str]:
     """Return the hosts of the services that a command line names."""
-    fleet = connections.fleet
+    return connections.list_entries(list_service_roles(connections.fleet, arguments))
+
+
+def list_service_roles(fleet: FleetFile, arguments: Sequence[str]) -> set[str]:
     names = {part.partition(".")[0] for argument in arguments for part in argument.split("/")}
-    roles = {role for name in names & fleet.services.keys() for role in fleet.services[name].roles}
-    return connections.list_entries(roles)
+    return {role for name in names & fleet.services.keys() for role in fleet.services[name].roles}
 
 
 @contextmanager
@@ -108,5 +111,5 @@ def find_shared_depot_host(connections: Connections) -> str:
     if connections.cloud is not None:
         return connections.cloud.find_depot()
     connections.choose_contact(connections.logins)
-    entry = connections.open_member(connections.contact).send(GetFleet()).declaration.depot_host
+    entry = connections.open_contact().send(GetFleet()).declaration.depot_host
     return entry if entry in connections.logins else ""

@@ -112,7 +112,7 @@ class Connections(ExitStack):
         if self.cloud is None:
             return state.declaration.hosts
         roles = {host.member_id: tuple(host.roles) for host in state.hosts}
-        rows = self.open_member(self.contact).send(ListMembers()).rows
+        rows = self.open_contact().send(ListMembers()).rows
         # A new instance can have the address of a former one, so living members come last.
         rows.sort(key=lambda row: row.health == "alive")
         member_ids = {row.address.rpartition(":")[0]: row.member for row in rows}
@@ -198,6 +198,9 @@ class Connections(ExitStack):
         self._record_name(entry, status.name)
         return host
 
+    def open_contact(self) -> HostConnection:
+        return self.open_member(self.contact)
+
     def survey(self, entry: str) -> HostSurvey:
         """Inspect a host, which need not have Stead."""
         survey = HostSurvey.parse(self.log_in(entry).run(SURVEY_SCRIPT))
@@ -267,7 +270,7 @@ class Connections(ExitStack):
         if target in ("", self.fleet.source):
             return self.contact
         # Only the ring knows the names and IDs of the members to which no agent is connected.
-        state = self.open_member(self.contact).send(GetFleet())
+        state = self.open_contact().send(GetFleet())
         named = (host for host in state.hosts if target in (host.name, host.target))
         member_ids = {target, *(host.member_id for host in named)}
         entries = [

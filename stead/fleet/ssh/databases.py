@@ -61,7 +61,7 @@ class FleetDatabases:
     def __init__(self, connections: Connections) -> None:
         connections.choose_contact(connections.entries)
         self._connections = connections
-        self._contact = connections.open_member(connections.contact)
+        self._contact = connections.open_contact()
         self._state = self._contact.send(GetFleet())
         self._declaration = self._state.declaration
         self._hosts = connections.identify_hosts(self._state)

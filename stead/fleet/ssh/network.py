@@ -84,10 +84,6 @@ class SshNetwork:
             self._broken_link.cause += "; the rest of the file was applied"
             raise self._broken_link
 
-    @property
-    def _contact(self) -> HostConnection:
-        return self._connections.open_member(self._connections.contact)
-
     def _read_state(self) -> RingState:
         return self._connections.read_state(self._connections.contact)
 
@@ -101,11 +97,16 @@ class SshNetwork:
 
     def _build_writer(self, receivers: Iterable[str]) -> tunnels.ConfigWriter:
         user_name = get_deployer_name(self._setup.fleet.directory)
-        return tunnels.ConfigWriter(self._contact, self._open(receivers), user_name)
+        return tunnels.ConfigWriter(
+            self._connections.open_contact(), self._open(receivers), user_name
+        )
 
     def _list_unlinked(self, state: RingState) -> list[str]:
         """Return the users that the contact does not reach. Asking all hosts would need logins."""
-        contact, users = self._contact, get_network(network_plan.read_config(state)).users
+        contact, users = (
+            self._connections.open_contact(),
+            get_network(network_plan.read_config(state)).users,
+        )
         if contact.member_id not in users:
             return []
         with suppress(SteadError):
@@ -126,7 +127,7 @@ class SshNetwork:
     def _connect(self) -> None:
         """Test the links of all hosts. A broken link that is already in use holds up no edit."""
         config, writer = self._read_config(), self._build_writer(self._entries)
-        tunnels.check_range(config, self._contact.label)
+        tunnels.check_range(config, self._connections.open_contact().label)
         members = writer.receivers
         with tunnels.connect(writer, config, FLEET_NETWORK, members, self._load_tunnel) as test:
             if (error := test.error) is None:

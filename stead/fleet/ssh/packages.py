@@ -13,6 +13,7 @@ from itertools import product
 from pathlib import PurePosixPath
 from typing import Final
 
+from hart.evidence.bundle import SUFFIX as ATTESTATIONS_SUFFIX
 from stead.fleet.packages.site import Archives
 from stead.fleet.ssh.connections import Connections
 from stead.fleet.ssh.operations import (
@@ -31,7 +32,6 @@ from steadlib.errors import NotFoundError, SteadError, StorageError
 from supervisor.features.fleet.planning_messages import CheckDepot
 
 ARTIFACTS_DIR: Final = "/hab/cache/artifacts"
-ATTESTATIONS_SUFFIX: Final = ".intoto.jsonl"
 
 
 class SshHosts:
@@ -71,7 +71,7 @@ class SshDepot:
         *dependencies, release = archives.artifacts
         idents = [artifact.ident for artifact in dependencies]
         request = CheckDepot(url=self.url, authority=self.authority, releases=idents)
-        missing = connections.open_member(connections.contact).send(request)
+        missing = connections.open_contact().send(request)
         names = []
         for artifact in (*(item for item in dependencies if item.ident in missing), release):
             name = PurePosixPath(artifact.path).name

@@ -28,6 +28,7 @@ from supervisor.model.messages.deploy import StartRollout
 from supervisor.model.messages.service import LoadOptions
 from supervisor.model.private_network import NETWORK_SERVICE
 
+# The hosts switch one at a time, each with a health-check period.
 UPGRADE_TIMEOUT_S: Final = 600.0
 
 

@@ -204,7 +204,7 @@ class Setup:
 
     def _join(self, entry: str, members: Sequence[HostConnection]) -> None:
         host = self.connections.open_member(entry)
-        contact = self.connections.open_member(self.connections.contact)
+        contact = self.connections.open_contact()
         if host is contact or not ring.find_unseen_hosts(contact, [contact, host]):
             return
         host.say("joining the ring")

@@ -17,7 +17,7 @@ import os
 import shutil
 import socket
 from collections.abc import Callable, Iterator, Mapping, Sequence
-from contextlib import contextmanager, nullcontext, suppress
+from contextlib import ExitStack, contextmanager, nullcontext, suppress
 from pathlib import Path
 from typing import Final
 
@@ -410,19 +410,27 @@ def test_restore(subject: Subject, source: Repository, backup_id: str) -> None:
     data = subject.data
     area = staging.StagingArea(data, "test", data.directory)
     failure = f"the backup was saved, but its restore test failed (backup {backup_id})"
-    has_passed = False
+
+    def record_result(*, has_passed: bool) -> None:
+        data.write_state(
+            data.read_state().with_test(backup_id, clock.wall(), has_passed=has_passed)
+        )
+
+    # An interrupted test has no result, so it stays due.
     try:
-        differences = area.stage(source, backup_id, say=say).differences
-        differences = differences or _test_log(area, subject.archive)
-        has_passed = not differences
+        with ExitStack() as cleanup:
+            cleanup.callback(area.discard)  # On a full disk, this makes room for the result.
+            differences = area.stage(source, backup_id, say=say).differences
+            differences = differences or _test_log(area, subject.archive)
+    except OSError:
+        record_result(has_passed=False)
+        raise
     except SteadError as error:
+        record_result(has_passed=False)
         # restic's errors have this type, and those of the database servers do not.
         advice = REPAIR_ADVICE if isinstance(error, UnavailableError) else ""
         raise type(error)(data.name, f"{failure}: {error}", next=error.next or advice) from error
-    finally:
-        area.discard()
-        state = data.read_state().with_test(backup_id, clock.wall(), has_passed=has_passed)
-        data.write_state(state)
+    record_result(has_passed=not differences)
     if differences:
         raise ServiceError(data.name, f"{failure}: {summarize_names(differences)}")
     say("restore test passed")

@@ -43,10 +43,6 @@ def derive_password(backup_key: str) -> str:
     return hmac.new(backup_key.encode(), b"stead backup copy", "sha256").hexdigest()
 
 
-def format_authority(ip: str, port: int) -> str:
-    return f"[{ip}]:{port}" if ":" in ip else f"{ip}:{port}"
-
-
 def format_authorization(backup_key: str) -> str:
     return f"Basic {base64.b64encode(f'{USER}:{derive_password(backup_key)}'.encode()).decode()}"
 

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import gzip
-import signal
 import sys
 import time
 from collections.abc import Sequence
@@ -60,12 +59,6 @@ class Database(NamedTuple):
     @property
     def server(self) -> str:
         return self.bound.server if self.bound else f"{self.service}-{self.kind}"
-
-
-def interrupt_on_signals() -> None:
-    """Make a hangup or a termination clean up as Ctrl-C does."""
-    for signal_number in (signal.SIGHUP, signal.SIGTERM):
-        signal.signal(signal_number, signal.default_int_handler)
 
 
 def run_shell(database: Database, arguments: Sequence[str], *, is_admin: bool) -> int:

@@ -8,6 +8,7 @@ from typing import BinaryIO
 
 import click
 
+from stead.hosts.dashboard import clean_up_on_signals
 from stead.hosts.database import access, importing
 from stead.hosts.host import map_concurrently
 from stead.hosts.options import yes_option
@@ -23,7 +24,7 @@ from steadlib.errors import ConflictError, NotFoundError, UnavailableError
 
 @contextmanager
 def connect_server(environment: str, server: str | None) -> Iterator[tuple[Hosts, str]]:
-    access.interrupt_on_signals()
+    clean_up_on_signals()
     with connect_hosts(environment) as hosts:
         yield hosts, choose_server(hosts, server)
 

@@ -7,6 +7,7 @@ from pathlib import Path
 
 from msgspec import Struct
 
+from stead.environments import FLEET_FILE
 from stead.hosts.login import Login
 from stead.project.configuration import project_file
 from stead.project.configuration.project_file import Project
@@ -58,6 +59,8 @@ def find_project(
             "for a fleet, change to the directory of fleet.toml; for one application, run this in "
             "its directory: stead up --host USER@HOST --domain DOMAIN"
         )
+        if (cwd / FLEET_FILE).exists():
+            next_step = "this command is only for projects; for a fleet's commands: stead --help"
         if local_command:
             next_step += f"; for services on this machine: {local_command}"
         raise NotFoundError(

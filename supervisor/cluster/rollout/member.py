@@ -660,7 +660,7 @@ class LocalMember:
             or find_alarm_blocker(rollout.policy.alarms, self._observed.get_alarm_reading(rollout))
         )
         if blocker:
-            return f"{blocker}; use --now to override"
+            return f"{blocker}; a rollout that is started with --now overrides that"
         return self.service.registration.unreachable_errors if self.service is not None else ""
 
     def prepare(self, service: Service, state: RolloutTarget, rollout: Rollout) -> None:

@@ -25,6 +25,7 @@ from supervisor.features.fleet.messages import (
     GetFleetStatus,
 )
 from supervisor.model.backups.backup_state import describe_age
+from supervisor.model.verdict import Level
 
 COLUMNS = ("group", "declared", "running", "healthy", "release", "leader", "drift")
 NARROW_COLUMNS = ("group", "healthy", "release", "leader", "drift")
@@ -111,7 +112,8 @@ def status(root: str | None, *, check: bool, history: bool, as_json: bool) -> in
     else:
         show_status(reply)
     matches = not reply.drift and all(row.matches for row in reply.groups)
-    return EXIT_DIFFERS if check and not matches else 0
+    has_failure = any(problem.level == Level.FAILED for problem in reply.problems)
+    return EXIT_DIFFERS if check and (has_failure or not matches) else 0
 
 
 def show_status(reply: FleetStatus) -> None:

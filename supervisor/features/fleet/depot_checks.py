@@ -25,6 +25,7 @@ from supervisor.features.fleet.planning_messages import CheckDepot
 from supervisor.service.depot.depot_access import Depots
 
 STATUS_TIMEOUT_S: Final = 3.0  # A lost depot must not hold up the status during an outage.
+# A status must not crowd out the hosts' downloads.
 REQUESTS_AT_ONCE: Final = 8
 APPLY_AGAIN: Final = "apply the file again"
 

@@ -24,7 +24,7 @@ from msgspec.structs import replace
 
 from steadlib.errors import InputError
 from supervisor.api.host import Host
-from supervisor.base.control.client import ProgressCallback
+from supervisor.base.control.client import ProgressCallback, ignore
 from supervisor.base.control.progress import warning
 from supervisor.cluster.rollout.core.fleet_mark import StepState
 from supervisor.features.fleet.core import reports
@@ -50,13 +50,14 @@ from supervisor.model.lock.scopes import FLEET_KEY
 from supervisor.model.spec.spec import ServiceGroup
 
 
-def read_replaceable(host: Host, say: ProgressCallback) -> Document:
-    """Return the document. An unreadable one counts as empty, so that it can be replaced."""
+def read_view(host: Host, say: ProgressCallback = ignore) -> FleetView:
+    """Return the present view. An unreadable document counts as empty, so it can be replaced."""
     try:
-        return read_document(host.records)
+        document = read_document(host.records)
     except InputError as error:
         say(warning(f"this host ignores the stored declaration: {error}"))
-        return Document(host.records.history(FLEET_KEY)[0].version.major)
+        document = Document(host.records.history(FLEET_KEY)[0].version.major)
+    return FleetView(host, document)
 
 
 class FleetView:

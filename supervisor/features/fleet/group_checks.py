@@ -30,7 +30,7 @@ from supervisor.api.commands.configuration import config_store
 from supervisor.api.commands.handlers import handler
 from supervisor.api.commands.services import admission
 from supervisor.api.host import Host
-from supervisor.base.control.client import ProgressCallback, ignore
+from supervisor.base.control.client import ProgressCallback
 from supervisor.features.fleet.core.comparison import Standing, is_same_spec, read_table
 from supervisor.features.fleet.core.needs import PackageNeeds
 from supervisor.features.fleet.core.releases import (
@@ -39,7 +39,7 @@ from supervisor.features.fleet.core.releases import (
     is_bundled,
     list_candidates,
 )
-from supervisor.features.fleet.fleet_view import FleetView, read_replaceable
+from supervisor.features.fleet.fleet_view import FleetView, read_view
 from supervisor.features.fleet.group_edits import WantedGroup, compare_edit
 from supervisor.features.fleet.package_needs import read_needs
 from supervisor.features.fleet.planning_messages import CheckGroups, GroupVerdict, ReadNeeds
@@ -55,7 +55,7 @@ from supervisor.model.template_rendering.release import refuse_non_finite
 async def check_groups(
     host: Host, request: CheckGroups, _: ProgressCallback
 ) -> dict[str, GroupVerdict]:
-    view, verdicts = FleetView(host, read_replaceable(host, ignore)), {}
+    view, verdicts = read_view(host), {}
     for name, draft in request.drafts.items():
         try:
             verdicts[name] = await GroupCheck(view, name, request).run()
@@ -69,7 +69,7 @@ async def list_needs(
     host: Host, request: ReadNeeds, _: ProgressCallback
 ) -> dict[str, PackageNeeds]:
     """Return what each draft's package needs from the fleet, such as a database login."""
-    view, needs = FleetView(host, read_replaceable(host, ignore)), {}
+    view, needs = read_view(host), {}
     for name in request.drafts:
         if (release := await GroupCheck(view, name, request).find_likely_release()) is not None:
             needs[ServiceGroup.parse(name).service] = read_needs(release)

@@ -6,9 +6,8 @@
     CheckFleet         only the results of those tests
     AwaitFleet         returns once the hosts match a revision, or have a secret's new value
 
-A `FleetView` is this host's snapshot of the fleet, so it is read again after each wait.
-`read_replaceable` returns the stored file, or an empty one if that is unreadable. A *finding* is
-one difference between the fleet and its file.
+A `FleetView` is this host's snapshot of the fleet, so it is read again after each wait. A *finding*
+is one difference between the fleet and its file.
 """
 
 from __future__ import annotations
@@ -49,7 +48,7 @@ from supervisor.features.fleet.core.observations import Evidence, MissingLeader
 from supervisor.features.fleet.core.outcome import Finding, Kind
 from supervisor.features.fleet.data import handlers  # noqa: F401 (This registers them.)
 from supervisor.features.fleet.data.keeper import DataKeeper
-from supervisor.features.fleet.fleet_view import FleetView, read_replaceable
+from supervisor.features.fleet.fleet_view import FleetView, read_view
 from supervisor.features.fleet.messages import (
     AwaitFleet,
     CheckFleet,
@@ -74,7 +73,7 @@ def list_data_statuses(view: FleetView) -> list[DataStatus]:
 
 
 def build_state(host: Host, say: ProgressCallback = ignore) -> FleetState:
-    view = FleetView(host, read_replaceable(host, say))
+    view = read_view(host, say)
     return FleetState(
         ring=host.ring.name,
         revision=view.document.revision,
@@ -96,20 +95,20 @@ async def get_fleet(host: Host, request: GetFleet, say: ProgressCallback) -> Fle
 
 @handler()
 async def get_status(host: Host, request: GetFleetStatus, say: ProgressCallback) -> FleetStatus:
-    return await build_status(FleetView(host, read_replaceable(host, say)), [])
+    return await build_status(read_view(host, say), [])
 
 
 @handler()
 async def check_status(host: Host, request: CheckFleetStatus, say: ProgressCallback) -> FleetStatus:
-    problems = await host.parts[Checker].collect(FleetView(host, read_replaceable(host, say)))
-    return await build_status(FleetView(host, read_replaceable(host, ignore)), problems)
+    problems = await host.parts[Checker].collect(read_view(host, say))
+    return await build_status(read_view(host), problems)
 
 
 @handler()
 async def check_fleet(host: Host, request: CheckFleet, say: ProgressCallback) -> list[Finding]:
     deadline = clock.now() + request.patience_s
     while True:
-        view = FleetView(host, read_replaceable(host, ignore))
+        view = read_view(host)
         findings = await host.parts[Checker].collect(view)
         if clock.now() >= deadline or all(item.kind is Kind.NOTICE for item in findings):
             return findings
@@ -183,7 +182,7 @@ async def wait_for_secret(
 ) -> None:
     """Wait until the readers of the secret at GROUP/KEY have its new value."""
     group, _, key = location.partition("/")
-    view = FleetView(host, read_replaceable(host, ignore))
+    view = read_view(host)
     secret = planning.inspect_group(view, ServiceGroup.parse(group)).secrets.get(key)
     readers = set(secret.readers if secret else ())
     observe = partial(observe_secret, host, location, request.secret_stamps[location], readers)

@@ -18,7 +18,7 @@ from supervisor.api.commands.handlers import handler
 from supervisor.api.commands.services import admission
 from supervisor.api.host import Host
 from supervisor.base import clock
-from supervisor.base.control.client import ProgressCallback, ignore
+from supervisor.base.control.client import ProgressCallback
 from supervisor.cluster.lease.electorate_changes import read_version
 from supervisor.cluster.rollout.freeze import describe_freeze
 from supervisor.features.fleet.core.comparison import Standing
@@ -28,7 +28,7 @@ from supervisor.features.fleet.core.declared_keys import (
     list_table_keys,
 )
 from supervisor.features.fleet.core.validation import validate_role
-from supervisor.features.fleet.fleet_view import FleetView, read_replaceable
+from supervisor.features.fleet.fleet_view import FleetView, read_view
 from supervisor.features.fleet.planning_messages import (
     GroupFacts,
     InspectRing,
@@ -52,7 +52,7 @@ async def inspect_ring(host: Host, request: InspectRing, say: ProgressCallback) 
     proven = read_proven_keys(host)
     role_keys = await fetch_role_keys(host, request.roles, proven) if host.settings.role_key else {}
     stored_groups = {key.split("/")[1] for key in host.records.keys("group/")}
-    view = FleetView(host, read_replaceable(host, ignore))
+    view = read_view(host)
     return RingFacts(
         member_id=host.sys.member_id,
         now=clock.wall(),

@@ -31,7 +31,7 @@ from supervisor.api.commands.handlers import handler
 from supervisor.api.commands.services import admission
 from supervisor.api.host import Host
 from supervisor.base import clock
-from supervisor.base.control.client import ProgressCallback, ignore
+from supervisor.base.control.client import ProgressCallback
 from supervisor.base.part import HostPart
 from supervisor.base.text import one_line
 from supervisor.features.fleet import first_client, permits
@@ -40,7 +40,7 @@ from supervisor.features.fleet.core.change import Move
 from supervisor.features.fleet.core.declaration import ConfigScope, Declaration
 from supervisor.features.fleet.core.document import Content, encode_document, revise
 from supervisor.features.fleet.core.validation import SUBJECT, validate
-from supervisor.features.fleet.fleet_view import FleetView, read_replaceable
+from supervisor.features.fleet.fleet_view import FleetView, read_view
 from supervisor.features.fleet.group_edits import WantedGroup
 from supervisor.features.fleet.messages import APPLY_AGAIN, PublishFleet, StageConfigs
 from supervisor.features.fleet.publication import Publication
@@ -51,6 +51,7 @@ from supervisor.model.spec.spec import ServiceGroup
 from supervisor.ring.lock.core.proofs import Approval
 from supervisor.ring.write_retry import is_stale
 
+# The document keeps a summary for each revision of its history.
 SUMMARY_MAX: Final = 200
 STAGED_MAX: Final = 4 * SERVICES_MAX  # The oldest texts are dropped beyond this number.
 
@@ -85,7 +86,7 @@ async def publish_fleet(host: Host, request: PublishFleet, say: ProgressCallback
     check_declaration(request.declaration, say)
     await admission.await_ring(host, say)
     async with host.parts[Publisher].lock:
-        view = FleetView(host, read_replaceable(host, ignore))
+        view = read_view(host)
         request = replace(request, by=one_line(request.by, FACT_NAME_MAX))
         if request.dry_run:
             revision = choose_revision(view, request.declaration)
@@ -170,7 +171,7 @@ async def begin_steps_without_hosts(host: Host) -> None:
 
     If this fails, the group's first host does it.
     """
-    view = FleetView(host, read_replaceable(host, ignore))
+    view = read_view(host)
     for change in view.changes:
         moves = change.list_moves()
         for step in change.change.steps:

@@ -45,6 +45,7 @@ from supervisor.model.spec.windows import explain_closed_windows
 from supervisor.ring.lock.prover import building_on
 from supervisor.service.data.database_releases import is_refusing_data
 
+# Loading the dump of a large database can take many hours.
 CONVERSION_DEADLINE_S: Final = 2 * 86_400.0
 
 

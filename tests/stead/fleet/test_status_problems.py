@@ -6,6 +6,7 @@ from typing import NamedTuple
 
 import pytest
 
+from steadlib.errors import EXIT_DIFFERS
 from tests.support.sim.fleet import failures, fleet_files
 from tests.support.sim.fleet.data_worker import BACKUP_KEY
 from tests.support.sim.fleet.failures import list_problems
@@ -130,3 +131,10 @@ def test_the_suggested_command_removes_a_retired_host(fleet):
     assert host.stead(*command.split()).returncode == 0
     fleet.wait(10)
     assert "host retired" not in [item["kind"] for item in list_problems(host)]
+
+
+def test_a_failure_that_is_no_drift_fails_the_check(fleet):
+    (fleet.hosts[1].root.sup / failures.FULL_MARK).touch()
+    fleet.wait(60)
+
+    assert fleet.hosts[0].stead("fleet", "status", "--check").returncode == EXIT_DIFFERS

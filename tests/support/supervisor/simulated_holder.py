@@ -20,8 +20,6 @@ from supervisor.holder.client.connection import (
     Exited,
     HolderEvent,
     HolderInfo,
-    SaidReady,
-    SaidStatus,
 )
 from supervisor.holder.log_writer import format_timestamp, prefix_lines
 from supervisor.holder.protocol import HeldProcess, StartRequest
@@ -188,16 +186,6 @@ class SimulatedHolder:
         """Forget all processes, as a reboot does."""
         self._held.clear()
         self._boots += 1
-
-    def notify_ready(self, name: str) -> None:
-        """Simulate a READY=1 message on the process's notify socket."""
-        self._held[name] = replace(self._held[name], ready=True)
-        self._events.put_nowait(SaidReady(service=name, start_id=self._held[name].start_id))
-
-    def notify_status(self, name: str, text: str) -> None:
-        self._events.put_nowait(
-            SaidStatus(service=name, start_id=self._held[name].start_id, text=text)
-        )
 
     def _schedule_exit(self, held: HeldProcess) -> None:
         program = self._programs[held.start_id]

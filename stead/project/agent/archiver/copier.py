@@ -35,6 +35,7 @@ from steadlib.limits import MIB
 from supervisor.base import clock
 from supervisor.features.projects.copies import COPY_STATE_FILE, CopyState
 from supervisor.model.backups.backup_state import DAY_S
+from supervisor.model.settings import format_listen_address
 
 REQUEST_TIMEOUT_S: Final = 10.0
 PROBE_EVERY_S: Final = 30.0
@@ -55,7 +56,7 @@ class Source(Struct, frozen=True):
 
     @property
     def authority(self) -> str:
-        return copy_server.format_authority(self.ip, self.port)
+        return format_listen_address((self.ip, self.port))
 
     @property
     def restic_address(self) -> str:

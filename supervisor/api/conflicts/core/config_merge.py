@@ -2,18 +2,18 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Mapping, Sequence
 from typing import Any, Final
 
 from msgspec import Struct
 
-from hart.config.secret_reference import is_reference
 from steadlib.errors import InputError
 from supervisor.api.conflicts.core.ancestry import find_branch
 from supervisor.gossip.concurrency.lineage import parse_version
 from supervisor.gossip.messages import Record
 from supervisor.model.groups.config import parse_record
 from supervisor.model.groups.config_diff import values_equal
+from supervisor.model.groups.config_form import flatten_leaves
 from supervisor.model.spec.spec import ServiceGroup
 
 KeyPath = tuple[str, ...]
@@ -75,7 +75,7 @@ def find_fork(group: ServiceGroup, displaced: Record, history: Sequence[Record])
     displaced_changes = find_changes(base, displaced_table)
     current_changes = find_changes(base, current_table)
     if was_undone:  # An operator has asked for the old values, so they count as changes too.
-        values = dict(_flatten(current_table))
+        values = flatten_leaves(current_table)
         current_changes = {
             key: values.get(key, REMOVED) for key in displaced_changes
         } | current_changes
@@ -93,7 +93,7 @@ def find_fork(group: ServiceGroup, displaced: Record, history: Sequence[Record])
 
 
 def find_changes(before: Table, after: Table) -> Changes:
-    old, new = dict(_flatten(before)), dict(_flatten(after))
+    old, new = flatten_leaves(before), flatten_leaves(after)
     removed = dict.fromkeys(old.keys() - new.keys(), REMOVED)
     return removed | {
         path: value for path, value in new.items() if not values_equal(old.get(path), value)
@@ -102,7 +102,7 @@ def find_changes(before: Table, after: Table) -> Changes:
 
 def apply_changes(table: Table, *all_changes: Changes) -> dict[str, Any]:
     """Return a table with changes applied in order."""
-    values = dict(_flatten(table))
+    values = flatten_leaves(table)
     for changes in all_changes:
         for path, value in changes.items():
             if value is REMOVED:
@@ -128,12 +128,3 @@ def _contradict(path: KeyPath, value: Any, other_path: KeyPath, other_value: Any
 
 def _overlap(path: KeyPath, other: KeyPath) -> bool:
     return path[: len(other)] == other[: len(path)]
-
-
-def _flatten(table: Table, prefix: KeyPath = ()) -> Iterator[tuple[KeyPath, Any]]:
-    """Yield the values of a table. A reference to a secret and an empty table count as one."""
-    for name, value in table.items():
-        if isinstance(value, Mapping) and value and not is_reference(value):
-            yield from _flatten(value, (*prefix, name))
-        else:
-            yield (*prefix, name), value

@@ -21,11 +21,13 @@ from typing import Final
 from msgspec.structs import replace
 
 from steadlib.schedules.schedule import CRON_SHORTCUTS, Schedule, due_after
+from supervisor.base.text import shorten_line
 from supervisor.features.fleet.core.data_reports import BackupReport
 from supervisor.features.fleet.core.declaration import DeclaredBackups
 from supervisor.model.backups.backup_state import BackupState, is_in_future
 
 # A service's key and the access to the location are secrets of a group that has no members.
+PROBLEM_MAX: Final = 600  # A host publishes the problems of all its services in one fact.
 KEYS_SERVICE: Final = "stead-backup"
 
 
@@ -89,7 +91,8 @@ def find_due_time(
 def summarize_state(state: BackupState) -> BackupState:
     """Return the part of a state that other hosts need, which fits into a fact."""
     last_test = dict([*state.tests.items()][-1:])
-    return replace(state, tests=last_test, expired=(), notes=(), problem=state.problem[:600])
+    problem = shorten_line(state.problem, PROBLEM_MAX)
+    return replace(state, tests=last_test, expired=(), notes=(), problem=problem)
 
 
 def describe_problem(report: BackupReport, schedule: Schedule, now_s: float) -> str:

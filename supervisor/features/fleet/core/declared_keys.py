@@ -15,12 +15,13 @@ that Stead derives, such as routes. Its `kept` keys are those in `[keep]`.
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Iterator, Mapping
+from collections.abc import Iterable
 
 from hart.config.secret_reference import references
 from supervisor.features.fleet.core.comparison import GroupRecord, read_table, without_keys
 from supervisor.model.groups.config import ConfigDocument
 from supervisor.model.groups.config_diff import values_equal
+from supervisor.model.groups.config_form import flatten_leaves
 
 KeyPath = tuple[str, ...]
 
@@ -78,16 +79,4 @@ def _read_values(
     document: ConfigDocument | None, kept: tuple[KeyPath, ...] = ()
 ) -> dict[KeyPath, object]:
     table = read_table(document.text) if document is not None else {}
-    return dict(_iter_values(without_keys(table, kept), (), set(references(table))))
-
-
-def _iter_values(
-    table: Mapping[str, object], prefix: KeyPath, secret_paths: set[tuple[str | int, ...]]
-) -> Iterator[tuple[KeyPath, object]]:
-    """Yield each value with its path. A reference to a secret counts as one value."""
-    for key, value in table.items():
-        path = (*prefix, key)
-        if isinstance(value, Mapping) and value and path not in secret_paths:
-            yield from _iter_values(value, path, secret_paths)
-        else:
-            yield path, value
+    return flatten_leaves(without_keys(table, kept))

@@ -222,7 +222,7 @@ class Causes:
             return self._lost_depot
         if kind in GROUP_EFFECTS and effect.group in self._failures:
             return self._failures[effect.group]
-        if kind not in SERVICE_EFFECTS:
+        if kind not in (*SERVICE_EFFECTS, ProblemKind.NOTICE):
             return None
         outage = self._outages.get(effect.group)
         if outage is not None and outage.kind in (ProblemKind.NO_QUORUM, ProblemKind.STOPPED):

@@ -181,7 +181,7 @@ class Observer:
         declaration = self._declaration
         next_step = "start the depot, or correct its address in [fleet] and run stead apply"
         if declaration.depot_authority:  # Stead runs this depot.
-            next_step = "to start it again: stead apply"
+            next_step = "to start it again, or to move it off a lost host: stead apply"
         depot_host = declaration.hosts.get(find_declared_depot_host(declaration))
         yield Observation(
             kind=ProblemKind.DEPOT_LOST,
@@ -256,6 +256,8 @@ class Observer:
                     kind = ProblemKind.LOW_MEMORY
                 case IncidentKind.CRASH_LOOP | IncidentKind.UNHEALTHY | IncidentKind.GROUP_DOWN:
                     kind = ProblemKind(symptom.kind)
+                case IncidentKind.CERTIFICATE if symptom.report_after_s:
+                    kind = ProblemKind.NOTICE  # The hosts are still trying to obtain it.
                 case IncidentKind.DEGRADED:
                     pass
                 case _:

@@ -14,6 +14,7 @@ from steadlib.recovery import Recovery, classify_error
 from supervisor.base.text import one_line
 from supervisor.features.fleet.core.state import Convergence, FleetService
 
+# The statuses of all of a host's services must fit into one fact.
 REASON_MAX: Final = 300
 CONVERGED: Final = FleetService(state=Convergence.CONVERGED)
 

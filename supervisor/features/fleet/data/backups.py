@@ -22,6 +22,7 @@ from steadlib.wire import encode
 from supervisor.api.host import Host
 from supervisor.base import clock
 from supervisor.base.control.client import ProgressCallback, ignore
+from supervisor.base.text import shorten_line
 from supervisor.features.fleet.core import backup_rules
 from supervisor.features.fleet.core.data_reports import FIRST_GENERATION, BackupReport
 from supervisor.features.fleet.core.declaration import DeclaredBackups
@@ -195,7 +196,8 @@ class ServiceBackups:
             state = LogState.from_wire(json.loads((self._directory / LOG_STATE_FILE).read_bytes()))
         if state.is_current(now_s) or (state.is_saving_base and not state.problem):
             return ""
-        return (self._archiver.problem or state.problem or "the archive is behind")[:600]
+        problem = self._archiver.problem or state.problem or "the archive is behind"
+        return shorten_line(problem, backup_rules.PROBLEM_MAX)
 
     def _list_document_keys(self, service: Service) -> list[str]:
         prefix = f"group/{service.spec.service_group}/"

@@ -22,13 +22,13 @@ from supervisor.api.host import Host
 from supervisor.base import clock
 from supervisor.base.control.client import ProgressCallback, error_from_wire, ignore
 from supervisor.base.text import shorten_line
+from supervisor.features.fleet.core.backup_rules import PROBLEM_MAX
 from supervisor.model.backups.tasks import ROOT_VARIABLE, WORKER_MODULE, Outcome, Task
 from supervisor.service import error_isolation
 
 Result = TypeVar("Result")
 STOP_WAIT_S: Final = 20.0  # An archiver saves its last commits before it exits.
 LINE_MAX: Final = 16 * MIB
-PROBLEM_MAX: Final = 600
 
 
 async def run_task(host: Host, task: Task[Result], say: ProgressCallback = ignore) -> Result:

@@ -100,3 +100,14 @@ def test_a_client_is_not_blamed_on_one_stopped_member():
     problems = list_problems([stop(build_host(1), "db"), running])
 
     assert [problem.kind for problem in problems] == ["not started", "stopped"]
+
+
+def test_a_client_that_misses_a_stopped_group_is_its_symptom():
+    client = build_host(2)
+    client.services["web"] = FleetService(state=Convergence.CONVERGED)
+    notice = Finding(Kind.NOTICE, "no host runs db.default", "h2", service="web")
+
+    problems = list_problems([stop(build_host(1), "db"), client], check_findings=[notice])
+
+    assert summarize(problems) == [("stopped", "db.default", 1, 1)]
+    assert problems[0].level == "failed"

@@ -60,7 +60,7 @@ def test_alarm_delays_the_start_of_a_rollout_and_later_rolls_it_back(
     assert cluster.releases() == [old, old]
     explanation = stead("why", "web", f"--root={cluster.members[0].root.path}").stdout
     assert "alarm errors is in ALARM since" in explanation
-    assert "the test wants it; use --now to override" in explanation
+    assert "the test wants it; a rollout that is started with --now" in explanation
 
     # Missing data does not block the rollout. The alarm fires again after the first member.
     set_alarm_state("INSUFFICIENT_DATA")
