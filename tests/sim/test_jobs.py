@@ -9,7 +9,7 @@ import pytest
 
 from tests.support.sim.fleet.fleet import simulated_fleet
 from tests.support.sim.fleet.service import PACKAGE
-from tests.support.supervisor.simulated_programs import fails
+from tests.support.supervisor.simulated_programs import Program, fails
 
 pytestmark = [pytest.mark.simulation, pytest.mark.slow, pytest.mark.long]
 PERIOD_S = 120
@@ -25,8 +25,8 @@ def fleet(tmp_path):
         yield fleet
 
 
-def start_group(fleet, **options):
-    fleet.publish("t/web/1", FILES)
+def start_group(fleet, files=FILES, **options):
+    fleet.publish("t/web/1", files)
     fleet.load("t/web", **options)
     hosts = fleet.add_hosts(2)
     fleet.until_serving()
@@ -89,3 +89,20 @@ def test_a_failure_is_resolved_once_another_host_has_run_the_job(fleet):
     ]
     collect_job_runs(fleet, 1)
     assert other.send_command("incident list")["incidents"] == []
+
+
+@pytest.mark.parametrize(("overlap", "later_runs"), [("skip", 0), ("queue", 1)])
+def test_a_run_overlaps_none_that_the_previous_runner_has_begun(fleet, overlap, later_runs):
+    """A member is the runner only while it serves, but its run outlasts a restart."""
+    service_file = f"{FILES['service.toml']}overlap = '{overlap}'\n"
+    hosts = start_group(fleet, FILES | {"service.toml": service_file}, jobs="once")
+    other, runner = sorted(hosts, key=lambda host: count_runs(fleet)[host.name])
+    runner.stub_hook("web.digest", "run", Program(after_s=2.5 * PERIOD_S))
+    assert collect_job_runs(fleet, 1) == [runner.name]
+
+    runner.stub_hook("web", "run", fails(1))
+    runner.exit("web", code=1)
+
+    assert collect_job_runs(fleet, 2) == []
+    assert collect_job_runs(fleet, 0.75) == [other.name] * later_runs
+    assert collect_job_runs(fleet, 0.25) == [other.name]

@@ -50,6 +50,7 @@ class JobReport(Struct, frozen=True, kw_only=True):
     process: str = ""
     last_result: str = ""  # This is empty if the job has not run, or if its host is too old.
     last_run_at: int = 0  # The Unix time at which that run ended.
+    is_running: bool = False  # This is published only if the members take turns to run the job.
 
 
 def write(jobs: Iterable[JobReport]) -> bytes:
@@ -79,6 +80,8 @@ def _build_row(job: JobReport) -> dict[str, object]:
         row["process"] = job.process
     if job.last_result:
         row |= {"result": job.last_result, "at": job.last_run_at}
+    if job.is_running:
+        row["running"] = True
     if job.failure is not None:
         row["trouble"] = encode_failure(job.failure)
     return row
@@ -114,6 +117,7 @@ def read(body: bytes) -> tuple[JobReport, ...]:
             failure=parse_failure(row, JOBS),
             last_result=one_line(row.get("result", ""), FACT_NAME_MAX),
             last_run_at=Fields(row, JOBS).integer("at", 0, maximum=LAST_RUN_AT_MAX),
+            is_running=row.get("running") is True,
         )
         for row in rows
         if isinstance(row, dict)

@@ -275,7 +275,7 @@ class JobLeadership(Struct, frozen=True, kw_only=True):
     `is_leader` is true if this host is the leader. `claimed_due_at` is the latest due time that
     another host has claimed, and `claimed_by` is that host's name. `leader` is the current leader,
     if known, and `leader_tenure_s` is how long it has been the leader. `no_leader_reason` explains
-    why there is no leader.
+    why there is no leader. `running_on` names another reachable host whose run is in progress.
     """
 
     is_leader: bool
@@ -284,6 +284,7 @@ class JobLeadership(Struct, frozen=True, kw_only=True):
     leader: str = ""
     leader_tenure_s: float = 0.0
     no_leader_reason: str = ""
+    running_on: str = ""
 
 
 def get_last_handled(history: JobHistory, now: float) -> float:
@@ -347,6 +348,11 @@ def decide(
         return JobVerdict(JobAction.WAIT, due + jitter_s, "not due yet")
     if leadership is not None and not leadership.is_leader:
         return decide_as_follower(schedule, leadership, due, now)
+    if leadership is not None and leadership.running_on:
+        reason = f"the previous run is still in progress on {leadership.running_on}"
+        if schedule.overlap == Overlap.SKIP:
+            return JobVerdict(JobAction.SKIP, due, reason)
+        return JobVerdict(JobAction.WAIT, now + LEADER_POLL_S, reason, is_delayed=True)
     has_missed_runs = due_after(schedule, due) <= now
     if not busy:
         if has_missed_runs:

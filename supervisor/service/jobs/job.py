@@ -210,6 +210,7 @@ class Job:
             failure=failure,
             last_result=published_run.result if published_run else "",
             last_run_at=round(published_run.ended_at) if published_run else 0,
+            is_running=self._scheduler.has_one_runner and self.history.active_run is not None,
         )
 
     def _choose_published_run(self, last_run: Run) -> Run:
@@ -250,6 +251,8 @@ class Job:
                 because="",
             )
         )
+        if self._scheduler.has_one_runner:
+            self._host.sync.service_changed(immediately=False)
         return run.args
 
     def record_start_id(self, start_id: str) -> None:

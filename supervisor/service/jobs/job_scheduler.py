@@ -20,7 +20,7 @@ from steadlib.schedules.schedule import Schedule, due_after
 from supervisor.base import clock
 from supervisor.base.condition import wait_for_event
 from supervisor.model.groups.census import REACHABLE
-from supervisor.model.groups.jobs import all_jobs
+from supervisor.model.groups.jobs import JobReport, all_jobs
 from supervisor.model.lifecycle import job_claim, job_runs
 from supervisor.model.lifecycle.events import Event, ServiceEvent
 from supervisor.model.lifecycle.job_claim import JobClaim
@@ -227,12 +227,34 @@ class Scheduler:
             leader=other_leader_name,
             leader_tenure_s=leader_s,
             no_leader_reason=no_leader_reason,
+            running_on=self._find_other_running_host() if is_leader else "",
         )
+
+    @property
+    def has_one_runner(self) -> bool:
+        spec = self._service.spec
+        return spec.topology is Topology.LEADER or spec.jobs is JobMode.ONCE
+
+    def _find_other_running_host(self) -> str:
+        """Return the name of a former runner whose run has not finished, or ""."""
+        for member_id, job in self._read_reachable_jobs().items():
+            if job.is_running and member_id != self._host.sys.member_id:
+                return self._host.leases.get_member_name(bytes.fromhex(member_id))
+        return ""
+
+    def _read_reachable_jobs(self) -> dict[str, JobReport]:
+        """Return what the reachable hosts have published about this job, by member ID."""
+        host, group = self._host, self._service.spec.service_group
+        process = get_process_name(self._service.name)
+        return {
+            member.id.hex(): job
+            for member, job in all_jobs(host.records, host.ring.members)
+            if (job.group, job.process) == (group, process) and member.health in REACHABLE
+        }
 
     def has_run_elsewhere_since(self, run: Run) -> bool:
         """Return whether another host has claimed a later run than this one."""
-        spec = self._service.spec
-        if spec.topology is not Topology.LEADER and spec.jobs is not JobMode.ONCE:
+        if not self.has_one_runner:
             return False
         claim = job_claim.read(self._host.records.get(self._claim_key))
         return claim.member_id != self._host.sys.member_id and claim.due_at > run.asked_at
@@ -240,12 +262,7 @@ class Scheduler:
     def _choose_runner(self) -> str:
         """Return the member ID of the host that runs the job for a group without a leader."""
         host, group = self._host, self._service.spec.service_group
-        process = get_process_name(self._service.name)
-        candidates = {host.sys.member_id} | {
-            member.id.hex()
-            for member, job in all_jobs(host.records, host.ring.members)
-            if (job.group, job.process) == (group, process) and member.health in REACHABLE
-        }
+        candidates = {host.sys.member_id, *self._read_reachable_jobs()}
         serving = {member.sys.member_id for member in host.census.serving_members(group)}
         return min(candidates & serving or candidates)
 
