@@ -8,6 +8,7 @@ from stead.fleet.apply import run_plan
 from stead.fleet.electors import choose_instances, explain_delay, plan_electors
 from stead.fleet.fleet_file import parse_fleet_file
 from stead.fleet.placement import HostSetup, build_declaration
+from stead.fleet.plan import FleetPlan
 from stead.fleet.ring import RingState
 from steadlib.errors import ConflictError
 from supervisor.features.fleet.core.declaration import Declaration, DeclaredElectors
@@ -100,6 +101,7 @@ def test_a_supervisor_that_would_ignore_the_electors_is_refused():
         state=SimpleNamespace(fleet=SimpleNamespace(format=1)),
         secrets=SimpleNamespace(obstacles=[], rotations=[]),
     )
+    fleet_plan.needs_revision = FleetPlan.needs_revision.fget(fleet_plan)
     assert not plan("ab", current="ab").steps
     with pytest.raises(ConflictError):
         run_plan(ring=None, plan=fleet_plan, options=None)  # It must refuse before any request.

@@ -80,6 +80,7 @@ class FakeAgent:
     def __init__(self, host, abilities):
         self.host, self.ring, self.abilities = host, host.ring, list(abilities)
         self.login, self.record = Login.parse(host.label), {}
+        self.shown_name = host.label
         self.installed = [f"{name}/{FIRST_RELEASE}" for name in (PROXY_PACKAGE, TUNNEL_PACKAGE)]
         self.archives, self.keys = [], ["stead-1.sym.key", "shop-1.pub"]
         self.backup_key, self.backup_place = "", ""

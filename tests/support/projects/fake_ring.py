@@ -73,6 +73,7 @@ class FakeHost(Host):
     """A host whose services are ready at once. `links` replaces the results of its probes."""
 
     snapshots, supports_snapshots = Snapshots(), False
+    _ssh = None
 
     def __init__(self, ring: FakeRing, number: int) -> None:
         self.ring, self.key = ring, MemberKey(bytes([number]) * 32)
