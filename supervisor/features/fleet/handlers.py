@@ -13,7 +13,7 @@ is one difference between the fleet and its file.
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Sequence
+from collections.abc import Iterator, Sequence
 from functools import partial
 from math import inf
 from typing import Final
@@ -60,6 +60,7 @@ from supervisor.features.fleet.messages import (
 )
 from supervisor.features.fleet.secrets.facts import list_diverged_secrets
 from supervisor.features.fleet.waiting import wait_for_revision
+from supervisor.features.symptoms.core.service_problems import RELEASE_TOPIC, RESPONSES_TOPIC
 from supervisor.features.symptoms.ring_symptoms import list_symptoms
 from supervisor.model.private_network import NETWORK_GROUP
 from supervisor.model.spec.spec import ServiceGroup, Topology
@@ -109,10 +110,20 @@ async def check_fleet(host: Host, request: CheckFleet, say: ProgressCallback) ->
     deadline = clock.now() + request.patience_s
     while True:
         view = read_view(host)
-        findings = await host.parts[Checker].collect(view)
+        findings = sorted([*await host.parts[Checker].collect(view), *list_failing_sites(view)])
         if clock.now() >= deadline or all(item.kind is Kind.NOTICE for item in findings):
             return findings
         await asyncio.sleep(RECHECK_S)
+
+
+def list_failing_sites(view: FleetView) -> Iterator[Finding]:
+    """Yield the declared services that fail their visitors' requests, whatever their checks say."""
+    for symptom in list_symptoms(view.host):
+        is_outage = symptom.topic in (RESPONSES_TOPIC, RELEASE_TOPIC)
+        if is_outage and symptom.level is Level.FAILED and symptom.group in view.declared_groups:
+            service, place = symptom.group.partition(".")[0], symptom.host or "its hosts"
+            text = f"{service}: {symptom.failure.reason}"
+            yield Finding(Kind.FAILED, text, place, symptom.next_step, service=service)
 
 
 async def build_status(view: FleetView, problems: Sequence[Finding]) -> FleetStatus:

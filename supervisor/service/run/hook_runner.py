@@ -152,9 +152,11 @@ def build_outcome(
     """
     lines = [line.strip() for line in output.splitlines() if line.strip()]
     last_line = shorten_line(lines[-1]) if lines else ""
+    # A hook can end with advice, as Stead's own errors do. The cause is then in the line before.
+    quote = shorten_line("; ".join(lines[-2:])) if last_line.startswith("next: ") else last_line
     return HookOutcome(
         code=code if code is None or code >= 0 else None,
-        reason=f"{reason}: {last_line}" if code != 0 and last_line else reason,
+        reason=f"{reason}: {quote}" if code != 0 and quote else reason,
         seconds=seconds,
         dropped_bytes=dropped,
         last_line=last_line,

@@ -11,6 +11,7 @@ from tests.support.sim.fleet.fleet import simulated_fleet
 from tests.support.sim.fleet.fleet_files import add_host, apply, plan, read_stored_config, refuse
 from tests.support.sim.fleet.service import CRASHES
 from tests.support.sim.fleet.sites import get_certificate_path, serving_sites
+from tests.support.sim.fleet.traffic import visited_site
 
 pytestmark = pytest.mark.simulation
 DOMAIN = "shop.example.org"
@@ -297,3 +298,21 @@ def test_a_site_has_a_traffic_check_unless_the_file_turns_it_off(fleet, key, exp
     apply(fleet, build_file(declare(), key), "--yes")
     assert fleet.hosts[0].internals.specs.require("shop").policy.traffic_check == expected
     apply(fleet, run(fleet.hosts[0], "export", "--fleet"), "--dry-run")
+
+
+def test_a_site_that_fails_its_visitors_fails_the_apply_until_it_recovers(tmp_path):
+    """Its health check and its home page pass, as after a migration that the code does not fit."""
+    text = '[hosts]\nh1 = ["web"]\n[service.web]\nident = "t/web"\nroles = ["web"]\n'
+    text += 'update_strategy = "rolling"\nupdate.traffic_check = "errors"\n'
+    with visited_site(tmp_path, rate=5) as site:
+        apply(site.fleet, text, "--yes")
+        site.error_rates[site.old] = 1
+        site.wait(40)
+
+        apply(site.fleet, text, "--yes", code=11)
+        assert check(site.fleet) == 12
+
+        site.error_rates.clear()
+        site.wait(60)
+        apply(site.fleet, text, "--yes")
+        assert check(site.fleet) == 0

@@ -12,7 +12,7 @@ import pytest
 from steadlib.linux.account import get_current_account
 from supervisor.service.logs.reader import has_timestamp, strip_timestamp
 from supervisor.service.run import hook_runner
-from supervisor.service.run.hook_runner import HOOK_LOG_MAX, HOOK_OUTPUT_MAX
+from supervisor.service.run.hook_runner import HOOK_LOG_MAX, HOOK_OUTPUT_MAX, build_outcome
 from tests.support import deadlines
 from tests.support.waiting import DEADLINE_S, until_async
 
@@ -205,3 +205,8 @@ async def test_a_log_of_an_earlier_day_is_rotated(tmp_path: Path) -> None:
     await run("echo newer", tmp_path)
     assert (tmp_path / "init.log.1").read_bytes() == b"old\n"
     assert (tmp_path / "init.log").read_bytes().count(b"new") == 2
+
+
+async def test_a_failure_that_ends_with_advice_also_quotes_its_cause():
+    outcome = build_outcome(1, "exited", "noise\nerror: no user\n  next: add one\n", 0.0)
+    assert outcome.reason == "exited: error: no user; next: add one"
