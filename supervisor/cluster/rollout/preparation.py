@@ -17,6 +17,7 @@ from __future__ import annotations
 import asyncio
 import os
 from contextlib import suppress
+from functools import partial
 from typing import TYPE_CHECKING, Final
 
 from steadlib.backoff import compute_backoff_s
@@ -31,6 +32,7 @@ from supervisor.model.groups.config import NO_REVISION, ConfigDocument
 from supervisor.model.spec.spec import ServiceGroup, describe_rejection
 from supervisor.model.template_rendering.core.binds import NotFedError
 from supervisor.model.template_rendering.release import prepare_release
+from supervisor.model.template_rendering.secret_values import SecretsUnreadError
 from supervisor.service.data.image import prepare_update
 from supervisor.service.depot.release_check import check_release
 
@@ -166,7 +168,13 @@ class RolloutPreparation:
             await self._declared.check(service, spec, package, self._group, target)
         # The templates of another group can only be rendered by one of its members.
         if spec.service_group == service.spec.service_group:
-            service.configuration.render_dry_run(prepared, self._get_config_document(), spec=spec)
+            document = self._get_config_document()
+            render = partial(service.configuration.render_dry_run, prepared, document, spec=spec)
+            try:
+                render()
+            except SecretsUnreadError as error:  # A new secret must not hide a template's error.
+                await service.host.secrets.read(error.missing)
+                render()
 
     def _get_config_document(self) -> ConfigDocument | None:
         config = self.state.config

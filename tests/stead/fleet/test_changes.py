@@ -8,6 +8,7 @@ import pytest
 from hart.keys.format import generate_signing_pair
 from supervisor.cluster.rollout.driver import AFTERMATH_S
 from tests.support.sim.fleet.commands import run
+from tests.support.sim.fleet.fleet import simulated_fleet
 from tests.support.sim.fleet.fleet_files import apply, plan
 from tests.support.sim.fleet.service import CRASHES, DEFAULTS, extend_config
 from tests.support.sim.fleet.tiers import build_file, build_tiers, declare, fleet, serves
@@ -414,3 +415,19 @@ def test_the_cause_of_a_failing_start_is_shown_once_and_to_its_end(fleet):
     assert cause in error
     shown = [line for line in progress.splitlines() if "wrapped" in line or "starting ." in line]
     assert [cause in line for line in shown] == [True]
+
+
+def test_a_new_secret_does_not_hide_a_template_error_from_the_hosts(tmp_path):
+    """The command cannot render a secret that it has yet to store, so the hosts must."""
+    text = '[hosts]\nh1 = ["web"]\n[service.web]\nident = "t/web"\nroles = ["web"]\n'
+    edit = '[config."web.default"]\nnote.typo = 1\n'
+    edit += '[secret.login]\nkeys = ["web.default:password"]\ngenerate = true\n'
+    with simulated_fleet(tmp_path) as fleet:
+        fleet.publish("t/web/1", extend_config(note="{{#if cfg.note}}{{sh cfg.note}}{{/if}}"))
+        (host,) = fleet.add_hosts(1)
+        apply(fleet, text, "--yes")
+
+        result = apply(fleet, text + edit, "--yes", "--wait=60", code=11)
+
+        assert "config/service.json" in result.stderr
+        assert len(host.start_times("web")) == 1
