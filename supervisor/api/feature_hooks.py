@@ -54,6 +54,10 @@ class FeatureHooks:
     def check_secret_action(self, host: Host, group: str, name: str, action: SecretAction) -> None:
         """Raise an error if the action would harm a secret that the feature manages."""
 
+    def find_rotation_command(self, host: Host, group: str, name: str) -> str:
+        """Return how to replace a secret that the feature keeps equal to other keys, or ""."""
+        return ""
+
 
 @cache
 def load_features() -> tuple[FeatureHooks, ...]:

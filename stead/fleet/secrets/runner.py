@@ -236,10 +236,19 @@ class SecretRunner:
                 )
             )
 
-    def _seal(self, key: SecretKey, name: str, hosts: Sequence[str], stamp: float) -> StoreSecret:
+    def _seal(
+        self,
+        key: SecretKey,
+        name: str,
+        hosts: Sequence[str],
+        stamp: float,
+        *,
+        is_shared: bool = False,
+    ) -> StoreSecret:
         """Encrypt the new value of the secret `name` on this machine, for these readers."""
         readers = fetch_named_readers(self._ring.send, key.group, key.key, hosts)
-        return seal_value(key.key, self._values[name], readers, by=get_login_name(), at=stamp)
+        value, author = self._values[name], get_login_name()
+        return seal_value(key.key, value, readers, by=author, at=stamp, is_shared=is_shared)
 
     def _require_unchanged(self, key: SecretKey, *, may_be_in_use: bool) -> None:
         """Raise ConflictError if another command has stored or begun to use a key meanwhile."""
@@ -254,6 +263,8 @@ class SecretRunner:
     def _rotate(self, action: RotateSecret, wait_s: float) -> None:
         """Store the new value stage by stage, and wait for the services after each stage."""
         name, stamp = action.value.name, self._ring.fetch_state().facts.now
+        # With several stages, the old value keeps working until all its users have switched.
+        is_shared = len(action.stages) == 1 and len({key.group for key in action.stages[0]}) > 1
         for keys in action.stages:
             inputs = self._fetch_inputs()  # Instances may have launched during the last stage.
             if obstacles := rotation.check_reachable(inputs, name):
@@ -262,7 +273,8 @@ class SecretRunner:
             access, values = list_access(inputs), []
             for key in keys:
                 readers = rotation.list_next_readers(inputs, access[key.group], key)
-                sealed = self._seal(key, name, inputs.state.to_recipients(readers), stamp)
+                recipients = inputs.state.to_recipients(readers)
+                sealed = self._seal(key, name, recipients, stamp, is_shared=is_shared)
                 # The readers are named, so a concurrent change of readers is no conflict.
                 values.append(StoreFleetSecret(group=key.group, key=key.key, body=sealed.body))
             self._store_together(values)

@@ -13,6 +13,7 @@ from __future__ import annotations
 from collections.abc import Callable, Sequence
 
 from msgspec import Struct
+from msgspec.structs import replace
 
 from steadlib.errors import UsageError
 from supervisor.model.messages.config import GetSecretRecipients, SecretRecipients, StoreSecret
@@ -63,7 +64,9 @@ def _fetch_readers(send: SendRequest, request: GetSecretRecipients) -> Readers:
     )
 
 
-def seal_value(key: str, value: str, readers: Readers, *, by: str, at: float) -> StoreSecret:
+def seal_value(
+    key: str, value: str, readers: Readers, *, by: str, at: float, is_shared: bool = False
+) -> StoreSecret:
     """Encrypt a value, and return the request that stores it unless the secret has changed."""
     from supervisor.model.secrets import sealed  # This loads libsodium, which is slow.
 
@@ -71,7 +74,7 @@ def seal_value(key: str, value: str, readers: Readers, *, by: str, at: float) ->
     return StoreSecret(
         group=readers.group,
         key=key,
-        body=secret.encode_body(),
+        body=replace(secret, is_shared=is_shared).encode_body(),
         revision=readers.revision,
         has_default_readers=not readers.are_named,
     )

@@ -10,7 +10,7 @@ import click
 from hart.config.secret_names import generate_secret
 from steadlib.cli import declare
 from steadlib.cli.console import say, show_json, show_rows, warn
-from steadlib.cli.invocation import get_remote_host
+from steadlib.cli.invocation import get_relay, get_remote_host
 from steadlib.cli.options import json_option, root_option
 from steadlib.cli.questions import confirm
 from steadlib.errors import UnavailableError, UsageError
@@ -57,7 +57,8 @@ def expel(
 
     Example:  stead ring expel web3 --rotate
     """
-    loses_own_token = bool(get_remote_host()) and not keep_tokens
+    uses_token = bool(get_remote_host()) and get_relay() is None  # A relay logs in over SSH.
+    loses_own_token = uses_token and not keep_tokens
     if rotate and loses_own_token:
         raise UsageError(
             "--rotate",
@@ -83,6 +84,10 @@ def expel(
         )
     if rotate:
         rotate_secrets(root, generated)
+        if others := [
+            f"{item.group}:{item.key}" for item in reply.secrets if item not in generated
+        ]:
+            warn(f"these secrets have not been replaced: {summarize_names(others)}")
     if reply.waiting_for:
         raise UnavailableError(
             summarize_names(reply.waiting_for, limit=NAMES_SHOWN),

@@ -17,6 +17,7 @@ from steadlib.listing import summarize_names
 from supervisor.api import permits
 from supervisor.api.backing_services.sharing import get_backing_group
 from supervisor.api.commands.configuration.config import format_author
+from supervisor.api.commands.configuration.config_secret import find_rotation_command
 from supervisor.api.commands.handlers import handler
 from supervisor.api.commands.rings import ring_key, ring_token, sup_token
 from supervisor.api.commands.rings.revocation import wait_for_members
@@ -190,6 +191,7 @@ def list_exposed_secrets(host: Host, member: MemberId) -> Iterator[ExposedSecret
         request = documents.read_request(host.records.get(documents.request_key(group, domain)))
         is_issued = request is not None and not request.is_uploaded
         command = documents.find_managing_command(host.records, group, name)
+        command = command or find_rotation_command(host, group, name)
         if is_issued:
             command = shlex.join(["stead", "certificate", "renew", group, domain])
         yield ExposedSecret(

@@ -60,7 +60,7 @@ from supervisor.features.fleet.messages import (
 )
 from supervisor.features.fleet.secrets.facts import list_diverged_secrets
 from supervisor.features.fleet.waiting import wait_for_revision
-from supervisor.features.symptoms.core.service_problems import RELEASE_TOPIC, RESPONSES_TOPIC
+from supervisor.features.symptoms.core.service_problems import OUTAGE_TOPICS
 from supervisor.features.symptoms.ring_symptoms import list_symptoms
 from supervisor.model.private_network import NETWORK_GROUP
 from supervisor.model.spec.spec import ServiceGroup, Topology
@@ -119,7 +119,7 @@ async def check_fleet(host: Host, request: CheckFleet, say: ProgressCallback) ->
 def list_failing_sites(view: FleetView) -> Iterator[Finding]:
     """Yield the declared services that fail their visitors' requests, whatever their checks say."""
     for symptom in list_symptoms(view.host):
-        is_outage = symptom.topic in (RESPONSES_TOPIC, RELEASE_TOPIC)
+        is_outage = symptom.topic in OUTAGE_TOPICS
         if is_outage and symptom.level is Level.FAILED and symptom.group in view.declared_groups:
             service, place = symptom.group.partition(".")[0], symptom.host or "its hosts"
             text = f"{service}: {symptom.failure.reason}"

@@ -23,6 +23,7 @@ from supervisor.base.part import HostPart
 from supervisor.features.fleet.change_driver import ChangeDriver
 from supervisor.features.fleet.checker import Checker
 from supervisor.features.fleet.converger import Converger
+from supervisor.features.fleet.core.backup_rules import is_key_group
 from supervisor.features.fleet.core.depot_access import list_member_ports
 from supervisor.features.fleet.core.document import read_document
 from supervisor.features.fleet.data.keeper import DataKeeper
@@ -50,6 +51,16 @@ class Hooks(FeatureHooks):
         yield ReaderFollower(host)
         yield Checker(host)
         yield Rebooter(host, converger.memory)
+
+    def find_rotation_command(self, host: Host, group: str, name: str) -> str:
+        try:
+            declaration = read_document(host.records).content.declaration
+        except InputError:
+            return ""
+        if is_key_group(group) and name == declaration.backups.key_name:
+            return "set a new STEAD_BACKUP_KEY and another backup-to, and run stead apply"
+        secret = declaration.secret_names.get(f"{group}:{name}")
+        return f"stead apply --rotate {secret}" if secret else ""
 
 
 def read_member_ports(host: Host) -> tuple[int, ...] | None:

@@ -144,7 +144,8 @@ class Overlap(ServicePart):
         """The warm-up period for a new instance that starts now.
 
         A downgrade has no warm-up, because a problem with the current release may be the reason for
-        it. Neither has the replacement of an instance that may still use a former leader.
+        it. Neither has the replacement of an instance that may still use a former leader, or a
+        password that its server refuses.
         """
         old_run = self.serving_old_run
         release = self._service.release
@@ -155,6 +156,7 @@ class Overlap(ServicePart):
             or release is None
             or ident_key(release) < ident_key(old_run.prepared.package.ident)
             or self._follows_new_leader
+            or self.old_ready_at < self._service.secrets.refused_since
         ):
             return 0.0
         if configured_s is not None:

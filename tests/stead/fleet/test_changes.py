@@ -420,11 +420,16 @@ def test_the_cause_of_a_failing_start_is_shown_once_and_to_its_end(fleet):
 def test_a_new_secret_does_not_hide_a_template_error_from_the_hosts(tmp_path):
     """The command cannot render a secret that it has yet to store, so the hosts must."""
     text = '[hosts]\nh1 = ["web"]\n[service.web]\nident = "t/web"\nroles = ["web"]\n'
-    edit = '[config."web.default"]\nnote.typo = 1\n'
+    edit = '[config."web.default"]\nnote.typo.key = 1\n'
     edit += '[secret.login]\nkeys = ["web.default:password"]\ngenerate = true\n'
     with simulated_fleet(tmp_path) as fleet:
-        fleet.publish("t/web/1", extend_config(note="{{#if cfg.note}}{{sh cfg.note}}{{/if}}"))
+        fleet.publish(
+            "t/web/1",
+            extend_config(note="{{#each cfg.note}}{{sh this}}{{/each}}")
+            | {"default.toml": DEFAULTS + "[note]\n"},
+        )
         (host,) = fleet.add_hosts(1)
+        fleet.wait(5)
         apply(fleet, text, "--yes")
 
         result = apply(fleet, text + edit, "--yes", "--wait=60", code=11)

@@ -16,6 +16,7 @@ from tests.support.sim.fleet.fleet_files import (
     refuse,
 )
 from tests.support.sim.fleet.locked_ring import lock, people
+from tests.support.sim.fleet.service import PACKAGE
 
 __all__ = ["environ", "fleet", "people"]  # Fixtures.
 
@@ -112,3 +113,41 @@ def test_a_rotation_keeps_a_reader_that_was_added_by_hand(fleet):
     run(fleet.hosts[0], "config", "secret-readers", "web.default", "--add", "h3")
     apply(fleet, text, "--yes", "--rotate=login")
     assert list_readers(fleet.hosts[0]) == ["h1", "h2", "h3"]
+
+
+@pytest.mark.parametrize(
+    ("keys", "overlap", "takes_turns"),
+    [
+        ('"db.default:password", "web.default:password"', "true", False),
+        ('"db.default:password", "web.default:password"', "false", True),
+        ('"web.default:password"', "true", True),
+    ],
+)
+def test_a_shared_secret_needs_no_turn_where_that_stops_nothing(fleet, keys, overlap, takes_turns):
+    """The server refuses the old password at once, so a turn would only prolong the failures."""
+    fleet.publish("t/web/2", {"service.toml": f"overlap = {overlap}\n{PACKAGE['service.toml']}"})
+    text = f"""
+    hosts = {{ h1 = ["db", "web"], h2 = ["web"] }}
+    service.db = {{ ident = "t/db", roles = ["db"] }}
+    service.web = {{ ident = "t/web/2", roles = ["web"], warm_up = 10 }}
+    secret.shared = {{ keys = [{keys}], generate = true }}
+    config."db.default".port = 5432
+    """
+    apply(fleet, text, "--yes")
+    fleet.wait(30)
+    earlier = len(fleet.processes)
+
+    apply(fleet, text, "--rotate=shared", "--yes")
+
+    first, second = (item.started_at for item in fleet.processes[earlier:] if item.service != "db")
+    assert (second - first > 5) == takes_turns
+
+
+def test_an_expulsion_advises_rotating_a_declared_secret_as_a_whole(fleet):
+    removed = add_host(fleet)
+    apply(fleet, FILE.replace('h2 = ["web"]', 'h2 = ["web"], h3 = ["web"]'), "--yes")
+
+    reply = fleet.hosts[0].send_command("ring expel", member=removed.name)
+
+    advice = {(row["group"], row["key"]): row["next"] for row in reply["secrets"]}
+    assert advice == {("web.default", "password"): "stead apply --rotate shared"}

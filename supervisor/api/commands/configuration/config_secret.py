@@ -95,6 +95,11 @@ def check_with_features(host: Host, group: str, name: str, action: SecretAction)
         feature.check_secret_action(host, group, name, action)
 
 
+def find_rotation_command(host: Host, group: str, name: str) -> str:
+    commands = (feature.find_rotation_command(host, group, name) for feature in load_features())
+    return next(filter(None, commands), "")
+
+
 def format_readers(host: Host, readers: Iterable[sealed.PublicKey]) -> list[str]:
     """Return the sorted display names of the hosts that own these public keys."""
     names: list[str] = []
@@ -261,6 +266,8 @@ async def apply(host: Host, request: ApplySecret, say: ProgressCallback) -> Conf
     """Store an encrypted value and add a reference to it to the group's configuration."""
     group, name = parse_secret_name(host, request)
     check_with_features(host, group, name, "apply")
+    if command := find_rotation_command(host, group, name):
+        say(warning(f"this changes only {group}:{name}; to change the whole secret: {command}"))
     author = format_author(host, request)
     reference = SecretReference(RING, f"{group}/{name}")
 

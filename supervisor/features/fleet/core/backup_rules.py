@@ -26,8 +26,8 @@ from supervisor.features.fleet.core.data_reports import BackupReport
 from supervisor.features.fleet.core.declaration import DeclaredBackups
 from supervisor.model.backups.backup_state import BackupState, is_in_future
 
-# A service's key and the access to the location are secrets of a group that has no members.
 PROBLEM_MAX: Final = 600  # A host publishes the problems of all its services in one fact.
+# A service's key and the access to the location are secrets of a group that has no members.
 KEYS_SERVICE: Final = "stead-backup"
 
 

@@ -27,6 +27,7 @@ from supervisor.features.symptoms.core.incidents import (
     build_member_symptom,
     is_broken,
 )
+from supervisor.features.symptoms.core.service_problems import OUTAGE_TOPICS
 from supervisor.model.groups.census import Census
 from supervisor.model.verdict import ServiceVerdict, judge_member
 
@@ -259,7 +260,8 @@ class Observer:
                 case IncidentKind.CERTIFICATE if symptom.report_after_s:
                     kind = ProblemKind.NOTICE  # The hosts are still trying to obtain it.
                 case IncidentKind.DEGRADED:
-                    pass
+                    # The checks and the members tell whether any other symptom affects clients.
+                    kind = kind if symptom.topic in OUTAGE_TOPICS else ProblemKind.NOTICE
                 case _:
                     reason = f"{symptom.kind}: {reason}"
             yield Observation(

@@ -10,6 +10,7 @@ from supervisor.model.traffic.responses import Responses
 
 RESPONSES_TOPIC: Final = "responses"
 RELEASE_TOPIC: Final = "release"  # The errors began with the latest update.
+OUTAGE_TOPICS: Final = (RESPONSES_TOPIC, RELEASE_TOPIC)  # Visitors are getting errors.
 TRAFFIC_TOPIC: Final = "traffic"  # The latest update has handled too few requests.
 CRASHES_TOPIC: Final = "crashes"
 CRASH_PERIOD_S: Final = 300.0
