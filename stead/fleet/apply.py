@@ -98,10 +98,13 @@ def apply_to_ring(
     """Build, plan, confirm, publish and wait, and return the exit code."""
     state = ring.fetch_state(fleet.aws_roles)
     check_references(fleet, state)
-    fleet = choose_plans(prepare_backups(ring, fleet, state, options, setup), state)
+    written_fleet = fleet
+    fleet = choose_plans(prepare_backups(ring, written_fleet, state, options, setup), state)
     releases = find_releases(ring, fleet, state, options, setup, site)
     if releases.steps and not options.dry_run:  # The ring may have changed during a build.
-        state = ring.fetch_state(fleet.aws_roles)
+        earlier, state = state, ring.fetch_state(fleet.aws_roles)
+        if state.list_reachable() != earlier.list_reachable():  # Keys may be lost with a host.
+            fleet = choose_plans(prepare_backups(ring, written_fleet, state, options, setup), state)
     if options.clone is not None:
         options = replace(options, clone=options.clone.with_sources(releases.source_paths))
     built_fleet = fleet.with_releases(releases.idents)

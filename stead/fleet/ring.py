@@ -51,6 +51,9 @@ class RingState(Struct, frozen=True):
     def is_reachable(self, member_id: str) -> bool:
         return member_id in self.members and self.members[member_id].is_reachable
 
+    def list_reachable(self) -> set[str]:
+        return set(filter(self.is_reachable, self.members))
+
     def list_role_keys(self, roles: Iterable[str]) -> set[str]:
         """Return the IDs under which the keys of these roles are readers."""
         return {key.id for key in map(self.facts.role_keys.get, roles) if key}

@@ -121,7 +121,7 @@ def _align_secrets(ring: Ring, fleet: FleetFile, state: RingState) -> None:
         for key, facts in others:
             if original is None or facts is None or facts.stamp == original.stamp:
                 continue
-            readers = set(facts.readers).intersection(original.readers)
+            readers = filter(state.is_reachable, set(facts.readers).intersection(original.readers))
             if reader := min(filter(ring.has_socket_of, readers), default=""):
                 request = CopyFleetSecret(
                     group=key.group,

@@ -28,6 +28,7 @@ from typing import Final
 from hart.runtime.backing_services import BACKING_SERVICES
 from hart.runtime.postgresql_variant import POSTGRESQL
 from hart.runtime.server_login import TABLE
+from stead.fleet.fleet_file import LOCAL_HOST
 from stead.fleet.implied.logins import Client, is_server
 from stead.fleet.implied.settings import Implied, Inputs, KeyPath
 from stead.fleet.placement import place_services
@@ -231,7 +232,7 @@ def _imply_names(inputs: Inputs, client: Client) -> Implied:
 
 def _imply_access(inputs: Inputs, server: str, clients: Sequence[Client]) -> Iterator[Implied]:
     """Let the clients on other hosts reach a server."""
-    entry, settings = inputs.fleet.services[server], BACKING_SERVICES[clients[0].kind]
+    entry = inputs.fleet.services[server]
     is_replicated = entry.spec.topology is Topology.LEADER
     has_remote_clients = any(
         not set(inputs.fleet.services[client.service].roles).issubset(entry.roles)
@@ -239,7 +240,14 @@ def _imply_access(inputs: Inputs, server: str, clients: Sequence[Client]) -> Ite
     )
     # A server with closed ports always listens, so that a new host does not restart it.
     if entry.spec.isolate or is_replicated or has_remote_clients or len(inputs.hosts[server]) > 1:
-        yield inputs.offer(server, {(settings.listen_key,): settings.all_interfaces_value})
+        yield _listen_for_other_hosts(inputs, server, clients[0].kind)
+
+
+def _listen_for_other_hosts(inputs: Inputs, server: str, kind: str) -> Implied:
+    if list(inputs.fleet.hosts) == [LOCAL_HOST]:
+        return Implied()  # A developer's machine gets no further host, and may be in any network.
+    settings = BACKING_SERVICES[kind]
+    return inputs.offer(server, {(settings.listen_key,): settings.all_interfaces_value})
 
 
 def _imply_replication(inputs: Inputs, server: str) -> Iterator[Implied]:
@@ -251,6 +259,6 @@ def _imply_replication(inputs: Inputs, server: str) -> Iterator[Implied]:
     has_password = inputs.read_stored(server, (REPLICATION_KEY,)) is not None
     if not (inputs.get_choices(server).is_provided or has_password or was_standalone):
         return
-    settings = BACKING_SERVICES[POSTGRESQL]  # The standbys connect even if no service does.
-    yield inputs.offer(server, {(settings.listen_key,): settings.all_interfaces_value})
+    # The standbys connect even if no service does.
+    yield _listen_for_other_hosts(inputs, server, POSTGRESQL)
     yield inputs.generate(f"{server}_replication", [inputs.build_key(server, REPLICATION_KEY)])

@@ -157,8 +157,9 @@ class ValuePlanner:
         """Copy a source if the command reaches a reader's socket, or else plan a new value."""
         inputs = self._inputs
         for source in sources:
-            if readers := inputs.sockets.intersection(self._list_readers(source)):
-                return CopiedValue(source=source, reader=min(readers))
+            readers = inputs.sockets.intersection(self._list_readers(source))
+            if reader := inputs.choose_contact(readers):
+                return CopiedValue(source=source, reader=reader)
         has_value = bool(sources) or any(map(self._has_other_value, keys))
         may_replace = not has_value or name in inputs.rotated_secrets
         is_replaced = name in inputs.rotated_secrets or name in inputs.supplied_secrets

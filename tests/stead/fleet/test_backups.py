@@ -11,7 +11,9 @@ from hart.runtime.local_files import has_data_variable
 from hart.toml import dumps
 from stead.fleet.backups import keys
 from stead.fleet.backups.plan import warn_about_missing_backups
+from stead.fleet.packages.releases import Releases
 from stead.fleet.ring import RingState
+from stead.fleet.steps import Step
 from steadlib.errors import ConflictError, DeniedError, FormatError, UnavailableError, UsageError
 from supervisor.features.fleet.core.needs import PackageNeeds
 from supervisor.features.fleet.data.backups import read_location
@@ -106,6 +108,23 @@ def test_a_replaced_host_gets_the_generated_secret_and_the_data_back(fleet, work
     apply(fleet, text, "--yes")
 
     assert replacement.process("db").config["password"] == password
+    assert list_data(replacement, "db") == {"1"}
+
+
+def test_a_host_that_is_given_up_during_a_build_is_replaced_by_the_same_command(
+    fleet, worker, monkeypatch
+):
+    start_with_data(fleet)
+    replacement = add_host(fleet)
+
+    def build(*_):
+        fleet.lose_host(fleet.hosts[1])
+        fleet.wait(60)
+        return Releases(steps=(Step("build", "web", ""),))
+
+    monkeypatch.setattr("stead.fleet.apply.find_releases", build)
+    apply(fleet, render({"h1": ["web"], "h3": ["db"]}), "--yes")
+
     assert list_data(replacement, "db") == {"1"}
 
 

@@ -110,6 +110,19 @@ def test_each_client_gets_its_own_account_database_and_password(fleet):
     assert list_databases(fleet) == {"shop_user": "shop_db"}
 
 
+@pytest.mark.parametrize("topology", ["standalone", "leader"])
+def test_a_server_on_localhost_listens_for_no_other_host(fleet, monkeypatch, topology):
+    monkeypatch.setattr("stead.fleet.implied.databases.LOCAL_HOST", "h1")
+    server = declare("postgresql", f'topology = "{topology}"', role="db")
+    publish_client(fleet, "shop")
+    text = f'[hosts]\nh1 = ["app", "db"]\n{server}{declare("shop")}'
+
+    changes = plan(fleet, text)["configure postgresql.default"]["changes"]
+
+    assert "accounts.shop.database" in {change["key"] for change in changes}
+    assert "listen" not in {change["key"] for change in changes}
+
+
 def test_the_logins_stay_while_no_package_can_be_read(fleet):
     publish_client(fleet, "shop")
     text = build_file(declare("shop")).replace('h1 = ["app", "db"]', 'h1 = ["db"]')

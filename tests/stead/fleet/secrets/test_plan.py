@@ -125,6 +125,13 @@ def test_a_lost_key_is_copied_from_another_key_after_the_publication():
     assert (result.unused_values, result.obstacles) == ((), ())
 
 
+def test_a_key_is_not_copied_by_a_lost_host_whose_login_is_still_known():
+    keys = {DB: {"password": stored("b")}, WEB: {"password": stored("bd")}}
+    text, before = write_file(SHARED, web="d", db="c"), write_file(SHARED, web="d")
+    (store,) = plan(text, keys, before=before, down="b", sockets="bcd").follow_ups
+    assert store.value.reader == "d"
+
+
 def test_a_lost_key_that_a_token_cannot_copy_is_not_generated():
     (value,) = plan_loss(SHARED, write_file(SHARED, db="c"), sockets="").list_new_values()
     assert not value.may_generate
