@@ -96,15 +96,7 @@ def apply_to_ring(
     ring: Ring, fleet: FleetFile, options: ApplyOptions, setup: HostSetup, site: Site
 ) -> int:
     """Build, plan, confirm, publish and wait, and return the exit code."""
-    state = ring.fetch_state(fleet.aws_roles)
-    check_references(fleet, state)
-    written_fleet = fleet
-    fleet = choose_plans(prepare_backups(ring, written_fleet, state, options, setup), state)
-    releases = find_releases(ring, fleet, state, options, setup, site)
-    if releases.steps and not options.dry_run:  # The ring may have changed during a build.
-        earlier, state = state, ring.fetch_state(fleet.aws_roles)
-        if state.list_reachable() != earlier.list_reachable():  # Keys may be lost with a host.
-            fleet = choose_plans(prepare_backups(ring, written_fleet, state, options, setup), state)
+    fleet, state, releases = prepare_file(ring, fleet, options, setup, site)
     if options.clone is not None:
         options = replace(options, clone=options.clone.with_sources(releases.source_paths))
     built_fleet = fleet.with_releases(releases.idents)
@@ -151,6 +143,21 @@ def apply_to_ring(
             if site.finish is not None:
                 site.finish()
     return show_result(plan, setup, revision, options, addresses)
+
+
+def prepare_file(
+    ring: Ring, written: FleetFile, options: ApplyOptions, setup: HostSetup, site: Site
+) -> tuple[FleetFile, RingState, Releases]:
+    """Return the file with its backups, the ring's state after any builds, and the releases."""
+    state = ring.fetch_state(written.aws_roles)
+    check_references(written, state)
+    fleet = choose_plans(prepare_backups(ring, written, state, options, setup), state)
+    releases = find_releases(ring, fleet, state, options, setup, site)
+    if releases.steps and not options.dry_run:  # The ring may have changed during a build.
+        earlier, state = state, ring.fetch_state(fleet.aws_roles)
+        if state.list_reachable() != earlier.list_reachable():  # Keys may be lost with a host.
+            fleet = choose_plans(prepare_backups(ring, written, state, options, setup), state)
+    return fleet, state, releases
 
 
 def show_summary(ring: Ring, fleet: FleetFile, changed: Collection[str]) -> None:
