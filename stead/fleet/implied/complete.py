@@ -24,7 +24,7 @@ from msgspec.structs import replace
 from hart.runtime.local_files import describe_split
 from stead.fleet import placement
 from stead.fleet.fleet_file import FleetFile
-from stead.fleet.implied.databases import imply_databases, refuse_early_standbys
+from stead.fleet.implied.databases import imply_databases
 from stead.fleet.implied.logins import (
     Client,
     list_clients,
@@ -35,6 +35,11 @@ from stead.fleet.implied.own_secrets import choose_secret_names, imply_own_secre
 from stead.fleet.implied.ports import PORT, choose_ports
 from stead.fleet.implied.routes import imply_routes, split_proxy_settings
 from stead.fleet.implied.settings import Inputs, combine
+from stead.fleet.implied.standbys import (
+    imply_synchronous_commits,
+    refuse_early_standbys,
+    refuse_missing_standbys,
+)
 from stead.fleet.ring import RingState
 from steadlib.errors import ConflictError
 from supervisor.features.fleet.core.declaration import Declaration, ServiceChoices
@@ -64,6 +69,7 @@ def complete_file(
     inputs = Inputs(fleet=fleet, state=state, needs=needs, hosts=hosts)
     _refuse_split_data(inputs)
     refuse_early_standbys(inputs)
+    refuse_missing_standbys(inputs)
     clients = list(list_clients(inputs))
     servers = {client.server for client in clients if client.is_implied}
     secret_names, ports = choose_secret_names(inputs, clients), choose_ports(inputs, servers)
@@ -71,6 +77,7 @@ def complete_file(
         [
             *imply_routes(inputs),
             *imply_databases(inputs, clients),
+            *imply_synchronous_commits(inputs),
             *imply_own_secrets(inputs, secret_names),
             *(inputs.offer(name, {PORT: port}) for name, port in ports.items()),
             proxy_settings,

@@ -31,8 +31,7 @@ from hart.runtime.server_login import TABLE
 from stead.fleet.fleet_file import LOCAL_HOST
 from stead.fleet.implied.logins import Client, is_server
 from stead.fleet.implied.settings import Implied, Inputs, KeyPath
-from stead.fleet.placement import place_services
-from steadlib.errors import ConfigError, ConflictError
+from steadlib.errors import ConfigError
 from supervisor.features.fleet.core.declaration import parse_spec
 from supervisor.model.spec.spec import Topology
 
@@ -46,29 +45,6 @@ def imply_databases(inputs: Inputs, clients: Sequence[Client]) -> Iterator[Impli
     for name, service in inputs.fleet.services.items():
         if service.spec.topology is Topology.LEADER and is_server(inputs, name, POSTGRESQL):
             yield from _imply_replication(inputs, name)
-
-
-def refuse_early_standbys(inputs: Inputs) -> None:
-    """Refuse new hosts for a server that is only about to get a leader.
-
-    A new host starts with the spec that the group runs. Without a leader, it would create empty
-    data of its own, and could then be elected.
-    """
-    declaration = inputs.state.fleet.declaration
-    for name, hosts in place_services(declaration, inputs.state).items():
-        service, needs = inputs.fleet.services.get(name), inputs.needs.get(name)
-        if service is None or needs is None or not needs.has_login_table or not hosts:
-            continue
-        running = inputs.state.get_group(inputs.get_group(name)).spec
-        specs = [declaration.services[name].parse(), *([parse_spec(running)] if running else [])]
-        was_standalone = any(spec.topology is not Topology.LEADER for spec in specs)
-        gets_leader = was_standalone and service.spec.topology is Topology.LEADER
-        if gets_leader and not hosts.issuperset(inputs.hosts[name]):
-            raise ConflictError(
-                inputs.locate(name),
-                "would get a leader and new hosts at once, and those would start without its data",
-                next='apply topology = "leader" first, and then add the hosts',
-            )
 
 
 def _imply_server(inputs: Inputs, server: str, clients: Sequence[Client]) -> Iterator[Implied]:

@@ -16,6 +16,7 @@ from steadlib.messages import to_plain
 from supervisor.base import clock
 from supervisor.cli.options import send
 from supervisor.features.fleet.core.data_reports import DataStatus
+from supervisor.features.fleet.core.diagnosis import needs_attention
 from supervisor.features.fleet.data.messages import AcceptData
 from supervisor.features.fleet.messages import (
     CheckFleetStatus,
@@ -25,7 +26,6 @@ from supervisor.features.fleet.messages import (
     GetFleetStatus,
 )
 from supervisor.model.backups.backup_state import describe_age
-from supervisor.model.verdict import Level
 
 COLUMNS = ("group", "declared", "running", "healthy", "release", "leader", "drift")
 NARROW_COLUMNS = ("group", "healthy", "release", "leader", "drift")
@@ -112,8 +112,8 @@ def status(root: str | None, *, check: bool, history: bool, as_json: bool) -> in
     else:
         show_status(reply)
     matches = not reply.drift and all(row.matches for row in reply.groups)
-    has_failure = any(problem.level == Level.FAILED for problem in reply.problems)
-    return EXIT_DIFFERS if check and (has_failure or not matches) else 0
+    is_fine = matches and not any(map(needs_attention, reply.problems))
+    return EXIT_DIFFERS if check and not is_fine else 0
 
 
 def show_status(reply: FleetStatus) -> None:

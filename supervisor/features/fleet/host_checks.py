@@ -11,7 +11,9 @@ closed ports, the tunnel, certificates and the responses of the sites. Each prob
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Iterator, Mapping
+import socket
+from collections.abc import Iterator, Mapping, Sequence
+from contextlib import suppress
 from functools import partial
 from typing import Any, Final
 
@@ -19,6 +21,7 @@ from msgspec import Struct
 
 from hart.metafiles import port_number
 from hart.runtime.allowed_hosts import suggest_separator
+from steadlib.http.loopback import is_loopback, is_wildcard
 from steadlib.linux.service_user import needs_root
 from supervisor.api.host import Host
 from supervisor.features.certificates.core.documents import list_requests
@@ -28,10 +31,15 @@ from supervisor.features.certificates.validity import describe_certificate_probl
 from supervisor.features.fleet.core.declaration import Declaration, DeclaredSite
 from supervisor.features.fleet.core.outcome import Finding, Kind
 from supervisor.features.symptoms.waits import redact_reason
+from supervisor.gossip.discovery.names import normalize_ip
+from supervisor.holder import sock_diag
 from supervisor.model import reverse_proxy
+from supervisor.model.groups.census import GroupMember
+from supervisor.model.groups.web_table import choose_web_port
 from supervisor.model.messages.service_status import ServiceRow
 from supervisor.model.private_network import NETWORK_SERVICE
 from supervisor.model.reverse_proxy import MAINTENANCE_KEY, WEB_SERVER
+from supervisor.model.settings import format_listen_address
 from supervisor.model.verdict import is_serving, judge_main_process, label_state
 from supervisor.service import site_probe
 from supervisor.service.instance import Service
@@ -65,6 +73,7 @@ class HostChecks:
         findings = [*self._check_firewall(), *self._check_tunnel()]
         for service in self._services:
             findings += self._check_service(service)
+        findings += self._check_listeners(await asyncio.to_thread(read_listeners))
         return [*findings, *await self._check_sites()]
 
     def _report(self, kind: Kind, text: str, next_step: str, service: str = "") -> Finding:
@@ -95,6 +104,43 @@ class HostChecks:
         for problem in filter(None, problems):
             text = f"{name}: {redact_reason(service, problem)}"
             yield self._report(Kind.NOTICE, text, self._suggest_why(name), name)
+
+    def _check_listeners(self, listeners: Mapping[int, Sequence[str]]) -> Iterator[Finding]:
+        """Yield the services that pass their own probes on an address that their clients lack."""
+        for service in self._services:
+            member, name = service.published.last_member, service.name
+            if member is None or not member.serving:
+                continue
+            port = choose_web_port(member.exports)
+            addresses = listeners.get(port, ())
+            if not addresses or any(map(is_wildcard, addresses)):
+                continue
+            text = f"{name} listens only on {format_listen_address((addresses[0], port))}"
+            advice = "let it listen on all addresses, such as 0.0.0.0"
+            if member.web is not None and not any(map(is_loopback, addresses)):
+                kind = Kind.FAILED if name in self._declaration.sites else Kind.NOTICE
+                text += ", but the reverse proxy connects to 127.0.0.1"
+                yield self._report(kind, text, advice, name)
+            elif all(map(is_loopback, addresses)) and self._has_remote_clients(member):
+                text += ", which its clients on other hosts cannot reach; " + advice
+                yield self._report(Kind.NOTICE, text, advice, name)
+
+    def _has_remote_clients(self, member: GroupMember) -> bool:
+        if is_loopback(member.sys.ip):
+            return False
+        specs = (service.parse() for service in self._declaration.services.values())
+        group = str(member.group)
+        clients = [
+            spec.service_group
+            for spec in specs
+            if any(bind.group == group for bind in spec.binds)
+            or (spec.name == WEB_SERVER and member.web is not None)
+        ]
+        return any(
+            other.sys.member_id != member.sys.member_id
+            for client in clients
+            for other in self._host.census.reachable_members(client)
+        )
 
     # --- Protection
 
@@ -209,6 +255,15 @@ class HostChecks:
                 advice = hint + advice
             return self._report(Kind.FAILED, f"{address} {error}", advice, site.service)
         return None
+
+
+def read_listeners() -> dict[int, list[str]]:
+    """Return the addresses of the listening TCP sockets by port, or nothing if that fails."""
+    addresses: dict[int, list[str]] = {}
+    with suppress(OSError):
+        for listener in sock_diag.iter_sockets(socket.IPPROTO_TCP, sock_diag.LISTENING):
+            addresses.setdefault(listener.port, []).append(normalize_ip(listener.address))
+    return addresses
 
 
 def _build_row(service: Service) -> ServiceRow:

@@ -5,12 +5,13 @@ from unittest.mock import patch
 
 import pytest
 
+from stead.fleet.implied.standbys import count_synchronous_hosts
 from steadlib.errors import ConfigError, ConflictError
 from supervisor.model.secrets import sealed
 from tests.support.paths import PROJECT
 from tests.support.sim.fleet.commands import run
 from tests.support.sim.fleet.fleet import simulated_fleet
-from tests.support.sim.fleet.fleet_files import apply, plan, read_stored_config, refuse
+from tests.support.sim.fleet.fleet_files import add_host, apply, plan, read_stored_config, refuse
 from tests.support.sim.fleet.service import DEFAULTS, PACKAGE
 
 pytestmark = pytest.mark.simulation
@@ -305,3 +306,43 @@ def test_a_server_gets_its_leader_before_its_standbys(fleet):
     refuse(fleet, with_standby, ConflictError.exit_code, "--yes")
     apply(fleet, with_leader, "--yes")
     apply(fleet, with_standby, "--yes")
+
+
+def test_a_running_server_keeps_enough_hosts_for_synchronous_commits(fleet):
+    server = declare("postgresql", 'topology = "leader"', role="db")
+    publish_client(fleet, "shop")
+    alone = build_file(declare("shop"), server=server)
+    setting = '[config."postgresql.default"]\nsettings.synchronous_standby_names = "ANY 1 (*)"\n'
+    apply(fleet, alone, "--yes")
+
+    refuse(fleet, alone + setting, ConflictError.exit_code, "--yes")
+    apply(fleet, alone.replace('h2 = ["app"]', 'h2 = ["app", "db"]') + setting, "--yes")
+    refuse(fleet, alone + setting, ConflictError.exit_code, "--yes")
+
+
+@pytest.mark.parametrize(
+    ("setting", "count"),
+    [(None, 1), ("", 1), ("*", 2), ("ANY 1 (*)", 2), ("first 2(*)", 3), ("ANY 1 (outside)", 1)],
+)
+def test_the_hosts_that_a_synchronous_setting_needs(setting, count):
+    assert count_synchronous_hosts(setting) == count
+
+
+@pytest.mark.parametrize("is_new", [True, False])
+def test_three_hosts_replicate_synchronously_from_the_start_or_else_get_a_warning(fleet, is_new):
+    add_host(fleet)
+    publish_client(fleet, "shop")
+    alone = build_file(
+        declare("shop"), server=declare("postgresql", 'topology = "leader"', role="db")
+    )
+    replicated = alone.replace('h2 = ["app"]', 'h2 = ["app", "db"]\nh3 = ["db"]')
+    if not is_new:
+        apply(fleet, alone, "--yes")
+
+    notes = json.loads(apply(fleet, replicated, "--yes", "--json").stdout)["notes"]
+
+    assert ("settings" in read_config(fleet, "postgresql")) == is_new
+    assert any("synchronous_standby_names" in note for note in notes) != is_new
+    apply(fleet, replicated, "--dry-run")
+    apply(fleet, alone + "[role.spare]\n", "--yes")
+    assert "settings" not in read_config(fleet, "postgresql")

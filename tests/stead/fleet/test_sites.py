@@ -5,6 +5,7 @@ from unittest.mock import patch
 
 import pytest
 
+from supervisor.features.fleet import host_checks
 from supervisor.model.reverse_proxy import PROXY_GROUP
 from tests.support.sim.fleet.commands import run
 from tests.support.sim.fleet.fleet import simulated_fleet
@@ -316,3 +317,13 @@ def test_a_site_that_fails_its_visitors_fails_the_apply_until_it_recovers(tmp_pa
         site.wait(60)
         apply(site.fleet, text, "--yes")
         assert check(site.fleet) == 0
+
+
+@pytest.mark.parametrize(
+    ("address", "code", "is_mentioned"),
+    [("0.0.0.0", 0, False), ("::", 0, False), ("127.0.0.1", 0, True), ("10.0.0.1", 11, True)],
+)
+def test_a_site_must_listen_where_the_proxies_connect(fleet, address, code, is_mentioned):
+    with patch.object(host_checks, "read_listeners", lambda: {8080: [address]}):
+        result = apply(fleet, build_file(), "--yes", code=code)
+    assert (f"{address}:8080" in result.stderr) == is_mentioned

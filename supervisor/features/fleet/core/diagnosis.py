@@ -34,6 +34,7 @@ CHANGING: Final = "changing"  # The level of a difference that needs no operator
 LEVELS: Final[dict[ProblemKind, str]] = {
     ProblemKind.DEPOT_LOST: Level.AT_RISK,
     ProblemKind.STOPPED: Level.AT_RISK,
+    ProblemKind.DEGRADED: Level.AT_RISK,
     ProblemKind.CHANGING: CHANGING,
     ProblemKind.HOST_RETIRED: Level.AT_RISK,
     ProblemKind.NOTICE: Level.AT_RISK,
@@ -106,6 +107,10 @@ def diagnose(evidence: Evidence) -> list[Problem]:
         _build_problem(similar, [effect for root in similar for effect in effects_by_root[root]])
         for similar in _sort_into_clusters(roots)
     ]
+
+
+def needs_attention(problem: Problem) -> bool:
+    return problem.level == Level.FAILED or problem.kind == ProblemKind.DEGRADED
 
 
 def _sort_into_clusters(observations: Sequence[Observation]) -> list[list[Observation]]:
@@ -222,7 +227,7 @@ class Causes:
             return self._lost_depot
         if kind in GROUP_EFFECTS and effect.group in self._failures:
             return self._failures[effect.group]
-        if kind not in (*SERVICE_EFFECTS, ProblemKind.NOTICE):
+        if kind not in (*SERVICE_EFFECTS, ProblemKind.DEGRADED, ProblemKind.NOTICE):
             return None
         outage = self._outages.get(effect.group)
         if outage is not None and outage.kind in (ProblemKind.NO_QUORUM, ProblemKind.STOPPED):

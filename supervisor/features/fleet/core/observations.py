@@ -49,6 +49,7 @@ class ProblemKind(StrEnum):
     HOST_ABSENT = "host absent"  # The file lists a host that has never joined the ring.
     CHECK_FAILED = "check failed"
     INCIDENT = "incident"  # Any other open incident.
+    DEGRADED = "degraded"  # A service needs attention, although it is not known to fail.
     BACKUP = "backup problem"
     DRIFT = "drift"
     CHANGING = "changing"
@@ -260,8 +261,7 @@ class Observer:
                 case IncidentKind.CERTIFICATE if symptom.report_after_s:
                     kind = ProblemKind.NOTICE  # The hosts are still trying to obtain it.
                 case IncidentKind.DEGRADED:
-                    # The checks and the members tell whether any other symptom affects clients.
-                    kind = kind if symptom.topic in OUTAGE_TOPICS else ProblemKind.NOTICE
+                    kind = kind if symptom.topic in OUTAGE_TOPICS else ProblemKind.DEGRADED
                 case _:
                     reason = f"{symptom.kind}: {reason}"
             yield Observation(

@@ -1,7 +1,7 @@
 """However many hosts fail, the status has one problem for each cause."""
 
 from supervisor.features.fleet.core.declaration import Declaration, DeclaredHost, DeclaredService
-from supervisor.features.fleet.core.diagnosis import diagnose
+from supervisor.features.fleet.core.diagnosis import diagnose, needs_attention
 from supervisor.features.fleet.core.observations import Evidence, MissingLeader
 from supervisor.features.fleet.core.outcome import Finding, Kind
 from supervisor.features.fleet.core.state import Convergence, FleetHost, FleetService
@@ -111,3 +111,12 @@ def test_a_client_that_misses_a_stopped_group_is_its_symptom():
 
     assert summarize(problems) == [("stopped", "db.default", 1, 1)]
     assert problems[0].level == "failed"
+
+
+def test_a_warning_of_a_serving_member_is_a_risk_that_needs_attention():
+    failure = ServiceFailure(reason="commits are waiting", since=0)
+    symptom = build_host_symptom(IncidentKind.DEGRADED, "", "h1", failure)
+
+    (problem,) = list_problems([build_host(1)], symptoms=[symptom])
+
+    assert (problem.level, needs_attention(problem)) == ("at risk", True)

@@ -28,7 +28,7 @@ from supervisor.base import clock, exit_watchdog
 from supervisor.base.journal.writer import Journal
 from supervisor.base.part import HostPart
 from supervisor.features.clouds.aws import cloud
-from supervisor.features.fleet import rebooter
+from supervisor.features.fleet import host_checks, rebooter
 from supervisor.features.fleet.data import observer
 from supervisor.features.metrics.sampler import Sampler
 from supervisor.features.symptoms.host_watch import HostWatch
@@ -151,6 +151,7 @@ def patch_supervisor(fleet: Fleet) -> Iterator[None]:
             "is_reboot_due": lambda: get_loop().machine.needs_reboot,
             "run_command": run_system_command,
         },
+        host_checks: {"read_listeners": dict},
         exit_watchdog: {"in_time": lambda: asyncio.sleep(0)},
         # The test service reports to the tests through these files, which are not its data.
         observer: {"NOT_DATA": re.compile(f"(up|notes)$|{observer.NOT_DATA.pattern}")},
