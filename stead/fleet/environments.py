@@ -32,10 +32,10 @@ def select_environment(top: Fields, environment: str) -> dict[str, Any]:
     if "hosts" not in overrides and "role" not in overrides:
         raise FormatError(overrides.subject, "has no hosts", next=advice)
     # Production's hosts go. Their roles stay, without settings, because the services name them.
-    hosts = top.subtable("hosts")
-    roles = {role for host in hosts.table for role in hosts.texts(host)}
+    # A listed host's role gets no table, which would allow any number of hosts with their own data.
+    roles = _list_host_roles(top).union(top.subtable("role").table) - _list_host_roles(overrides)
     document["hosts"] = {}
-    document["role"] = {role: {} for role in sorted({*roles, *top.subtable("role").table})}
+    document["role"] = {role: {} for role in sorted(roles)}
     # The role `depot` is built in, and places the depot instead of a service, so it needs no table.
     document["role"].pop("depot", None)
     services = top.subtable("service")
@@ -55,6 +55,11 @@ def select_environment(top: Fields, environment: str) -> dict[str, Any]:
             inherited_table = document["service"].get(service, {})
             document["service"][service] = _omit(inherited_table, ["ident", "plan"])
     return _merge(document, overrides.table)
+
+
+def _list_host_roles(document: Fields) -> set[str]:
+    hosts = document.subtable("hosts")
+    return {role for host in hosts.table for role in hosts.texts(host)}
 
 
 def _omit(table: Mapping[str, Any], keys: Collection[str]) -> dict[str, Any]:

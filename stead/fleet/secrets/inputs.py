@@ -15,13 +15,16 @@ from collections.abc import Iterable
 from typing import Final
 
 from msgspec import Struct
+from msgspec.structs import replace
 
 from stead.fleet.aws_roles import AwsRole
 from stead.fleet.fleet_file import FleetFile, SecretKey
 from stead.fleet.placement import list_pinned
 from stead.fleet.ring import RingState
+from supervisor.features.fleet.core.backup_rules import is_key_group
 from supervisor.features.fleet.core.declaration import Declaration
 from supervisor.features.fleet.planning_messages import GroupFacts, SecretFacts
+from supervisor.ring.lock.core.trust import PERMIT_SECRET
 
 RULES_HEADER: Final = "# Written by stead apply from the fleet file.\n"
 RULE_START: Final = "[[host]]\n"
@@ -114,6 +117,18 @@ def list_access(inputs: Inputs) -> dict[str, GroupAccess]:
     }
 
 
+def _omit_former_locations(
+    facts: GroupFacts, declared_keys: frozenset[str], readers: frozenset[str]
+) -> GroupFacts:
+    """Omit the secrets of former backup locations that only the service's former hosts read."""
+    secrets = {
+        key: secret
+        for key, secret in facts.secrets.items()
+        if key in declared_keys or key == PERMIT_SECRET or not readers.isdisjoint(secret.readers)
+    }
+    return replace(facts, secrets=secrets)
+
+
 def _build_access(
     inputs: Inputs, group: str, roles: tuple[str, ...], declared_keys: frozenset[str]
 ) -> GroupAccess:
@@ -128,14 +143,17 @@ def _build_access(
     if rules and not state.facts.has_role_key:
         candidates = filter(state.is_reachable, hosts & inputs.sockets)
         keeper = min(candidates, default=state.facts.member_id)
+    facts, role_keys = state.get_group(group), frozenset(state.list_role_keys(roles))
+    if is_key_group(group):
+        facts = _omit_former_locations(facts, declared_keys, hosts | role_keys)
     return GroupAccess(
         group=group,
         roles=roles,
-        facts=state.get_group(group),
+        facts=facts,
         declared_keys=declared_keys,
         hosts=hosts,
         aws_roles=aws_roles,
-        role_keys=frozenset(state.list_role_keys(roles)),
+        role_keys=role_keys,
         instances=frozenset(state.list_instances(roles)),
         rules=rules,
         keeper=keeper,

@@ -84,6 +84,11 @@ def describe_own_copy(
     return None
 
 
+def is_log_left_to_fleet(host: HostPort, service: str) -> bool:
+    """Return whether a project's archiver would lock a fleet out, by setting its own password."""
+    return host.data_guard.uses_replication_login(f"{service}-postgresql")
+
+
 def check_archivers(
     host: HostPort, projects: Sequence[StoredProject], archives: Archives
 ) -> Iterator[Symptom]:
@@ -121,11 +126,12 @@ def _find_problem(
         reason = f"the backups cannot be copied, because port {record.copy_port} is in use"
         return reason, record.format_command(service, "up")
     log = archive.log
-    if record.archives_log and log.problem:
+    archives_log = record.archives_log and not is_log_left_to_fleet(host, service)
+    if archives_log and log.problem:
         return f"PostgreSQL's log is not being archived: {log.problem}", logs
     is_starting = log.is_saving_base and now_s - log.updated < HEARTBEAT_AGE_MAX_S
     is_current = log.generation == record.generation and log.is_current(now_s)
-    if record.archives_log and not (is_current or is_starting):
+    if archives_log and not (is_current or is_starting):
         return "PostgreSQL's log is not arriving in the archive", restart
     source = record.source_member
     has_failed = record.copy_port and archive.copy.problem

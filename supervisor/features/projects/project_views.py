@@ -14,7 +14,12 @@ import msgspec
 
 from steadlib.limits import RING_FACT_MAX
 from supervisor.base import clock
-from supervisor.features.projects.archive_checks import Archives, describe_own_copy, load_archives
+from supervisor.features.projects.archive_checks import (
+    Archives,
+    describe_own_copy,
+    is_log_left_to_fleet,
+    load_archives,
+)
 from supervisor.features.projects.copies import Copy, estimate_losses
 from supervisor.features.projects.core.verdict import ProjectView
 from supervisor.features.projects.messages import ArchiverView
@@ -136,7 +141,7 @@ def build_archiver_view(host: HostPort, service: str, record: Record) -> Archive
     names = (get_archiver_name(service), f"{service}-postgresql", service)
     peer_ips = (peer.sys.ip for name in names if (peer := find_member(name, peer_id)))
     servers = {kind: find_member(f"{service}-{kind}", source.member_id) for kind in record.servers}
-    postgresql = servers.get("postgresql")
+    postgresql = None if is_log_left_to_fleet(host, service) else servers.get("postgresql")
     return ArchiverView(
         generation=record.generation,
         is_source=own_id == source.member_id,

@@ -31,6 +31,10 @@ class DataGuard:
         """Return None if the service may start. Otherwise, retry its start when that changes."""
         return None
 
+    def uses_replication_login(self, name: str) -> bool:
+        """Return whether a server's standbys or log archive depend on its replication password."""
+        return False
+
     def must_stop_with_group(self, service: Service) -> bool:
         """Return whether the other members cannot start their next release while this one runs."""
         return False

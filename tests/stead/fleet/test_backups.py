@@ -164,6 +164,43 @@ def test_a_disposable_service_moves_without_its_data(fleet, worker):
     assert {service for _, service in worker.backups} == {"web"}
 
 
+@pytest.mark.parametrize("role_table", ["", "[role.db]"])
+@pytest.mark.parametrize(("name", "host"), [("store", 0), ("store", 1), ("db", 1)])
+def test_a_reverted_move_brings_the_newer_data_back(fleet, worker, role_table, name, host):
+    def render_db(name, host, settings):
+        hosts = {"h1": [], "h2": []} | {f"h{host + 1}": ["db"]}
+        services = {name: {"ident": "t/db", "roles": ["db"], **settings}}
+        return dumps({"hosts": hosts, "service": services}) + role_table
+
+    original = render_db("db", 0, {})
+    apply(fleet, original, "--yes")
+    (get_data_dir(fleet.hosts[0], "db") / "1").touch()
+    fleet.wait(30)
+    apply(fleet, render_db(name, host, {} if name == "db" else {"data-from": "db"}), "--yes")
+    (get_data_dir(fleet.hosts[host], name) / "2").touch()
+    fleet.wait(30)
+
+    apply(fleet, original, "--yes")
+
+    assert list_data(fleet.hosts[0], "db") == {"1", "2"}
+
+
+def test_a_returning_host_that_reads_a_former_locations_access_is_no_obstacle(fleet, worker):
+    start_with_data(fleet)
+    moved = {"backup-to": f"{LOCATION}/2"}
+    apply(fleet, render({"h1": ["web"], "h2": ["db"]}, moved), "--yes")
+    assert fleet.hosts[1].stead("fleet", "backup", "--service=db").returncode == 0
+    fleet.hosts[1].power_off()
+    add_host(fleet)
+    fleet.wait(60)
+    text = render({"h1": ["web"], "h3": ["db"]}, moved)
+    apply(fleet, text, "--yes")
+    fleet.hosts[1].power_on()
+    fleet.wait(60)
+
+    apply(fleet, text, "--yes")
+
+
 def test_a_renamed_service_must_say_what_becomes_of_its_data(fleet, worker):
     text = (
         start_with_data(fleet).replace("service.db", "service.store").replace("db.de", "store.de")

@@ -41,6 +41,11 @@ def test_a_role_needs_no_host_in_an_environment():
     assert "depot" not in staging.roles
 
 
+def test_a_role_of_a_listed_host_is_not_open_to_any_number_of_hosts():
+    assert set(parse(HOSTS).roles) == {"db"}
+    assert set(parse(HOSTS + "role.web = {}").roles) == {"db", "web"}
+
+
 def test_tables_are_merged_and_other_values_are_replaced():
     document = select(FILE + HOSTS + 'config."api.default" = { names = ["c"], pool.size = 2 }')
     assert document["config"] == {"api.default": {"names": ["c"], "pool": {"size": 2, "idle": 1}}}
@@ -50,10 +55,11 @@ def test_nothing_that_names_productions_resources_is_inherited():
     document = select(
         'fleet.name = "shop"\n'
         'role.web.aws.instance_type = "t3.small"\n'
+        'role.db.aws.instance_type = "t3.small"\n'
         'service.api = { roles = ["web"], aws_role = "x", load_balancers = ["y"], run_on = "a" }\n'
         f"[environments.staging]\n{HOSTS}"
     )
-    assert (document["role"], document["service"]) == ({"web": {}}, {"api": {"roles": ["web"]}})
+    assert (document["role"], document["service"]) == ({"db": {}}, {"api": {"roles": ["web"]}})
 
 
 def test_a_plan_and_an_ident_replace_each_other():

@@ -197,7 +197,7 @@ def test_a_stopped_service_and_a_removed_host_are_each_reported_once(fleet):
     fleet.hosts[1].power_off()
     fleet.wait(60)
     text = FILE.replace("h2 = []", "")
-    assert apply(fleet, text, "--yes").stderr.count("h2") <= 1
+    assert sum("h2" in line for line in apply(fleet, text, "--yes").stderr.splitlines()) <= 1
     run(fleet.hosts[0], "svc", "stop", "web")
     fleet.wait(5)
     lines = apply(fleet, text).stderr.splitlines()

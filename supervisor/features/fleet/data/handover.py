@@ -103,9 +103,8 @@ class Handover:
         origin = f"moved from {source} to {self.target_name}; nothing was lost"
         if self._target.service != self._name:
             self._records.save(self._name, other_name=self._target.service)
-        self._records.save(
-            self._name, self._target.service, known=Generation(number, last.id, origin)
-        )
+        generation = Generation(number, last.id, origin)
+        self._records.save(self._name, self._target.service, known=generation, is_retired=True)
         self._host.journal.write("service", self._name, f"its data has {origin}")
 
     async def _take_copy(self, *, is_first: bool = False) -> TakenCopy:

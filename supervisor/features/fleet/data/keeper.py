@@ -25,6 +25,7 @@ from supervisor.features.fleet.core.document import pack, read_document
 from supervisor.features.fleet.data.records import DataRecords
 from supervisor.features.fleet.data.ring_view import RingView
 from supervisor.features.fleet.data.service_data import ServiceData
+from supervisor.model.spec.spec import Topology
 from supervisor.model.template_rendering.release import PreparedRelease
 from supervisor.service.data.guard import DataGuard, DataObstacle
 from supervisor.service.error_isolation import LoopErrorBoundary
@@ -84,6 +85,12 @@ class DataKeeper(HostPart, DataGuard):
         return (
             service.preparation.data_obstacle if name is None else self.find(name).find_obstacle()
         )
+
+    def uses_replication_login(self, name: str) -> bool:
+        declaration = self.read_declaration()
+        declared = declaration.services.get(name)
+        is_replicated = declared is not None and declared.parse().topology is Topology.LEADER
+        return is_replicated or name in declaration.backups.services
 
     def must_stop_with_group(self, service: Service) -> bool:
         data = self.read_declaration().data.get(service.name, DeclaredData())
