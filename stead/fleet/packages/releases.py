@@ -132,8 +132,9 @@ class ReleaseFinder:
         # The depot must also keep what runs now: `running` without a plan, and `previous` with one.
         running = dict(self._list_running_releases())
         candidates = [build.release for build in recorded.values() if build is not None]
-        previous = self._state.fleet.declaration.list_built_releases()
-        self._missing = self._list_missing([*candidates, *running.values(), *previous.values()])
+        previous = list(self._list_previous_builds())
+        candidates += [release for _, release in (*running.items(), *previous)]
+        self._missing = self._list_missing(candidates)
         # A rebuild comes first, so that other services with the same plan get its result.
         names = sorted(recorded, key=lambda name: name not in options.rebuilt)
         builds = {name: self._provide(name, recorded[name]) for name in names}
@@ -142,9 +143,9 @@ class ReleaseFinder:
             if release in self._missing and not self._restore(name, release, channel):
                 advice = f"stead pkg upload FILE --channel {channel}"
                 self._drift.append(f"{name}: the depot lacks {release}; next: {advice}")
-        for name, release in previous.items():
+        for name, release in previous:
             # A new host starts with the running release, and a failed change returns to it.
-            if release in self._missing and name in fleet.plans:
+            if release in self._missing:
                 self._restore(name, release)
         current = [build for _, build in sorted(builds.items()) if build is not None]
         return Releases(
@@ -214,6 +215,15 @@ class ReleaseFinder:
             is_from_depot = is_from_depot and not is_bundled(spec.ident)
             if release and is_from_depot and Ident.parse(release).satisfies(spec.ident):
                 yield name, release
+
+    def _list_previous_builds(self) -> Iterator[tuple[str, str]]:
+        """Yield each plan's declared and running releases, which differ after a failed change."""
+        declared = self._state.fleet.declaration.list_built_releases()
+        for name, service in self._fleet.services.items():
+            if name in self._fleet.plans:
+                running = self._state.get_group(service.spec.service_group).release
+                releases = filter(None, (declared.get(name), running))
+                yield from ((name, release) for release in releases)
 
     def _list_missing(self, releases: Sequence[str]) -> set[str]:
         if not releases:

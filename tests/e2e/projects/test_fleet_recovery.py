@@ -4,12 +4,12 @@ import pytest
 
 from hart.toml import dumps
 from tests.support.lab.fleet_tutorial import list_hosts
+from tests.support.lab.lab import ACCESS_KEYS
 from tests.support.lab.laptop import Exit
 from tests.support.lab.two_sites import NOTES, SHOP, create_repository, writing
 from tests.support.waiting import until
 
 pytestmark = [pytest.mark.slow, pytest.mark.network, pytest.mark.timeout(2400)]
-ACCESS_KEYS = {"STEAD_BACKUP_ACCESS_KEY_ID": "id", "STEAD_BACKUP_SECRET_ACCESS_KEY": "secret"}
 CERTIFICATE = f"/hab/svc/web-server/data/certificates/{SHOP}/fullchain.pem"
 PSQL = (
     "cd /; runuser -u hab-postgresql -- stead pkg exec shop/postgresql "

@@ -6,6 +6,7 @@ import tomllib
 
 import pytest
 
+from tests.support.lab.lab import ACCESS_KEYS
 from tests.support.lab.laptop import Exit
 from tests.support.lab.port_scan import list_responding_ports
 from tests.support.lab.two_sites import (
@@ -127,6 +128,10 @@ def test_a_project_becomes_a_fleet_and_gets_two_standbys(lab, ann):
     ann.run("backup")
 
     # These are the edits of docs/guides/project-to-fleet.md.
+    location = lab.create_bucket("backups")
+    ann.commit("fleet.toml", "[fleet]\n", f'[fleet]\nbackup-to = "{location}"\n')
+    ann.env |= ACCESS_KEYS
+    ann.run("apply", "--yes")
     table = "[service.shop-postgresql]\n"
     ann.commit("fleet.toml", table, f'{table}topology = "leader"\n')
     text = re.sub(r"(?m)^(listen|clients) = .*\n", "", (ann.folder / "fleet.toml").read_text())
@@ -141,3 +146,6 @@ def test_a_project_becomes_a_fleet_and_gets_two_standbys(lab, ann):
         stored_count = len(later)
         until("orders are stored on the new leader", lambda: len(later) > stored_count + 50)
     assert {*stored, *later} <= set(lab.get(first, SHOP).split())
+    # The project's archiver must not have replaced the password of the standbys and the archive.
+    assert "authentication failed" not in lab.run(first, "stead svc logs shop-archiver").stdout
+    ann.run("status", "--env", "fleet.toml")

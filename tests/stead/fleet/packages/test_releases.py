@@ -7,7 +7,7 @@ import pytest
 from stead.fleet.packages import building, sources
 from stead.fleet.packages.releases import BuildOptions, ReleaseFinder
 from stead.fleet.packages.sources import Sources
-from supervisor.features.fleet.core.declaration import Declaration
+from supervisor.features.fleet.core.declaration import Build, Declaration
 
 LOCK = "package-lock.json"
 FIRST, SECOND = "shop/api/1/20260101000000", "shop/api/1/20260101000001"
@@ -41,3 +41,19 @@ def test_the_record_of_a_shell_plan(monkeypatch, states, second_release, recorde
     builds = finder.run().records.builds
     assert {build.sources for build in builds} == {readings[index].key for index in recorded}
     assert {build.release for build in builds} == {second_release}
+
+
+def test_a_new_depot_gets_the_release_that_runs_after_a_failed_change(monkeypatch):
+    unchanged = Sources(files={}, settings={})
+    monkeypatch.setattr(sources, "read_sources", lambda *_: unchanged)
+    fleet = MagicMock(plans={"api": MagicMock()}, origin_keys=())
+    fleet.services = {"api": MagicMock()}
+    state, ring = MagicMock(), MagicMock()
+    failed = Build(sources=unchanged.key, release=SECOND, keys=())
+    state.fleet.declaration = Declaration(builds=(failed,))
+    state.get_group.return_value.release = FIRST
+    ring.send = lambda request: request.releases  # The depot lacks all of them.
+    finder = ReleaseFinder(
+        fleet, ring, state, MagicMock(), {"api": {}}, BuildOptions(), is_dry_run=True
+    )
+    assert {step.subject for step in finder.run().steps} == {FIRST, SECOND}
