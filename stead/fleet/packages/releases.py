@@ -217,11 +217,11 @@ class ReleaseFinder:
                 yield name, release
 
     def _list_previous_builds(self) -> Iterator[tuple[str, str]]:
-        """Yield each plan's declared and running releases, which differ after a failed change."""
+        """Yield each plan's declared and running releases, which differ until a change is done."""
         declared = self._state.fleet.declaration.list_built_releases()
         for name, service in self._fleet.services.items():
             if name in self._fleet.plans:
-                running = self._state.get_group(service.spec.service_group).release
+                running = self._state.get_group(service.spec.service_group).good_release
                 releases = filter(None, (declared.get(name), running))
                 yield from ((name, release) for release in releases)
 

@@ -98,6 +98,7 @@ def inspect_group(view: FleetView, group: ServiceGroup) -> GroupFacts:
     host, record = view.host, view.read_record(str(group))
     standing = view.compare(str(group)).standing if str(group) in view.declared_groups else None
     release = view.states.find_current_release(group)
+    good_release = view.states.find_good_release(group)
     latest, electorate = record.current_config, host.leases.electorate(group)
     rules, rules_text = host.records.get(rules_key(str(group))), ""
     with suppress(InputError):  # Unreadable rules admit nobody, and can be replaced.
@@ -119,6 +120,7 @@ def inspect_group(view: FleetView, group: ServiceGroup) -> GroupFacts:
         file_keys=[list(path) for path in list_file_keys(view, group, standing)],
         spec=record.current_spec if record.declared_spec is not None else None,
         release=str(release) if release is not None else None,
+        good_release=str(good_release) if good_release is not None else None,
         standing=standing,
         freeze=describe_freeze(host.records, group, clock.wall()),
     )

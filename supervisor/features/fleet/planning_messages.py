@@ -47,6 +47,7 @@ class GroupFacts(Struct, kw_only=True):
     file_keys: list[list[str]] = []  # The paths of the keys that a fleet file has set.
     spec: str | None = None  # None unless the declaration has the group's service.
     release: str | None = None  # None if it has no members, or if they disagree.
+    good_release: str | None = None  # The release to which a failing rollout would return.
     standing: Standing | None = None  # None if the declaration does not have the group.
     freeze: str = ""  # The description of a freeze that applies to it.
 

@@ -51,7 +51,7 @@ def test_a_new_depot_gets_the_release_that_runs_after_a_failed_change(monkeypatc
     state, ring = MagicMock(), MagicMock()
     failed = Build(sources=unchanged.key, release=SECOND, keys=())
     state.fleet.declaration = Declaration(builds=(failed,))
-    state.get_group.return_value.release = FIRST
+    state.get_group.return_value.good_release = FIRST
     ring.send = lambda request: request.releases  # The depot lacks all of them.
     finder = ReleaseFinder(
         fleet, ring, state, MagicMock(), {"api": {}}, BuildOptions(), is_dry_run=True
