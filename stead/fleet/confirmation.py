@@ -62,7 +62,7 @@ def _build_error(problems: Sequence[Finding], revision: int) -> ServiceError | U
     error_type = ServiceError if first.kind is Kind.FAILED else UnavailableError
     return error_type(
         f"revision {revision} of the fleet",
-        f"is deployed, but on {'; on '.join(describe(problems)[:LINES_MAX])}",
+        f"is deployed, but has not passed its checks: {'; '.join(describe(problems)[:LINES_MAX])}",
         next=first.next_step,
         hosts=sorted({finding.host for finding in problems}),
     )
