@@ -261,6 +261,8 @@ class ServiceDriver:
         return build_pending("unloading")
 
     def _advance_departure(self, view: FleetView, service: Service) -> Obstacle | None:
+        if lacks_permit(self._host.ring, str(service.spec.service_group)):
+            return None  # The group no longer counts this host, and would never give it a turn.
         self._departure = self._departure or Departure(
             self._host.leases, Absence.LOST_ROLE, LOST_ROLE_REASON, only=service.spec.service_group
         )
