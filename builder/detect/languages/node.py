@@ -159,9 +159,11 @@ def detect(application: Application) -> Detected | None:
     else:
         engines = manifest.get("engines") or {}
         runtime = build_runtime_dependency("node", projects, engines.get("node"))
-    # The .bin directory exists only if a dependency provides an executable.
     if dependency_steps and (program not in {"node", "bun"} or release_command):
-        bin_dirs.append(get_bin_directory(lock, parent_workspace))
+        bin_dir = get_bin_directory(lock, parent_workspace)
+        bin_dirs.append(bin_dir)
+        # The package manager creates the directory only if a dependency provides an executable.
+        install_steps.append(f'mkdir -p "$out/{bin_dir}"')
     return Detected(
         kind=f"Node application{describe_framework(manifest)}",
         file="package.json",

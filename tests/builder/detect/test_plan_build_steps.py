@@ -121,3 +121,4 @@ def test_node_modules_bin_is_on_path_only_if_the_start_command_needs_it() -> Non
             thing="plan.toml",
         )
         assert plan["package"].get("bin_dirs") == expected
+        assert ('mkdir -p "$out/app/node_modules/.bin"' in str(plan)) == bool(expected)
