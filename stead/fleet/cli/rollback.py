@@ -100,14 +100,16 @@ def _put_hosts(table: Mapping[str, Any], hosts: Mapping[str, list[str]]) -> dict
     """Return a table with the present hosts in its [hosts].
 
     A host that the table lists keeps the roles that it had then. A newer host keeps those of its
-    roles that the table knows.
+    roles that the table knows. The roles of a host that has left stay where they are now.
     """
     earlier = table.get("hosts", {})
     known_roles = {"depot"}.union(table.get("role", {}), *earlier.values())
-    kept = {
-        host: earlier.get(host, [role for role in roles if role in known_roles])
-        for host, roles in hosts.items()
-    }
+    vacated_roles = {role for host in earlier.keys() - hosts.keys() for role in earlier[host]}
+    kept = {}
+    for host, roles in hosts.items():
+        staying = vacated_roles if host in earlier else known_roles
+        staying_roles = [role for role in roles if role in staying]
+        kept[host] = list(dict.fromkeys([*earlier.get(host, []), *staying_roles]))
     return {**table, "hosts": kept}
 
 

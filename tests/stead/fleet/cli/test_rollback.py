@@ -64,3 +64,10 @@ def test_a_rollback_keeps_the_present_hosts_with_the_roles_that_existed():
     hosts = {"kept": ["jobs"], "added": ["jobs", "web"]}
     present = parse_fleet_file({"hosts": hosts, "role": {"jobs": {}, "web": {}}}, "fleet.toml")
     assert with_hosts(earlier, present) == {"hosts": {"kept": ["web"], "added": ["web"]}}
+
+
+def test_a_rollback_leaves_the_role_of_a_lost_host_with_its_successor():
+    earlier = {"hosts": {"spare": ["web"], "lost": ["db"]}}
+    hosts = {"spare": ["web", "db"]}
+    present = parse_fleet_file({"hosts": hosts, "role": {"db": {}, "web": {}}}, "fleet.toml")
+    assert with_hosts(earlier, present) == {"hosts": hosts}
