@@ -33,12 +33,15 @@ MODULE = "tests.support.sim.fleet.data_seeds"
 NAMES = ("files", "media")
 WRITE_INTERVAL_S = 1.0
 EPISODES = 3
+# The ways in which a file can give a service its only host.
+LAYOUTS = ("plain", "role table", "environment")
 
 
 class DataScenario:
     """`expected` has the writes that the next process must find."""
 
-    def __init__(self, fleet, worker, rng):
+    def __init__(self, fleet, worker, rng, layout):
+        self.layout = layout
         self.fleet, self.worker, self.rng = fleet, worker, rng
         self.has_backups, self.name, self.crashes = rng.random() < 0.7, NAMES[0], False
         self.expected, self.may_lose_writes = set(), False
@@ -94,14 +97,20 @@ class DataScenario:
         service = {"ident": "t/files", "roles": ["data"], "update": {"min_healthy_time": "2s"}}
         if self._former_name:
             service["data-from"] = self._former_name
-        return dumps(
-            {
-                "fleet": {"name": RING, **({"backup-to": LOCATION} if self.has_backups else {})},
-                "hosts": {host.name: ["data"] * (host is self.owner) for host in self.fleet.hosts},
-                "service": {self.name: service},
-                "config": {f"{self.name}.default": {"crash": self.crashes}},
-            }
-        )
+        hosts = {host.name: ["data"] * (host is self.owner) for host in self.fleet.hosts}
+        document = {
+            "fleet": {"name": RING, **({"backup-to": LOCATION} if self.has_backups else {})},
+            "hosts": hosts,
+            "service": {self.name: service},
+            "config": {f"{self.name}.default": {"crash": self.crashes}},
+        }
+        if self.layout == "role table":
+            document["role"] = {"data": {}}
+        if self.layout == "environment":
+            document["hosts"] = {"production": ["data"]}
+            document["environments"] = {"staging": {"fleet": document["fleet"], "hosts": hosts}}
+            document["fleet"] = {"name": "production"}
+        return dumps(document)
 
     def command(self, host, *arguments, stdin=""):
         self.fleet.note("operator", f"runs {arguments} on {host}")
@@ -112,6 +121,8 @@ class DataScenario:
 
     def apply(self, *options):
         """Apply on each host in turn, because only a reader can pass the backup key on."""
+        if self.layout == "environment":
+            options += ("--env=staging",)
         for host in self.fleet.hosts:
             code = self.command(host, "apply", "-", "--yes", *options, stdin=self.render())
             if code != 8:
@@ -196,7 +207,8 @@ def run_seed(seed):
                 simulated_fleet(directory, seed=seed) as fleet,
                 simulating_data_worker(fleet) as worker,
             ):
-                DataScenario(fleet, worker, Random(f"data {seed}")).run()
+                layout = LAYOUTS[seed % len(LAYOUTS)]
+                DataScenario(fleet, worker, Random(f"data {seed}"), layout).run()
         except Exception as failure:  # noqa: BLE001  Every failure must name its seed.
             return failure, fleet.log
     return None, fleet.log
