@@ -24,6 +24,7 @@ from supervisor.features.fleet.core import reboots
 from supervisor.features.fleet.core.declaration import Declaration
 from supervisor.features.fleet.core.document import pack, read_document, unpack
 from supervisor.features.fleet.core.reboots import RebootReport, Surroundings
+from supervisor.features.fleet.data.keeper import DataKeeper
 from supervisor.features.fleet.fleet_view import FleetView
 from supervisor.features.fleet.memory import MemoryFile
 from supervisor.features.symptoms.core.incidents import RING_GROUP, IncidentKind, Symptom
@@ -152,7 +153,7 @@ class Rebooter(SymptomSource):
         reason = reboots.explain_wait(
             host.sys.member_id, self._queued, queued_s, self._observe(view)
         )
-        reason = reason or self._describe_running_job(0.0)
+        reason = reason or self._describe_running_job(0.0) or self._describe_transfer()
         if reason:
             self._cancel_departure()
             return reason
@@ -172,6 +173,10 @@ class Rebooter(SymptomSource):
                 if is_running and clock.now() >= machine.state_since + longer_than_s:
                     return f"the job {process.name} is running"
         return ""
+
+    def _describe_transfer(self) -> str:
+        names = self._host.parts[DataKeeper].list_transfers()
+        return f"the data of {summarize_names(names)} is being restored or moved" if names else ""
 
     def _observe(self, view: FleetView) -> Surroundings:
         host, declaration = self._host, view.declaration

@@ -19,7 +19,7 @@ from supervisor.features.fleet.core.needs import PackageNeeds
 from supervisor.features.fleet.data.backups import read_location
 from supervisor.features.fleet.data.keeper import DataKeeper
 from tests.support.fleet_planning import build_file
-from tests.support.sim.fleet import fleet_files
+from tests.support.sim.fleet import data_worker, fleet_files
 from tests.support.sim.fleet.data_worker import (
     BACKUP_KEY,
     LOCATION,
@@ -183,6 +183,20 @@ def test_a_reverted_move_brings_the_newer_data_back(fleet, worker, role_table, n
     apply(fleet, original, "--yes")
 
     assert list_data(fleet.hosts[0], "db") == {"1", "2"}
+
+
+def test_a_host_does_not_reboot_for_patches_while_it_restores(fleet, worker, monkeypatch):
+    start_with_data(fleet)
+    window = {"reboot-at": "* * * * *", "reboot-single-instances": True}
+    apply(fleet, render({"h1": ["web"], "h2": ["db"]}, window), "--yes")
+    host = fleet.hosts[1]
+    monkeypatch.setattr(data_worker, "TASK_S", (120, 120))
+    # The command first asks for the backup's description, which takes one task.
+    fleet.world.after(130, lambda: setattr(host, "needs_reboot", True))
+
+    assert host.stead("fleet", "restore", "--service=db", "--yes").returncode == 0
+
+    fleet.until("the host has rebooted", lambda: host.boot_count == 2)
 
 
 def test_a_returning_host_that_reads_a_former_locations_access_is_no_obstacle(fleet, worker):

@@ -96,6 +96,10 @@ class DataKeeper(HostPart, DataGuard):
         data = self.read_declaration().data.get(service.name, DeclaredData())
         return data.must_replace(service.release)
 
+    def list_transfers(self) -> list[str]:
+        """Return the services whose data this host is restoring or moving."""
+        return sorted(name for name, data in self._services.items() if data.is_transferring)
+
     async def run(self) -> None:
         host = self._host
         changes = ChangeWatch(host.sync.services_notified)

@@ -82,6 +82,11 @@ class ServiceData:
     def service(self) -> Service | None:
         return self._host.services.get(self._service_name)
 
+    @property
+    def is_transferring(self) -> bool:
+        """Whether this host is restoring, converting, sending or receiving the data."""
+        return self._is_restoring or self._transfer.is_running or self._handing_over.is_running
+
     def close(self) -> None:
         self.backups.stop()
         self._transfer.cancel()
