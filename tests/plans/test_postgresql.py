@@ -693,7 +693,16 @@ def test_followers_start_with_a_lower_connection_limit(tmp_path: Path, artifact:
             group.wait_for_sum(1)
             assert group.sql(number, "SHOW max_connections") == limit
 
+        def reports_higher_limit(number: int) -> bool:
+            return "max_connections = 100" in str(group.hosts[number].service_status("postgresql"))
+
+        group.until("the follower reports its higher limit", lambda: reports_higher_limit(1))
+        assert not reports_higher_limit(0)
+
         # The next leader still has the higher limit, so host 0 must raise its own again.
         group.run(0, "lease", "pin", GROUP, group.get_id(2))
         group.until("host 2 commits", lambda: group.sql(2, "INSERT INTO t VALUES (2) RETURNING n"))
         group.wait_for_sum(3)
+
+        group.run(0, "lease", "pin", GROUP, group.get_id(0))
+        group.until("the leader reports its higher limit", lambda: reports_higher_limit(0))

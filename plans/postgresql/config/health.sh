@@ -54,6 +54,19 @@ if [ "$role" = leader ] && [ -n "$(list_peers running)" ] && [ -e "$var/leads" ]
   exit 0
 fi
 
+{{#if cfg.replication_password}}
+# The init hook has kept a limit that the configuration has lowered.
+if [ -s "$var/limits.conf" ]; then
+  kept="the server still runs with $(paste -sd , "$var/limits.conf")"
+  pin="stead lease pin "{{sh svc.service}}.{{sh svc.group}}
+  if [ "$role" = leader ]; then
+    echo "STEAD_WARNING=$kept, because only a restart without a handover lowers it; run $pin "{{sh sys.hostname}}", restart the service there, and run $pin --none"
+  elif [ "$(read_primary_limits)" != "$(cat "$var/primary-limits")" ]; then
+    echo "STEAD_WARNING=$kept, although the leader has lowered it; restart the service"
+  fi
+fi
+{{/if}}
+
 {{#each cfg.accounts}}
 {{#if (lookup this "database")}}
 owner=$(sql -c "SELECT pg_get_userbyid(datdba) FROM pg_database WHERE datname = '"{{sh database}}"'")
