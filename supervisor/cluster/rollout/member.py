@@ -25,7 +25,7 @@ from supervisor.base.text import shorten_line
 from supervisor.cluster.rollout import member_store
 from supervisor.cluster.rollout.core.alarms import find_alarm_blocker
 from supervisor.cluster.rollout.core.decision import MemberInputs, RolloutAction, RolloutDecision
-from supervisor.cluster.rollout.core.document import Rollout
+from supervisor.cluster.rollout.core.document import ROLLBACK_MODES, Rollout
 from supervisor.cluster.rollout.core.proposal import (
     explain_fleet_opt_out,
     explain_opt_out,
@@ -480,7 +480,7 @@ class LocalMember:
             opt_out_reason=opt_out_reason,
             turn_blocked_reason=self.explain_blocked_turn(rollout),
             client_wait_reason=self._explain_client_wait(rollout, now),
-            balancer_error=service.registration.unreachable_errors if service is not None else "",
+            balancer_error=self._describe_unreachable_balancers(rollout),
             is_rejected_by_balancer=service is not None and service.registration.is_rejected,
             has_migration_hooks=not must_stop_with_group and self._has_migration_hooks(rollout),
             started_release=self.get_started_release(),
@@ -661,7 +661,17 @@ class LocalMember:
         )
         if blocker:
             return f"{blocker}; a rollout that is started with --now overrides that"
-        return self.service.registration.unreachable_errors if self.service is not None else ""
+        return self._describe_unreachable_balancers(rollout)
+
+    def _describe_unreachable_balancers(self, rollout: Rollout | None) -> str:
+        """Return the errors of the load balancers, except for those that a rollout removes."""
+        if (service := self.service) is None:
+            return ""
+        next_spec = None
+        if rollout is not None:
+            is_advancing = rollout.open and rollout.mode not in ROLLBACK_MODES
+            next_spec = self.find_spec(rollout.target if is_advancing else rollout.desired)
+        return service.registration.describe_unreachable(next_spec or service.spec)
 
     def prepare(self, service: Service, state: RolloutTarget, rollout: Rollout) -> None:
         """Start preparing a state, unless that preparation has already started."""

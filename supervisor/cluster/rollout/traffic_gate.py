@@ -9,7 +9,8 @@ measures the old instance before the update, and then puts the new one through t
 3. The growth of the service's Prometheus counter is compared.
 
 The decisions are made in model/traffic/. If no instance of the old release is left to compare with,
-a check does not fail while a service that this one depends on has gone down.
+a check does not fail while a service that this one depends on has gone down. If such an outage
+begins during the comparison, the gate waits a while for its end, and then compares anew.
 """
 
 from __future__ import annotations
@@ -41,6 +42,7 @@ if TYPE_CHECKING:
 POLL_S: Final = 0.1
 IDLE_POLL_S: Final = 1.0
 CONFIRMATION_S: Final = 8.0  # The loss of a database's host is usually detected within this time.
+RECOVERY_MAX_S: Final = 90.0  # This allows for a database's restart or failover, and reconnects.
 # A service has traffic if it had MIN_REQUESTS in this period.
 RECENT_TRAFFIC_S: Final = 20.0
 PATIENCE_MIN_S: Final = 1.0  # The proxy reports new traffic within this time once it has a split.
@@ -53,7 +55,7 @@ COUNTER_PERIOD_RANGE_S: Final = (5.0, 60.0)
 
 
 class InstanceChangedError(Exception):
-    """The instance that is being checked, or its control, has stopped serving."""
+    """The instance that is being checked, its control or a dependency has stopped serving."""
 
 
 class TrafficGate:
@@ -86,6 +88,7 @@ class TrafficGate:
         self._working_pages: list[str] = []
         self._counter_before: Increase | None = None
         self._dependencies = Dependencies()
+        self._recovery_deadline: float | None = None  # This is None until there is an outage.
         self.has_baseline = self.is_checking = False
         self.wait_reason = "measuring the responses before the update"
         self.failure = ""
@@ -111,6 +114,8 @@ class TrafficGate:
         with self._service.error_boundary.guard("traffic check"):
             await self._measure_baseline()
             await self._await_end_of_outage()
+            if self._has_other_problem():  # The update may be what ends that problem.
+                self._recovery_deadline = clock.now()
             self.has_baseline = True
             self.failure = await self._check_responses_until_decided()
             if not self.failure:
@@ -123,6 +128,22 @@ class TrafficGate:
         if watch and watch.has_outage and self._policy.traffic_check is not TrafficCheck.OFF:
             self._set_wait_reason("waiting for the errors on the updated hosts to end")
             await self._wait_until(lambda: not watch.has_outage)
+
+    def _has_other_problem(self) -> bool:
+        return self._is_dependency_down() or (self._watch is not None and self._watch.is_excusing)
+
+    async def _await_recovery(self) -> bool:
+        """Wait for the end of a problem that hides the update's errors. Return whether it did."""
+        if not (self._has_traffic and self._has_other_problem()):
+            return False
+        deadline = self._recovery_deadline or clock.now() + RECOVERY_MAX_S
+        self._recovery_deadline = deadline
+        if clock.now() >= deadline:
+            return False
+        self._service.published.set_split(None)
+        self._set_wait_reason("waiting for a dependency to recover before checking the responses")
+        await self._wait_until(lambda: clock.now() >= deadline or not self._has_other_problem())
+        return True
 
     def _finish(self) -> None:
         self.has_baseline, self.is_checking = True, False
@@ -225,9 +246,11 @@ class TrafficGate:
                 checks_latency=checks_latency,
             )
         else:
+            # The health-check period may have passed during an outage.
+            min_duration_s = self._choose_patience_s() if self._recovery_deadline else 0.0
             comparison = BaselineComparison(
                 started_at=clock.now(),
-                duration_s=self._get_remaining_period_s(),
+                duration_s=max(min_duration_s, self._get_remaining_period_s()),
                 baseline=self._watch.tally.baseline,
                 judge=self._watch.judge,
                 checks_latency=checks_latency,
@@ -240,7 +263,7 @@ class TrafficGate:
         host = self._host
         nonce = f"{host.random_source.getrandbits(32):08x}"
         counted: dict[str, SplitResponses] = {}  # What the watch has received, by split ID.
-        while self._is_update_running():
+        while self._is_update_running() and not await self._await_recovery():
             control = self._list_control() if comparison.share < 1 else ()
             if isinstance(comparison, SplitComparison):
                 if not control:

@@ -88,6 +88,11 @@ class TrafficWatch:
         """Whether the updated hosts have errors that must end before the next host updates."""
         return self._outage.since is not None
 
+    @property
+    def is_excusing(self) -> bool:
+        """Whether errors do not count now, because a host has or just had another problem."""
+        return clock.now() < self._excused_until
+
     def close(self) -> None:
         self._task.cancel()
         if not self.tally.is_final:
@@ -190,7 +195,7 @@ class TrafficWatch:
             was_confirming = judge.is_confirming
             if self._is_any_host_excused(rollout):
                 self._excused_until = clock.now() + RECONNECT_S
-            if clock.now() < self._excused_until:
+            if self.is_excusing:
                 judge.excuse(pooled)
             else:
                 self._update_judge(rollout, peers, pooled, interval_s)

@@ -25,6 +25,7 @@ from supervisor.api.host import Host
 from supervisor.api.waiter import wait_for_all, wait_for_change
 from supervisor.base import clock
 from supervisor.base.control.client import ProgressCallback, ignore
+from supervisor.cluster.rollout.core.status import summarize_traffic
 
 # Importing these modules registers the handlers of the other requests.
 from supervisor.features.fleet import (  # noqa: F401
@@ -110,7 +111,8 @@ async def check_fleet(host: Host, request: CheckFleet, say: ProgressCallback) ->
     deadline = clock.now() + request.patience_s
     while True:
         view = read_view(host)
-        findings = sorted([*await host.parts[Checker].collect(view), *list_failing_sites(view)])
+        findings = await host.parts[Checker].collect(view)
+        findings = sorted([*findings, *list_failing_sites(view), *list_doubtful_updates(view)])
         if clock.now() >= deadline or all(item.kind is Kind.NOTICE for item in findings):
             return findings
         await asyncio.sleep(RECHECK_S)
@@ -124,6 +126,16 @@ def list_failing_sites(view: FleetView) -> Iterator[Finding]:
             service, place = symptom.group.partition(".")[0], symptom.host or "its hosts"
             text = f"{service}: {symptom.failure.reason}"
             yield Finding(Kind.FAILED, text, place, symptom.next_step, service=service)
+
+
+def list_doubtful_updates(view: FleetView) -> Iterator[Finding]:
+    """Yield the updates that have failed some requests, but too few for a verdict."""
+    rollouts = view.host.rollouts
+    for group in map(ServiceGroup.parse, sorted(view.declared_groups)):
+        rollout = rollouts.get_rollout(group)
+        traffic = summarize_traffic(rollout, rollouts.view(group)) if rollout else None
+        if traffic is not None and traffic.is_unverified and traffic.errors:
+            yield Finding(Kind.NOTICE, traffic.describe(), group.service)
 
 
 async def build_status(view: FleetView, problems: Sequence[Finding]) -> FleetStatus:

@@ -193,6 +193,9 @@ def _has_missed_rollout(view: FleetView, spec: ServiceSpec) -> bool:
     rollout = host.rollouts.get_rollout(good.group) if good is not None else None
     if good is None or service is None or rollout is None or rollout.mark is None:
         return False  # Every step leaves a `mark` in its rollout, so none can have been missed.
+    is_catch_up = rollout.target == rollout.base
+    if is_catch_up and host.rollout_driver.get_role(good.group) is RolloutRole.SWITCHING:
+        return True  # It has the new version, but its old instance may still be serving.
     groups = (good.group, spec.service_group)
     if any(host.rollout_driver.get_role(group) is not RolloutRole.NONE for group in groups):
         return False  # A rollout is still open.

@@ -35,6 +35,7 @@ from supervisor.model.lifecycle.restart_backoff import get_restart_delay
 from supervisor.model.lifecycle.traffic import Traffic
 from supervisor.model.messages.service_status import BalancerRow
 from supervisor.model.spec.load_balancer import LoadBalancer, strip_balancer_options
+from supervisor.model.spec.spec import ServiceSpec
 from supervisor.model.template_rendering.core.context import collect_exports
 from supervisor.model.template_rendering.hook_names import LB_IN, LB_OUT, balancer_kind
 from supervisor.service.balancers.registrar import Registrar
@@ -177,19 +178,15 @@ class Registration(ServicePart):
             return ""
         return "its load balancer has not responded yet"
 
-    @property
-    def unreachable_errors(self) -> str:
-        """The errors from unreachable operator-configured load balancers, or "".
+    def describe_unreachable(self, spec: ServiceSpec) -> str:
+        """Return the errors from those load balancers of a spec that are unreachable, or "".
 
         While a load balancer is unreachable, this host does not begin its turn in a rollout, and a
         turn that is in progress has no deadline. Hooks are excluded, because the current release
         may have broken them and the next one may fix them.
         """
-        return "; ".join(
-            result.reason
-            for name, result in self._results.items()
-            if name != HOOK_BALANCER_NAME and not result.ok and not result.responded
-        )
+        results = (self._results.get(str(balancer)) for balancer in spec.load_balancers)
+        return "; ".join(result.reason for result in results if result and not result.responded)
 
     @property
     def is_rejected(self) -> bool:

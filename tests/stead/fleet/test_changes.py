@@ -7,8 +7,9 @@ import pytest
 
 from hart.keys.format import generate_signing_pair
 from supervisor.cluster.rollout.driver import AFTERMATH_S
+from supervisor.service.balancers.registrar import BALANCER_POLL_S
 from tests.support.sim.fleet.commands import run
-from tests.support.sim.fleet.fleet import simulated_fleet
+from tests.support.sim.fleet.fleet import BALANCER, simulated_fleet
 from tests.support.sim.fleet.fleet_files import apply, plan
 from tests.support.sim.fleet.service import CRASHES, DEFAULTS, extend_config
 from tests.support.sim.fleet.tiers import build_file, build_tiers, declare, fleet, serves
@@ -216,6 +217,33 @@ def test_a_rollout_continues_without_a_lost_host_once_its_successor_serves(fleet
     assert old.ended_at > first_start.started_at + 2
     assert first.serves(word="new")
     assert successor.serves(word="new")
+
+
+def test_a_rollout_does_not_wait_for_a_load_balancer_that_it_removes(fleet):
+    apply(fleet, build_file(declare("web", settings=f'load_balancers = ["{BALANCER}"]')))
+    fleet.aws.outages.add("elbv2")
+    fleet.wait(BALANCER_POLL_S + 60)
+
+    apply(fleet, build_file(declare("web")))
+
+
+def test_the_wait_includes_a_host_that_catches_up_after_the_rollout(fleet):
+    plan = "overlap = true\n[health]\nexec = 'true'\n"
+    fleet.publish("t/web/2", {"service.toml": plan})
+    old = build_file(declare("web", 'word = "old"', settings="warm_up = 10"))
+    new = old.replace('"old"', '"new"').replace('"2s"', '"20s"')
+    apply(fleet, old)
+    late = fleet.hosts[1]
+    late.boot_s = 8
+    late.reboot()
+    fleet.until("the host is off", lambda: not late.is_powered)
+    apply(fleet, new, "--wait=0")
+    fleet.until("the host is up", lambda: late.is_up)
+
+    apply(fleet, new)
+
+    assert late.serves(word="new")
+    assert late.internals.services["web"].overlap.serving_old_run is None
 
 
 def test_clients_follow_each_change_of_a_port_in_turns_before_the_command_ends(fleet):

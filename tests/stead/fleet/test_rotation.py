@@ -46,6 +46,19 @@ def test_a_differing_copy_is_drift_until_a_rotation(people, fleet, is_locked):
     apply(fleet, FILE, "--dry-run")
 
 
+def test_a_supplied_value_that_differs_from_the_stored_one_is_reported(fleet, environ):
+    environ["STEAD_SECRET_SHARED"] = "ENC[AES256_GCM,data:AA==,iv:AA==,tag:AA==,type:str]"
+    refuse(fleet, FILE, 2, "--yes")
+    environ["STEAD_SECRET_SHARED"] = "first\n"
+    for _ in range(2):
+        assert "--rotate shared" not in apply(fleet, FILE, "--yes").stderr
+
+    environ["STEAD_SECRET_SHARED"] = "second"
+
+    assert "--rotate shared" in apply(fleet, FILE, "--yes").stderr
+    assert get_password(fleet) == "first"
+
+
 def test_a_server_with_a_second_password_drops_the_old_one_last(fleet, environ):
     apply(fleet, FILE, "--yes")
     environ["STEAD_SECRET_SHARED"] = "new"

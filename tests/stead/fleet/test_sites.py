@@ -319,6 +319,21 @@ def test_a_site_that_fails_its_visitors_fails_the_apply_until_it_recovers(tmp_pa
         assert check(site.fleet) == 0
 
 
+def test_an_update_with_errors_but_too_few_requests_for_a_verdict_is_mentioned(tmp_path):
+    text = '[hosts]\nh1 = ["web"]\n[service.web]\nident = "t/web"\nroles = ["web"]\n'
+    text += 'update_strategy = "rolling"\nupdate.traffic_check = "errors"\n'
+    with visited_site(tmp_path, rate=0) as site:
+        apply(site.fleet, text, "--yes")
+        text = text.replace('"t/web"', f'"{site.new}"')
+        assert "requests" not in apply(site.fleet, text, "--yes").stderr.rpartition("revision")[2]
+        site.rate, site.error_rates = 0.2, {site.new: 1}
+        site.until(lambda: site.failed == 2)
+        site.rate = 0
+        site.wait(30)
+
+        assert "2 of 2 requests" in apply(site.fleet, text, "--yes").stderr
+
+
 @pytest.mark.parametrize(
     ("address", "code", "is_mentioned"),
     [("0.0.0.0", 0, False), ("::", 0, False), ("127.0.0.1", 0, True), ("10.0.0.1", 11, True)],

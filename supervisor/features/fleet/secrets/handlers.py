@@ -31,11 +31,13 @@ from supervisor.features.fleet.secrets.facts import list_excluded
 from supervisor.features.fleet.secrets.follower import ReaderFollower
 from supervisor.features.fleet.secrets.messages import (
     AwaitReaders,
+    CompareFleetSecret,
     ConsentToReaders,
     CopyFleetSecret,
     ExcludeReaders,
     StoreFleetSecret,
     StoreFleetSecrets,
+    hash_value,
 )
 from supervisor.features.snapshots import role_key
 from supervisor.model.groups.change_outcome import ChangeOutcome, ChangeState
@@ -105,6 +107,12 @@ async def copy_secret(host: Host, request: CopyFleetSecret, say: ProgressCallbac
     await store_secret(
         host, StoreFleetSecret(group=request.group, key=request.key, body=body, by=request.by), say
     )
+
+
+@handler()
+async def compare_secret(host: Host, request: CompareFleetSecret, _: ProgressCallback) -> bool:
+    value = sealed.read(host.records, host.ring.identity.key, f"{request.group}/{request.key}")
+    return hash_value(value) == request.digest
 
 
 @handler()

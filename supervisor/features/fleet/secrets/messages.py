@@ -5,6 +5,8 @@ recorded as removed, and gets no new value. Any token can publish a declaration,
 also needs the operator's *consent*, which a present reader keeps.
 """
 
+from hashlib import sha256
+
 from supervisor.base.control.messages import Duration, GroupRequest, OperatorRole, Request
 from supervisor.model.messages.config import StoreSecret
 
@@ -35,6 +37,17 @@ class CopyFleetSecret(GroupRequest[None], tag="fleet secret copy", kw_only=True)
     source: str  # GROUP/KEY
     readers: list[str]
     only_if_equal: bool = False  # This only records that the key already has the same value.
+
+
+class CompareFleetSecret(GroupRequest[bool], tag="fleet secret compare", kw_only=True):
+    """Ask a reader whether a key has a value. This confirms a guess, so it needs the socket."""
+
+    key: str
+    digest: str  # The result of `hash_value`.
+
+
+def hash_value(value: str) -> str:
+    return sha256(value.encode()).hexdigest()
 
 
 class ConsentToReaders(GroupRequest[None], tag="fleet secret consent", kw_only=True):

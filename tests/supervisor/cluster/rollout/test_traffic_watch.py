@@ -124,6 +124,27 @@ def test_a_lost_database_host_is_not_blamed_on_the_release(tmp_path, is_finished
 
 
 @pytest.mark.parametrize("overlap", [False, True])
+@pytest.mark.parametrize(("error_rate", "result"), [(0.0, "done"), (1.0, "rolled back")])
+def test_a_check_that_a_database_restart_interrupts_begins_again(
+    tmp_path, overlap, error_rate, result
+):
+    with visited_site(tmp_path, rate=2, overlap=overlap) as site:
+        site.fleet.publish("t/web-postgresql/1")
+        database = site.fleet.add_host(load=False)
+        database.load("t/web-postgresql")
+        site.wait(3)
+        site.deploy()
+        site.until(lambda: site.new_since)
+        database.send_command("stop", name="web-postgresql", wait_s=0)
+        site.error_rates = {site.old: 1.0, site.new: 1.0}
+        site.wait(20)
+        database.send_command("start", name="web-postgresql", wait_s=0)
+        site.wait(5)
+        site.error_rates = {site.new: error_rate}
+        assert site.finish()["result"] == result
+
+
+@pytest.mark.parametrize("overlap", [False, True])
 def test_an_outage_that_hits_the_old_release_too_is_not_blamed_on_the_new(tmp_path, overlap):
     with visited_site(tmp_path, rate=12, hosts=3, overlap=overlap) as site:
         site.deploy()
