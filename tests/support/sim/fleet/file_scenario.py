@@ -99,7 +99,7 @@ class FileScenario:
         fleet.add_hosts(3)
         fleet.wait(5)
 
-    def run(self) -> None:
+    def run(self, *, has_reboot: bool = False) -> None:
         if self.rng.random() < 0.2:
             self.fleet.note("scenario", "locks the ring")
             lock(self.fleet.hosts[0], self._people)
@@ -108,7 +108,7 @@ class FileScenario:
         if self._has_faults:
             episodes = [self._kill_command, *[self._disturb_change] * 3]
             episodes += [self._edit_during_change, self._edit_in_partition]
-            episode = self.rng.choice(episodes)
+            episode = self._reboot_during_change if has_reboot else self.rng.choice(episodes)
             self.fleet.note("scenario", episode.__name__.replace("_", " ").strip())
             self._recover(episode(file))
         else:
@@ -249,6 +249,19 @@ class FileScenario:
             return undone if new.is_bad or not undone else list(self._compare_services(new))
 
         self._await(list_differences, CONVERGENCE_S)
+        return new
+
+    def _reboot_during_change(self, old: FleetFile) -> FleetFile:
+        """Let a host return when a change has begun, and require that a success includes it."""
+        fleet, new = self.fleet, self._editor.edit(old)
+        host = self.rng.choice(fleet.hosts[1:])
+        host.boot_s = self.rng.uniform(0.5, 10.0)
+        host.reboot()
+        fleet.until("the host is off", lambda: not host.is_powered)
+        self._apply(new, "--wait", "0")
+        fleet.until("the host is up", lambda: host.is_up)
+        if self._apply(new) == 0:
+            self._await(lambda: iter_immediate_differences(fleet, new), 0.0)
         return new
 
     def _edit_during_change(self, old: FleetFile) -> FleetFile:

@@ -26,6 +26,7 @@ from tests.support.sim.fleet.sites import serving_sites
 
 MODULE: Final = "tests.support.sim.fleet.file_seeds"
 SITE_DIGITS: Final = (4, 7)  # The seeds that end in these digits have domains and backups.
+REBOOT_DIGIT: Final = 3  # With faults, such a seed reboots a host during its change.
 
 
 def run_seed(seed: int, *, has_faults: bool) -> tuple[Exception | None, list[str]]:
@@ -42,7 +43,7 @@ def run_seed(seed: int, *, has_faults: bool) -> tuple[Exception | None, list[str
                 has_sites = seed % 10 in SITE_DIGITS
                 FileScenario(
                     fleet, rng, people, monkeypatch, has_faults=has_faults, has_sites=has_sites
-                ).run()
+                ).run(has_reboot=seed % 10 == REBOOT_DIGIT)
         except Exception as failure:  # noqa: BLE001  Every failure must name its seed.
             return failure, fleet.log
     return None, fleet.log
