@@ -94,6 +94,10 @@ def refuse_edits(name: str, edits: Sequence[str]) -> None:
         raise ConflictError(f"the sources of {name}", cause, next=advice)
 
 
+def list_sources(records: Records, release: str) -> set[str]:
+    return {build.sources for build in records.builds if build.release == release}
+
+
 class ReleaseFinder:
     """The search for one file's releases. `systems` has each service's hosts, by their keys."""
 
@@ -311,6 +315,14 @@ class ReleaseFinder:
                 f"release {build.release}",
                 f"is not running in good health in {promotion.name}, or is still rolling out",
                 next=f"apply this commit to {promotion.name} successfully first, or omit --from",
+            )
+        # Two builds that begin in the same second get the same ident.
+        own_sources = list_sources(self._records, build.release)
+        if own_sources and own_sources.isdisjoint(list_sources(promotion.records, build.release)):
+            raise ConflictError(
+                f"release {build.release}",
+                f"was built from other sources here than in {promotion.name}",
+                next=f"apply the file to {promotion.name} with --rebuild {name}, and try again",
             )
         self._keys = {**promotion.records.keys, **self._keys}
         if not self._list_missing([build.release]):

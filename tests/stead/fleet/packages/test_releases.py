@@ -5,8 +5,10 @@ from unittest.mock import MagicMock
 import pytest
 
 from stead.fleet.packages import building, sources
-from stead.fleet.packages.releases import BuildOptions, ReleaseFinder
+from stead.fleet.packages.releases import BuildOptions, Promotion, ReleaseFinder
 from stead.fleet.packages.sources import Sources
+from stead.fleet.records import Records
+from steadlib.errors import ConflictError
 from supervisor.features.fleet.core.declaration import Build, Declaration
 
 LOCK = "package-lock.json"
@@ -41,6 +43,26 @@ def test_the_record_of_a_shell_plan(monkeypatch, states, second_release, recorde
     builds = finder.run().records.builds
     assert {build.sources for build in builds} == {readings[index].key for index in recorded}
     assert {build.release for build in builds} == {second_release}
+
+
+@pytest.mark.parametrize("is_same_build", [True, False])
+def test_a_promotion_never_takes_another_build_from_the_same_second(monkeypatch, is_same_build):
+    wanted = Sources(files={}, settings={})
+    monkeypatch.setattr(sources, "read_sources", lambda *_: wanted)
+    fleet = MagicMock(plans={"api": MagicMock()}, origin_keys=())
+    staged = Build(sources=wanted.key, release=FIRST, keys=())
+    own = staged if is_same_build else Build(sources="other", release=FIRST, keys=())
+    state, ring = MagicMock(), MagicMock()
+    state.fleet.declaration = Declaration(builds=(own,))
+    ring.send.return_value = []  # The depot has the ident.
+    promotion = Promotion("staging", Records(builds=(staged,)), MagicMock(), [FIRST])
+    options = BuildOptions(promotion=promotion)
+    finder = ReleaseFinder(fleet, ring, state, MagicMock(), {"api": {}}, options, is_dry_run=True)
+    if is_same_build:
+        assert str(finder.run().idents["api"]) == FIRST
+    else:
+        with pytest.raises(ConflictError):
+            finder.run()
 
 
 def test_a_new_depot_gets_the_release_that_runs_after_a_failed_change(monkeypatch):
