@@ -369,7 +369,14 @@ class ReleaseFinder:
                 )
             is_pinned = release == first_release and not edits
         archives, keys = job.read_result(builder, release)
-        self._keys = {**keys, **self._keys}
+        for key_name, key in keys.items():
+            # Two deployers that create their keys in the same second get the same name.
+            if self._keys.setdefault(key_name, key).text != key.text:
+                raise ConflictError(
+                    f"your signing key {key_name}",
+                    "has the name of another key of the fleet",
+                    next=f"delete {builder.keys_dir}/{key_name}.*, and use --rebuild {name}",
+                )
         if self._site.own_depot is not None:
             self._site.own_depot.store(archives, self._list_trusted_keys())
         else:

@@ -4,10 +4,11 @@ from unittest.mock import MagicMock
 
 import pytest
 
+from hart.keys.format import generate_signing_pair
 from stead.fleet.packages import building, sources
 from stead.fleet.packages.releases import BuildOptions, Promotion, ReleaseFinder
 from stead.fleet.packages.sources import Sources
-from stead.fleet.records import Records
+from stead.fleet.records import DeployerKey, Records
 from steadlib.errors import ConflictError
 from supervisor.features.fleet.core.declaration import Build, Declaration
 
@@ -63,6 +64,28 @@ def test_a_promotion_never_takes_another_build_from_the_same_second(monkeypatch,
     else:
         with pytest.raises(ConflictError):
             finder.run()
+
+
+def test_a_key_with_the_name_of_another_deployers_key_is_refused(monkeypatch):
+    name = "shop-20260101000000"
+    own, other = (generate_signing_pair(*name.split("-")).public.text() for _ in range(2))
+    job = MagicMock()
+    job.read_result.return_value = MagicMock(), {name: DeployerKey(own, "ann")}
+    monkeypatch.setattr(building, "BuildJob", lambda *_: job)
+    monkeypatch.setattr(sources, "read_sources", lambda *_: Sources(files={}, settings={}))
+    fleet, state, site = (
+        MagicMock(plans={"api": MagicMock()}, origin_keys=()),
+        MagicMock(),
+        MagicMock(),
+    )
+    state.fleet.declaration = Declaration()
+    finder = ReleaseFinder(
+        fleet, MagicMock(), state, site, {"api": {}}, BuildOptions(), is_dry_run=False
+    )
+    finder._keys[name] = DeployerKey(other, "bob")
+    with pytest.raises(ConflictError):
+        finder.run()
+    site.own_depot.store.assert_not_called()
 
 
 def test_a_new_depot_gets_the_release_that_runs_after_a_failed_change(monkeypatch):
