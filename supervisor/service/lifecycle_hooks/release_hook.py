@@ -5,8 +5,9 @@ A typical use is migrating a database that the members of a group share.
 - The hook runs after the init hook, before the first start of a release on this host. If the hook
   fails, the start fails.
 - In a group that uses rollouts, it runs on one host while the others wait (see
-  groups/release_hooks.py). During a rollout, the others begin once the release's process has
-  started on the first member (see rollout/core/decide.py).
+  groups/release_hooks.py). They then skip it only with the rolling strategy. During a rollout,
+  the others begin once the release's process has started on the first member (see
+  rollout/core/decide.py).
 - While a hook started by a previous supervisor is running, neither the service's init hook nor
   another release is started.
 - The hook may run again after a crash. It does not run on a rollback to an earlier release.
@@ -81,6 +82,10 @@ class ReleaseHook(InitHook):
         return super().progress
 
     @property
+    def _takes_turns(self) -> bool:
+        return self._service.host.rollout_driver.follows_rollouts(self._service.spec)
+
+    @property
     def _exclusion_reason(self) -> str:
         service = self._service
         return permits.explain_exclusion(service.host.ring, str(service.spec.service_group))
@@ -93,7 +98,7 @@ class ReleaseHook(InitHook):
         another member may have begun its turn by then.
         """
         service = self._service
-        if service.spec.strategy is not Strategy.ROLLING:
+        if not self._takes_turns:
             return None
         if self._step is HookState.RUNNING or service.host.init_hooks.has_unclaimed(
             service.name, HOOK
@@ -169,7 +174,7 @@ class ReleaseHook(InitHook):
                 return True
             return find_blocking_member(own_id, self._read_peer_reports()) != blocking_member
 
-        if service.spec.strategy is Strategy.ROLLING and host.ring.list_peers():
+        if self._takes_turns and host.ring.list_peers():
             self._publish_step(HookState.WAITING)
             spread_s = permits.PERMIT_SPREAD_S if self._exclusion_reason else 0.0
             while self._exclusion_reason and not (
@@ -207,7 +212,7 @@ class ReleaseHook(InitHook):
     def _publish_step(self, step: HookState | None) -> None:
         """Set the hook's status and publish it to the other members."""
         previous, self._step = self._step, step
-        if previous is not step and self._service.spec.strategy is Strategy.ROLLING:
+        if previous is not step and self._takes_turns:
             self._service.host.sync.service_changed(immediately=True)
 
     def _record_done(self) -> None:

@@ -246,6 +246,15 @@ def test_the_wait_includes_a_host_that_catches_up_after_the_rollout(fleet):
     assert late.internals.services["web"].overlap.serving_old_run is None
 
 
+def test_the_hosts_of_a_new_service_run_its_release_hook_one_after_another(fleet):
+    fleet.publish("t/web/2", {"hooks/release": "#!/bin/sh\nsleep 10\n"})
+    starts = []
+    fleet.on_start.append(lambda _: starts.append(fleet.now))
+    apply(fleet, build_file(declare("web")))
+    first, second = starts
+    assert second - first >= 9
+
+
 def test_clients_follow_each_change_of_a_port_in_turns_before_the_command_ends(fleet):
     ports = "{{#each bind.db.members}}{{cfg.port}} {{/each}}"
     fleet.publish("t/web/2", extend_config(ports=ports))
