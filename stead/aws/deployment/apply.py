@@ -50,7 +50,7 @@ from stead.fleet.ssh.packages import SshDepot, SshHosts
 from stead.fleet.steps import Step, confirm
 from steadlib.cli.console import say, show_outcome, warn
 from steadlib.cli.invocation import use_relay
-from steadlib.errors import ConflictError, DeniedError, SteadError
+from steadlib.errors import ConflictError, DeniedError, SteadError, UsageError
 from steadlib.listing import summarize_names
 from supervisor.features.fleet.core.validation import validate
 
@@ -210,6 +210,9 @@ class StackApply:
         """Show and return the steps for the stacks and the instances."""
         options, record, planned = self._options, self._stacks.record, list[Step]()
         first, final = self._choose_first_settings(state), self._settings
+        if first.next_target is not None and not (options.wait_s or options.dry_run):
+            cause = "would leave the load balancer without a target, whose port changes"
+            raise UsageError("--wait 0", cause, next="omit that option")
         if record is None or not record.settings == first == final:
             self._change = StackChange(self._account, self._stacks, first, final, self._cleanup)
             planned += self._change.steps

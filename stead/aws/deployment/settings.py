@@ -28,6 +28,7 @@ from supervisor.model.spec.spec import ServiceGroup
 TARGET_GROUP: Final = "aws-target-group"
 PROXY_PORT: Final = 80
 PORT_MAX: Final = 65535
+CERTIFICATE_NAMES_MAX: Final = 10  # The default quota of ACM.
 # A change of these would replace all instances at the same time.
 PERMANENT_SETTINGS: Final = {
     "arch": "the architecture of its instance types",
@@ -125,19 +126,38 @@ def keep_until_applied(
     """Return the new settings, with what the running services need until they have changed."""
     roles = {role.name: role for role in old.roles}
     roles |= {role.name: keep_hosts(roles.get(role.name, role), role) for role in new.roles}
-    target = new.target or old.target
-    if target is not None and old.target is not None and old.target.port == target.port:
-        target = replace(target, roles=tuple(sorted({*old.target.roles, *target.roles})))
+    target, next_target = keep_target(old, new.target)
     public = new if new.domains else old
+    gains_https = new.has_certificate and not old.has_certificate
+    keeps_https_next = old.is_https_next and public.has_certificate
     return replace(
         new,
         roles=tuple(role for _, role in sorted(roles.items())),
         has_depot=old.has_depot or new.has_depot,
         links=tuple(sorted({*old.links, *new.links, *moving_links})),
         target=target,
-        domains=public.domains,
+        next_target=next_target,
+        is_https_next=next_target is not None and (gains_https or keeps_https_next),
+        domains=keep_domains(old.domains, new.domains),
         has_certificate=public.has_certificate,
     )
+
+
+def keep_target(old: StackSettings, new: Target | None) -> tuple[Target | None, Target | None]:
+    """Return the target that gets the requests while the services change, and its successor."""
+    if new is None or old.target is None:
+        return new or old.target, old.next_target
+    for earlier in old.targets:
+        if earlier.port == new.port:
+            new = replace(new, roles=tuple(sorted({*earlier.roles, *new.roles})))
+    return (new, old.next_target) if new.port == old.target.port else (old.target, new)
+
+
+def keep_domains(old: Sequence[Domain], new: Sequence[Domain]) -> tuple[Domain, ...]:
+    """Return the old and the new domains, unless one certificate cannot cover them all."""
+    names = {domain.name for domain in new}
+    domains = (*new, *(domain for domain in old if domain.name not in names))
+    return tuple(new) if new and len(domains) > CERTIFICATE_NAMES_MAX else domains
 
 
 def keep_hosts(old: AwsRole, new: AwsRole) -> AwsRole:

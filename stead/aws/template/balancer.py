@@ -6,15 +6,21 @@ These are a target group and either a new load balancer or a rule in an existing
 from __future__ import annotations
 
 from collections.abc import Mapping
+from dataclasses import replace
 from typing import Final
 
 from stead.aws.template.elements import Resource, ResourceAttributes, attribute, ref, resource
 from stead.aws.template.fleet import HEALTH_PORT, Fleet, build_tags
 from stead.aws.template.hosts import build_listener
 from stead.aws.template.network import get_vpc_id, list_subnet_ids
+from stead.aws.template.settings import StackSettings
 
 # The time for in-flight requests to finish when a host leaves the target group.
 DRAIN_S: Final = 60
+REDIRECT_ACTION: Final = {
+    "Type": "redirect",
+    "RedirectConfig": {"Protocol": "HTTPS", "Port": "443", "StatusCode": "HTTP_301"},
+}
 
 
 def build_balancer_resources(fleet: Fleet) -> dict[str, Resource]:
@@ -24,22 +30,46 @@ def build_balancer_resources(fleet: Fleet) -> dict[str, Resource]:
     """
     if not fleet.port or fleet.existing_target_group:
         return {}
-    forward_action = {"Type": "forward", "TargetGroupArn": ref("Targets")}
+    if fleet.own_stack is not None:
+        return build_own_balancer(fleet, fleet.own_stack)
+    forward_action = build_forward_action("Targets")
     if fleet.listener:
         resources = {"ListenerRule": build_listener_rule(fleet, forward_action)}
     else:
-        resources = build_new_balancer(fleet, forward_action)
-    return {**resources, "Targets": build_target_group(fleet)}
+        http_action = REDIRECT_ACTION if fleet.has_https else forward_action
+        resources = build_new_balancer(fleet, http_action, forward_action)
+    check = {"HealthCheckPath": fleet.health_path, "Matcher": {"HttpCode": "200-299"}}
+    return {**resources, "Targets": build_target_group(fleet, check)}
 
 
-def build_target_group(fleet: Fleet) -> Resource:
+def build_own_balancer(fleet: Fleet, settings: StackSettings) -> dict[str, Resource]:
+    """Return the load balancer of a stack that `stead apply` manages, with its target groups."""
+    actions = [build_forward_action(target.logical_id) for target in settings.targets]
+    if settings.is_https_next:
+        resources = build_new_balancer(fleet, actions[0], actions[-1])
+    else:
+        http_action = REDIRECT_ACTION if fleet.has_https else actions[0]
+        resources = build_new_balancer(fleet, http_action, actions[0])
+    for target in settings.targets:
+        # Only the package knows its own check.
+        path = f"/v1/services/{target.service}/health"
+        check = {"HealthCheckPort": str(HEALTH_PORT), "HealthCheckPath": path}
+        resources[target.logical_id] = build_target_group(replace(fleet, port=target.port), check)
+    return resources
+
+
+def build_forward_action(target_group: str) -> dict[str, object]:
+    return {"Type": "forward", "TargetGroupArn": ref(target_group)}
+
+
+def build_target_group(fleet: Fleet, health_check: Mapping[str, object]) -> Resource:
     properties = {
         "Name": fleet.target_group_name,
         "VpcId": get_vpc_id(fleet),
         "TargetType": "instance",
         "Protocol": "HTTP",
         "Port": fleet.port,
-        **choose_health_check(fleet),
+        **health_check,
         "HealthCheckIntervalSeconds": 10,
         "HealthyThresholdCount": 2,
         "UnhealthyThresholdCount": 2,
@@ -49,14 +79,6 @@ def build_target_group(fleet: Fleet) -> Resource:
         "Tags": build_tags(fleet, "targets"),
     }
     return resource("ElasticLoadBalancingV2::TargetGroup", properties)
-
-
-def choose_health_check(fleet: Fleet) -> dict[str, object]:
-    """Return a check that accepts what Stead accepts."""
-    if fleet.own_stack and fleet.own_stack.target:  # Only the package knows its own check.
-        path = f"/v1/services/{fleet.own_stack.target.service}/health"
-        return {"HealthCheckPort": str(HEALTH_PORT), "HealthCheckPath": path}
-    return {"HealthCheckPath": fleet.health_path, "Matcher": {"HttpCode": "200-299"}}
 
 
 def build_listener_rule(fleet: Fleet, forward_action: Mapping[str, object]) -> Resource:
@@ -75,11 +97,9 @@ def build_listener_rule(fleet: Fleet, forward_action: Mapping[str, object]) -> R
     return resource("ElasticLoadBalancingV2::ListenerRule", properties)
 
 
-def build_new_balancer(fleet: Fleet, forward_action: Mapping[str, object]) -> dict[str, Resource]:
-    redirect = {
-        "Type": "redirect",
-        "RedirectConfig": {"Protocol": "HTTPS", "Port": "443", "StatusCode": "HTTP_301"},
-    }
+def build_new_balancer(
+    fleet: Fleet, http_action: Mapping[str, object], https_action: Mapping[str, object]
+) -> dict[str, Resource]:
     properties = {
         "Type": "application",
         "Scheme": "internet-facing",
@@ -90,13 +110,13 @@ def build_new_balancer(fleet: Fleet, forward_action: Mapping[str, object]) -> di
     dependencies: ResourceAttributes = {} if fleet.vpc else {"DependsOn": "DefaultRoute"}
     resources = {
         "Balancer": resource("ElasticLoadBalancingV2::LoadBalancer", properties, **dependencies),
-        "Listener": build_listener(80, "HTTP", redirect if fleet.has_https else forward_action),
+        "Listener": build_listener(80, "HTTP", http_action),
     }
     if fleet.has_https:
         resources["SecureListener"] = build_listener(
             443,
             "HTTPS",
-            forward_action,
+            https_action,
             Certificates=[{"CertificateArn": fleet.certificate or ref("Certificate")}],
             SslPolicy="ELBSecurityPolicy-TLS13-1-2-2021-06",
         )

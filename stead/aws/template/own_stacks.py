@@ -63,8 +63,8 @@ def build_hosts_template(record: StackRecord, bucket: str, permissions: Permissi
         "Description": "Availability Zones, in the order in which roles with volumes use them",
         "Value": {"Fn::Join": [",", zones]},
     }
-    if record.settings.target is not None:
-        output: Output = {"Description": "ARN of the target group", "Value": ref("Targets")}
+    if (target := record.settings.target) is not None:
+        output: Output = {"Description": "ARN of the target group", "Value": ref(target.logical_id)}
         template["Outputs"]["TargetArn"] = output
     return template
 

@@ -33,9 +33,9 @@ def build_role_network(group: Fleet) -> dict[str, Resource]:
                 SourceSecurityGroupId=attribute("GroupId", client.id_prefix + ROLE_GROUP),
             )
             rules[f"From{client.id_prefix}{protocol.capitalize()}"] = rule | {"ToPort": 65535}
-    if settings.target is not None and role in settings.target.roles:
-        balancer = attribute("GroupId", "BalancerGroup")
-        for purpose, port in (("Requests", settings.target.port), ("Checks", HEALTH_PORT)):
+    balancer = attribute("GroupId", "BalancerGroup")
+    for target in (target for target in settings.targets if role in target.roles):
+        for purpose, port in ((f"Requests{target.port}", target.port), ("Checks", HEALTH_PORT)):
             rules[f"Balancer{purpose}"] = build_ingress_rule(
                 port, description="load balancer", SourceSecurityGroupId=balancer
             )

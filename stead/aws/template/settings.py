@@ -34,6 +34,11 @@ class Target(Struct, frozen=True, kw_only=True):
     port: int
     roles: tuple[str, ...]
 
+    @property
+    def logical_id(self) -> str:
+        """The ID of its target group in the template."""
+        return f"Targets{self.port}"
+
 
 class StackSettings(Struct, frozen=True, kw_only=True, omit_defaults=True):
     ring: str
@@ -46,8 +51,16 @@ class StackSettings(Struct, frozen=True, kw_only=True, omit_defaults=True):
     has_depot: bool
     links: tuple[tuple[str, str], ...]  # The hosts of each first role may connect to the second.
     target: Target | None = None  # It is then omitted, because a template must not contain null.
+    # While the target's port changes, this has a target group too, but gets no requests yet. The
+    # exception is a new HTTPS listener (`is_https_next`), which has no visitors to lose.
+    next_target: Target | None = None
+    is_https_next: bool = False
     domains: tuple[Domain, ...]
     has_certificate: bool
+
+    @property
+    def targets(self) -> list[Target]:
+        return [target for target in (self.target, self.next_target) if target is not None]
 
     def digest_instances(self, role: AwsRole) -> str:
         """Return a digest of the settings that an instance keeps for as long as it runs."""

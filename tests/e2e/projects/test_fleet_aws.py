@@ -220,6 +220,7 @@ def test_domains_use_the_load_balancer_and_calls_do_not_grow_with_instances(flee
     account, ann = fleet.account, fleet.laptop
     account.create_zone("example.org")
     fleet.use_single_hosts()
+    fleet.apply()
     fleet.edit(
         'load_balancers = ["aws-target-group:shop-aws-8080"]', 'domains = ["shop.example.org"]'
     )

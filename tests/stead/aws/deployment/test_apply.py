@@ -147,6 +147,55 @@ def test_a_role_leaves_only_after_its_services_and_its_volume_stays(account, rin
     assert set(account.cloud.volumes) == volumes
 
 
+def read_forwarded_ports(account):
+    """Return the port of the target group to which each listener forwards, by its own port."""
+    groups = account.cloud.list_resources("ElasticLoadBalancingV2::TargetGroup")
+    ports = {group.id: int(group.properties["Port"]) for group in groups}
+    return {
+        int(listener.properties["Port"]): ports[action["TargetGroupArn"]]
+        for listener in account.cloud.list_resources("ElasticLoadBalancingV2::Listener")
+        for action in listener.properties["DefaultActions"]
+        if "TargetGroupArn" in action
+    }
+
+
+def list_record_names(account):
+    names = {row.properties["Name"] for row in account.cloud.list_resources("Route53::RecordSet")}
+    return names - {"depot.shop.stead.internal"}
+
+
+ON_8080, ON_9000 = (BALANCER, BALANCER), ("shop-8080", "shop-9000")
+FIRST_DOMAIN, SECOND_DOMAIN = ((BALANCER, f'domains = ["{name}.example.org"]') for name in "ab")
+
+
+@pytest.mark.parametrize("is_reverted", [False, True])
+@pytest.mark.parametrize(
+    ("old", "new", "new_ports"),
+    [
+        (ON_8080, ON_9000, {80: 9000}),
+        (ON_8080, FIRST_DOMAIN, {443: 80}),
+        (FIRST_DOMAIN, ON_8080, {80: 8080}),
+        (FIRST_DOMAIN, SECOND_DOMAIN, {443: 80}),
+    ],
+)
+def test_the_old_address_works_until_the_services_have_changed(
+    account, ring_step, old, new, new_ports, is_reverted
+):
+    account.create_zone("example.org")
+    apply(*old)
+    old_ports, old_names = read_forwarded_ports(account), list_record_names(account)
+    ring_step.side_effect = ServiceError("api", "is rolled back")
+    with pytest.raises(ServiceError):
+        apply(*new)
+    assert read_forwarded_ports(account).items() >= old_ports.items()
+    assert list_record_names(account) >= old_names
+
+    ring_step.side_effect = None
+    apply(*(old if is_reverted else new))
+    assert read_forwarded_ports(account) == (old_ports if is_reverted else new_ports)
+    assert len(account.cloud.list_resources("ElasticLoadBalancingV2::TargetGroup")) == 1
+
+
 def test_another_type_replaces_only_the_instances_of_its_role(account):
     apply()
     before = set(account.list_instances())
