@@ -37,10 +37,10 @@ FAULTS = {
         commit_unready_api,
         Rule.NO_FALSE_SUCCESS,
     ),
-    "minority-elects": PlantedFault(
+    "lease-never-expires": PlantedFault(
         "supervisor/cluster/lease/core/lease.py",
-        "len(self.members) // 2 + 1",
-        "max(len(self.members) // 2, 1)",
+        "self.held_until = expires_at",
+        "self.held_until = expires_at + 3600",
         partition_leader,
         Rule.ONE_LEADER,
     ),
