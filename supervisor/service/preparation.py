@@ -24,7 +24,7 @@ from hart.image.settings import ImageSettings, read_image_settings
 from hart.installed.tree import InstalledPackage
 from hart.runtime.file_ownership import change_owner, is_ownership_current, read_recorded_owners
 from hart.runtime.service_dir import is_directory, make_directories
-from steadlib.errors import ServiceError, SteadError
+from steadlib.errors import InputError, ServiceError, SteadError
 from steadlib.files import translate_os_errors
 from steadlib.limits import CRASH_LOOP_FAILURES, INITIAL_SYNC_WAIT_S
 from steadlib.linux.service_user import create_service_user, derive_user_name, has_service_user
@@ -76,6 +76,7 @@ class Preparation(ServicePart):
         self.blocked_reason = ""  # The reason why the start is blocked.
         # Whether the start is blocked by another service or the ring rather than by an error.
         self.is_waiting = False
+        self.keeps_rejecting_input = False  # Whether its templates or settings keep failing.
         self._cache_key: object = None  # The cache key of the prepared release.
         self._is_changing_files = False
         self.awaits_data = False  # Whether this is an empty member of a group that has a founder.
@@ -95,7 +96,7 @@ class Preparation(ServicePart):
         work_number = service.current_operation.number
         failed_attempts = 0  # The number of failed attempts, which determines the retry delay.
         consecutive_errors = 0  # The number of consecutive attempts that failed with a real error.
-        self.blocked_reason = ""
+        self.blocked_reason, self.keeps_rejecting_input = "", False
         while True:
             self._retry_requested.clear()
             try:
@@ -118,13 +119,15 @@ class Preparation(ServicePart):
                     host.sync.notify_services_soon()  # This host may have to poll the channel.
                 self.blocked_reason = str(reported_error)
                 self.is_waiting = is_waiting
+                is_broken = consecutive_errors >= CRASH_LOOP_FAILURES
+                self.keeps_rejecting_input = is_broken and isinstance(error, InputError)
                 service.configuration.record_render_error(reported_error)
                 service.secret_trial.on_blocked_start(reported_error)
                 service.post_result(
                     work_number,
                     Event.BLOCKED,
                     f"{reported_error}{hint}",
-                    broken=consecutive_errors >= CRASH_LOOP_FAILURES,
+                    broken=is_broken,
                 )
                 await wait_for_event(
                     self._retry_requested,
@@ -133,7 +136,7 @@ class Preparation(ServicePart):
                     ),
                 )
             else:
-                self.blocked_reason = ""
+                self.blocked_reason, self.keeps_rejecting_input = "", False
                 await self._post_prepared(work_number, prepared)
                 return
 

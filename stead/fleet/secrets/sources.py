@@ -23,6 +23,7 @@ from supervisor.features.notifications.message import (
     URL_SECRET_NAME,
     validate_webhook_url,
 )
+from supervisor.model.secrets.stored_form import encode_secret
 
 SOPS_PREFIX: Final = "ENC[AES256_GCM,"
 
@@ -32,7 +33,7 @@ def list_supplied_secrets(fleet: FleetFile) -> frozenset[str]:
 
 
 def obtain_value(fleet: FleetFile, needed: NewValue, *, can_prompt: bool) -> str:
-    """Return the value, or raise UsageError if no source has one."""
+    """Return the value in its stored form, or raise UsageError if no source has one."""
     subject, key = f"secret {needed.name}", needed.first_key
     if needed.name in fleet.provided_values:
         return fleet.provided_values[needed.name]
@@ -51,7 +52,7 @@ def obtain_value(fleet: FleetFile, needed: NewValue, *, can_prompt: bool) -> str
         raise UsageError(subject, "is still encrypted by SOPS; nothing was published", next=advice)
     if key.group == SECRETS_GROUP and key.key == URL_SECRET_NAME:
         return validate_webhook_url(value, subject)
-    return value
+    return encode_secret(value, subject)
 
 
 def _build_missing_error(fleet: FleetFile, needed: NewValue) -> UsageError:

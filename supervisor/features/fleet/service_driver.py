@@ -224,8 +224,10 @@ class ServiceDriver:
             if outcome.state is not ChangeState.APPLIED:
                 # The coming state may be the fix. Its rollout decides whether that fails too.
                 may_be_fixed = service_observer.is_about_to_change(view, spec.service_group)
-                has_failed = outcome.state is ChangeState.FAILED and not may_be_fixed
-                state = Convergence.FAILED if has_failed else Convergence.PENDING
+                has_failed = outcome.state is ChangeState.FAILED
+                has_failed |= service.preparation.keeps_rejecting_input
+                is_final = has_failed and not may_be_fixed
+                state = Convergence.FAILED if is_final else Convergence.PENDING
                 reason = str(outcome.data.get("failure") or outcome.reason)
                 return build_status(state, redact_reason(service, reason))
         elif not spec.is_job and not service.is_down:

@@ -384,6 +384,8 @@ class GroupConfigs:
         # "No configuration" preceded the oldest stored document only if none has been pruned.
         is_history_complete = len(stored) < RING_CONFIG_KEPT
         allows_no_config = is_history_complete and (not documents or min_version == NO_REVISION)
+        if pinned is not None and pinned.spec_hash:  # A fleet's service never gets the defaults.
+            allows_no_config = False
         usable: list[ConfigDocument | None] = [
             document for document in documents if document.version >= min_version
         ]

@@ -59,6 +59,28 @@ def test_a_supplied_value_that_differs_from_the_stored_one_is_reported(fleet, en
     assert get_password(fleet) == "first"
 
 
+@pytest.mark.parametrize("value", ["BEGIN\nkey\nEND\n", "BEGIN\r\nEND\r\n", "a\nb", "a\nb\n\n"])
+def test_services_get_every_byte_of_a_multiline_value(fleet, environ, value):
+    fleet.publish("t/web/2")  # Unlike the first release, it has no hook that reads the value.
+    environ["STEAD_SECRET_SHARED"] = value
+    apply(fleet, FILE, "--yes")
+    assert get_password(fleet) == value
+    environ["STEAD_SECRET_SHARED"] = f"rotated {value}"
+    apply(fleet, FILE, "--yes", "--rotate=shared")
+    assert get_password(fleet) == f"rotated {value}"
+    assert "--rotate" not in apply(fleet, FILE).stderr
+
+
+def test_a_service_does_not_start_with_its_defaults_if_a_template_rejects_a_secret(fleet, environ):
+    environ["STEAD_SECRET_SHARED"] = "two\nlines"  # The hook of web does not quote the value.
+    apply(fleet, FILE, "--yes", code=11)
+    assert "web" not in [process.service for process in fleet.processes]
+
+    environ["STEAD_SECRET_SHARED"] = "one-line"
+    apply(fleet, FILE, "--yes", "--rotate=shared", "--retry")
+    assert get_password(fleet) == "one-line"
+
+
 def test_a_server_with_a_second_password_drops_the_old_one_last(fleet, environ):
     apply(fleet, FILE, "--yes")
     environ["STEAD_SECRET_SHARED"] = "new"
