@@ -84,6 +84,20 @@ def test_no_request_fails_during_changes(tmp_path: Path, listen: str) -> None:
         assert [word for word in ("one", "two", "five") if f"begins {word}" not in log_text] == []
 
 
+def test_an_update_from_loopback_to_all_addresses_succeeds_at_once(tmp_path: Path) -> None:
+    """The old instance has the more specific address, and so gets every probe while it runs."""
+    root, port = Root(tmp_path / "root"), free_port()
+    install_web_release(root, 0, "one", port, listen="", slow=0)
+    with run_supervisor(root) as host:
+        host.load("t/web")
+        release = install_web_release(root, 1, "two", port, listen="", slow=0)
+        server = root.package(Ident.parse(release)) / "server.py"
+        server.write_text(server.read_text().replace('"127.0.0.1"', '""'))
+
+        assert host.load("t/web", force=True)["release"] == release
+        assert count_listeners(port) == 1
+
+
 def test_connections_are_queued_if_old_instance_crashes_before_new_one_starts(
     tmp_path: Path,
 ) -> None:

@@ -192,6 +192,8 @@ class ServiceMonitor(ServicePart):
         self._service.run.note_probe(
             old_instance_responded=result.owner is Owner.OTHER and has_old_instance
         )
+        if self._service.run.old_instance_responded:
+            await self._service.overlap.stop_old_if_address_has_changed()
         return replace(result, reason=self._service.secrets.redact(result.reason))
 
     async def _execute_probe(self, service_probe: ServiceProbe) -> ProbeResult:

@@ -157,6 +157,19 @@ def has_opened_port(holder_socket: Path, holder_name: str, old_name: str) -> boo
         return bool(opened) or not old_sockets
 
 
+def has_changed_address(holder_socket: Path, holder_name: str, old_name: str) -> bool:
+    """Return whether the new instance has opened a port of the old one on another address.
+
+    Raise ServiceError if the holder cannot be queried.
+    """
+    with (
+        _borrow_sockets(holder_socket, holder_name) as opened,
+        _borrow_sockets(holder_socket, old_name) as old_sockets,
+    ):
+        new_ports = {address.rpartition(":")[2] for address in opened.keys() - old_sockets.keys()}
+        return any(item.rpartition(":")[2] in new_ports for item in old_sockets.keys() - opened)
+
+
 def route_connections(holder_socket: Path, holder_name: str, socket_index: int) -> None:
     """Route new connections to the old (0) or the new (1) instance, using reuseport_filter.py.
 

@@ -555,6 +555,21 @@ class Overlap(ServicePart):
         while self._old_run is not None:
             await host.changed.wait_for_change_since(host.changed.count, POLL_S)
 
+    async def stop_old_if_address_has_changed(self) -> None:
+        """Stop an old instance that gets the new one's probes, since no filter can route them."""
+        service, old_run, has_changed = self._service, self.serving_old_run, False
+        if old_run is None or service.run.process.pid is None:
+            return
+        with suppress(SteadError, OSError):
+            names = (service.run.process.holder_name, old_run.process.holder_name)
+            has_changed = await asyncio.to_thread(
+                sockets.has_changed_address, self._holder_socket, *names
+            )
+        if has_changed:
+            message = "stopping the old instance first: the listening address has changed"
+            service.host.journal.write("service", service.name, message)
+            await self.stop_old_instance()
+
     async def try_resume_old(self, prepared: PreparedRelease, rendering: Rendering) -> bool:
         """Reinstate the old instance if it matches the prepared release and files.
 
