@@ -81,6 +81,17 @@ def test_a_service_does_not_start_with_its_defaults_if_a_template_rejects_a_secr
     assert get_password(fleet) == "one-line"
 
 
+def test_a_client_with_a_refused_password_restarts_as_soon_as_the_other_serves(fleet):
+    text = FILE.replace('h1 = ["db"]', 'h1 = ["db", "web"]') + 'config."db.default".port = 1'
+    apply(fleet, text, "--yes")
+    count = len(fleet.processes)
+
+    apply(fleet, text, "--yes", "--rotate=shared")
+
+    first, second = (item for item in fleet.processes[count:] if item.service == "web")
+    assert 1 <= second.started_at - first.started_at < 6
+
+
 def test_a_server_with_a_second_password_drops_the_old_one_last(fleet, environ):
     apply(fleet, FILE, "--yes")
     environ["STEAD_SECRET_SHARED"] = "new"
