@@ -98,6 +98,21 @@ def test_an_update_from_loopback_to_all_addresses_succeeds_at_once(tmp_path: Pat
         assert count_listeners(port) == 1
 
 
+def test_a_release_that_never_listens_does_not_cost_the_next_its_overlap(tmp_path: Path) -> None:
+    root, port = Root(tmp_path / "root"), free_port()
+    install_web_release(root, 0, "one", port, listen="", slow=0)
+    with run_supervisor(root) as host:
+        host.load("t/web")
+        install_web_release(root, 1, "hung", port, listen="", slow=1000)
+        with pytest.raises(ServiceError):
+            host.load("t/web", force=True)
+        install_web_release(root, 2, "two", port, listen="")
+        with generate_load(port) as responses:
+            host.load("t/web", force=True)
+            host.until("the fix responds", lambda: responses["two"])
+        assert set(responses) <= {"one", "two"}, responses
+
+
 def test_connections_are_queued_if_old_instance_crashes_before_new_one_starts(
     tmp_path: Path,
 ) -> None:

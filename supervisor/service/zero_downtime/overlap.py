@@ -89,6 +89,8 @@ class Overlap(ServicePart):
         self._restart_awaiting_memory: ServiceEvent | None = None
         # False once a new instance has failed because the old one occupied its port.
         self._is_port_shareable = True
+        # The last release that has not opened its port. That may be the reason, or it is broken.
+        self._silent_release: Ident | None = None
         self._new_is_listening = True  # Whether the new instance has opened its port.
         # Whether the new instance was serving, and was then found to have opened its port.
         self._new_can_take_over = False
@@ -208,10 +210,12 @@ class Overlap(ServicePart):
         Instances that open the port themselves can share it only with the holder's support.
         """
         prepared, holder = self._service.run.prepared, self._service.host.holder
+        choice = self._service.records.current.choice
+        has_failed = choice is not None and choice.release == self._silent_release
         return (
             prepared is None
             or not prepared.opens_own_ports
-            or (holder.supports_shared_ports and self._is_port_shareable)
+            or (holder.supports_shared_ports and self._is_port_shareable and not has_failed)
         )
 
     async def can_update_without_downtime(self) -> bool:
@@ -604,12 +608,11 @@ class Overlap(ServicePart):
         never_listened = run.process.pid is not None and run.old_instance_responded
         prepared = run.prepared
         output = "\n".join(self._service.start_log.last_lines())
-        if (
-            self.is_old_available
-            and prepared is not None
-            and prepared.opens_own_ports
-            and (never_listened or PORT_IN_USE.search(output))
-        ):
+        if not self.is_old_available or prepared is None or not prepared.opens_own_ports:
+            return
+        if never_listened:
+            self._silent_release = prepared.package.ident
+        if PORT_IN_USE.search(output):
             self._is_port_shareable = False
             self._service.host.journal.write(
                 "service",
