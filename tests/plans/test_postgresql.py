@@ -706,3 +706,11 @@ def test_followers_start_with_a_lower_connection_limit(tmp_path: Path, artifact:
 
         group.run(0, "lease", "pin", GROUP, group.get_id(0))
         group.until("the leader reports its higher limit", lambda: reports_higher_limit(0))
+
+        for number in (1, 2):  # Host 2 has only the default, which nobody has chosen.
+            group.administer(number, "ALTER SYSTEM SET max_connections = 300")
+        group.until(
+            "the override is reported",
+            lambda: "ALTER SYSTEM" in str(group.hosts[1].service_status("postgresql")),
+        )
+        assert "ALTER SYSTEM" not in str(group.hosts[2].service_status("postgresql"))

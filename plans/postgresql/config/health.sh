@@ -67,6 +67,17 @@ if [ -s "$var/limits.conf" ]; then
 fi
 {{/if}}
 
+# ALTER SYSTEM takes precedence. The plan's defaults are nobody's choice, and Stead's log archiver
+# sets wal_keep_size in that way.
+if grep -qsv '^#' postgresql.auto.conf; then
+  overridden=$(sql -c "SELECT string_agg(DISTINCT own.name, ', ') FROM pg_file_settings own, pg_file_settings altered
+    WHERE own.sourcefile LIKE '%/postgresql.conf' AND altered.sourcefile LIKE '%/postgresql.auto.conf'
+    AND lower(own.name) = lower(altered.name) AND own.setting <> altered.setting AND own.name <> 'wal_keep_size'
+    AND (own.name, own.setting) NOT IN (('shared_buffers', '128MB'), ('max_connections', '100'))")
+  [ -z "$overridden" ] ||
+    echo "STEAD_WARNING=ALTER SYSTEM overrides the configured $overridden; run ALTER SYSTEM RESET for it on this host, and restart the service"
+fi
+
 {{#each cfg.accounts}}
 {{#if (lookup this "database")}}
 owner=$(sql -c "SELECT pg_get_userbyid(datdba) FROM pg_database WHERE datname = '"{{sh database}}"'")
