@@ -146,8 +146,14 @@ def iter_hosts(
         is_current = report.revision_id == content.id
         if is_current:
             services |= report.services
-            unpermitted = _list_unpermitted(records, member, content, report)
-            services |= {name: NO_PERMIT for name in unpermitted if name in assigned}
+            unpermitted = set(_list_unpermitted(records, member, content, report))
+            # A listed host shows its permit only once it has installed and loaded the service.
+            unpermitted -= {
+                name
+                for name in content.declaration.list_services(pinned.get(member_id, ()))
+                if services[name].state is Convergence.PENDING
+            }
+            services |= {name: NO_PERMIT for name in sorted(unpermitted) if name in assigned}
         else:  # Its statuses are about another revision, and it may have services to unload.
             services |= dict.fromkeys(report.services, NOT_RECEIVED)
         yield FleetHost(

@@ -119,6 +119,17 @@ def test_a_host_without_a_permit_has_a_say_only_about_undeclared_services(state)
     assert host.services == {"web": NO_PERMIT, "db": CONVERGED}
 
 
+@pytest.mark.parametrize("state", Convergence)
+def test_a_listed_host_needs_no_permit_to_report_that_it_is_still_installing(state):
+    hosts = {"h1": DeclaredHost(("web",), PEER.id.hex())}
+    content = replace(CONTENT, declaration=replace(CONTENT.declaration, hosts=hosts))
+    status = FleetService(state=state, reason="installing")
+    (host,) = list_hosts(
+        PEER, replace(REPORT, services={"web": status}), document=Document(2, content)
+    )
+    assert host.services == {"web": status if state is Convergence.PENDING else NO_PERMIT}
+
+
 def test_a_listed_host_keeps_its_roles_after_it_has_departed():
     declaration = Declaration(hosts={"h1": DeclaredHost(("db",), ME.id.hex())})
     document = Document(2, Content(declaration=declaration))
