@@ -19,6 +19,7 @@ class Dependencies:
     def __init__(self) -> None:
         self._served_at: dict[str, float] = {}  # By group.
         self._unused: set[str] = set()
+        self._leases: dict[str, object] = {}  # By group.
         self.serving: list[GroupMember] = []  # One member of each group that has any.
         self.is_down = False
 
@@ -33,6 +34,10 @@ class Dependencies:
                 self.serving.append(members[0])
                 self._served_at[group] = now
                 self._unused.discard(group)
+                # Writes fail during a change of the leader, although the members keep serving.
+                lease = census.leaders.get(group)
+                self.is_down |= self._leases.get(group, lease) != lease
+                self._leases[group] = lease
                 continue
             exists = any(not member.is_removed for member in census.members(group))
             if group in self._served_at or (exists and group in databases):
