@@ -140,7 +140,7 @@ def advance(state: TurnState, inputs: TurnInputs) -> TurnState:
         return _acknowledge(state, others, state.report.step)
     if inputs.rollout in (RolloutRole.DUE, RolloutRole.SWITCHING):
         state = _acknowledge(state, others, TurnStep.ROLLOUT)
-        blocker = inputs.exclusion_reason or _find_rollout_blocker(state.report, others)
+        blocker = inputs.exclusion_reason or _find_rollout_blocker(state, others)
         return replace(state, wait_reason=blocker)
     if not inputs.wants_turn:
         return _acknowledge(state, others, TurnStep.IDLE)
@@ -345,17 +345,22 @@ def _describe_restart(member: GroupMember) -> str:
     return ""
 
 
-def _find_rollout_blocker(report: TurnReport, others: Sequence[GroupMember]) -> str:
+def _find_rollout_blocker(state: TurnState, others: Sequence[GroupMember]) -> str:
     """Name a member that has or could begin a turn outside the rollout, or return "".
 
-    The rollout itself accounts for members that are unreachable or have failed.
+    The rollout itself accounts for members that are unreachable or have failed, but it leaves out
+    those that have stopped for a reboot.
     """
     for member in others:
+        has_shut_down = member.host_health is MemberHealth.DEPARTED
+        is_rebooting = has_shut_down or member.sys.member_id in state.rebooting_until
+        if is_rebooting and _get_step(member) is TurnStep.ACTIVE:
+            return f"{member.sys.hostname} is rebooting"
         if member.turn is None or not member.is_reachable:
             continue
         if member.turn.step is TurnStep.ACTIVE:
             return f"{member.sys.hostname} is restarting"
-        if member.turn.step is TurnStep.WAITING or member.turn.round < report.round:
+        if member.turn.step is TurnStep.WAITING or member.turn.round < state.report.round:
             return f"{member.sys.hostname} may be about to restart"
     return ""
 

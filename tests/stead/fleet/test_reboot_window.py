@@ -80,6 +80,23 @@ def test_a_host_that_does_not_recover_stops_the_rest(fleet, fault):
     assert any(f"reboot of {victim.name}" in json.dumps(row) for row in incidents)
 
 
+@pytest.mark.parametrize("boot_s", [60.0, None])
+def test_a_rollout_waits_for_a_rebooting_host_but_not_for_ever(fleet, boot_s):
+    web = {"ident": "t/web", "roles": ["all"]}
+    hosts = {"h1": ["all"], "h2": ["all"]}
+    file = {"fleet": WINDOW, "hosts": hosts, "service": {"web": web}}
+    apply(fleet, dumps(file), "--yes")
+    first, second = fleet.hosts
+    second.needs_reboot, second.boot_s = True, boot_s
+    fleet.until("the host is off", lambda: not second.is_powered)
+
+    apply(fleet, dumps(file | {"config": {"web.default": {"word": "new"}}}), "--wait=0")
+
+    fleet.wait(50)
+    assert first.serves(word="first")
+    fleet.until("the rollout has begun", lambda: first.serves(word="new"))
+
+
 def test_nothing_reboots_without_a_window(fleet):
     start(fleet, {})
     wait_until(fleet, 10)
