@@ -26,6 +26,7 @@ from supervisor.base.control.client import ignore
 from supervisor.cluster.departure.driver import Departure, Obstacle
 from supervisor.cluster.departure.rules import Absence
 from supervisor.cluster.rollout.core.decision import RolloutAction
+from supervisor.cluster.rollout.core.steps import ACTIVE_STEPS
 from supervisor.cluster.rollout.core.target import RolloutTarget
 from supervisor.features.fleet import service_observer
 from supervisor.features.fleet.core.declaration import parse_spec
@@ -242,6 +243,8 @@ class ServiceDriver:
         member = self._host.rollout_driver.local_members.get(service.spec.service_group)
         if member is None or member.decision.action is not RolloutAction.WAIT:
             return None
+        if member.local_state.report.step in ACTIVE_STEPS:
+            return None  # It is switching, and the rollout judges the result.
         rollout = self._host.rollouts.get_rollout(member.group)
         if rollout is None or rollout.desired.has_same_config(member.get_running_state()):
             return None

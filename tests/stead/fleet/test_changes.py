@@ -14,6 +14,7 @@ from tests.support.sim.fleet.fleet_files import apply, plan
 from tests.support.sim.fleet.service import CRASHES, DEFAULTS, extend_config
 from tests.support.sim.fleet.tiers import build_file, build_tiers, declare, fleet, serves
 from tests.support.supervisor.simulated_holder import write_log
+from tests.support.supervisor.simulated_programs import Program, fails
 
 __all__ = ["fleet"]  # Fixtures.
 
@@ -253,6 +254,23 @@ def test_the_hosts_of_a_new_service_run_its_release_hook_one_after_another(fleet
     apply(fleet, build_file(declare("web")))
     first, second = starts
     assert second - first >= 9
+
+
+def test_the_revert_of_a_rollout_whose_host_never_gets_ready_succeeds(fleet):
+    good = build_file(declare("web", 'word = "old"'))
+    apply(fleet, good)
+    for host in fleet.hosts:
+        host.stub_hook("web", "probe", fails(1))
+    apply(fleet, good.replace('"old"', '"new"'), "--wait=0")
+    fleet.until("a host has the new word", lambda: fleet.processes[-1].config["word"] == "new")
+
+    def repair(process):
+        for host in fleet.hosts:
+            host.stub_hook("web", "probe", Program())
+
+    fleet.on_start.append(repair)
+    apply(fleet, good)
+    assert serves(fleet, "web", word="old")
 
 
 def test_clients_follow_each_change_of_a_port_in_turns_before_the_command_ends(fleet):
