@@ -122,7 +122,7 @@ class HostChecks:
                 text += ", but the reverse proxy connects to 127.0.0.1"
                 yield self._report(kind, text, advice, name)
             elif all(map(is_loopback, addresses)) and self._has_remote_clients(member):
-                text += ", which clients and proxies on other hosts cannot reach; " + advice
+                text += ", so no client or proxy on another host can fall back on it; " + advice
                 yield self._report(Kind.NOTICE, text, advice, name)
 
     def _has_remote_clients(self, member: GroupMember) -> bool:

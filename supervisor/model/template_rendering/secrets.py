@@ -111,6 +111,8 @@ def map_undeclared_texts(service: ConfiguredService) -> dict[str, str]:
         text: name(path)
         for path, value in iter_hidden_values(admin_view, public_view)
         for text in list_quoted_forms([value])
+        # Every message names the service, so hiding such a value would only reveal it.
+        if text != service.prepared.package.ident.name
     }
 
 

@@ -5,6 +5,7 @@ from __future__ import annotations
 import json
 from pathlib import Path
 from typing import Any
+from unittest.mock import MagicMock
 
 import pytest
 
@@ -14,6 +15,7 @@ from supervisor.model.template_rendering.core.binds import resolve_binds
 from supervisor.model.template_rendering.release import merge_and_validate_config, prepare_release
 from supervisor.model.template_rendering.rendering import render_release
 from supervisor.model.template_rendering.secret_values import list_quoted_forms
+from supervisor.model.template_rendering.secrets import CandidateConfiguration, map_undeclared_texts
 from tests.support.gateway.fake_host import FakeHost, fake_host
 from tests.support.supervisor.real_supervisor import install_package
 
@@ -47,6 +49,13 @@ def render_package(fake: FakeHost, values: str, **files: str) -> None:
         binds=binds,
         secrets=fake.secrets.values,
     )
+
+
+def test_an_account_with_the_name_of_its_package_is_not_hidden() -> None:
+    prepared = MagicMock(schema=None)
+    prepared.package.ident.name, prepared.package.metadata.exports = "ledger", {}
+    service = CandidateConfiguration(prepared, {"account": "ledger", "owner": "annette"}, ())
+    assert map_undeclared_texts(service) == {"annette": "owner"}
 
 
 @pytest.mark.parametrize("value", ["planted-value", LONG_VALUE])
