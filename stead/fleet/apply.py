@@ -46,7 +46,7 @@ from stead.fleet.plan import FleetPlan, PlanInputs, build_plan, hide_placeholder
 from stead.fleet.plan_text import show_steps
 from stead.fleet.postgresql_versions import choose_plans
 from stead.fleet.ring import Ring, RingState, build_too_old_error
-from stead.fleet.secrets.ignored_values import warn_about_ignored_values
+from stead.fleet.secrets.ignored_values import describe_ignored_values
 from stead.fleet.secrets.runner import SecretRunner, read_inputs
 from stead.fleet.steps import Step, StepLog, confirm
 from stead.fleet.summary import describe_services, list_other_addresses
@@ -314,7 +314,7 @@ def read_plan(
         retry=options.retry,
     )
     plan = build_plan(inputs)
-    notes += warn_about_ignored_values(ring, plan.secrets)
+    notes += describe_ignored_values(ring, plan.secrets)
     return replace(plan, notes=[*notes, *plan.notes], drift=[*plan.drift, *releases.drift])
 
 

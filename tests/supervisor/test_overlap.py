@@ -106,11 +106,14 @@ def test_a_release_that_never_listens_does_not_cost_the_next_its_overlap(tmp_pat
         install_web_release(root, 1, "hung", port, listen="", slow=1000)
         with pytest.raises(ServiceError):
             host.load("t/web", force=True)
+        # The next update may be a retry, which must not stop all hosts at once.
+        assert not host.send_command("status", name="web", overlap=True)[0]["can_overlap"]
         install_web_release(root, 2, "two", port, listen="")
         with generate_load(port) as responses:
             host.load("t/web", force=True)
             host.until("the fix responds", lambda: responses["two"])
         assert set(responses) <= {"one", "two"}, responses
+        assert host.send_command("status", name="web", overlap=True)[0]["can_overlap"]
 
 
 def test_connections_are_queued_if_old_instance_crashes_before_new_one_starts(

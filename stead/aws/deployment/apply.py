@@ -128,7 +128,12 @@ class StackApply:
             self._logins.close()
             ready = hosts.connect_when_ready(self._account, fleet, self._depot_url)
             self._connections = self._logins.enter_context(ready)
-        return self._apply_to_ring(self._connections, planned)
+        try:
+            return self._apply_to_ring(self._connections, planned)
+        except SteadError:
+            if self._change is not None:  # The failure may concern another service.
+                self._change.follow_target()
+            raise
 
     @property
     def _depot_url(self) -> str:
@@ -211,7 +216,7 @@ class StackApply:
         options, record, planned = self._options, self._stacks.record, list[Step]()
         first, final = self._choose_first_settings(state), self._settings
         if first.next_target is not None and not (options.wait_s or options.dry_run):
-            cause = "would leave the load balancer without a target, whose port changes"
+            cause = "cannot be used while the port of the load balancer's target changes"
             raise UsageError("--wait 0", cause, next="omit that option")
         if record is None or not record.settings == first == final:
             self._change = StackChange(self._account, self._stacks, first, final, self._cleanup)

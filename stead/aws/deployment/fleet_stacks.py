@@ -200,6 +200,16 @@ class StackChange:
         self._record = replace(self._record, bundle=bundle)
         self._deploy_hosts(replace(self._record, settings=self._first_settings))
 
+    def follow_target(self) -> None:
+        """Forward the requests to the next target group if the service has left the present one."""
+        account, outputs, record = self._account, self._current.outputs, self._current.record
+        if record is None or (old := record.settings).next_target is None:
+            return
+        has_left = not hosts.has_targets(account, outputs["TargetArn"])
+        if has_left and hosts.has_targets(account, outputs["NextTargetArn"]):
+            new = replace(old, target=old.next_target, next_target=old.target, is_https_next=False)
+            self._deploy_hosts(replace(record, settings=new))
+
     def shrink(self) -> None:
         outputs = self._current.outputs
         for role in self._first_settings.roles:

@@ -147,6 +147,12 @@ def vacate_zones(account: Account, role: str, group: str, kept_zones: Sequence[s
         )
 
 
+def has_targets(account: Account, target_group: str) -> bool:
+    response = account.call("elbv2", "DescribeTargetHealth", TargetGroupArn=target_group)
+    states = (row["TargetHealth"]["State"] for row in response["TargetHealthDescriptions"])
+    return any(state != "draining" for state in states)
+
+
 def await_healthy_target(account: Account, target_group: str, wait_s: float) -> None:
     """Raise UnavailableError unless the load balancer has a target to which it sends requests."""
     rows = []

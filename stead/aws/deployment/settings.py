@@ -129,6 +129,7 @@ def keep_until_applied(
     target, next_target = keep_target(old, new.target)
     public = new if new.domains else old
     gains_https = new.has_certificate and not old.has_certificate
+    is_moving = bool(target and new.target and target.port != new.target.port)
     keeps_https_next = old.is_https_next and public.has_certificate
     return replace(
         new,
@@ -137,7 +138,7 @@ def keep_until_applied(
         links=tuple(sorted({*old.links, *new.links, *moving_links})),
         target=target,
         next_target=next_target,
-        is_https_next=next_target is not None and (gains_https or keeps_https_next),
+        is_https_next=(is_moving and gains_https) or keeps_https_next,
         domains=keep_domains(old.domains, new.domains),
         has_certificate=public.has_certificate,
     )
@@ -154,10 +155,13 @@ def keep_target(old: StackSettings, new: Target | None) -> tuple[Target | None, 
 
 
 def keep_domains(old: Sequence[Domain], new: Sequence[Domain]) -> tuple[Domain, ...]:
-    """Return the old and the new domains, unless one certificate cannot cover them all."""
+    """Return the new domains, and the old ones that their certificate can cover too."""
+    if set(new).issubset(old):
+        return tuple(old)  # The certificate stays.
     names = {domain.name for domain in new}
-    domains = (*new, *(domain for domain in old if domain.name not in names))
-    return tuple(new) if new and len(domains) > CERTIFICATE_NAMES_MAX else domains
+    # Without a zone, a name may no longer have the record that validates it.
+    domains = (*new, *(item for item in old if item.name not in names and item.zone_id))
+    return tuple(new) if len(domains) > CERTIFICATE_NAMES_MAX else domains
 
 
 def keep_hosts(old: AwsRole, new: AwsRole) -> AwsRole:

@@ -66,6 +66,9 @@ def build_hosts_template(record: StackRecord, bucket: str, permissions: Permissi
     if (target := record.settings.target) is not None:
         output: Output = {"Description": "ARN of the target group", "Value": ref(target.logical_id)}
         template["Outputs"]["TargetArn"] = output
+    if (target := record.settings.next_target) is not None:
+        output = {"Description": "ARN of the next target group", "Value": ref(target.logical_id)}
+        template["Outputs"]["NextTargetArn"] = output
     return template
 
 

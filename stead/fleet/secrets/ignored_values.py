@@ -18,7 +18,7 @@ from steadlib.errors import SteadError
 from supervisor.features.fleet.secrets.messages import CompareFleetSecret, hash_value
 
 
-def warn_about_ignored_values(ring: Ring, plan: SecretPlan) -> Iterator[str]:
+def describe_ignored_values(ring: Ring, plan: SecretPlan) -> Iterator[str]:
     used = {value.name for value in plan.list_new_values()}
     for name in sorted(plan.inputs.supplied_secrets - used):
         is_equal = _compare(ring, plan.inputs, name)

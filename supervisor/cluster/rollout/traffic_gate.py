@@ -88,7 +88,9 @@ class TrafficGate:
         self._working_pages: list[str] = []
         self._counter_before: Increase | None = None
         self._dependencies = Dependencies()
-        self._recovery_deadline: float | None = None  # This is None until there is an outage.
+        # The time until which the gate waits for another problem to end. It is None until there is
+        # one, and already over for a problem from before the update.
+        self._recovery_deadline: float | None = None
         self.has_baseline = self.is_checking = False
         self.wait_reason = "measuring the responses before the update"
         self.failure = ""
@@ -132,18 +134,19 @@ class TrafficGate:
     def _has_other_problem(self) -> bool:
         return self._is_dependency_down() or (self._watch is not None and self._watch.is_excusing)
 
-    async def _await_recovery(self) -> bool:
-        """Wait for the end of a problem that hides the update's errors. Return whether it did."""
+    def _must_await_recovery(self) -> bool:
+        """Return whether another problem hides the update's errors, and may yet end in time."""
         if not (self._has_traffic and self._has_other_problem()):
             return False
-        deadline = self._recovery_deadline or clock.now() + RECOVERY_MAX_S
-        self._recovery_deadline = deadline
-        if clock.now() >= deadline:
-            return False
-        self._service.published.set_split(None)
-        self._set_wait_reason("waiting for a dependency to recover before checking the responses")
-        await self._wait_until(lambda: clock.now() >= deadline or not self._has_other_problem())
-        return True
+        self._recovery_deadline = self._recovery_deadline or clock.now() + RECOVERY_MAX_S
+        return clock.now() < self._recovery_deadline
+
+    async def _await_recovery(self) -> None:
+        if self._must_await_recovery():
+            self._set_wait_reason(
+                "waiting for a dependency to recover before checking the responses"
+            )
+            await self._wait_until(lambda: not self._must_await_recovery())
 
     def _finish(self) -> None:
         self.has_baseline, self.is_checking = True, False
@@ -168,6 +171,7 @@ class TrafficGate:
                 if self._is_update_running() and self._service.run.process.start_id == start_id:
                     return failure
             self._service.published.set_split(None)
+            await self._await_recovery()
 
     async def _wait_until(self, condition: Callable[[], bool]) -> None:
         while not condition():
@@ -263,7 +267,7 @@ class TrafficGate:
         host = self._host
         nonce = f"{host.random_source.getrandbits(32):08x}"
         counted: dict[str, SplitResponses] = {}  # What the watch has received, by split ID.
-        while self._is_update_running() and not await self._await_recovery():
+        while self._is_update_running() and not self._must_await_recovery():
             control = self._list_control() if comparison.share < 1 else ()
             if isinstance(comparison, SplitComparison):
                 if not control:

@@ -8,7 +8,7 @@ group. Each host publishes the state of its own hooks in the replicated record (
   order of their IDs.
 - A member first announces that it is waiting, and checks the other members only after they have
   received the announcement. Two members that start together therefore see each other.
-- Once a member has run the hook for a release, the others skip it.
+- Once a member has run the hook for a release, the others skip it if their strategy is rolling.
 - Members that cannot reach each other both run the hook. No quorum is required, because a single
   host must be able to start.
 """

@@ -19,7 +19,7 @@ class Dependencies:
     def __init__(self) -> None:
         self._served_at: dict[str, float] = {}  # By group.
         self._unused: set[str] = set()
-        self._leases: dict[str, object] = {}  # By group.
+        self._leases: dict[str, object] = {}  # The last one of each group.
         self.serving: list[GroupMember] = []  # One member of each group that has any.
         self.is_down = False
 
@@ -37,7 +37,8 @@ class Dependencies:
                 # Writes fail during a change of the leader, although the members keep serving.
                 lease = census.leaders.get(group)
                 self.is_down |= self._leases.get(group, lease) != lease
-                self._leases[group] = lease
+                if lease is not None:
+                    self._leases[group] = lease
                 continue
             exists = any(not member.is_removed for member in census.members(group))
             if group in self._served_at or (exists and group in databases):

@@ -185,7 +185,12 @@ class Registration(ServicePart):
         turn that is in progress has no deadline. Hooks are excluded, because the current release
         may have broken them and the next one may fix them.
         """
-        results = (self._results.get(str(balancer)) for balancer in spec.load_balancers)
+        kept = {balancer.without_service_options for balancer in spec.load_balancers}
+        results = (
+            self._results.get(str(balancer))
+            for balancer in self._service.spec.load_balancers
+            if balancer.without_service_options in kept
+        )
         return "; ".join(result.reason for result in results if result and not result.responded)
 
     @property

@@ -47,16 +47,16 @@ def is_done(
     done_releases: Iterable[str],
     serving_peers: Iterable[GroupMember],
     *,
-    uses_rollouts: bool,
+    is_rolling: bool,
 ) -> bool:
     """Return whether the hook of a release no longer needs to run.
 
-    `done_releases` lists the releases whose hook this host knows to be done. If the group uses
-    rollouts, the hook also counts as done when one of `serving_peers`, the members on other hosts,
+    `done_releases` lists the releases whose hook this host knows to be done. With the rolling
+    strategy, the hook also counts as done when one of `serving_peers`, the members on other hosts,
     already serves with this release.
     """
     return str(release) in done_releases or (
-        uses_rollouts and any(member.pkg == release for member in serving_peers)
+        is_rolling and any(member.pkg == release for member in serving_peers)
     )
 
 
@@ -151,11 +151,11 @@ class ReleaseHook(InitHook):
             for member in host.census.serving_members(service.spec.service_group)
             if member.sys.member_id != host.sys.member_id
         ]
-        uses_rollouts = service.spec.strategy is Strategy.ROLLING
+        is_rolling = service.spec.strategy is Strategy.ROLLING
         done = is_done(
-            release, service.records.current.released, serving_peers, uses_rollouts=uses_rollouts
+            release, service.records.current.released, serving_peers, is_rolling=is_rolling
         )
-        return done or (uses_rollouts and release_hooks.is_done(release, self._read_peer_reports()))
+        return done or (is_rolling and release_hooks.is_done(release, self._read_peer_reports()))
 
     async def _run_in_turn(self, release: Ident) -> HookOutcome | None:
         """Run the hook once no other member is running it.

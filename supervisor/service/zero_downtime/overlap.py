@@ -89,7 +89,7 @@ class Overlap(ServicePart):
         self._restart_awaiting_memory: ServiceEvent | None = None
         # False once a new instance has failed because the old one occupied its port.
         self._is_port_shareable = True
-        # The last release that has not opened its port. That may be the reason, or it is broken.
+        # A release that has failed without opening its port. It may be broken, or unable to share.
         self._silent_release: Ident | None = None
         self._new_is_listening = True  # Whether the new instance has opened its port.
         # Whether the new instance was serving, and was then found to have opened its port.
@@ -211,11 +211,11 @@ class Overlap(ServicePart):
         """
         prepared, holder = self._service.run.prepared, self._service.host.holder
         choice = self._service.records.current.choice
-        has_failed = choice is not None and choice.release == self._silent_release
+        is_retry = choice is not None and choice.release == self._silent_release
         return (
             prepared is None
             or not prepared.opens_own_ports
-            or (holder.supports_shared_ports and self._is_port_shareable and not has_failed)
+            or (holder.supports_shared_ports and self._is_port_shareable and not is_retry)
         )
 
     async def can_update_without_downtime(self) -> bool:
@@ -227,7 +227,8 @@ class Overlap(ServicePart):
         is_supported = (
             self._may_overlap and service.host.holder.supports_promotion and self._can_share_port
         )
-        if not is_supported or await self.describe_memory_shortage():
+        # The update may be a retry of the silent release.
+        if not is_supported or self._silent_release or await self.describe_memory_shortage():
             return False
         return await asyncio.to_thread(
             sockets.can_share, self._holder_socket, service.run.process.holder_name
@@ -560,9 +561,12 @@ class Overlap(ServicePart):
             await host.changed.wait_for_change_since(host.changed.count, POLL_S)
 
     async def stop_old_if_address_has_changed(self) -> None:
-        """Stop an old instance that gets the new one's probes, since no filter can route them."""
+        """Stop an old instance that gets the new one's probes, since no filter can route them.
+
+        The new instance already listens, so the host stays in its load balancers.
+        """
         service, old_run, has_changed = self._service, self.serving_old_run, False
-        if old_run is None or service.run.process.pid is None:
+        if old_run is None or service.run.process.pid is None or self._must_stop_first:
             return
         with suppress(SteadError, OSError):
             names = (service.run.process.holder_name, old_run.process.holder_name)
@@ -572,7 +576,8 @@ class Overlap(ServicePart):
         if has_changed:
             message = "stopping the old instance first: the listening address has changed"
             service.host.journal.write("service", service.name, message)
-            await self.stop_old_instance()
+            self._must_stop_first = True
+            service.host.changed.notify_all()
 
     async def try_resume_old(self, prepared: PreparedRelease, rendering: Rendering) -> bool:
         """Reinstate the old instance if it matches the prepared release and files.
@@ -612,6 +617,8 @@ class Overlap(ServicePart):
             return
         if never_listened:
             self._silent_release = prepared.package.ident
+            message = "the port was not opened; for this release, the old instance now stops first"
+            self._service.host.journal.write("service", self._service.name, message)
         if PORT_IN_USE.search(output):
             self._is_port_shareable = False
             self._service.host.journal.write(
@@ -755,7 +762,7 @@ class Overlap(ServicePart):
             case HandoverStep.WAIT:
                 return
             case HandoverStep.SWITCH_TO_NEW:
-                self._failure_reason = ""
+                self._failure_reason, self._silent_release = "", None
                 self._new_has_traffic = True
                 await self._route_connections(NEW_INSTANCE)
                 await self._give_name_to_new(FORMER_SUFFIX)

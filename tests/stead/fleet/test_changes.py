@@ -224,6 +224,11 @@ def test_a_rollout_does_not_wait_for_a_load_balancer_that_it_removes(fleet):
     apply(fleet, build_file(declare("web", settings=f'load_balancers = ["{BALANCER}"]')))
     fleet.aws.outages.add("elbv2")
     fleet.wait(BALANCER_POLL_S + 60)
+    other_option = f'load_balancers = ["{BALANCER},drain=5"]'
+    apply(fleet, build_file(declare("web", settings=other_option)), code=7)
+    assert [str(item) for item in fleet.hosts[0].internals.specs.require("web").load_balancers] == [
+        BALANCER
+    ]
 
     apply(fleet, build_file(declare("web")))
 

@@ -196,6 +196,24 @@ def test_the_old_address_works_until_the_services_have_changed(
     assert len(account.cloud.list_resources("ElasticLoadBalancingV2::TargetGroup")) == 1
 
 
+def test_the_balancer_follows_a_service_that_has_moved_although_the_apply_fails(
+    account, ring_step, monkeypatch
+):
+    def has_targets(_, arn):
+        return "shop-9000" in arn
+
+    apply()
+    monkeypatch.setattr(hosts, "has_targets", has_targets)
+    ring_step.side_effect = ServiceError("worker", "is not serving")
+    with pytest.raises(ServiceError):
+        apply(*ON_9000)
+    assert read_forwarded_ports(account) == {80: 9000}
+
+    ring_step.side_effect = None
+    apply()
+    assert read_forwarded_ports(account) == {80: 8080}
+
+
 def test_another_type_replaces_only_the_instances_of_its_role(account):
     apply()
     before = set(account.list_instances())

@@ -51,7 +51,7 @@ def render_package(fake: FakeHost, values: str, **files: str) -> None:
     )
 
 
-def test_an_account_with_the_name_of_its_package_is_not_hidden() -> None:
+async def test_an_account_with_the_name_of_its_package_is_not_hidden() -> None:
     prepared = MagicMock(schema=None)
     prepared.package.ident.name, prepared.package.metadata.exports = "ledger", {}
     service = CandidateConfiguration(prepared, {"account": "ledger", "owner": "annette"}, ())

@@ -108,12 +108,10 @@ def test_hook_runs_only_on_first_host_of_rollout() -> None:
         GroupMember(group=ServiceGroup("web", "default"), pkg=release, sys=sys, serving=True)
     ]
     # A peer that already serves the release counts only if the group uses rollouts.
-    assert is_done(release, done_releases=[], serving_peers=updated_members, uses_rollouts=True)
-    assert not is_done(
-        release, done_releases=[], serving_peers=updated_members, uses_rollouts=False
-    )
-    assert not is_done(release, done_releases=[V1], serving_peers=[], uses_rollouts=True)
-    assert is_done(release, done_releases=[V2], serving_peers=[], uses_rollouts=False)
+    assert is_done(release, done_releases=[], serving_peers=updated_members, is_rolling=True)
+    assert not is_done(release, done_releases=[], serving_peers=updated_members, is_rolling=False)
+    assert not is_done(release, done_releases=[V1], serving_peers=[], is_rolling=True)
+    assert is_done(release, done_releases=[V2], serving_peers=[], is_rolling=False)
 
 
 @pytest.mark.slow
