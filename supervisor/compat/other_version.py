@@ -12,7 +12,7 @@ files as the earlier version rendered them.
 from __future__ import annotations
 
 import json
-from collections.abc import Mapping
+from collections.abc import Collection, Mapping
 from hashlib import blake2b
 from typing import Any, Final, Protocol
 
@@ -37,6 +37,11 @@ LEADER: Final = "leader"
 FIRST_VERSION: Final = "0.1.0"
 # The recorded versions whose files list only the members that serve.
 VERSIONS_WITHOUT_MEMBERSHIP: Final = ("", FIRST_STEAD_RELEASE, FIRST_VERSION, "0.2.0")
+# The fields that members have gained in template data, with the versions that lack them.
+LACKING_VERSIONS: Final = {
+    "removed": VERSIONS_WITHOUT_MEMBERSHIP,
+    "lacks_data": (*VERSIONS_WITHOUT_MEMBERSHIP, "0.4.0"),
+}
 
 
 class RenderedFiles(Protocol):
@@ -169,21 +174,21 @@ def depends_on_members(prepared: PreparedRelease, rendering: Rendering) -> bool:
 
 def replace_version(context: TemplateData, version: str) -> TemplateData:
     """Return the context as another version of Stead provides it."""
-    if version in VERSIONS_WITHOUT_MEMBERSHIP:
-        svc, bind = omit_removed_flags(context["svc"]), omit_removed_flags(context["bind"])
+    if fields := {name for name, versions in LACKING_VERSIONS.items() if version in versions}:
+        svc, bind = (omit_member_fields(context[key], fields) for key in ("svc", "bind"))
         context = {**context, "svc": svc, "bind": bind}
     return {**context, "sys": {**context["sys"], "version": version}}
 
 
-def omit_removed_flags(value: Any) -> Any:
-    """Return template data without the members' field `removed`, which earlier versions lack."""
+def omit_member_fields(value: Any, fields: Collection[str]) -> Any:
+    """Return template data without some fields of its members."""
     if isinstance(value, list | tuple):
-        return [omit_removed_flags(item) for item in value]
+        return [omit_member_fields(item, fields) for item in value]
     if not value or not isinstance(value, Mapping):
         return value
     if isinstance(value.get("member_id"), str):
-        return {key: item for key, item in value.items() if key != "removed"}
-    return {key: omit_removed_flags(item) for key, item in value.items()}
+        return {key: item for key, item in value.items() if key not in fields}
+    return {key: omit_member_fields(item, fields) for key, item in value.items()}
 
 
 def compute_version_digests(
