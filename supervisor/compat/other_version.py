@@ -40,7 +40,7 @@ VERSIONS_WITHOUT_MEMBERSHIP: Final = ("", FIRST_STEAD_RELEASE, FIRST_VERSION, "0
 # The fields that members have gained in template data, with the versions that lack them.
 LACKING_VERSIONS: Final = {
     "removed": VERSIONS_WITHOUT_MEMBERSHIP,
-    "lacks_data": (*VERSIONS_WITHOUT_MEMBERSHIP, "0.4.0"),
+    "lacks_data": (*VERSIONS_WITHOUT_MEMBERSHIP, "0.3.0", "0.4.0"),
 }
 
 
