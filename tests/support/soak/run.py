@@ -59,10 +59,12 @@ def start_system(fault=None):
 def run_step(system, step, random):
     began_at = clock.wall()
     print(f"--- {step.__name__} at {clock.format_timestamp(began_at)}", flush=True)
-    step(system, random)
-    system.check_leaders()
-    system.settle()
-    system.check_leaders()
+    try:
+        step(system, random)
+        system.check_leaders()
+        system.settle()
+    finally:
+        system.check_leaders()  # Two leaders would be the cause of any other violation.
     system.check_writes()
     writes = sorted(system.observers.writes, key=lambda write: write.ended_at)
     outcome = summarize(writes, began_at, stored=())
