@@ -37,10 +37,10 @@ FAULTS = {
         commit_unready_api,
         Rule.NO_FALSE_SUCCESS,
     ),
-    "lease-never-expires": PlantedFault(
+    "failed-renewal-counts": PlantedFault(
         "supervisor/cluster/lease/core/lease.py",
-        "self.held_until = expires_at",
-        "self.held_until = expires_at + 3600",
+        "is_held = self.held_until > now",
+        "is_held = self.held_until > now; self.held_until += 5 * is_held",
         partition_leader,
         Rule.ONE_LEADER,
     ),
