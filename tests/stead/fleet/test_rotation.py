@@ -186,7 +186,7 @@ def test_a_shared_secret_needs_no_turn_where_that_stops_nothing(fleet, keys, ove
     apply(fleet, text, "--rotate=shared", "--yes")
 
     first, second = (item.started_at for item in fleet.processes[earlier:] if item.service != "db")
-    assert (second - first > 5) == takes_turns
+    assert (second - first > 1) == takes_turns  # A start takes one second.
 
 
 def test_an_expulsion_advises_rotating_a_declared_secret_as_a_whole(fleet):

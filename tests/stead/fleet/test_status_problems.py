@@ -64,7 +64,9 @@ def fleet(tmp_path, environ):
 
 
 @pytest.mark.parametrize("fail", FAILURES, ids=lambda fail: fail.__name__)
-def test_the_first_screen_has_the_cause_and_the_next_command(fleet, environ, fail):
+def test_the_first_screen_has_the_cause_and_the_next_command(fleet, environ, fail, monkeypatch):
+    # Workers inherit this variable from readline in pytest's controller, and it disables COLUMNS.
+    monkeypatch.delenv("LINES", raising=False)
     fail(fleet)
     fleet.wait(60)
     host, expected = fleet.hosts[0], FAILURES[fail]
