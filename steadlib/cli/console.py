@@ -12,6 +12,7 @@ from __future__ import annotations
 
 import json
 import os
+import re
 import sys
 import threading
 import time
@@ -47,6 +48,9 @@ YELLOW = "33"
 BOLD = "1"
 DIM = "2"
 DEFAULT_WIDTH: Final = 80
+COMMAND_PATTERN: Final = re.compile(r"\bstead [^;,]+")
+NO_BREAK_SPACE: Final = "\u00a0"
+HANGING_INDENT: Final = " " * 4
 # The escape sequence that erases the status line of live_line.py, while one is shown.
 erase_sequence = ""
 ERASE_LINE: Final = "\r\x1b[K"
@@ -182,10 +186,21 @@ def say(text: str) -> None:
     write_stderr_line(escape_controls(text))
 
 
-def say_wrapped(text: str) -> None:
-    """Print a message that may be long. A terminal gets it wrapped between words."""
-    for line in wrap_message(text):
-        say(line)
+def say_wrapped(text: str, *, indent: str = "") -> None:
+    """Print a message to standard error, wrapped if a person reads it.
+
+    A suggested command stays on one line, because users copy it.
+    """
+    width = get_columns_override()
+    if width is None and sys.stderr is not None and sys.stderr.isatty():
+        width = get_terminal_width(sys.stderr)
+    if width is None:
+        say(indent + text)
+        return
+    text = hint_rewriters.messages(escape_controls(text))  # This can lengthen a command.
+    text = COMMAND_PATTERN.sub(lambda command: command[0].replace(" ", NO_BREAK_SPACE), text)
+    for line in wrap(text, width, indent=indent, hang=HANGING_INDENT):
+        say(line.replace(NO_BREAK_SPACE, " "))
 
 
 @contextmanager

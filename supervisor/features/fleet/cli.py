@@ -7,9 +7,16 @@ from collections.abc import Sequence
 import click
 
 from steadlib.cli import declare
-from steadlib.cli.console import get_output_width, say, show_json, show_outcome, show_rows
+from steadlib.cli.console import (
+    get_output_width,
+    say,
+    say_wrapped,
+    show_json,
+    show_outcome,
+    show_rows,
+)
 from steadlib.cli.options import json_option, root_option
-from steadlib.cli.problems import say_wrapped, show_problem
+from steadlib.cli.problems import show_problem
 from steadlib.errors import EXIT_DIFFERS, ErrorCode, NotFoundError, SteadError
 from steadlib.listing import summarize_names
 from steadlib.messages import to_plain
