@@ -38,10 +38,6 @@ def poll(limit_s: float) -> Iterator[None]:
         yield
 
 
-def is_from_aws(error: SteadError) -> bool:
-    return error.thing.startswith("AWS ")
-
-
 @contextmanager
 def advise_caller() -> Iterator[None]:
     """Rewrite the advice of the client's errors, which is meant for a host and its IAM role."""

@@ -15,7 +15,7 @@ from collections.abc import Sequence
 from contextlib import ExitStack, closing
 
 from stead.aws.deployment import hosts, steps
-from stead.aws.deployment.account import Account, is_from_aws
+from stead.aws.deployment.account import Account
 from stead.aws.deployment.backup_key import provide_backup_key
 from stead.aws.deployment.fleet_stacks import FleetStacks, StackChange
 from stead.aws.deployment.instances import list_instances, require_programs
@@ -50,7 +50,8 @@ from stead.fleet.ssh.packages import SshDepot, SshHosts
 from stead.fleet.steps import Step, confirm
 from steadlib.cli.console import say, show_outcome, warn
 from steadlib.cli.invocation import use_relay
-from steadlib.errors import ConflictError, DeniedError, SteadError, UsageError
+from steadlib.clouds.aws.errors import is_denied_by_aws
+from steadlib.errors import ConflictError, SteadError, UsageError
 from steadlib.listing import summarize_names
 from supervisor.features.fleet.core.validation import validate
 
@@ -148,7 +149,7 @@ class StackApply:
             connections = self._logins.enter_context(login)
             state = connections.read_state(connections.contact)
         except SteadError as error:
-            if isinstance(error, DeniedError) and is_from_aws(error):
+            if is_denied_by_aws(error):
                 raise
             self._login_error = error
             return None

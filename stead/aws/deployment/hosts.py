@@ -6,7 +6,7 @@ from collections.abc import Iterator, Sequence
 from contextlib import ExitStack, contextmanager
 from typing import Final
 
-from stead.aws.deployment.account import Account, is_from_aws, poll
+from stead.aws.deployment.account import Account, poll
 from stead.aws.deployment.instances import Instances
 from stead.aws.deployment.stacks import read_launch_failure
 from stead.fleet.fleet_file import FleetFile
@@ -15,7 +15,8 @@ from stead.fleet.ssh.connections import Connections
 from stead.fleet.ssh.rules import PROBED_RELEASE
 from steadlib.cli.console import say
 from steadlib.cli.live_line import show_still_running
-from steadlib.errors import DeniedError, InputError, ServiceError, SteadError, UnavailableError
+from steadlib.clouds.aws.errors import is_denied_by_aws
+from steadlib.errors import InputError, ServiceError, SteadError, UnavailableError
 from steadlib.listing import summarize_names
 from supervisor.base import clock
 from supervisor.features.fleet.planning_messages import CheckDepot
@@ -63,7 +64,7 @@ def connect_when_ready(account: Account, fleet: FleetFile, depot_url: str) -> It
                     if not (reason := find_delay(connections, depot_url)):
                         break
                 except SteadError as error:
-                    if isinstance(error, DeniedError) and is_from_aws(error):
+                    if is_denied_by_aws(error):
                         raise
                     reason, connections = str(error), None
                     cleanup.close()

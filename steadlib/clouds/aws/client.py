@@ -27,9 +27,14 @@ from msgspec import Struct
 from steadlib.about import advise_extra
 from steadlib.background import import_in_thread, run_in_thread
 from steadlib.clouds.aws.describe_instances import PAGE_SIZE, describe_instances
-from steadlib.clouds.aws.errors import classify_call_error, get_iam_action, translate_error
+from steadlib.clouds.aws.errors import (
+    build_denial,
+    classify_call_error,
+    get_iam_action,
+    translate_error,
+)
 from steadlib.clouds.aws.metadata import Metadata
-from steadlib.errors import DeniedError, SteadError, UnavailableError, UsageError
+from steadlib.errors import SteadError, UnavailableError, UsageError
 from steadlib.limits import AWS_READ_TIMEOUT_S
 
 AWS_CONNECT_S: Final = 5.0
@@ -174,9 +179,9 @@ class Aws:
             resolved = await session.get_credentials()
             frozen = await resolved.get_frozen_credentials() if resolved is not None else None
         except (exceptions.BotoCoreError, OSError, TimeoutError) as error:
-            raise DeniedError("AWS credentials", str(error), next=CREDENTIALS_HINT) from None
+            raise build_denial("AWS credentials", str(error), CREDENTIALS_HINT) from None
         if frozen is None:
-            raise DeniedError("AWS credentials", "not found on this host", next=CREDENTIALS_HINT)
+            raise build_denial("AWS credentials", "not found on this host", CREDENTIALS_HINT)
         return frozen
 
     async def knows_region(self, region: str) -> bool:
@@ -243,8 +248,8 @@ class Aws:
             exceptions.PartialCredentialsError,
             exceptions.CredentialRetrievalError,
         ) as error:
-            raise DeniedError(
-                f"AWS {permission}", f"this host has no credentials: {error}", next=CREDENTIALS_HINT
+            raise build_denial(
+                f"AWS {permission}", f"this host has no credentials: {error}", CREDENTIALS_HINT
             ) from None
         except parsers.ResponseParserError:
             cause = "the response is not a valid AWS response and may have come from a proxy"
@@ -387,7 +392,7 @@ def translate_settings_errors(exceptions: Any) -> Iterator[None]:
     try:
         yield
     except (exceptions.PartialCredentialsError, exceptions.CredentialRetrievalError) as error:
-        raise DeniedError("AWS credentials", str(error), next=CREDENTIALS_HINT) from None
+        raise build_denial("AWS credentials", str(error), CREDENTIALS_HINT) from None
     except (exceptions.BotoCoreError, ValueError) as error:
         raise UsageError(
             "AWS settings", str(error), next="check the AWS_* variables and ~/.aws/config"

@@ -57,6 +57,16 @@ def get_iam_action(signing_name: str, operation: str) -> str:
     return ACTION_OVERRIDES.get(action, action)
 
 
+def build_denial(subject: str, cause: str, advice: str, **data: object) -> DeniedError:
+    """Return the error for credentials that are missing, or that AWS does not accept."""
+    return DeniedError(subject, cause, next=advice, error_code="", cloud="aws", **data)
+
+
+def is_denied_by_aws(error: SteadError) -> bool:
+    """Return whether AWS denied a call, rather than a host that denied a login or a command."""
+    return isinstance(error, DeniedError) and error.data.get("cloud") == "aws"
+
+
 def translate_error(permission: str, code: str, message: str, *, status: int) -> SteadError:
     """Return the Stead error for an AWS error response.
 
@@ -65,25 +75,25 @@ def translate_error(permission: str, code: str, message: str, *, status: int) ->
     """
     subject = f"AWS {permission}"
     if code in ACCESS_DENIED_CODES:
-        return DeniedError(
+        return build_denial(
             subject,
             "this host's IAM role is not allowed to perform this action",
-            next=f"allow {permission} in the role's policy",
+            f"allow {permission} in the role's policy",
             code=code,
             why=message,
         )
     if code in INVALID_CREDENTIALS_CODES:
-        return DeniedError(
+        return build_denial(
             subject,
             f"the credentials are not valid ({code})",
-            next="check the instance's IAM role and the AWS_* variables",
+            "check the instance's IAM role and the AWS_* variables",
             code=code,
         )
     if code in EXPIRED_CODES:
-        return DeniedError(
+        return build_denial(
             subject,
             f"the credentials or the signature have expired ({code})",
-            next="check this host's clock: timedatectl",
+            "check this host's clock: timedatectl",
             code=code,
         )
     if code in THROTTLING_CODES:
