@@ -17,11 +17,11 @@ PROXIES_BY_NAMESPACE = pytest.StashKey[dict[int, AwsProxy]]()
 _service_models: dict[str, Any] = {}
 
 
-@pytest.fixture(scope="session")
+@pytest.fixture
 def aws_proxy(pytestconfig: pytest.Config) -> AwsProxy:
     """Start one moto for each worker and network namespace. Mark tests that use it as `slow`.
 
-    The session scope is not enough, because pytest treats each import of a fixture as a new one.
+    The session scope would hand the server of a `network` test to the isolated tests after it.
     """
     proxies = pytestconfig.stash.setdefault(PROXIES_BY_NAMESPACE, {})
     namespace = Path("/proc/thread-self/ns/net").stat().st_ino
