@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import json
+from datetime import UTC, datetime
 from pathlib import Path
 from typing import Any
 
@@ -57,7 +58,8 @@ def test_logs_decisions_metrics_and_events_arrive(tmp_path: Path, aws: AwsProxy)
         )
         call_logs_api("CreateLogGroup")
         with (root.service("web") / "logs" / "run.log").open("a") as log:
-            log.write("2026-12-20T12:00:00.001Z hello\n")
+            # CloudWatch rejects a line that is older than 14 days.
+            log.write(f"{datetime.now(UTC):%Y-%m-%dT%H:%M:%S}.001Z hello\n")
 
         def read_streams() -> dict[str, list[str]]:
             messages = {}
