@@ -17,7 +17,11 @@ from stead.aws.template.stack import build_fleet_template
 from stead.aws.template.yaml_text import render_yaml
 from steadlib.clouds.aws.client import Aws
 from supervisor.base.finding import FindingLevel
-from supervisor.features.clouds.aws.permissions import OPTIONAL_FEATURES, load_permissions
+from supervisor.features.clouds.aws.permissions import (
+    OPTIONAL_FEATURES,
+    STACK_FEATURES,
+    load_permissions,
+)
 from tests.support import forked
 from tests.support.aws.fake_aws import json_error, query_error
 from tests.support.aws.fleets import FLEETS
@@ -152,11 +156,8 @@ def test_missing_optional_permission_fails_only_if_its_feature_is_requested(
 
 def test_each_missing_permission_is_reported(aws, fleet, require_imdsv2):
     """A missing permission must not affect any other check."""
-    checked = (
-        actions
-        for feature, actions in load_permissions().items()
-        if feature not in ("dns", "dns-namespace", "ring-snapshot", *OPTIONAL_FEATURES)
-    )
+    unchecked = {"dns", "dns-namespace", "ring-snapshot", *OPTIONAL_FEATURES, *STACK_FEATURES}
+    checked = (actions for name, actions in load_permissions().items() if name not in unchecked)
     permissions = sorted({action for actions in checked for action in actions} - WITHOUT_PROBE)
     # Reserve the first rule, which `refuse` replaces for each permission in turn.
     aws.rules.insert(0, lambda _: None)

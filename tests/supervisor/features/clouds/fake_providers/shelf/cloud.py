@@ -106,7 +106,7 @@ class Shelf:
 
     # --- instance lifecycle, logs, events and checks
 
-    def lifecycle(self, host, sync, rollouts, stop):
+    def lifecycle(self, host, sync, stop):
         return Lifecycle(self.path / "ends" / self.id, stop)
 
     def log_sink(self, where):
