@@ -359,9 +359,7 @@ def make_host(resources: HostResources) -> Host:
         rollouts=rollouts,
         proposer=proposer,
         lifecycle=lifecycle,
-        rollout_driver=RolloutDriver(
-            resources, sync, rollouts, proposer, lifecycle.get_rollout_wait_reason
-        ),
+        rollout_driver=RolloutDriver(resources, sync, rollouts, proposer, lifecycle),
         # Remote calls form a cycle: they arrive through the ring and run commands on the whole
         # host, and commands send remote calls. No call arrives before the host has started.
         remote=RemoteControl(

@@ -261,6 +261,11 @@ class InstanceLifecycle(HostPart):
         """What this host has given up in order to leave in time."""
         return ""
 
+    @property
+    def rollout_hold_reason(self) -> str:
+        """Why this host begins no turn in a rollout for the time being, as under a freeze."""
+        return ""
+
     def get_rollout_wait_reason(self, _: ServiceGroup) -> str:
         """Return why this host's turn in a rollout must wait, or "" if it can begin."""
         return ""

@@ -10,12 +10,13 @@ from steadlib.errors import ConflictError
 from supervisor.base import clock
 from supervisor.cluster.lease import candidates
 from supervisor.cluster.lease.enforcement import FAILED_DEMOTION_S
+from supervisor.cluster.rollout.core.group_actions import DEPARTED_LISTED_S
 from supervisor.model.spec.spec import ServiceGroup
 from tests.support.sim.fleet.fleet import simulated_fleet
 from tests.support.sim.fleet.leaders import ROLE, LeaderChecker
 from tests.support.sim.fleet.locked_ring import lock, people
 from tests.support.sim.fleet.operator import GROUP
-from tests.support.sim.fleet.patches import get_loop
+from tests.support.sim.fleet.patches import forget_stopped_hosts, get_loop
 from tests.support.sim.fleet.planned_work import find_leader, read_leader
 from tests.support.sim.fleet.service import PEERS, extend_config
 from tests.support.supervisor.real_supervisor import RECONFIGURE
@@ -458,3 +459,46 @@ def test_a_host_that_has_missed_the_replacement_of_its_fellow_electors_does_not_
     fleet.wait(300)
     assert not read_leader(outdated)
     assert checker.longest_gap_s <= HANDOVER_S
+
+
+def list_words(fleet):
+    return {host.process().config["word"] for host in fleet.hosts}
+
+
+@pytest.mark.parametrize("is_locked", [False, True])
+def test_a_rollout_that_waits_for_a_refresh_does_not_delay_a_departure(people, fleet, is_locked):
+    start(fleet, 4)
+    if is_locked:
+        lock(fleet.hosts[0], people)
+        fleet.wait(30)
+    fleet.aws.is_refreshing = True
+    fleet.hosts[0].stead("config", "apply", GROUP, "--wait=0", stdin='word = "second"')
+    fleet.wait(30)
+
+    began_at = fleet.now
+    fleet.remove_host(find_leader(fleet))
+
+    assert fleet.now - began_at < 300
+    assert list_words(fleet) == {"first"}
+    fleet.aws.is_refreshing = False
+    fleet.until_serving(word="second")
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("is_locked", [False, True])
+def test_a_waiting_rollout_continues_after_a_departed_host_is_forgotten(people, fleet, is_locked):
+    with forget_stopped_hosts(after_s=DEPARTED_LISTED_S + 120):
+        start(fleet, 4)
+    leader, (leaving, *_) = find_leader(fleet), list_followers(fleet)
+    if is_locked:
+        lock(leader, people)
+        fleet.wait(30)
+    assert leader.stead("rollout", "freeze", GROUP).returncode == 0
+    leader.stead("config", "apply", GROUP, "--wait=0", stdin='word = "second"')
+    fleet.wait(10)
+    fleet.remove_host(leaving)
+    fleet.until("it is forgotten", lambda: len(leader.internals.ring.members) == 3, within_s=900)
+
+    assert leader.stead("rollout", "unfreeze", GROUP).returncode == 0
+
+    fleet.until_serving(word="second")

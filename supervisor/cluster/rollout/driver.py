@@ -13,7 +13,6 @@ rollouts keep the older kind "change".
 
 from __future__ import annotations
 
-from collections.abc import Callable
 from contextlib import suppress
 from dataclasses import replace
 from typing import TYPE_CHECKING, Final
@@ -59,6 +58,7 @@ from supervisor.ring import permits
 from supervisor.service.error_isolation import LoopErrorBoundary
 
 if TYPE_CHECKING:
+    from supervisor.model.cloud import InstanceLifecycle
     from supervisor.service.host import HostResources
     from supervisor.service.host_interfaces import CensusSyncPort
     from supervisor.service.instance import Service
@@ -81,19 +81,14 @@ class RolloutDriver(HostPart):
         sync: CensusSyncPort,
         observed: ObservedRollouts,
         proposer: Proposer,
-        before_turn: Callable[[ServiceGroup], str],
+        lifecycle: InstanceLifecycle,
     ) -> None:
-        """Initialize the driver.
-
-        `before_turn` returns a reason to delay this host's update even though the rollout allows
-        it, or an empty string to proceed.
-        """
         self.host = host
         self.observed = observed
         self.proposer = proposer
         self.own_member_id = observed.own_member_id
         self._sync = sync
-        self._find_delay_reason = before_turn
+        self._lifecycle = lifecycle
         self.local_members: dict[ServiceGroup, LocalMember] = {}  # This host's state in each group.
         self.last_errors: dict[ServiceGroup, str] = {}  # The last error reported for each group.
         self._error_boundary = LoopErrorBoundary(host, "running the rollout")
@@ -372,6 +367,11 @@ class RolloutDriver(HostPart):
         self, member: LocalMember, rollout: Rollout | None, decision: RolloutDecision
     ) -> RolloutDecision:
         """Replace a decision to switch with WAIT if another restart or a handover comes first."""
+        is_urgent = rollout is not None and rollout.urgent
+        may_delay = decision.action is RolloutAction.BEGIN and not is_urgent
+        if may_delay and (hold_reason := self._lifecycle.rollout_hold_reason):
+            # A member that is due would block the turns of the hosts that it is waiting for.
+            return RolloutDecision(RolloutAction.WAIT, hold_reason)
         is_due = (
             decision.action in (RolloutAction.BEGIN, RolloutAction.REVERT)
             and member.local_state.report.step not in ACTIVE_STEPS
@@ -379,9 +379,7 @@ class RolloutDriver(HostPart):
         member.set_due(is_due)
         if is_due and member.service and (blocker := member.service.turn.find_rollout_blocker()):
             return RolloutDecision(RolloutAction.WAIT, blocker)
-        is_urgent = rollout is not None and rollout.urgent
-        may_delay = decision.action is RolloutAction.BEGIN and not is_urgent
-        if may_delay and (delay_reason := self._find_delay_reason(member.group)):
+        if may_delay and (delay_reason := self._lifecycle.get_rollout_wait_reason(member.group)):
             return RolloutDecision(RolloutAction.WAIT, delay_reason)
         if is_due and member.service:
             state = member.local_state
@@ -472,6 +470,7 @@ class RolloutDriver(HostPart):
                 | RolloutAction.ALARM
                 | RolloutAction.PAUSE
                 | RolloutAction.REORDER
+                | RolloutAction.REMOVE_DEPARTED
                 | RolloutAction.HAND_OVER
             ) if rollout is not None and member.claim_write(now):
                 await self._write_group_revision(member, rollout, decision, view)

@@ -366,6 +366,7 @@ class Host:
                 | RolloutAction.SKIP
                 | RolloutAction.ALARM
                 | RolloutAction.REORDER
+                | RolloutAction.REMOVE_DEPARTED
             ):
                 assert rollout is not None
                 self.write(

@@ -180,6 +180,10 @@ class AutoScaling(InstanceLifecycle):
                 delay_s = retry_delay_s
             await asyncio.sleep(delay_s)
 
+    @property
+    def rollout_hold_reason(self) -> str:
+        return self._refresh_freeze.hold_reason
+
     def get_rollout_wait_reason(self, group: ServiceGroup) -> str:
         """Return why this host's rollout step must wait, or an empty string if it can start."""
         return (

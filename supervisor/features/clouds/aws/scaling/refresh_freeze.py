@@ -2,7 +2,8 @@
 
 Before a host takes its turn to be updated, it asks AWS whether a refresh is in progress. If so, it
 freezes the rollout for all hosts. The freeze expires automatically, and the next host to be updated
-then checks again. A freeze set by an operator is never overwritten.
+then checks again. A freeze set by an operator is never overwritten. The hosts of a locked ring
+cannot set a freeze, so each one holds its own updates until the refresh has ended.
 
 If AWS does not respond, the update proceeds, because instance refreshes are rare. Rollbacks and
 rollouts started with --now are never delayed.
@@ -46,6 +47,7 @@ class RefreshFreeze:
     ) -> None:
         self._host = host
         self._describe_refresh = describe_refresh
+        self.hold_reason = ""  # Why this host holds its updates in a locked ring.
         self._allowed_until = float("-inf")
         self._waiting_groups: set[ServiceGroup] = set()
         self._check_requested = asyncio.Event()
@@ -67,13 +69,17 @@ class RefreshFreeze:
         allowed_s = SKIP_AFTER_FAILURE_S
         try:
             refresh = await self._describe_refresh()
+            while refresh and self._host.records.is_locked:
+                self.hold_reason = f"it is waiting for Auto Scaling ({refresh})"
+                self._host.rollout_wakeup.set()
+                await asyncio.sleep(LOCKED_RECHECK_S)
+                refresh = await self._describe_refresh()
             allowed_s = 0.0 if refresh else NO_REFRESH_CACHE_S
-            if refresh and self._host.records.is_locked:
-                await asyncio.sleep(LOCKED_RECHECK_S)  # Only this host waits.
-            elif refresh:
+            if refresh:
                 for group in groups:
                     await self._freeze(group, refresh)
         finally:
+            self.hold_reason = ""
             self._allowed_until = clock.now() + allowed_s
             self._host.rollout_wakeup.set()
 
