@@ -47,6 +47,9 @@ DOWNLOADS_WITHOUT_JITTER: Final = 4
 # The timeout for the configuration to arrive. It allows for several gossip push/pull exchanges and
 # a reboot of the host that has it.
 CONFIG_TIMEOUT_S: Final = 300.0
+# The timeout for the fleet file that approves a configuration's spec in a locked ring. The file is
+# published before the rollout, so only the order of gossip can delay it.
+SPEC_TIMEOUT_S: Final = 90.0
 # The initial and maximum retry delay. The backoff keeps a thousand hosts from contacting an
 # unavailable depot every second.
 RETRY_BACKOFF_S: Final = (1.0, 60.0)
@@ -111,17 +114,7 @@ class RolloutPreparation:
             except NotFoundError as error:
                 # Something is missing from the depot or has not reached this host yet.
                 self.waiting_for = str(error)
-                config = self.state.config
-                if (
-                    config
-                    and waited_s >= CONFIG_TIMEOUT_S
-                    and not self.host.group_configs.find(self._group, self.state.config_id)
-                ):
-                    self.permanent_error = (
-                        f"configuration {config} was not received within "
-                        f"{describe_duration(CONFIG_TIMEOUT_S)}; the host that stored it may be "
-                        "lost"
-                    )
+                self.permanent_error = self._describe_overdue_config(waited_s)
             except (SteadError, OSError) as error:
                 if classify_error(error) is Recovery.PERMANENT:
                     reason = describe_rejection(self.service.spec, error)
@@ -136,6 +129,24 @@ class RolloutPreparation:
                 )
                 await asyncio.sleep(pause_s)
                 waited_s += pause_s
+
+    def _describe_overdue_config(self, waited_s: float) -> str:
+        """Return which part of the target's configuration is overdue, or an empty string."""
+        config = self.state.config
+        if config and not self.host.group_configs.find(self._group, self.state.config_id):
+            if waited_s < CONFIG_TIMEOUT_S:
+                return ""
+            return (
+                f"configuration {config} was not received within "
+                f"{describe_duration(CONFIG_TIMEOUT_S)}; the host that stored it may be lost"
+            )
+        lacks_spec = self._declared.find_spec(self.service, self._group, self.state) is None
+        if lacks_spec and waited_s >= SPEC_TIMEOUT_S:
+            return (
+                f"the spec of configuration {config} is from no recent fleet file; a concurrent "
+                "apply may have displaced its file"
+            )
+        return ""
 
     async def _install_and_render(self) -> None:
         """Install the target and render its templates, without changing the running service."""

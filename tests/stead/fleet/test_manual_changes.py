@@ -6,6 +6,7 @@ from msgspec.structs import replace
 from stead.fleet.ring import Ring
 from supervisor.base.clock import format_timestamp
 from supervisor.cli.options import sign_locally
+from supervisor.cluster.rollout.core.document import Result
 from supervisor.model.groups.config import make_config_key
 from supervisor.model.spec.spec import ServiceGroup
 from tests.support.sim.fleet.commands import run
@@ -100,6 +101,14 @@ def test_a_locked_ring_takes_no_spec_from_a_configuration_alone(fleet, people, m
     fleet.wait(60)
     assert host.internals.rollouts.get_rollout(WEB).target.config == 2
     assert list(map(read_interval, fleet.hosts)) == [5, 5]
+
+    # The same state arises if a concurrent apply displaces the file of a rollout.
+    fleet.until("it ends", lambda: not host.internals.rollouts.get_rollout(WEB).open, within_s=140)
+    assert host.internals.rollouts.get_rollout(WEB).result is Result.ROLLED_BACK
+    assert list(map(read_interval, fleet.hosts)) == [5, 5]
+    monkeypatch.setattr(host.internals.ring, "put", put)
+    apply(fleet, build_web("new", 6), "--yes")
+    assert list(map(read_interval, fleet.hosts)) == [6, 6]
 
 
 def test_a_key_that_returns_after_a_rotation_gets_the_present_value(fleet):
