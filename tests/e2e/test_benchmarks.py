@@ -18,9 +18,11 @@ EXCLUDED_TARGETS = ("demo", *(f"test-{name}" for name in SUITES))  # The suites 
 # These download sources to build packages.
 FETCHING_COMMANDS = (
     "benchmarks/compose_plan.py",
+    "benchmarks/fleet_data.py",
     "benchmarks/isolation/cost.py",
     "benchmarks/isolation/image.py",
     "benchmarks/large/image_update.py",
+    "benchmarks/lease_under_load.py",
     "benchmarks/up.py",
 )
 # These commands only import their modules and parse their options.

@@ -59,7 +59,7 @@ def test_notifications_follow_the_url_as_it_is_set_changed_and_removed(
         store_secret(URL_SECRET_NAME, "https://a.example/T0K3N")
         host.wait(5)
         assert (
-            "this host cannot send notifications: secret ring:stead.notifications/signing_secret: "
+            "this host cannot send notifications: secret ring:stead.notifications/signing_secret "
             "is not set" in host.log()
         )
         store_secret(SIGNING_SECRET_NAME, "x")
