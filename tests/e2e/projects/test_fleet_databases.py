@@ -65,6 +65,7 @@ accounts.Shop-1.database = "Shop.db"
 accounts.blog.database = "blog"
 
 [config."mariadb.default"]
+listen = "*"
 accounts.shop.database = "store"
 
 [config."blog.default"]

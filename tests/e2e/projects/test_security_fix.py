@@ -88,6 +88,7 @@ def write_repository(laptop, hosts):
             f'[service.{name}]\nident = "acme/{name}"\nupdate_strategy = "rolling"',
             f"roles = {['proxy' if name == 'nginx' else 'web']}",
             f"binds = {[f'backend:{backend}.default'] if backend else []}",
+            *(['publish = ["8080=any"]'] if name == "nginx" else []),
         ]
     (laptop.folder / "fleet.toml").write_text("\n".join(lines))
 
