@@ -3,13 +3,13 @@
 from __future__ import annotations
 
 import json
-from datetime import UTC, datetime
 from pathlib import Path
 from typing import Any
 
 import pytest
 
 from hart.root import Root
+from supervisor.base import clock
 from tests.support.aws.fake_aws import AwsProxy, Call, forward
 from tests.support.supervisor.real_supervisor import install_package, run_supervisor
 
@@ -59,7 +59,7 @@ def test_logs_decisions_metrics_and_events_arrive(tmp_path: Path, aws: AwsProxy)
         call_logs_api("CreateLogGroup")
         with (root.service("web") / "logs" / "run.log").open("a") as log:
             # CloudWatch rejects a line that is older than 14 days.
-            log.write(f"{datetime.now(UTC):%Y-%m-%dT%H:%M:%S}.001Z hello\n")
+            log.write(f"{clock.format_date(clock.wall())}T00:00:00.001Z hello\n")
 
         def read_streams() -> dict[str, list[str]]:
             messages = {}
