@@ -10,7 +10,7 @@ from steadlib.errors import ConflictError
 from supervisor.base import clock
 from supervisor.cluster.lease import candidates
 from supervisor.cluster.lease.enforcement import FAILED_DEMOTION_S
-from supervisor.cluster.rollout.core.group_actions import DEPARTED_LISTED_S
+from supervisor.cluster.rollout.observed import ROSTER_RETENTION_S
 from supervisor.model.spec.spec import ServiceGroup
 from tests.support.sim.fleet.fleet import simulated_fleet
 from tests.support.sim.fleet.leaders import ROLE, LeaderChecker
@@ -486,19 +486,22 @@ def test_a_rollout_that_waits_for_a_refresh_does_not_delay_a_departure(people, f
 
 @pytest.mark.long
 @pytest.mark.parametrize("is_locked", [False, True])
-def test_a_waiting_rollout_continues_after_a_departed_host_is_forgotten(people, fleet, is_locked):
-    with forget_stopped_hosts(after_s=DEPARTED_LISTED_S + 120):
+def test_a_rollout_outlasts_the_retention_of_a_departed_host(people, fleet, is_locked):
+    with forget_stopped_hosts(after_s=60):
         start(fleet, 4)
-    leader, (leaving, *_) = find_leader(fleet), list_followers(fleet)
-    if is_locked:
-        lock(leader, people)
+        leader, (leaving, *others) = find_leader(fleet), list_followers(fleet)
+        if is_locked:
+            lock(leader, people)
+            fleet.wait(30)
+        fleet.aws.is_refreshing = True
+        leader.stead("config", "apply", GROUP, "--wait=0", stdin='word = "second"')
         fleet.wait(30)
-    assert leader.stead("rollout", "freeze", GROUP).returncode == 0
-    leader.stead("config", "apply", GROUP, "--wait=0", stdin='word = "second"')
-    fleet.wait(10)
-    fleet.remove_host(leaving)
-    fleet.until("it is forgotten", lambda: len(leader.internals.ring.members) == 3, within_s=900)
+        fleet.remove_host(leaving)
+        fleet.wait(120)
+        others[0].restart()  # It learns of the departure again from the other hosts.
+        fleet.wait(ROSTER_RETENTION_S + 60)
 
-    assert leader.stead("rollout", "unfreeze", GROUP).returncode == 0
+    fleet.aws.is_refreshing = False
 
     fleet.until_serving(word="second")
+    fleet.until("it is forgotten", lambda: len(leader.internals.ring.members) == 3)

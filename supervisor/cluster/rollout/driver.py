@@ -210,7 +210,7 @@ class RolloutDriver(HostPart):
 
     def get_local_member(self, group: ServiceGroup) -> LocalMember:
         if group not in self.local_members:
-            member = LocalMember(self.host, self._sync, group, self.observed)
+            member = LocalMember(self.host, self._sync, group, self.observed, self._lifecycle)
             self.local_members[group] = member
             if (step := member.local_state.report.step) in ACTIVE_STEPS:
                 self._write_journal(
@@ -367,11 +367,6 @@ class RolloutDriver(HostPart):
         self, member: LocalMember, rollout: Rollout | None, decision: RolloutDecision
     ) -> RolloutDecision:
         """Replace a decision to switch with WAIT if another restart or a handover comes first."""
-        is_urgent = rollout is not None and rollout.urgent
-        may_delay = decision.action is RolloutAction.BEGIN and not is_urgent
-        if may_delay and (hold_reason := self._lifecycle.rollout_hold_reason):
-            # A member that is due would block the turns of the hosts that it is waiting for.
-            return RolloutDecision(RolloutAction.WAIT, hold_reason)
         is_due = (
             decision.action in (RolloutAction.BEGIN, RolloutAction.REVERT)
             and member.local_state.report.step not in ACTIVE_STEPS
@@ -379,6 +374,8 @@ class RolloutDriver(HostPart):
         member.set_due(is_due)
         if is_due and member.service and (blocker := member.service.turn.find_rollout_blocker()):
             return RolloutDecision(RolloutAction.WAIT, blocker)
+        is_urgent = rollout is not None and rollout.urgent
+        may_delay = decision.action is RolloutAction.BEGIN and not is_urgent
         if may_delay and (delay_reason := self._lifecycle.get_rollout_wait_reason(member.group)):
             return RolloutDecision(RolloutAction.WAIT, delay_reason)
         if is_due and member.service:
@@ -470,7 +467,6 @@ class RolloutDriver(HostPart):
                 | RolloutAction.ALARM
                 | RolloutAction.PAUSE
                 | RolloutAction.REORDER
-                | RolloutAction.REMOVE_DEPARTED
                 | RolloutAction.HAND_OVER
             ) if rollout is not None and member.claim_write(now):
                 await self._write_group_revision(member, rollout, decision, view)

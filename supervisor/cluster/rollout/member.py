@@ -66,6 +66,7 @@ from supervisor.model.template_rendering.core.restart_or_reload import (
 
 if TYPE_CHECKING:
     from supervisor.cluster.rollout.traffic_gate import TrafficGate
+    from supervisor.model.cloud import InstanceLifecycle
     from supervisor.service.host import HostResources
     from supervisor.service.host_interfaces import CensusSyncPort
     from supervisor.service.instance import Service
@@ -87,11 +88,13 @@ class LocalMember:
         sync: CensusSyncPort,
         group: ServiceGroup,
         observed: ObservedRollouts,
+        lifecycle: InstanceLifecycle,
     ) -> None:
         self.host = host
         self._sync = sync
         self.group = group
         self._observed = observed
+        self._lifecycle = lifecycle
         self.local_state = member_store.read(host.settings.rollouts_dir, group)
         self.step_started_at = clock.now()  # The time at which the current step began.
         self._observed_at = self.step_started_at
@@ -656,6 +659,7 @@ class LocalMember:
         now = clock.wall()
         blocker = (
             describe_freeze(self.host.records, self.group, now)
+            or self._lifecycle.rollout_hold_reason
             or explain_closed_windows(rollout.policy.windows, now)
             or find_alarm_blocker(rollout.policy.alarms, self._observed.get_alarm_reading(rollout))
         )
@@ -688,6 +692,9 @@ class LocalMember:
             declared=self._observed.declared,
             revision_id=rollout.revision_id,
             member_count=len(rollout.roster),
+            may_refuse=rollout.open
+            and state == rollout.target
+            and rollout.position_of(self._observed.own_member_id) is not None,
         )
 
     def cancel_preparation(self) -> None:

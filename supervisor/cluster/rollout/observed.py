@@ -44,6 +44,7 @@ if TYPE_CHECKING:
 
 REPORT_FACT_PREFIX = "change/"
 EMPTY_VIEW = View()
+ROSTER_RETENTION_S = 300.0  # How long the ring keeps the absent members of a rollout that was open.
 
 
 class RevisionSummary(NamedTuple):
@@ -464,5 +465,8 @@ class ObservedRollouts:
             if active.group in self._last_progress
         }
         for rollout in open_rollouts:
+            view = self.view(rollout.group)
             # The call records when the rollout last advanced. Its result is not needed here.
-            self.seconds_since_progress(rollout, self.view(rollout.group))
+            self.seconds_since_progress(rollout, view)
+            # A forgotten member would lose its departure and its report, and count as unreachable.
+            self.host.ring.members.retain(view.unreachable_s, clock.now() + ROSTER_RETENTION_S)

@@ -15,6 +15,7 @@ Everything that can be checked without a restart is checked while the old state 
 from __future__ import annotations
 
 import asyncio
+import math
 import os
 from contextlib import suppress
 from functools import partial
@@ -58,7 +59,11 @@ DISK_FREE_MIN: Final = 64 * MIB
 
 
 class RolloutPreparation:
-    """The preparation of one state on this host, for one revision of a rollout."""
+    """The preparation of one state on this host, for one revision of a rollout.
+
+    `may_refuse` means that an error fails the rollout. A host that only catches up has no such way
+    out, and keeps waiting for a spec.
+    """
 
     def __init__(
         self,
@@ -70,6 +75,7 @@ class RolloutPreparation:
         declared: DeclaredSpecs,
         revision_id: RevisionId,
         member_count: int,
+        may_refuse: bool,
     ) -> None:
         self.host = host
         self.service = service
@@ -83,6 +89,8 @@ class RolloutPreparation:
         self.permanent_error = ""
         self.waiting_for = f"preparing {state}"
         self._member_count = member_count
+        self._may_refuse = may_refuse
+        self._spec_deadline_s = math.inf  # Measured in retry delays, from the first miss.
         self._task = service.error_boundary.spawn(self._run, "preparing for a rollout")
 
     @property
@@ -114,7 +122,7 @@ class RolloutPreparation:
             except NotFoundError as error:
                 # Something is missing from the depot or has not reached this host yet.
                 self.waiting_for = str(error)
-                self.permanent_error = self._describe_overdue_config(waited_s)
+                self.permanent_error = self._check_config_timeouts(waited_s)
             except (SteadError, OSError) as error:
                 if classify_error(error) is Recovery.PERMANENT:
                     reason = describe_rejection(self.service.spec, error)
@@ -130,7 +138,7 @@ class RolloutPreparation:
                 await asyncio.sleep(pause_s)
                 waited_s += pause_s
 
-    def _describe_overdue_config(self, waited_s: float) -> str:
+    def _check_config_timeouts(self, waited_s: float) -> str:
         """Return which part of the target's configuration is overdue, or an empty string."""
         config = self.state.config
         if config and not self.host.group_configs.find(self._group, self.state.config_id):
@@ -140,13 +148,15 @@ class RolloutPreparation:
                 f"configuration {config} was not received within "
                 f"{describe_duration(CONFIG_TIMEOUT_S)}; the host that stored it may be lost"
             )
-        lacks_spec = self._declared.find_spec(self.service, self._group, self.state) is None
-        if lacks_spec and waited_s >= SPEC_TIMEOUT_S:
-            return (
-                f"the spec of configuration {config} is from no recent fleet file; a concurrent "
-                "apply may have displaced its file"
-            )
-        return ""
+        if not self._may_refuse or self._declared.find_spec(self.service, self._group, self.state):
+            return ""
+        self._spec_deadline_s = min(self._spec_deadline_s, waited_s + SPEC_TIMEOUT_S)
+        if waited_s < self._spec_deadline_s:
+            return ""
+        return (
+            f"the spec of configuration {config} is from no recent fleet file, as after a "
+            "concurrent apply; apply the file again"
+        )
 
     async def _install_and_render(self) -> None:
         """Install the target and render its templates, without changing the running service."""

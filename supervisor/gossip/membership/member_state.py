@@ -422,7 +422,8 @@ class MemberStates:
         }.get(member.health, math.inf)
         # A peer's deadline does not count for a member from which this host has had a packet.
         forget_at = member.forget_at if member.replay_window is None else math.inf
-        return min(retention_s - (now - member.health_changed_at), forget_at - now)
+        remaining_s = min(retention_s - (now - member.health_changed_at), forget_at - now)
+        return max(remaining_s, member.retained_until - now)
 
     def forget_old(self, now: float) -> list[MemberId]:
         """Remove dead and departed members after their retention time, and return their IDs.

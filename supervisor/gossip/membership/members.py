@@ -22,7 +22,7 @@ from __future__ import annotations
 
 import math
 from bisect import bisect_left
-from collections.abc import Iterator
+from collections.abc import Iterable, Iterator
 from typing import Final, NamedTuple
 
 from steadlib.limits import RING_MEMBERS_MAX
@@ -83,6 +83,7 @@ class RingMember:
         "list_index",
         "paused_until",
         "replay_window",
+        "retained_until",
         "suspicion",
     )
 
@@ -101,6 +102,7 @@ class RingMember:
         self.health_changed_at = now  # The time of the last health change.
         # When the peer from which this host learned of an absent member forgets that member.
         self.forget_at = math.inf
+        self.retained_until = -math.inf  # The earliest time at which it may be forgotten.
         self.last_packet_at = -1.0  # The arrival time of the member's last packet, or -1 if none.
         # The index in `Members.live_peers` or `Members.dead`, or -1 if in neither.
         self.list_index = -1
@@ -270,6 +272,11 @@ class Members:
         if incarnation > member.claimed_incarnation:
             member.claimed_incarnation = incarnation
         self._apply_health(member, health, now)
+
+    def retain(self, member_ids: Iterable[MemberId], until: float) -> None:
+        """Keep absent members and their facts until at least this time."""
+        for member in filter(None, map(self.get, member_ids)):
+            member.retained_until = until
 
     def forget(self, member: RingMember) -> None:
         """Remove a member and bar its generation from returning."""

@@ -7,12 +7,14 @@ from stead.fleet.ring import Ring
 from supervisor.base.clock import format_timestamp
 from supervisor.cli.options import sign_locally
 from supervisor.cluster.rollout.core.document import Result
+from supervisor.features.fleet.group_states import GroupStates
 from supervisor.model.groups.config import make_config_key
 from supervisor.model.spec.spec import ServiceGroup
 from tests.support.sim.fleet.commands import run
 from tests.support.sim.fleet.declarations import read_interval
 from tests.support.sim.fleet.fleet_files import apply, get_password
 from tests.support.sim.fleet.locked_ring import lock, people
+from tests.support.sim.fleet.patches import get_loop
 from tests.support.sim.fleet.tiers import build_file, build_tiers, declare, fleet, serves
 
 __all__ = ["fleet", "people"]  # Fixtures.
@@ -109,6 +111,26 @@ def test_a_locked_ring_takes_no_spec_from_a_configuration_alone(fleet, people, m
     monkeypatch.setattr(host.internals.ring, "put", put)
     apply(fleet, build_web("new", 6), "--yes")
     assert list(map(read_interval, fleet.hosts)) == [6, 6]
+
+
+def test_a_skipped_host_catches_up_however_late_the_file_reaches_it(fleet, people, monkeypatch):
+    first, late = fleet.hosts
+    lock(first, people)
+    apply(fleet, build_web("old", 5), "--yes")
+    fleet.sign, may_run_spec = sign_locally, GroupStates.may_run_spec
+
+    def may_run_unless_late(*arguments):
+        return get_loop().machine is not late and may_run_spec(*arguments)
+
+    with monkeypatch.context() as patches:
+        patches.setattr(GroupStates, "may_run_spec", may_run_unless_late)
+        apply(fleet, build_web("new", 6), "--yes", "--wait", "0")
+        fleet.until("the rollout begins", lambda: first.internals.rollouts.get_rollout(WEB).open)
+        run(first, "rollout", "skip", "web.default", late.name)
+        fleet.wait(240)
+        assert list(map(read_interval, fleet.hosts)) == [6, 5]
+
+    fleet.until("it catches up", lambda: read_interval(late) == 6)
 
 
 def test_a_key_that_returns_after_a_rotation_gets_the_present_value(fleet):

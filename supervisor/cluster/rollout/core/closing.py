@@ -54,9 +54,6 @@ def build_revision(
                 return rollout.with_member_at(decision.member, decision.position)
             at_rest = [entry.id for entry in rollout.roster if progress.is_at_rest(entry)]
             return rollout.with_member_first(decision.member, at_rest, decision.reason)
-        case RolloutAction.REMOVE_DEPARTED:
-            remaining = progress.entries(progress.where_not(RolloutProgress.has_departed))
-            return replace(rollout, roster=tuple(remaining))
         case _:
             raise ValueError(f"{decision.action} writes nothing")
 

@@ -66,7 +66,7 @@ In both directions:
   continues without it, so that a dead host cannot keep the others on a bad release. The rollback
   first waits for twice the policy's deadline, which is long enough for a turn and its reversal.
 - A member that has left the ring or unloaded its service is at rest. If it returns, it takes no
-  part in this attempt. A departed member is taken off the roster before the ring forgets it.
+  part in this attempt.
 - If no member of the roster is left, the group's other members continue the rollout (see
   handover.py).
 - In a fleet, a stopped service or a job takes no turn, but follows the desired state at once.

@@ -52,7 +52,6 @@ class RolloutAction(StrEnum):
     ALARM = "alarm"  # Record that an alarm fired.
     PAUSE = "pause"  # Record that the rollout is paused.
     REORDER = "reorder"  # Record that a member moves to the front or to `position`.
-    REMOVE_DEPARTED = "remove departed"  # Take the members that have left the ring off the roster.
     HAND_OVER = "hand over"  # Replace a roster that has no members left with the current members.
     # Propose the desired state again, because this member serves a different state and needs a
     # turn.

@@ -15,7 +15,6 @@ from supervisor.cluster.rollout.core.progress import RolloutProgress, has_withdr
 from supervisor.gossip.messages import MemberHealth, MemberId
 
 REBOOT_WAIT_S: Final = 600.0  # How long a rollout waits for a host that was shut down cleanly.
-DEPARTED_LISTED_S: Final = 600.0  # How long a member that has left the ring stays in the roster.
 NO_MEMBERS_LEFT: Final = "no members are left in the rollout"
 
 
@@ -44,10 +43,6 @@ def decide_for_group(
             return RolloutDecision(RolloutAction.ALARM, alarm)
     if (close_decision := _decide_close(progress)) is not None:
         return close_decision
-    # The ring soon forgets a departed member, which would then count as unreachable.
-    for entry in progress.entries(progress.where(RolloutProgress.has_departed)):
-        if progress.view.unreachable_s.get(entry.id, 0.0) >= DEPARTED_LISTED_S:
-            return RolloutDecision(RolloutAction.REMOVE_DEPARTED, f"{entry.name} has left the ring")
     # After a stall, members may only seem unreachable, so none is skipped yet.
     return own_decision if me.has_just_resumed else _decide_skips(progress, me, own_decision)
 

@@ -368,7 +368,6 @@ class Simulation:
                 | RolloutAction.SKIP
                 | RolloutAction.ALARM
                 | RolloutAction.REORDER
-                | RolloutAction.REMOVE_DEPARTED
             ):
                 revision = build_revision(
                     rollout, decision, member.profile.id, member.local_state, view, wall_s=self.now

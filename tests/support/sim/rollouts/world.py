@@ -366,7 +366,6 @@ class Host:
                 | RolloutAction.SKIP
                 | RolloutAction.ALARM
                 | RolloutAction.REORDER
-                | RolloutAction.REMOVE_DEPARTED
             ):
                 assert rollout is not None
                 self.write(

@@ -70,7 +70,7 @@ class RefreshFreeze:
         try:
             refresh = await self._describe_refresh()
             while refresh and self._host.records.is_locked:
-                self.hold_reason = f"it is waiting for Auto Scaling ({refresh})"
+                self.hold_reason = f"Auto Scaling is replacing the hosts ({refresh})"
                 self._host.rollout_wakeup.set()
                 await asyncio.sleep(LOCKED_RECHECK_S)
                 refresh = await self._describe_refresh()
