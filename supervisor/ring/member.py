@@ -192,6 +192,7 @@ class Ring:
         # locally.
         self._last_committed: Record | None = None
         self._commit_lock = CriticalSection()
+        self.put_lock = asyncio.Lock()  # While this is held, the host drafts no new document.
         self.last_disk_error = ""  # The most recent disk error.
         # The fact that confirms the revocations which this host has on its disk.
         self._revocations_fact = build_confirmation(records)
@@ -525,7 +526,8 @@ class Ring:
                 omits_lineage=omits_lineage,
             )
 
-        record, is_superseded = await self._commit(key, lambda: self.prover.prove(draft()))
+        async with self.put_lock:
+            record, is_superseded = await self._commit(key, lambda: self.prover.prove(draft()))
         if is_superseded:
             current = self.records.get(key)
             assert current is not None

@@ -5,13 +5,17 @@ publishes a new operator list. A pin is a list that is set locally on one host, 
 recover from lost keys. Commands run as the operator ann unless a test logs in as another user.
 """
 
+import asyncio
 import json
 import shutil
+from contextvars import Context
 
 import pytest
 
 from steadlib.errors import ConflictError
 from supervisor.api.lock.keeper import LockKeeper
+from supervisor.features.certificates.core import documents
+from supervisor.features.certificates.core.schedule import CertificateRequest
 from supervisor.model.lock.operators_file import parse_operators
 from supervisor.ring import lock_notices
 from supervisor.ring.lock import files
@@ -131,3 +135,23 @@ def test_a_host_that_is_restored_from_an_image_does_not_undo_its_revocation(flee
     fleet.heal()
     fleet.wait(90)
     assert not b.internals.remote.is_operator(first["token"])
+
+
+def test_a_hosts_write_during_the_first_lock_stays_valid(fleet, people, monkeypatch):
+    host, _ = start_web(fleet, "rolling")
+    run(host, "certificate", "authority", GROUP, "internal", "--for", "h1,h2")
+    ring, adopt, writes = host.internals.ring, host.internals.ring.adopt, []
+    key = documents.request_key(GROUP, "www.shop.test")
+    body = documents.encode_request(CertificateRequest(is_uploaded=True))
+    run_now = host.internals.tasks.create_task
+
+    async def adopt_slowly(record):
+        if not writes:
+            writes.append(run_now(ring.put(key, body, expect=0), context=Context()))
+        await asyncio.sleep(0.1)
+        return await adopt(record)
+
+    monkeypatch.setattr(ring, "adopt", adopt_slowly)
+    lock(host, people)
+
+    assert ring.lock.accepts(writes[0].result())

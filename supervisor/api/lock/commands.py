@@ -219,6 +219,21 @@ async def apply(host: Host, request: ApplyLock, say: ProgressCallback) -> LockSt
             "since then, so they would be lost",
             next=f"run the command on {unlocked[0].display_name}",
         )
+    # A document that is written after the list was checked would not be valid under it.
+    async with ring.put_lock:
+        await adopt_list(host, operators, say)
+
+    def list_pending() -> list[bytes]:
+        return [peer.id for peer in lock_notices.list_differing_peers(ring)]
+
+    ring.publish()
+    await wait_for_members(host, list_pending, CONFIRMATION_WAIT_S)
+    return build_status(host)
+
+
+async def adopt_list(host: Host, operators: OperatorList, say: ProgressCallback) -> None:
+    """Publish a list with its documents, or raise ConflictError if it is outdated."""
+    ring = host.ring
     if not operators.replaces(ring.lock.operators):
         raise build_stale_error()
     if not operators.is_locked:
@@ -235,13 +250,6 @@ async def apply(host: Host, request: ApplyLock, say: ProgressCallback) -> LockSt
             raise ConflictError(
                 "the operator list", "was replaced by another command", next=lock_notices.NEXT_STEP
             )
-
-    def list_pending() -> list[bytes]:
-        return [peer.id for peer in lock_notices.list_differing_peers(ring)]
-
-    ring.publish()
-    await wait_for_members(host, list_pending, CONFIRMATION_WAIT_S)
-    return build_status(host)
 
 
 def list_proposed_documents(host: Host, operators: OperatorList) -> list[Record]:
