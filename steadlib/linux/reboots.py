@@ -7,8 +7,6 @@ from contextlib import suppress
 from pathlib import Path
 from typing import Final
 
-from steadlib.linux import procfs
-
 # This prints what programs currently block, such as `s "shutdown:sleep"`. APT blocks shutdowns
 # while it installs. `systemctl reboot` either ignores that, or also refuses if anyone is logged in.
 READ_INHIBITORS: Final = (
@@ -31,8 +29,8 @@ def has_newer_kernel(root: Path) -> bool:
 
     Only Debian and Ubuntu create /run/reboot-required, and only with certain packages installed.
     """
-    boot_time = re.search(rb"(?m)^btime (\d+)$", procfs.read_proc_file(f"{root}/proc/stat"))
     with suppress(OSError):
+        boot_time = re.search(rb"(?m)^btime (\d+)$", (root / "proc/stat").read_bytes())
         install_times = [kernel.stat().st_ctime for kernel in root.glob("boot/vmlinuz-*")]
         return boot_time is not None and max(install_times, default=0) > int(boot_time[1])
     return False
