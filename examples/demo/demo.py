@@ -55,8 +55,10 @@ STEADY_S = 2.0  # After a failover, no order must fail for this long.
 
 
 def create_clone(hosts: Hosts) -> None:
-    """Create the repository of the shop, with the fleet file and the API."""
+    """Create the repository of the shop, with the fleet file and the plans."""
     shutil.copytree(PROJECT / "examples/three-tier/api", CLONE / "api")
+    # This plan has a lock file, so later runs need no network.
+    shutil.copytree(PROJECT / "plans/postgresql", CLONE / "postgresql")
     started_s = time.monotonic()
     query(hosts.members[0].root, "sup", "status")
     # A slow machine needs longer to start the API, which must not cause a rollback.
