@@ -155,3 +155,19 @@ def test_a_hosts_write_during_the_first_lock_stays_valid(fleet, people, monkeypa
     lock(host, people)
 
     assert ring.lock.accepts(writes[0].result())
+
+
+def test_an_incident_reports_a_write_that_the_first_lock_drops(fleet, people, monkeypatch):
+    a, b = start_web(fleet)
+    # The partition stands in for a write that is on its way, which the command cannot notice.
+    monkeypatch.setattr("supervisor.api.lock.commands.require_lockable", lambda _: None)
+    fleet.partition([a], [b])
+    run(b, "config", "apply", GROUP, "word=second", "--wait=0")
+    a.stead("ring", "lock", people.write_file("ann", extra="permitted-hosts *"))
+    fleet.heal()
+    fleet.wait(200)
+
+    for host in (a, b):
+        assert host.internals.ring.lock.is_locked
+        assert host.serves(word="first")
+        assert list_incidents(host) == ["degraded"]
