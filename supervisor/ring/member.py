@@ -23,8 +23,8 @@ from __future__ import annotations
 
 import asyncio
 import secrets
-from collections.abc import Callable, Iterable, Mapping, Sequence
-from contextlib import suppress
+from collections.abc import AsyncIterator, Callable, Iterable, Mapping, Sequence
+from contextlib import asynccontextmanager, suppress
 from functools import partial
 from pathlib import Path
 from random import Random
@@ -192,7 +192,7 @@ class Ring:
         # locally.
         self._last_committed: Record | None = None
         self._commit_lock = CriticalSection()
-        self.put_lock = asyncio.Lock()  # While this is held, the host drafts no new document.
+        self._draft_lock = asyncio.Lock()
         self.last_disk_error = ""  # The most recent disk error.
         # The fact that confirms the revocations which this host has on its disk.
         self._revocations_fact = build_confirmation(records)
@@ -526,8 +526,7 @@ class Ring:
                 omits_lineage=omits_lineage,
             )
 
-        async with self.put_lock:
-            record, is_superseded = await self._commit(key, lambda: self.prover.prove(draft()))
+        record, is_superseded = await self._commit_draft(key, draft)
         if is_superseded:
             current = self.records.get(key)
             assert current is not None
@@ -578,6 +577,21 @@ class Ring:
             self._apply(record)
         self.documents_changed.notify_all()
         self._notify_soon()
+
+    @asynccontextmanager
+    async def pausing_drafts(self) -> AsyncIterator[None]:
+        """Wait for this host's current write, and delay new ones. `adopt()` is not delayed."""
+        async with self._draft_lock:
+            # The commit of a cancelled caller may still be running.
+            await self._commit_lock.run(partial(asyncio.sleep, 0))
+            yield
+
+    async def _commit_draft(
+        self, key: str, draft: Callable[[], list[Record]]
+    ) -> tuple[Record, bool]:
+        """Commit this host's own documents, with the proof that a locked ring requires."""
+        async with self._draft_lock:
+            return await self._commit(key, lambda: self.prover.prove(draft()))
 
     async def _commit(self, key: str, draft: Callable[[], list[Record]]) -> tuple[Record, bool]:
         """Draft documents, write them to disk and apply them.
@@ -673,11 +687,9 @@ class Ring:
         self, member: MemberId, reason: str, *, is_final: bool = False
     ) -> Record:
         """Publish that a member has been removed from the ring."""
-        record, _ = await self._commit(
+        record, _ = await self._commit_draft(
             departed_key(member),
-            lambda: self.prover.prove(
-                [self.node.draft_removal(member, reason, clock.now(), is_final=is_final)]
-            ),
+            lambda: [self.node.draft_removal(member, reason, clock.now(), is_final=is_final)],
         )
         return record
 

@@ -8,11 +8,12 @@ recover from lost keys. Commands run as the operator ann unless a test logs in a
 import asyncio
 import json
 import shutil
+from contextlib import suppress
 from contextvars import Context
 
 import pytest
 
-from steadlib.errors import ConflictError
+from steadlib.errors import ConflictError, DeniedError
 from supervisor.api.lock.keeper import LockKeeper
 from supervisor.features.certificates.core import documents
 from supervisor.features.certificates.core.schedule import CertificateRequest
@@ -24,6 +25,8 @@ from tests.support.sim.fleet.locked_ring import fleet, lock, people
 
 __all__ = ["fleet", "people"]
 pytestmark = [pytest.mark.simulation, pytest.mark.long]
+
+REQUEST_KEY = documents.request_key(GROUP, "www.shop.test")
 
 
 def create_token(host, name):
@@ -137,24 +140,60 @@ def test_a_host_that_is_restored_from_an_image_does_not_undo_its_revocation(flee
     assert not b.internals.remote.is_operator(first["token"])
 
 
-def test_a_hosts_write_during_the_first_lock_stays_valid(fleet, people, monkeypatch):
+def request_certificate(ring):
+    body = documents.encode_request(CertificateRequest(is_uploaded=True))
+    return ring.put(REQUEST_KEY, body, expect=0)
+
+
+def remove_peer(ring):
+    return ring.remove_member(ring.members.live_peers[0].id, "stead ring depart")
+
+
+@pytest.mark.parametrize("write", [request_certificate, remove_peer])
+def test_a_hosts_write_during_the_first_lock_is_valid_or_denied(fleet, people, monkeypatch, write):
     host, _ = start_web(fleet, "rolling")
     run(host, "certificate", "authority", GROUP, "internal", "--for", "h1,h2")
     ring, adopt, writes = host.internals.ring, host.internals.ring.adopt, []
-    key = documents.request_key(GROUP, "www.shop.test")
-    body = documents.encode_request(CertificateRequest(is_uploaded=True))
     run_now = host.internals.tasks.create_task
+
+    async def try_write():
+        with suppress(DeniedError):
+            return await write(ring)
 
     async def adopt_slowly(record):
         if not writes:
-            writes.append(run_now(ring.put(key, body, expect=0), context=Context()))
+            writes.append(run_now(try_write(), context=Context()))
         await asyncio.sleep(0.1)
         return await adopt(record)
 
     monkeypatch.setattr(ring, "adopt", adopt_slowly)
     lock(host, people)
 
-    assert ring.lock.accepts(writes[0].result())
+    record = writes[0].result()
+    if write is remove_peer:
+        assert record is None  # Only an operator may remove a member of a locked ring.
+    else:
+        assert ring.lock.accepts(record)
+
+
+def test_a_lock_waits_for_the_write_of_a_cancelled_command(fleet, monkeypatch):
+    host, _ = start_web(fleet)
+    ring, to_thread = host.internals.ring, asyncio.to_thread
+
+    async def write_slowly(*arguments):
+        await asyncio.sleep(1)
+        return await to_thread(*arguments)
+
+    async def cancel_and_pause():
+        write = host.internals.tasks.create_task(request_certificate(ring))
+        await asyncio.sleep(0.1)
+        write.cancel()
+        async with ring.pausing_drafts():
+            return ring.records.get(REQUEST_KEY)
+
+    monkeypatch.setattr(asyncio, "to_thread", write_slowly)
+
+    assert host._run(cancel_and_pause()) is not None
 
 
 def test_an_incident_reports_a_write_that_the_first_lock_drops(fleet, people, monkeypatch):

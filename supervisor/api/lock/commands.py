@@ -220,7 +220,7 @@ async def apply(host: Host, request: ApplyLock, say: ProgressCallback) -> LockSt
             next=f"run the command on {unlocked[0].display_name}",
         )
     # A document that is written after the list was checked would not be valid under it.
-    async with ring.put_lock:
+    async with ring.pausing_drafts():
         await adopt_list(host, operators, say)
 
     def list_pending() -> list[bytes]:
