@@ -10,7 +10,7 @@ from steadlib.errors import ConflictError
 from supervisor.base import clock
 from supervisor.cluster.lease import candidates
 from supervisor.cluster.lease.enforcement import FAILED_DEMOTION_S
-from supervisor.cluster.rollout.observed import ROSTER_RETENTION_S
+from supervisor.gossip.membership.member_state import RETAINED_MEMBER_S
 from supervisor.model.spec.spec import ServiceGroup
 from tests.support.sim.fleet.fleet import simulated_fleet
 from tests.support.sim.fleet.leaders import ROLE, LeaderChecker
@@ -499,9 +499,28 @@ def test_a_rollout_outlasts_the_retention_of_a_departed_host(people, fleet, is_l
         fleet.remove_host(leaving)
         fleet.wait(120)
         others[0].restart()  # It learns of the departure again from the other hosts.
-        fleet.wait(ROSTER_RETENTION_S + 60)
+        fleet.wait(RETAINED_MEMBER_S + 60)
 
     fleet.aws.is_refreshing = False
 
     fleet.until_serving(word="second")
     fleet.until("it is forgotten", lambda: len(leader.internals.ring.members) == 3)
+
+
+@pytest.mark.long
+def test_a_suspended_supervisor_does_not_forget_a_departed_member_of_a_rollout(fleet):
+    with forget_stopped_hosts(after_s=60):
+        start(fleet, 4)
+        leader, (leaving, suspended, _) = find_leader(fleet), list_followers(fleet)
+        leader.stead("rollout", "freeze", GROUP)
+        leader.stead("config", "apply", GROUP, "--wait=0", stdin='word = "second"')
+        fleet.wait(30)
+        fleet.remove_host(leaving)
+        fleet.wait(120)
+        suspended.hang_supervisor(RETAINED_MEMBER_S + 100)
+        fleet.wait(RETAINED_MEMBER_S + 190)
+    assert list_words(fleet) == {"first"}
+
+    leader.stead("rollout", "unfreeze", GROUP)
+
+    fleet.until_serving(word="second")

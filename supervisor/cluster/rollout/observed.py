@@ -44,7 +44,6 @@ if TYPE_CHECKING:
 
 REPORT_FACT_PREFIX = "change/"
 EMPTY_VIEW = View()
-ROSTER_RETENTION_S = 300.0  # How long the ring keeps the absent members of a rollout that was open.
 
 
 class RevisionSummary(NamedTuple):
@@ -464,9 +463,11 @@ class ObservedRollouts:
             for active in open_rollouts
             if active.group in self._last_progress
         }
+        absent_ids: set[MemberId] = set()
         for rollout in open_rollouts:
             view = self.view(rollout.group)
             # The call records when the rollout last advanced. Its result is not needed here.
             self.seconds_since_progress(rollout, view)
-            # A forgotten member would lose its departure and its report, and count as unreachable.
-            self.host.ring.members.retain(view.unreachable_s, clock.now() + ROSTER_RETENTION_S)
+            absent_ids.update(view.unreachable_s)
+        # A forgotten member would lose its departure and its report, and count as unreachable.
+        self.host.ring.members.retained = absent_ids

@@ -7,7 +7,7 @@ Everything that can be checked without a restart is checked while the old state 
 - A temporary error, such as an unreachable depot or a full disk, is reported and retried with
   backoff.
 - If the configuration does not arrive in time, the rollout is rejected, because the only host that
-  had it may be lost.
+  had it may be lost. The same applies to the fleet file that approves a spec in a locked ring.
 - A bind whose group has no serving member does not count against the target.
 - After a successful preparation, neither the update nor a rollback needs the depot.
 """
@@ -61,8 +61,8 @@ DISK_FREE_MIN: Final = 64 * MIB
 class RolloutPreparation:
     """The preparation of one state on this host, for one revision of a rollout.
 
-    `may_refuse` means that an error fails the rollout. A host that only catches up has no such way
-    out, and keeps waiting for a spec.
+    `may_refuse` allows the host to reject the rollout if the spec is overdue. A host that only
+    catches up has no rollout to reject, and keeps waiting.
     """
 
     def __init__(
@@ -154,8 +154,8 @@ class RolloutPreparation:
         if waited_s < self._spec_deadline_s:
             return ""
         return (
-            f"the spec of configuration {config} is from no recent fleet file, as after a "
-            "concurrent apply; apply the file again"
+            f"the spec of configuration {config} is from no recent fleet file on this host, as "
+            "after a concurrent apply; apply the file again with --retry"
         )
 
     async def _install_and_render(self) -> None:

@@ -62,6 +62,8 @@ MISSED_RESTARTS_MAX: Final = 16
 # Above this table size, dead members are removed early so that they do not prevent new hosts from
 # joining.
 EVICTION_THRESHOLD: Final = 9000
+# The remaining time of a member in `Members.retained`, which peers adopt when they learn of it.
+RETAINED_MEMBER_S: Final = 300.0
 # The largest incarnation increase that a remote message can cause. This keeps the counter from
 # reaching its maximum.
 INCARNATION_JUMP_MAX: Final = 1 << 32
@@ -423,7 +425,8 @@ class MemberStates:
         # A peer's deadline does not count for a member from which this host has had a packet.
         forget_at = member.forget_at if member.replay_window is None else math.inf
         remaining_s = min(retention_s - (now - member.health_changed_at), forget_at - now)
-        return max(remaining_s, member.retained_until - now)
+        is_retained = subject_id in self.members.retained
+        return max(remaining_s, RETAINED_MEMBER_S) if is_retained else remaining_s
 
     def forget_old(self, now: float) -> list[MemberId]:
         """Remove dead and departed members after their retention time, and return their IDs.

@@ -22,7 +22,7 @@ from __future__ import annotations
 
 import math
 from bisect import bisect_left
-from collections.abc import Iterable, Iterator
+from collections.abc import Iterator
 from typing import Final, NamedTuple
 
 from steadlib.limits import RING_MEMBERS_MAX
@@ -83,7 +83,6 @@ class RingMember:
         "list_index",
         "paused_until",
         "replay_window",
-        "retained_until",
         "suspicion",
     )
 
@@ -102,7 +101,6 @@ class RingMember:
         self.health_changed_at = now  # The time of the last health change.
         # When the peer from which this host learned of an absent member forgets that member.
         self.forget_at = math.inf
-        self.retained_until = -math.inf  # The earliest time at which it may be forgotten.
         self.last_packet_at = -1.0  # The arrival time of the member's last packet, or -1 if none.
         # The index in `Members.live_peers` or `Members.dead`, or -1 if in neither.
         self.list_index = -1
@@ -151,6 +149,7 @@ class Members:
         "me",
         "own_index",
         "probe_order",
+        "retained",
     )
 
     def __init__(self, me: MemberId, announcement: Announcement, now: float) -> None:
@@ -169,6 +168,8 @@ class Members:
         # The alive and suspect members other than the local member, unordered.
         self.live_peers: list[RingMember] = []
         self.dead: list[RingMember] = []  # The dead members, not including departed ones.
+        # The absent members that outlast their retention time, unless the table is crowded.
+        self.retained: set[MemberId] = set()
         self.me = RingMember(me, announcement, MemberHealth.ALIVE, now)
         self._insert(self.me)
 
@@ -272,11 +273,6 @@ class Members:
         if incarnation > member.claimed_incarnation:
             member.claimed_incarnation = incarnation
         self._apply_health(member, health, now)
-
-    def retain(self, member_ids: Iterable[MemberId], until: float) -> None:
-        """Keep absent members and their facts until at least this time."""
-        for member in filter(None, map(self.get, member_ids)):
-            member.retained_until = until
 
     def forget(self, member: RingMember) -> None:
         """Remove a member and bar its generation from returning."""

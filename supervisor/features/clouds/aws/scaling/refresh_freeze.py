@@ -29,7 +29,7 @@ if TYPE_CHECKING:
 SKIP_AFTER_FAILURE_S: Final = 60.0
 # How long a rollout stays frozen before the refresh is checked again.
 REFRESH_FREEZE_S: Final = 150.0
-LOCKED_RECHECK_S: Final = 30.0  # The same in a locked ring, where hosts cannot set a freeze.
+LOCKED_RECHECK_S: Final = 30.0  # The polling interval in a locked ring, which allows no freeze.
 NO_REFRESH_CACHE_S: Final = 5.0  # How long to cache the result that no refresh is in progress.
 
 
