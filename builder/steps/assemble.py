@@ -549,7 +549,7 @@ def write_files(tree: Path, files: Mapping[str, bytes]) -> None:
                 raise BuildError(
                     f"{name} in the package", "is a directory, but the plan has a file of this name"
                 )
-            path.parent.mkdir(parents=True, exist_ok=True)
+            make_dirs(path.parent, mode=0o755)
             path.unlink(missing_ok=True)
             path.write_bytes(data)
             path.chmod(0o644)

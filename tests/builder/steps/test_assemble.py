@@ -138,6 +138,17 @@ def test_restrictive_file_modes_are_normalized(workshop: Workshop) -> None:
     assert (package.path / "lib/deep").stat().st_mode & 0o777 == 0o755
 
 
+def test_the_directories_of_plan_files_do_not_depend_on_the_umask(tmp_path: Path) -> None:
+    """Otherwise, the build warns about modes that the plan's author cannot change."""
+    previous_umask = os.umask(0o077)
+    try:
+        assemble.write_files(tmp_path, {"config/sites/default": b""})
+    finally:
+        os.umask(previous_umask)
+    modes = [(tmp_path / name).stat().st_mode & 0o777 for name in ("config", "config/sites")]
+    assert modes == [0o755, 0o755]
+
+
 def test_make_accessible_grants_owner_access_without_following_symlinks(tmp_path: Path) -> None:
     outside = tmp_path / "outside"
     outside.touch(mode=0o000)
