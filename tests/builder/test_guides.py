@@ -13,7 +13,11 @@ from tests.support.guides import add_checks, read_blocks, run_script, write_file
 
 pytestmark = [pytest.mark.slow, pytest.mark.timeout(400)]
 CREATE_KEY = "export STEAD_ROOT=~/stead-root STEAD_ORIGIN=acme\nstead origin key generate acme\n"
-START_SUPERVISOR = "stead sup run --own-user > ~/sup.log 2>&1 &\nstead sup status --wait 60\n"
+# A periodic check for drift could repair a file that a test has damaged.
+START_SUPERVISOR = """
+stead sup run --own-user --verify-period=0 > ~/sup.log 2>&1 &
+stead sup status --wait 60
+"""
 APPLICATION = """#!/usr/bin/python3
 import argparse, os
 from http.server import BaseHTTPRequestHandler, HTTPServer

@@ -33,6 +33,7 @@ from hart.image.settings import ROOT_ARCHIVE, read_image_settings
 from hart.installed.tree import InstalledTree
 from stead.hosts.build import Builder, PlanChoice
 from stead.hosts.connection import Agent
+from stead.project.steps import build as build_step
 from steadlib.errors import (
     BuildError,
     FormatError,
@@ -291,18 +292,23 @@ def open_remote_builder(workshop, tools, monkeypatch, tmp_path_factory):
         for name, value in (environ if has_tools else environ | without_tools).items():
             monkeypatch.setenv(name, value)
 
+    def open_remote_agent(*_, **__) -> Agent:
+        agent = Agent(None)
+        agent.is_remote = True
+        return agent
+
     @contextmanager
     def open_builder(application: Path, side: str, image: str = "") -> Iterator[Builder]:
-        monkeypatch.setattr("stead.project.steps.build.Agent", lambda *_, **__: Agent(None))
+        monkeypatch.setattr(build_step, "Agent", open_remote_agent)
         project = SimpleNamespace(
-            name="acme", service=side, depot_url="", builder=side == "builder"
+            name="acme", service=side, depot_url="", builder=side == "builder", format_command=str
         )
         with ExitStack() as stack:
             hosts = SimpleNamespace(
                 project=project, project_dir=application, user_name="ann", callback=stack.callback
             )
             set_environ(has_tools=side in ("host", "builder"))
-            builder = Builder(hosts, object(), choice=PlanChoice(image))
+            builder = build_step.open_builder(hosts, object(), choice=PlanChoice(image))
             set_environ(has_tools=side in ("laptop", "mac"))
             yield builder
 

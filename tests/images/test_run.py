@@ -345,6 +345,7 @@ def test_a_random_sequence_of_changes_loses_no_write(root, host) -> None:
         assert run_in_container(root, f"cat {' '.join(written)}").split() == [*written.values()]
 
 
+@pytest.mark.usefixtures("compose_program")
 def test_the_services_of_a_compose_file_share_their_volume(root, host, tmp_path) -> None:
     (source := tmp_path / SHOP).mkdir()
     (source / "Dockerfile").write_text("FROM base\n")

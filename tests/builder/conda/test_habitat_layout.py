@@ -89,6 +89,7 @@ def test_only_core_nginx_keeps_its_files_in_the_services_directory(mirror, works
 def test_a_copy_of_python_2_finds_its_library(mirror, workshop):
     mirror.add("python", "2.7", files={"lib/libpython2.7.so.1.0": "", "lib/libssl.so": ""})
     mirror.add("pip", "1")
+    mirror.add("libxcrypt", "4.4")
     app = build(workshop, render_plan_sh("core/python2"))
     directory = Path(app.metadata.runtime_environment["LD_LIBRARY_PATH"])
     assert [path.name for path in directory.iterdir()] == ["libpython2.7.so.1.0"]

@@ -125,6 +125,7 @@ def test_an_older_tool_is_chosen_if_the_newest_needs_another_interpreter(mirror,
         mirror.add("python", version)
         mirror.add("scons", version, depends=[f"python {version}.*"])
     mirror.add("pip", "1")
+    mirror.add("libxcrypt", "4.4")
     plan = workshop.plan(render_plan(["core/python2"], ["core/scons"]))
     workshop.build(plan)
     assert [entry.versions["python"] for entry in read_lock(plan / "conda.lock")] == ["2.7", "2.7"]

@@ -5,7 +5,7 @@ from pathlib import Path
 
 import pytest
 
-from builder.conda import solve, tools
+from builder.conda import download, solve, tools
 from builder.conda.core.environment import LockedPackage
 from builder.detect.docker_and_procfile.compose_program import (
     PINNED,
@@ -69,7 +69,7 @@ def test_a_mac_gets_the_same_version_and_keeps_it(context, compose_program, monk
         return LockedPackage(f"{subdir}/docker-compose-1-0.conda", sha256_of(package), "")
 
     monkeypatch.setattr(tools, "host_target", lambda: Target.AARCH64_DARWIN)
-    monkeypatch.setattr(tools, "download_package", lambda *_: package)
+    monkeypatch.setattr(download, "download_package", lambda *_: package)
     monkeypatch.setattr(solve, "find_newest", find_newest)
     assert find_program(context) == find_program(context)
     assert requests == [(f"docker-compose =={PINNED.version}", "osx-arm64")]
