@@ -3,6 +3,7 @@
 Each cluster runs on three real supervisors while clients write to it continuously.
 """
 
+import time
 from concurrent.futures import ThreadPoolExecutor, wait
 
 import pytest
@@ -126,16 +127,24 @@ def test_a_cluster_keeps_its_writes(program, tmp_path):
         count_starts(crash_all)
 
 
-def test_an_empty_postgresql_member_blocks_a_failover_until_it_is_unloaded(tmp_path):
-    """The survivors cannot tell whether the new member has confirmed a commit."""
+def test_an_empty_postgresql_member_blocks_a_failover_if_its_host_is_lost(tmp_path):
+    """The survivors cannot tell whether the new member has since confirmed a commit."""
     with start_cluster(PostgreSQL, tmp_path) as lab:
         lab.add_host(3)
         leader = next(number for number in range(3) if lab.call_client(number, "is_leader"))
         survivors = {0, 1, 2} - {leader}
-        # The leader would crash before it has sent this change to the others.
-        lab.run("config", "secret-readers", lab.group, "--add=h3", on=min(survivors))
+        lab.run("config", "secret-readers", lab.group, "--add=h3")
+        members = lab.root(min(survivors)).service(lab.name) / "config/members"
+        with lab.block_replication(leader, followers=[3]):
+            lab.load(3)
+            lab.until(
+                "it asks for a copy", lambda: lab.service_status(3)["state"] == "initializing"
+            )
+            time.sleep(5)  # The other hosts learn of the new member.
+            assert lab.network.address(3) not in members.read_text()
+            lab.crash(3)
+        lab.until("it counts", lambda: lab.network.address(3) in members.read_text())
         lab.crash(leader)
-        lab.load(3)
         lab.run("ring", "depart", f"h{leader}")
         lab.until(
             "the elected member declines promotion",
@@ -143,7 +152,8 @@ def test_an_empty_postgresql_member_blocks_a_failover_until_it_is_unloaded(tmp_p
         )
         assert not any(lab.call_client(number, "is_leader") for number in survivors)
 
-        lab.run("svc", "unload", lab.name, on=3)
+        for number in survivors:
+            (lab.root(number).service(lab.name) / "var/accept-data-loss").touch()
         lab.wait_for_writes()
-        lab.load(3)
+        lab.boot(3)
         lab.verify()

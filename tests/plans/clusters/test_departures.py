@@ -132,22 +132,11 @@ def test_a_follower_that_delays_its_replay_does_not_prevent_a_handover(tmp_path)
         lab.verify()
 
 
-@contextmanager
-def block_replication(lab, leader):
-    """Drop what the followers send to the leader's server. The ring and the client still work."""
-    followers = ", ".join(map(lab.network.address, lab.hosts.keys() - {leader}))
-    rule = f"type filter hook input priority 0; ip saddr {{ {followers} }} tcp dport 5432 drop;"
-    nft = (*lab.network.within(leader), "nft")
-    subprocess.run([*nft, f"table inet test {{ chain input {{ {rule} }}; }}"], check=True)
-    yield
-    subprocess.run([*nft, "delete table inet test"], check=True)
-
-
 def test_a_restart_loses_no_write_while_the_followers_are_cut_off(tmp_path):
     """The followers have yet to notice, so they are elected and must decline."""
     with start_scaling_cluster(tmp_path, 3, is_synchronous=False) as lab:
         leader = lab.find_leader()
-        with block_replication(lab, leader):
+        with lab.block_replication(leader, followers=lab.hosts.keys() - {leader}):
             lab.wait_for_writes()
             pid, began_at = lab.service_status(leader)["pid"], clock.now()
 

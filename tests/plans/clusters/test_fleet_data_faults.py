@@ -76,7 +76,7 @@ def test_a_move_survives_a_power_failure_at_each_step(fleet, victim):
     fleet.apply()
     source, target = 1, 2
     with fleet.writing("uploads"):
-        fleet.until("it has data", lambda: fleet.read_data_status("uploads")["has_data"])
+        fleet.await_data("uploads")
         for step in count(1):
             fleet.file["hosts"] |= {f"h{source}": [], f"h{target}": ["files"]}
             before = set(fleet.acknowledged["uploads"])

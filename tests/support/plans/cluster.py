@@ -88,6 +88,16 @@ class Lab:
         until("the host has no processes", kill_processes)
         self.hosts.pop(number).process.wait()
 
+    @contextmanager
+    def block_replication(self, leader, followers):
+        """Drop what these followers send to a PostgreSQL leader. The ring and clients work."""
+        sources = ", ".join(map(self.network.address, followers))
+        rule = f"type filter hook input priority 0; ip saddr {{ {sources} }} tcp dport 5432 drop;"
+        nft = (*self.network.within(leader), "nft")
+        subprocess.run([*nft, f"table inet test {{ chain input {{ {rule} }}; }}"], check=True)
+        yield
+        subprocess.run([*nft, "delete table inet test"], check=True)
+
     def run(self, *arguments, on=None, stdin="", code=0, **environ):
         root = self.root(min(self.hosts) if on is None else on)
         result = stead(*arguments, env={"STEAD_ROOT": str(root.path), **environ}, stdin=stdin)

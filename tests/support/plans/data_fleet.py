@@ -179,9 +179,16 @@ class DataFleet(ThreeTiers):
     def read_data_status(self, service):
         return next(row for row in self.ask("fleet status")["data"] if row["service"] == service)
 
+    def await_data(self, service):
+        def has_data():
+            rows = self.ask("fleet status")["data"]  # A service without data may have no row.
+            return any(row["service"] == service and row["has_data"] for row in rows)
+
+        self.until(f"{service} has data", has_data)
+
     def await_backup(self, service):
         """Wait for a tested backup of the service's current data."""
-        self.until(f"{service} has data", lambda: self.read_data_status(service)["has_data"])
+        self.await_data(service)
         self.until(f"{service} is backed up", lambda: self.read_data_status(service)["tested"])
 
     def await_log(self):
