@@ -248,6 +248,13 @@ class Aws:
             exceptions.PartialCredentialsError,
             exceptions.CredentialRetrievalError,
         ) as error:
+            if isinstance(error, exceptions.NoCredentialsError):
+                # A client looks for credentials only once, and waits just a second for the instance
+                # role. One that has found none has no connections, and is replaced.
+                self._clients = {
+                    key: cached for key, cached in self._clients.items() if cached is not client
+                }
+                await client.close()
             raise build_denial(
                 f"AWS {permission}", f"this host has no credentials: {error}", CREDENTIALS_HINT
             ) from None

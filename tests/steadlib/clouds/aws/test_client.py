@@ -4,6 +4,7 @@ An error's `next` is its suggested next step.
 """
 
 import asyncio
+import json
 
 import pytest
 
@@ -117,6 +118,24 @@ def test_missing_credentials_are_reported(aws, monkeypatch):
     monkeypatch.delenv("AWS_SECRET_ACCESS_KEY")
     with pytest.raises(DeniedError, match="has no credentials"):
         run(lambda connection: connection.call("ec2", "DescribeInstances"))
+
+
+def test_credentials_that_appear_after_the_first_call_are_used(aws, imds, monkeypatch):
+    """The metadata service of a new instance may be slow, or may not have the role yet."""
+    monkeypatch.delenv("AWS_ACCESS_KEY_ID")
+    monkeypatch.delenv("AWS_SECRET_ACCESS_KEY")
+    role = {"AccessKeyId": "a", "SecretAccessKey": "b", "Token": "c"}
+    role["Expiration"] = "2099-01-01T00:00:00Z"
+
+    async def scenario(connection):
+        with pytest.raises(DeniedError):
+            await connection.call("ec2", "DescribeVolumes")
+        imds.values["meta-data/iam/security-credentials/"] = "hosts"
+        imds.values["meta-data/iam/security-credentials/hosts"] = json.dumps(role)
+        return await connection.call("ec2", "DescribeVolumes")
+
+    result, _ = run(scenario)
+    assert result["Volumes"] == []
 
 
 @pytest.mark.parametrize(
