@@ -33,7 +33,7 @@ from hart.image.settings import ROOT_ARCHIVE, read_image_settings
 from hart.installed.tree import InstalledTree
 from stead.hosts.build import Builder, PlanChoice
 from stead.hosts.connection import Agent
-from stead.project.steps import build as build_step
+from stead.project.steps.build import open_builder
 from steadlib.errors import (
     BuildError,
     FormatError,
@@ -298,8 +298,8 @@ def open_remote_builder(workshop, tools, monkeypatch, tmp_path_factory):
         return agent
 
     @contextmanager
-    def open_builder(application: Path, side: str, image: str = "") -> Iterator[Builder]:
-        monkeypatch.setattr(build_step, "Agent", open_remote_agent)
+    def open_on(application: Path, side: str, image: str = "") -> Iterator[Builder]:
+        monkeypatch.setattr("stead.project.steps.build.Agent", open_remote_agent)
         project = SimpleNamespace(
             name="acme", service=side, depot_url="", builder=side == "builder", format_command=str
         )
@@ -308,11 +308,11 @@ def open_remote_builder(workshop, tools, monkeypatch, tmp_path_factory):
                 project=project, project_dir=application, user_name="ann", callback=stack.callback
             )
             set_environ(has_tools=side in ("host", "builder"))
-            builder = build_step.open_builder(hosts, object(), choice=PlanChoice(image))
+            builder = open_builder(hosts, object(), choice=PlanChoice(image))
             set_environ(has_tools=side in ("laptop", "mac"))
             yield builder
 
-    return open_builder
+    return open_on
 
 
 def test_a_dockerfile_without_any_engine_gets_no_plan(open_remote_builder, tmp_path) -> None:

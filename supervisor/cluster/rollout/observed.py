@@ -470,4 +470,4 @@ class ObservedRollouts:
             self.seconds_since_progress(rollout, view)
             absent_ids.update(view.unreachable_s)
         # A forgotten member would lose its departure and its report, and count as unreachable.
-        self.host.ring.members.retained = absent_ids
+        self.host.ring.members.retain(absent_ids)

@@ -274,6 +274,10 @@ class Members:
             member.claimed_incarnation = incarnation
         self._apply_health(member, health, now)
 
+    def retain(self, member_ids: set[MemberId]) -> None:
+        """Replace the set of absent members that outlast their retention time."""
+        self.retained = member_ids
+
     def forget(self, member: RingMember) -> None:
         """Remove a member and bar its generation from returning."""
         assert member is not self.me
