@@ -196,6 +196,30 @@ def test_a_lock_waits_for_the_write_of_a_cancelled_command(fleet, monkeypatch):
     assert host._run(cancel_and_pause()) is not None
 
 
+def test_a_lock_whose_command_is_cancelled_halfway_takes_effect(fleet, people, monkeypatch):
+    hosts = start_web(fleet)
+    ring, adopt, commands = hosts[0].internals.ring, hosts[0].internals.ring.adopt, []
+
+    def note_command(_):
+        commands.append(asyncio.current_task())
+        return []
+
+    async def adopt_and_cancel(record):
+        result = await adopt(record)
+        commands[-1].cancel()
+        return result
+
+    monkeypatch.setattr("supervisor.api.lock.commands.list_unlocked_members", note_command)
+    monkeypatch.setattr(ring, "adopt", adopt_and_cancel)
+    with pytest.raises(asyncio.CancelledError):
+        lock(hosts[0], people)
+    fleet.wait(30)
+
+    for host in hosts:
+        assert host.internals.ring.lock.is_locked
+        assert host.serves(word="first")
+
+
 def test_an_incident_reports_a_write_that_the_first_lock_drops(fleet, people, monkeypatch):
     a, b = start_web(fleet)
     # The partition stands in for a write that is on its way, which the command cannot notice.

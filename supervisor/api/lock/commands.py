@@ -219,14 +219,18 @@ async def apply(host: Host, request: ApplyLock, say: ProgressCallback) -> LockSt
             "since then, so they would be lost",
             next=f"run the command on {unlocked[0].display_name}",
         )
-    # A document that is written after the list was checked would not be valid under it.
-    async with ring.pausing_drafts():
-        await adopt_list(host, operators, say)
+
+    async def adopt_and_publish() -> None:
+        # A document that is written after the list was checked would not be valid under it.
+        async with ring.pausing_drafts():
+            await adopt_list(host, operators, say)
+        ring.publish()
 
     def list_pending() -> list[bytes]:
         return [peer.id for peer in lock_notices.list_differing_peers(ring)]
 
-    ring.publish()
+    # Pages that a cancelled command left only on disk would take effect at the next start.
+    await asyncio.shield(adopt_and_publish())
     await wait_for_members(host, list_pending, CONFIRMATION_WAIT_S)
     return build_status(host)
 

@@ -168,7 +168,7 @@ class Members:
         # The alive and suspect members other than the local member, unordered.
         self.live_peers: list[RingMember] = []
         self.dead: list[RingMember] = []  # The dead members, not including departed ones.
-        # The absent members that outlast their retention time, unless the table is crowded.
+        # The absent members that outlast their retention time. A crowded table evicts dead ones.
         self.retained: set[MemberId] = set()
         self.me = RingMember(me, announcement, MemberHealth.ALIVE, now)
         self._insert(self.me)
