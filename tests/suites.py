@@ -64,7 +64,7 @@ SUITES = {
     "plans": Suite(("plans", "supervisor/api/backing_services"), workers=3, dist="load"),
     "project": Suite(
         ("e2e/projects", "stead/project", "stead/hosts/backups"),
-        workers=5,
+        workers=4,  # Five of the largest tests can exhaust 24 GiB of memory.
         dist="load",
         temporary_gib=16,
     ),
