@@ -216,6 +216,7 @@ def remove_stead(installation: Installation, *, purge: bool) -> list[str]:
             _require_stopped(root)  # This unit hides the instance's AWS role from the services.
         run_system_command("systemctl", "disable", "--now", unit.name)
     _require_stopped(root)
+    current = find_installation(root, system)  # Services could write files until they stopped.
     table = Table(root)  # A supervisor that was killed has left its firewall rules behind.
     if table.state_file.exists() and (error := table.remove()):
         raise ConflictError(
@@ -229,11 +230,11 @@ def remove_stead(installation: Installation, *, purge: bool) -> list[str]:
     remaining = delete(*units, system.needrestart)
     run_program(["systemctl", "daemon-reload"])
     if purge:
-        remaining += _delete_around_mounts([*installation.backups, *installation.data])
+        remaining += _purge_data(installation, current)
     if remaining:
         return remaining
     # The program and its links are deleted last, so that an interrupted command can be repeated.
-    remaining += _delete_around_mounts([*installation.installed, *([root.pkgs] if purge else [])])
+    remaining += _delete_around_mounts([*current.installed, *([root.pkgs] if purge else [])])
     directories = [root.path / name for name in STEAD_DIRECTORIES]
     directories += [root.path, system.locate(DEFAULT_LOCATION)]
     if not system.locate("/etc/needrestart/needrestart.conf").exists():
@@ -241,11 +242,26 @@ def remove_stead(installation: Installation, *, purge: bool) -> list[str]:
     for directory in directories:
         with suppress(OSError):  # It may be in use, a symlink or a mount point.
             directory.rmdir()
-    if not any(path.exists() for path in installation.data):
+    if not any(path.exists() for path in current.data):
         default_user = [HABITAT_USER] if installation.owns_user else []
         for user in (*default_user, *list_service_users(root.path / "svc")):
             run_program(["userdel", user])
     return remaining
+
+
+def _purge_data(planned: Installation, current: Installation) -> list[str]:
+    """Delete the planned data, and return the paths that remain.
+
+    Of the data that has appeared since the plan, only scratch directories and packages are deleted.
+    """
+    implied = (planned.root.path / "scratch", planned.root.pkgs)
+    unplanned = [
+        path
+        for path in current.data
+        if path not in planned.data and not any(map(path.is_relative_to, implied))
+    ]
+    data = [path for path in current.data if path not in unplanned]
+    return [*_delete_around_mounts([*planned.backups, *data]), *map(str, unplanned)]
 
 
 def _require_stopped(root: Root) -> None:

@@ -54,8 +54,8 @@ def uninstall(root: str | None, *, purge: bool, yes: bool, as_json: bool) -> Non
     if remaining := remove_stead(installation, purge=purge):
         raise StorageError(
             summarize_names(remaining),
-            "could not be deleted; file systems that are mounted there are skipped",
-            next="unmount or delete these paths",
+            "could not be deleted; mounts and data that appeared after the plan are skipped",
+            next="unmount or delete these paths, then run this command again",
             remaining=remaining,
         )
     kept = [str(path) for path in (*data, *installation.foreign) if path.exists()]

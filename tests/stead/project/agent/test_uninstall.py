@@ -122,6 +122,36 @@ def test_package_directory_with_application_data_is_kept_until_purge(system: Sys
     assert not root.path.exists()
 
 
+def write_while_stopping(system: SystemPaths, *paths: Path) -> None:
+    """Let `systemctl` create these files, as a service might before it exits."""
+    commands = (f"mkdir -p {path.parent}; touch -d 2100-01-01 {path}\n" for path in paths)
+    script = f'#!/bin/sh\n[ "$1" = disable ] || exit 0\n{"".join(commands)}'
+    system.locate("/programs/systemctl").write_text(script)
+
+
+@pytest.mark.parametrize("purge", [False, True])
+def test_data_that_is_written_until_the_stop_is_removed_only_by_purge(
+    system: SystemPaths, purge: bool
+) -> None:
+    root = Root(system.locate("/hab"))
+    package = root.package(install_package(root, "t/web/1/20260101000000"))
+    (package / "IDENT").touch()
+    paths = [package / "guests.db", root.path / "scratch/shop/restore-test/guests"]
+    write_while_stopping(system, *paths)
+    assert remove(system, purge=purge) == []
+    assert [path.exists() for path in (*paths, root.path)] == [not purge] * 3
+
+
+def test_purge_reports_a_service_that_appeared_after_its_plan(system: SystemPaths) -> None:
+    guests = system.locate("/hab/svc/shop/data/guests")
+    write_while_stopping(system, guests)
+    assert remove(system, purge=True) == [str(guests.parents[1])]
+    assert guests.exists()
+    assert "userdel hab" not in read_commands(system)
+    assert remove(system, purge=True) == []
+    assert list_files(system) == set()
+
+
 def test_purge_keeps_unrelated_files(system: SystemPaths) -> None:
     write_files(system, UNRELATED_FILES)
     system.locate("/hab/svc/web/disk").symlink_to(system.locate("/mnt/disk"))
