@@ -5,8 +5,6 @@ from __future__ import annotations
 from pathlib import Path
 from typing import Final
 
-from msgspec.structs import replace
-
 from hart.image.store import ImageStore
 from hart.installed.tree import InstalledTree
 from stead.hosts.agent.root import ROOT
@@ -92,7 +90,7 @@ def uninstall(_: Uninstall) -> list[str]:
     ]
     if blocking_paths:
         return sorted(map(str, blocking_paths))
-    return remove_stead(replace(installation, backups=[]), purge=True)
+    return remove_stead(installation, purge=True, keep_backups=True)
 
 
 OPERATIONS = (delete_secrets, purge_project, uninstall)

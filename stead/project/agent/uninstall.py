@@ -204,8 +204,13 @@ def _is_empty(path: Path) -> bool:
     return not path.is_symlink() and path.is_dir() and not any(path.iterdir())
 
 
-def remove_stead(installation: Installation, *, purge: bool) -> list[str]:
+def remove_stead(
+    installation: Installation, *, purge: bool, keep_backups: bool = False
+) -> list[str]:
     """Stop all services, delete the installation, and return the paths that could not be deleted.
+
+    If a purge finds data that `installation` does not cover, it deletes nothing, because that data
+    needs the secrets and keys.
 
     The services' users stay as long as data does, so that no other user inherits their IDs.
     """
@@ -217,6 +222,8 @@ def remove_stead(installation: Installation, *, purge: bool) -> list[str]:
         run_system_command("systemctl", "disable", "--now", unit.name)
     _require_stopped(root)
     current = find_installation(root, system)  # Services could write files until they stopped.
+    if purge and (unplanned := _list_unplanned_data(installation, current)):
+        return unplanned
     table = Table(root)  # A supervisor that was killed has left its firewall rules behind.
     if table.state_file.exists() and (error := table.remove()):
         raise ConflictError(
@@ -230,7 +237,8 @@ def remove_stead(installation: Installation, *, purge: bool) -> list[str]:
     remaining = delete(*units, system.needrestart)
     run_program(["systemctl", "daemon-reload"])
     if purge:
-        remaining += _purge_data(installation, current)
+        backups = [] if keep_backups else current.backups
+        remaining += _delete_around_mounts([*backups, *current.data])
     if remaining:
         return remaining
     # The program and its links are deleted last, so that an interrupted command can be repeated.
@@ -249,19 +257,14 @@ def remove_stead(installation: Installation, *, purge: bool) -> list[str]:
     return remaining
 
 
-def _purge_data(planned: Installation, current: Installation) -> list[str]:
-    """Delete the planned data, and return the paths that remain.
-
-    Of the data that has appeared since the plan, only scratch directories and packages are deleted.
-    """
+def _list_unplanned_data(planned: Installation, current: Installation) -> list[str]:
+    """List the data that has appeared since the plan, apart from scratch files and packages."""
     implied = (planned.root.path / "scratch", planned.root.pkgs)
-    unplanned = [
-        path
+    return [
+        str(path)
         for path in current.data
         if path not in planned.data and not any(map(path.is_relative_to, implied))
     ]
-    data = [path for path in current.data if path not in unplanned]
-    return [*_delete_around_mounts([*planned.backups, *data]), *map(str, unplanned)]
 
 
 def _require_stopped(root: Root) -> None:

@@ -54,8 +54,9 @@ def uninstall(root: str | None, *, purge: bool, yes: bool, as_json: bool) -> Non
     if remaining := remove_stead(installation, purge=purge):
         raise StorageError(
             summarize_names(remaining),
-            "could not be deleted; mounts and data that appeared after the plan are skipped",
-            next="unmount or delete these paths, then run this command again",
+            "could not be deleted; Stead skips mounts, and services or projects that are newer "
+            "than the plan",
+            next="unmount any file systems at these paths, then run this command again",
             remaining=remaining,
         )
     kept = [str(path) for path in (*data, *installation.foreign) if path.exists()]

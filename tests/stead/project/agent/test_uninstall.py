@@ -5,6 +5,7 @@ An uninstall removes Stead's own files. A purge also removes the data. Unrelated
 
 import os
 import pwd
+import shutil
 import subprocess
 from pathlib import Path
 from types import SimpleNamespace
@@ -142,14 +143,29 @@ def test_data_that_is_written_until_the_stop_is_removed_only_by_purge(
     assert [path.exists() for path in (*paths, root.path)] == [not purge] * 3
 
 
-def test_purge_reports_a_service_that_appeared_after_its_plan(system: SystemPaths) -> None:
+def test_purge_deletes_nothing_if_a_service_appeared_after_its_plan(system: SystemPaths) -> None:
     guests = system.locate("/hab/svc/shop/data/guests")
+    files_before = list_files(system)
     write_while_stopping(system, guests)
     assert remove(system, purge=True) == [str(guests.parents[1])]
-    assert guests.exists()
+    assert list_files(system) == {*files_before, "hab/svc/shop/data/guests"}
     assert "userdel hab" not in read_commands(system)
     assert remove(system, purge=True) == []
     assert list_files(system) == set()
+
+
+def test_purge_deletes_a_first_backup_that_appeared_after_its_plan(system: SystemPaths) -> None:
+    backups = system.locate("/var/backups/stead/web")
+    shutil.rmtree(backups)
+    write_while_stopping(system, backups / "config")
+    assert remove(system, purge=True) == []
+    assert list_files(system) == set()
+
+
+def test_purge_can_keep_the_backups(system: SystemPaths) -> None:
+    installation = find_installation(Root(system.locate("/hab")), system)
+    assert remove_stead(installation, purge=True, keep_backups=True) == []
+    assert list_files(system) == {name for name in DATA_FILES if name.startswith("var/backups/")}
 
 
 def test_purge_keeps_unrelated_files(system: SystemPaths) -> None:
