@@ -170,6 +170,7 @@ class FakeKernel:
         self.sockets: dict[int, list[sock_diag.SocketInfo]] = {}
         self.ruleset = None
         self.add_guard_route = Mock()
+        self.remove_private_network = Mock()
         initialize = driver.Firewall.__init__
 
         class AsRoot:
@@ -201,7 +202,7 @@ class FakeKernel:
                 lambda kind, _: self.sockets.get(kind, []),
             ),
             (routes, "add_guard_route", self.add_guard_route),
-            (routes, "remove_private_network", Mock()),
+            (routes, "remove_private_network", self.remove_private_network),
         ):
             monkeypatch.setattr(target, name, value)
 
@@ -286,3 +287,27 @@ def test_idle_project_host_reacts_to_kernel_changes_within_a_second(
         write_tunnel_status(host)
         host.wait(1.1)
         assert not host.internals.tunnel.problem
+
+
+def test_interface_of_a_removed_network_is_deleted_once_after_its_tunnel_has_stopped(
+    tmp_path: Path, kernel: FakeKernel
+) -> None:
+    with simulated_fleet(tmp_path, auto_scaling=False, aws_identity=False) as fleet:
+        fleet.publish(f"t/{NETWORK_SERVICE}/1")
+        host = fleet.add_host()
+        host.load(f"t/{NETWORK_SERVICE}")
+        write_tunnel_status(host)
+        hosts = {host.internals.sys.member_id: {"address": "10.213.0.1", "public-key": "k"}}
+        for table in ({"range": "10.213.0.0/20", "hosts": hosts}, {"range": "10.213.0.0/20"}):
+            assert not kernel.remove_private_network.called
+            body = dumps(table).encode()
+            host.send_command(
+                "config apply", group=NETWORK_GROUP, body=body, replace=True, wait_s=0
+            )
+            host.wait(30)
+        assert host.internals.census.network.range is None
+        # A tunnel that has not read its new settings creates the interface again.
+        kernel.remove_private_network.reset_mock()
+        run(host, "svc", "unload", NETWORK_SERVICE)
+        host.wait(30)
+        assert kernel.remove_private_network.call_count == 1

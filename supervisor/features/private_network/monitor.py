@@ -48,14 +48,21 @@ class NetworkMonitor(HostPart):
         worked_at = clock.now()
         changes = ChangeWatch(host.sync.services_notified)
         path = str(host.root.service(NETWORK_SERVICE) / STATUS_FILE)
+        may_have_interface = False
         while True:
             network = host.census.network
             if network.range is None:
+                # Until it stops, a tunnel with outdated settings creates its interface again.
+                if may_have_interface and NETWORK_SERVICE not in host.services:
+                    may_have_interface = False
+                    with suppress(OSError):  # The next reboot removes the interface as well.
+                        routes.remove_private_network()
                 self._track_faults([])
                 self._tunnel.set_problem("")
                 await host.sync.services_notified.wait()
                 worked_at = clock.now()
                 continue
+            may_have_interface = True
             stamp = get_file_stamp(path)
             problem = await self._find_problem(network)
             self._tunnel.set_problem(
