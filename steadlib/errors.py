@@ -51,6 +51,7 @@ class ErrorCode(StrEnum):
     HOLDER_UNAVAILABLE = auto()
     KEY_NOT_FETCHED = auto()
     MISSING_ACCOUNT = auto()
+    MISSING_LINES = auto()
     NEEDS_APPROVALS = auto()
     NEEDS_APPROVALS_AND_TESTS = auto()
     NEEDS_TESTS = auto()

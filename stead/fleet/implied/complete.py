@@ -21,9 +21,9 @@ from typing import NamedTuple
 
 from msgspec.structs import replace
 
-from hart.runtime.local_files import describe_split
 from stead.fleet import placement
 from stead.fleet.fleet_file import FleetFile
+from stead.fleet.implied.data_lines import find_data_lines
 from stead.fleet.implied.databases import imply_databases
 from stead.fleet.implied.logins import (
     Client,
@@ -40,8 +40,8 @@ from stead.fleet.implied.standbys import (
     refuse_early_standbys,
     refuse_missing_standbys,
 )
+from stead.fleet.missing_lines import refuse_missing_lines
 from stead.fleet.ring import RingState
-from steadlib.errors import ConflictError
 from supervisor.features.fleet.core.declaration import Declaration, ServiceChoices
 from supervisor.features.fleet.core.needs import PackageNeeds
 from supervisor.model.reverse_proxy import WEB_SERVER
@@ -67,7 +67,7 @@ def complete_file(
     fleet, proxy_settings = split_proxy_settings(fleet)
     hosts = placement.place_services(declaration, state)
     inputs = Inputs(fleet=fleet, state=state, needs=needs, hosts=hosts)
-    _refuse_split_data(inputs)
+    refuse_missing_lines(fleet.source, find_data_lines(inputs))
     refuse_early_standbys(inputs)
     refuse_missing_standbys(inputs)
     clients = list(list_clients(inputs))
@@ -98,20 +98,6 @@ def complete_file(
         *_warn_about_closed_ports(inputs),
     )
     return Completion(completed, notes)
-
-
-def _refuse_split_data(inputs: Inputs) -> None:
-    """Refuse a site whose visitors would see other files on each of its hosts."""
-    for name, service in inputs.fleet.services.items():
-        site, needs, count = service.site, inputs.needs.get(name), len(inputs.hosts[name])
-        has_files = needs is not None and needs.local_files
-        if has_files and site.domains and count > 1 and not service.data.is_separate:
-            raise ConflictError(
-                inputs.locate(name),
-                describe_split(inputs.needs[name].local_files, count),
-                next="give it a role with one host; or store the data in a database server or an "
-                "object store; or, if it is only a cache, set separate-data = true",
-            )
 
 
 def _record_choices(

@@ -1,0 +1,42 @@
+"""Refuse a fleet file that leaves open a choice which only its author can make.
+
+Stead takes the safe default wherever it can. If the default would break a service or lose data,
+a rule returns the line that the file lacks. One refusal then names the lines of all rules, so that
+one edit is enough.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterable
+
+from msgspec import Struct, to_builtins
+
+from steadlib.errors import ConflictError, ErrorCode
+
+
+class MissingLine(Struct, frozen=True, kw_only=True):
+    """A line that a fleet file needs before it can be applied."""
+
+    table: str  # For example, `service.shop`.
+    line: str  # Valid TOML, such as `separate-data = true`.
+    reason: str  # A clause that names its subject and says what would go wrong.
+    alternative: str = ""  # What to do if the line is not what the user wants.
+
+    def describe_remedy(self) -> str:
+        remedy = f"add {self.line} to [{self.table}]"
+        return f"{remedy} (or {self.alternative})" if self.alternative else remedy
+
+
+def refuse_missing_lines(source: str, missing_lines: Iterable[MissingLine]) -> None:
+    """Raise one error that names all of the lines, if there are any."""
+    lines = list(missing_lines)
+    if not lines:
+        return
+    reasons = "; ".join(line.reason for line in lines)
+    raise ConflictError(
+        source,
+        f"needs a decision: {reasons}",
+        next="; ".join(line.describe_remedy() for line in lines),
+        error_code=ErrorCode.MISSING_LINES,
+        lines=to_builtins(lines),
+    )
