@@ -5,4 +5,4 @@ This module is separate from about.py, whose imports would increase the memory u
 
 from typing import Final
 
-VERSION: Final = "0.5.0"  # This must match pyproject.toml.
+VERSION: Final = "0.6.0"  # This must match pyproject.toml.

@@ -34,7 +34,7 @@ def simulate_side_effects(call):
 def test_example_commands_print_the_documented_output(aws, tmp_path):  # noqa: F811  the fixture
     program = provide_aws_cli(tmp_path / "venv")
     (tmp_path / "dist").mkdir()
-    archive = tmp_path / "dist" / "stead-0.5.0-x86_64-linux.tar.gz"
+    archive = tmp_path / "dist" / "stead-0.6.0-x86_64-linux.tar.gz"
     archive.write_bytes(b"the archive")
     archive.with_name(f"{archive.name}.sha256").write_text(
         f"{sha256(b'the archive').hexdigest()}  {archive.name}\n"

@@ -106,7 +106,7 @@ def image(
 
     \b
     Example:
-      stead aws image --archive s3://acme-stead/stead-0.5.0-x86_64-linux-HEX.tar.gz \\
+      stead aws image --archive s3://acme-stead/stead-0.6.0-x86_64-linux-HEX.tar.gz \\
           --sha256 HEX > image.yaml
       aws cloudformation deploy --stack-name stead-image --template-file image.yaml \\
           --capabilities CAPABILITY_IAM

@@ -458,7 +458,7 @@ def template(
 
     \b
     Example:
-      stead aws template --archive s3://acme-stead/stead-0.5.0-x86_64-linux-HEX.tar.gz \\
+      stead aws template --archive s3://acme-stead/stead-0.6.0-x86_64-linux-HEX.tar.gz \\
           --sha256 HEX --url https://depot.example.org --service acme/web > fleet.yaml
       aws cloudformation deploy --stack-name fleet --template-file fleet.yaml \\
           --capabilities CAPABILITY_IAM

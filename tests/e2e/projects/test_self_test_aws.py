@@ -59,7 +59,7 @@ def with_hosts(booted_account, ann, aws_cli, tmp_path):
 @pytest.fixture
 def without_hosts(account, aws_cli, tmp_path, monkeypatch):
     """Return a self-test whose instances are records, and need no working release or plugin."""
-    release, name = tmp_path / "release", "stead-0.5.0-x86_64-linux.tar.gz"
+    release, name = tmp_path / "release", "stead-0.6.0-x86_64-linux.tar.gz"
     release.mkdir()
     (release / name).touch()
     (release / "SHA256SUMS").write_text(f"{hashlib.sha256().hexdigest()}  {name}\n")

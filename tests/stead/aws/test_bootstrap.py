@@ -120,7 +120,7 @@ def test_bootstrap_is_idempotent(host, tmp_path, aws):
         {"step": "ring key", "result": "prod-20260101000000 from aws-ssm:/stead/prod/ring-key"},
         {"step": "unit", "result": f"{tmp_path}/etc/systemd/system/stead.service written"},
         {"step": "role", "result": "restricted to root"},
-        {"step": "supervisor", "result": "0.5.0 is running"},
+        {"step": "supervisor", "result": "0.6.0 is running"},
         {"step": "services", "result": "1 loaded"},
     ]
     text = (tmp_path / "etc/systemd/system/stead.service").read_text()

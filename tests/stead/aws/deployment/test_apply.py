@@ -46,7 +46,7 @@ NO_VOLUME = (", volume_gib = 20", "")
 
 
 def write_release(directory, number):
-    name, content = "stead-0.5.0-x86_64-linux.tar.gz", number.encode()
+    name, content = "stead-0.6.0-x86_64-linux.tar.gz", number.encode()
     (directory / name).write_bytes(content)
     (directory / "SHA256SUMS").write_text(f"{hashlib.sha256(content).hexdigest()}  {name}\n")
     (directory / "RELEASE").write_text(number)
