@@ -123,6 +123,7 @@ class ServiceEntry(Struct, frozen=True, kw_only=True):
     site: SiteEntry = SiteEntry()
     data: DataEntry = DataEntry()
     states_isolation: bool = False  # Whether it has its own `isolate`, instead of the fleet's.
+    states_jobs: bool = False  # Whether it has `jobs`, instead of the default.
 
 
 class SecretKey(Struct, frozen=True):
@@ -507,6 +508,7 @@ def parse_services(
             site=parse_site(table),
             data=parse_data(table),
             states_isolation="isolate" in table,
+            states_jobs="jobs" in table,
         )
     return desired, services
 

@@ -8,7 +8,7 @@ which an operator may have changed other settings. The rollout deadlines are not
 
 from __future__ import annotations
 
-from collections.abc import Collection, Mapping, Sequence
+from collections.abc import Collection, Iterable, Mapping, Sequence
 from dataclasses import replace
 from math import inf
 from typing import Any, Final
@@ -23,7 +23,7 @@ from hart.version import ident_key
 from stead.hosts.login import Login
 from stead.project.agent_protocol.replies import Package
 from stead.project.configuration.project_file import Project
-from stead.project.stored_options import ISOLATE_OPTION
+from stead.project.stored_options import ISOLATE_OPTION, read_options
 from stead.project_location import PROJECT_FILE
 from steadlib.cli.duration import format_duration
 from steadlib.errors import ConflictError, FormatError
@@ -72,7 +72,7 @@ def build_spec(
             traffic_check=project.traffic_check if project.domains else TrafficCheck.OFF,
         ),
         warm_up_s=compute_warm_up_s(project),
-        jobs=JobMode(project.jobs or choose_default_jobs(record)),
+        jobs=JobMode(project.jobs or BLANK_SPEC.jobs),
         limits=parse_limits(project.limits, subject=PROJECT_FILE),
         placement={
             name: tuple(member_ids.get(login.label, login.host) for login in logins)
@@ -199,18 +199,20 @@ def keep_published(old: LoadOptions, new: LoadOptions) -> LoadOptions:
     return structs.replace(new, publish=list(sources) or [""])
 
 
+def repeats_jobs(record: Record, job_names: Iterable[str]) -> bool:
+    """Return whether the deployed options run any of these jobs on several hosts."""
+    options = read_options(record.options)
+    if not record.options or options.jobs == JobMode.ONCE:
+        return False
+    host_count = sum(not member.departed for member in record.hosts.values())
+    placement = options.apply_to(BLANK_SPEC).placement
+    host_counts = (len(placement.get(name, ())) or host_count for name in job_names)
+    return any(count > 1 for count in host_counts)
+
+
 def build_server_options(project: Project, name: str, *, isolate: bool) -> LoadOptions:
     """Return the options of a backing service, which the application may use without a bind."""
     return LoadOptions(name=name, isolate=isolate, publish=[project.group] if isolate else None)
-
-
-def choose_default_jobs(record: Record) -> str:
-    """Return how jobs run if stead.toml does not say.
-
-    An older version of Stead ran them on each host, which a project with several hosts may rely on.
-    """
-    has_run_on_each_host = bool(record.options) and len(record.hosts) > 1
-    return record.default_jobs or (JobMode.EACH_HOST if has_run_on_each_host else JobMode.ONCE)
 
 
 def compute_warm_up_s(project: Project) -> float:

@@ -70,7 +70,6 @@ from supervisor.base import clock
 from supervisor.features.projects.record import Deployment, Member, Record
 from supervisor.model.backups import generations
 from supervisor.model.backups.backup_state import BackupState
-from supervisor.model.spec.spec import JobMode
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -217,6 +216,7 @@ def build_and_lock(
             # Two users built in the same second and got the same release number.
             release = builder.build_application(force=True)
         application.require_supported_settings(hosts)
+        application.require_job_mode(hosts)
         claims.reject_foreign_data(hosts)
         claims.reject_archiver_clash(hosts)
         all_claims = claims.read_claims(hosts)
@@ -260,16 +260,6 @@ def warn_about_unplaced_processes(hosts: Hosts) -> None:
         warn(
             f"run-on.{name} lists none of the project's hosts, so {name} runs on all of them; "
             f"next: correct {PROJECT_FILE}"
-        )
-    has_jobs = any(
-        process.schedule
-        for host in hosts.running
-        for process in host.services[project.service].processes or ()
-    )
-    if has_jobs and not project.jobs and hosts.project_record.default_jobs == JobMode.EACH_HOST:
-        warn(
-            f'the scheduled jobs of {project.service} run on each host; next: set jobs = "once" '
-            f'or jobs = "each-host" in {PROJECT_FILE}'
         )
 
 
@@ -373,10 +363,7 @@ def join_ring(context: RunContext, working_tree: Deployment) -> None:
     recorded, former_ids = reverted_hosts.split_identities(hosts)
     if former_ids:  # The new identity has the same WireGuard key.
         private_network.disconnect(hosts, hosts.data_host, former_ids)
-    hosts.update_record(
-        hosts={**recorded, **members},
-        default_jobs=desired_state.choose_default_jobs(hosts.project_record),
-    )
+    hosts.update_record(hosts={**recorded, **members})
 
 
 def run_deployment(context: RunContext, deployment: Deployment) -> Deployment:

@@ -1,6 +1,6 @@
 """Test which hosts of a service group run a scheduled (cron) job.
 
-With `--jobs once`, each run happens on a single host, which is chosen without needing a majority.
+By default, each run happens on a single host, which is chosen without needing a majority.
 """
 
 from collections import Counter
@@ -46,15 +46,15 @@ def collect_job_runs(fleet, periods):
     return sorted((count_runs(fleet) - before).elements())
 
 
-@pytest.mark.parametrize(("mode", "runs"), [("once", 2), ("each-host", 4)])
-def test_the_mode_decides_how_often_a_job_runs(fleet, mode, runs):
+@pytest.mark.parametrize(("options", "runs"), [({}, 2), ({"jobs": "each-host"}, 4)])
+def test_the_mode_decides_how_often_a_job_runs(fleet, options, runs):
     """The group has two hosts, and the job is due twice."""
-    start_group(fleet, jobs=mode)
+    start_group(fleet, **options)
     assert len(collect_job_runs(fleet, 2)) == runs
 
 
 def test_job_fails_over_and_is_not_repeated_when_the_first_host_returns(fleet):
-    hosts = start_group(fleet, jobs="once")
+    hosts = start_group(fleet)
     other, runner = sorted(hosts, key=lambda host: count_runs(fleet)[host.name])
     runner.power_off()
     assert collect_job_runs(fleet, 2) == [other.name] * 2
@@ -62,8 +62,15 @@ def test_job_fails_over_and_is_not_repeated_when_the_first_host_returns(fleet):
     assert len(collect_job_runs(fleet, 2)) == 2
 
 
+def test_job_moves_on_when_its_service_is_stopped_on_the_runner(fleet):
+    hosts = start_group(fleet)
+    other, runner = sorted(hosts, key=lambda host: count_runs(fleet)[host.name])
+    assert runner.stead("svc", "stop", "web").returncode == 0
+    assert collect_job_runs(fleet, 2) == [other.name] * 2
+
+
 def test_each_side_of_a_partition_runs_the_job(fleet):
-    first, second = start_group(fleet, jobs="once")
+    first, second = start_group(fleet)
     fleet.partition([first], [second])
     assert collect_job_runs(fleet, 1) == ["h1", "h2"]
     fleet.heal()
@@ -72,12 +79,12 @@ def test_each_side_of_a_partition_runs_the_job(fleet):
 
 @pytest.mark.parametrize("name", ["h1", "h2"])
 def test_job_with_run_on_runs_only_on_that_host(fleet, name):
-    start_group(fleet, jobs="once", run_on=[f"digest={name}"])
+    start_group(fleet, run_on=[f"digest={name}"])
     assert collect_job_runs(fleet, 1) == [name]
 
 
 def test_a_failure_is_resolved_once_another_host_has_run_the_job(fleet):
-    hosts = start_group(fleet, jobs="once")
+    hosts = start_group(fleet)
     other, runner = sorted(hosts, key=lambda host: count_runs(fleet)[host.name])
     other.stub_hook("web.digest", "run", fails(1))
     runner.power_off()
@@ -95,7 +102,7 @@ def test_a_failure_is_resolved_once_another_host_has_run_the_job(fleet):
 def test_a_run_overlaps_none_that_the_previous_runner_has_begun(fleet, overlap, later_runs):
     """A member is the runner only while it serves, but its run outlasts a restart."""
     service_file = f"{FILES['service.toml']}overlap = '{overlap}'\n"
-    hosts = start_group(fleet, FILES | {"service.toml": service_file}, jobs="once")
+    hosts = start_group(fleet, FILES | {"service.toml": service_file})
     other, runner = sorted(hosts, key=lambda host: count_runs(fleet)[host.name])
     runner.stub_hook("web.digest", "run", Program(after_s=2.5 * PERIOD_S))
     assert collect_job_runs(fleet, 1) == [runner.name]

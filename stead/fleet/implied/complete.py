@@ -25,6 +25,7 @@ from stead.fleet import placement
 from stead.fleet.fleet_file import FleetFile
 from stead.fleet.implied.data_lines import find_data_lines
 from stead.fleet.implied.databases import imply_databases
+from stead.fleet.implied.jobs import find_job_lines, keep_unknown_jobs
 from stead.fleet.implied.logins import (
     Client,
     list_clients,
@@ -64,10 +65,11 @@ def complete_file(
             if not service.states_isolation
         }
     )
+    fleet = keep_unknown_jobs(fleet, state)
     fleet, proxy_settings = split_proxy_settings(fleet)
     hosts = placement.place_services(declaration, state)
     inputs = Inputs(fleet=fleet, state=state, needs=needs, hosts=hosts)
-    refuse_missing_lines(fleet.source, find_data_lines(inputs))
+    refuse_missing_lines(fleet.source, [*find_data_lines(inputs), *find_job_lines(fleet, state)])
     refuse_early_standbys(inputs)
     refuse_missing_standbys(inputs)
     clients = list(list_clients(inputs))

@@ -36,6 +36,7 @@ from stead.project.hosts import Host, Hosts
 from stead.project.steps import settings
 from stead.project.steps.rollout_progress import skip_lost_hosts
 from stead.project.stored_options import ISOLATE_OPTION, format_options, read_options
+from stead.project_location import PROJECT_FILE
 from steadlib.cli.console import say
 from steadlib.errors import (
     ConflictError,
@@ -112,6 +113,25 @@ def require_supported_settings(hosts: Hosts) -> None:
                 f"is too old for the setting {unsupported[0]}",
                 next="install a newer release of Stead on this machine, and run the command again",
             )
+
+
+def require_job_mode(hosts: Hosts) -> None:
+    """Raise ConflictError if the default would stop a job on some of the hosts that run it."""
+    project, record = hosts.project, hosts.project_record
+    if not project.jobs and desired_state.repeats_jobs(record, list_job_names(hosts)):
+        raise ConflictError(
+            PROJECT_FILE,
+            f"needs a decision: the scheduled jobs of {project.service} run on each of its hosts",
+            next=f'add jobs = "{JobMode.ONCE}" (or jobs = "{JobMode.EACH_HOST}" to keep that)',
+            error_code=ErrorCode.MISSING_LINES,
+        )
+
+
+def list_job_names(hosts: Hosts) -> list[str]:
+    """Return the names of the application's scheduled jobs."""
+    services = (host.services.get(hosts.project.service) for host in hosts.connected)
+    processes = (process for row in services if row for process in row.processes or ())
+    return [process.process for process in processes if process.schedule]
 
 
 def await_rollout(hosts: Hosts) -> None:

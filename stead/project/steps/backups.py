@@ -36,6 +36,7 @@ from supervisor.base import clock
 from supervisor.features.projects.services import BACKUP_PACKAGE
 from supervisor.model.backups.backup_state import BackupState
 from supervisor.model.messages.service import LoadOptions, LoadService, StartService, UnloadService
+from supervisor.model.spec.spec import JobMode
 
 HOURLY_CRON: Final = re.compile(r"\d+ \* \* \* \*")
 JOB_TIMEOUT_S: Final = 12 * 3600
@@ -173,7 +174,9 @@ def ensure_job_scheduled(hosts: Hosts, job: str, cron: str) -> None:
         and host.services[job].desired != "down"
     ):
         return
-    options = LoadOptions(name=job, cron=cron, run_timeout_s=JOB_TIMEOUT_S)
+    # A former data host that still has the job must not be chosen to run it instead.
+    jobs = JobMode.EACH_HOST if host.supports_project_health else None
+    options = LoadOptions(name=job, cron=cron, run_timeout_s=JOB_TIMEOUT_S, jobs=jobs)
     host.send(LoadService(ident=BACKUP_PACKAGE, options=options, force=True))
     host.send(StartService(name=job, wait_s=0))
     hosts.update_record(backup_at=cron)

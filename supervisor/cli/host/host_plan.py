@@ -47,6 +47,7 @@ from supervisor.model.lifecycle.order import (
 from supervisor.model.lifecycle.release_choice import needs_ring
 from supervisor.model.messages.config_view import KeyChange
 from supervisor.model.spec.spec import (
+    SETTINGS,
     SPEC_KEYS,
     ReconcileAction,
     ServiceGroup,
@@ -257,7 +258,9 @@ def parse_service(name: str, table: Mapping[str, object], *, subject: str) -> Se
                 f"unknown field {key!r}{did_you_mean(key, SPEC_KEYS)}",
                 next="use the keys in docs/reference/spec-file.md",
             )
-    spec = ServiceSpec.parse(dumps({**table, "name": name}), thing=location)
+    # Without `jobs`, a table with all of Habitat's keys would pass for an older host's spec file.
+    defaults = {"jobs": SETTINGS["jobs"].default}
+    spec = ServiceSpec.parse(dumps({**defaults, **table, "name": name}), thing=location)
     if spec.run_once:
         raise FormatError(
             location, "run_once is not allowed in a host file", next="stead svc run-once"

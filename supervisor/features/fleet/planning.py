@@ -10,6 +10,7 @@ the role's secrets. A member *proves* that it has one by signing with it.
 
 from __future__ import annotations
 
+from collections import Counter
 from collections.abc import Mapping
 from contextlib import suppress
 
@@ -40,6 +41,7 @@ from supervisor.features.fleet.secrets.facts import inspect_secrets, list_exclud
 from supervisor.features.snapshots import role_key
 from supervisor.gossip.keys.identity import member_id
 from supervisor.model.groups.census import TurnStep
+from supervisor.model.groups.jobs import all_jobs
 from supervisor.model.spec.spec import ServiceGroup
 from supervisor.ring.admission.secret_permits import read_rules_text, rules_key
 
@@ -123,7 +125,14 @@ def inspect_group(view: FleetView, group: ServiceGroup) -> GroupFacts:
         good_release=str(good_release) if good_release is not None else None,
         standing=standing,
         freeze=describe_freeze(host.records, group, clock.wall()),
+        has_job_on_several_hosts=has_job_on_several_hosts(host, group),
     )
+
+
+def has_job_on_several_hosts(host: Host, group: ServiceGroup) -> bool:
+    jobs = all_jobs(host.records, host.ring.members)
+    host_counts = Counter(job.process for _, job in jobs if job.group == group)
+    return any(count > 1 for count in host_counts.values())
 
 
 def list_file_keys(

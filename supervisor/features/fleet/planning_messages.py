@@ -50,6 +50,7 @@ class GroupFacts(Struct, kw_only=True):
     good_release: str | None = None  # The release to which a failing rollout would return.
     standing: Standing | None = None  # None if the declaration does not have the group.
     freeze: str = ""  # The description of a freeze that applies to it.
+    has_job_on_several_hosts: bool | None = None  # None if the responding host is too old to say.
 
 
 class RoleKey(Struct, kw_only=True):

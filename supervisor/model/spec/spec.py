@@ -361,10 +361,10 @@ class ServiceSpec:
         default="all hosts",
     )
     jobs: JobMode = Setting(
-        "jobs", one_of(JobMode), JobMode.EACH_HOST, LIVE, Section.PROCESSES
+        "jobs", one_of(JobMode), JobMode.ONCE, LIVE, Section.PROCESSES
     ).with_help(
-        "each-host: every member runs the scheduled jobs; once: one reachable member runs them "
-        "for the group"
+        "once: one reachable member runs the scheduled jobs for the group; each-host: every member "
+        "runs them"
     )
     warm_up_s: float | None = Setting("warm_up", SECONDS, None, LIVE, Section.START).with_help(
         "Time that the old instance keeps serving requests after the new instance is ready",
@@ -401,6 +401,9 @@ class ServiceSpec:
     def parse(cls, text: str, *, thing: str) -> ServiceSpec:
         """Parse a spec file. Raise a FormatError that names any invalid field."""
         table = durations.decode_durations(loads(text, thing=thing))
+        if table.keys() >= HABITAT_KEYS:
+            # A supervisor wrote this spec. Before Stead 0.6.0, it omitted this value.
+            table.setdefault("jobs", JobMode.EACH_HOST.value)
         reader = Fields(table, thing)
         ident = parse_in(thing, Ident.parse, reader.text("ident", ""))
         values = read_settings(SETTINGS, reader)
@@ -463,7 +466,7 @@ class ServiceSpec:
 
 SETTINGS: Final = collect_settings(ServiceSpec)
 # Habitat's spec files have these keys even if their values are the defaults.
-ALWAYS_WRITTEN_KEYS: Final = {
+HABITAT_KEYS: Final = {
     "group",
     "channel",
     "topology",
@@ -473,6 +476,8 @@ ALWAYS_WRITTEN_KEYS: Final = {
     "binding_mode",
     "desired_state",
 }
+# `jobs` is written too, because older versions of Stead have another default for it.
+ALWAYS_WRITTEN_KEYS: Final = HABITAT_KEYS | {"jobs"}
 # All keys that this version knows. Any spec yields the same keys, so the ident is a placeholder.
 SPEC_KEYS = frozenset(ServiceSpec(ident=Ident("o", "any")).to_table()) | schedule.KEYS
 NO_RESTART_FIELDS = frozenset(

@@ -3,8 +3,8 @@
 lifecycle/job_runs.py decides which run is due and what to do about it. Each decision is saved in
 the job's run history before it is executed. If only one member runs the job, a run is also claimed
 in the ring before it starts, so that the next member neither repeats nor misses a run (see
-lifecycle/job_claim.py). That member is the group's leader or, with `--jobs once`, the first
-reachable host that has the job. The latter needs no majority, so each side of a partition has one.
+lifecycle/job_claim.py). That member is the group's leader or, without one, the first reachable
+host that has the job. The latter needs no majority, so each side of a partition has one.
 """
 
 from __future__ import annotations

@@ -3,6 +3,7 @@
 import pytest
 
 from stead.project import site_rules
+from stead.project.desired_state import repeats_jobs
 from steadlib.errors import FormatError
 from supervisor.features.projects.record import Member, Record
 from supervisor.model.reverse_proxy import SiteResponse
@@ -71,23 +72,28 @@ def test_site_check_fails_on_error_or_response_from_other_service(response, sett
     assert bool(error or site_rules.describe_page_error(project, response)) is is_failure
 
 
+@pytest.mark.parametrize(("settings", "jobs"), [("", "once"), ('jobs = "each-host"', "each-host")])
+def test_jobs_run_once_unless_the_project_says_otherwise(settings, jobs):
+    record = Record(options=("--old",), hosts=TWO_HOSTS, default_jobs="each-host")
+    assert build_options(parse_project(settings), record).jobs == jobs
+
+
 @pytest.mark.parametrize(
-    ("settings", "record", "jobs"),
+    ("options", "hosts", "job_names", "must_choose"),
     [
-        ("", Record(), "once"),
-        ("", Record(options=("--old",), hosts={"web1": TWO_HOSTS["web1"]}), "once"),
-        ("", Record(options=("--old",), hosts=TWO_HOSTS), "each-host"),
-        ("", Record(options=("--old",), hosts=TWO_HOSTS, default_jobs="once"), "once"),
-        ('jobs = "once"', Record(options=("--old",), hosts=TWO_HOSTS), "once"),
+        (("--jobs=each-host",), TWO_HOSTS, ["digest"], True),
+        (("--strategy=rolling",), TWO_HOSTS, ["digest"], True),  # This is from before the option.
+        (("--jobs=each-host",), TWO_HOSTS, [], False),
+        (("--jobs=each-host",), {"web1": TWO_HOSTS["web1"]}, ["digest"], False),
+        (("--jobs=each-host", "--run-on=digest=id-web1"), TWO_HOSTS, ["digest"], False),
+        (("--jobs=once",), TWO_HOSTS, ["digest"], False),
+        ((), TWO_HOSTS, ["digest"], False),
     ],
 )
-def test_jobs_run_once_unless_the_project_has_run_them_on_each_host(settings, record, jobs):
-    """A record with options but without `default_jobs` is from an older version of Stead.
-
-    That version ran scheduled jobs on every host.
-    """
-    options = build_options(parse_project(settings), record)
-    assert options.jobs == jobs
+def test_only_a_job_that_runs_on_several_hosts_needs_a_choice(
+    options, hosts, job_names, must_choose
+):
+    assert repeats_jobs(Record(options=options, hosts=hosts), job_names) is must_choose
 
 
 def test_run_on_pins_process_to_member_id_and_can_be_unset():

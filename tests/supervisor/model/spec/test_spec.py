@@ -22,6 +22,7 @@ from supervisor.model.spec.spec import (
     BindingMode,
     Condition,
     DesiredState,
+    JobMode,
     ReconcileAction,
     ServiceGroup,
     ServiceSpec,
@@ -68,6 +69,16 @@ SPECS = st.builds(
     drain_s=SECONDS,
     health_check_interval_s=SECONDS,
 ).map(lambda spec: spec if spec.instance != spec.ident.name else replace(spec, instance=None))
+
+
+def test_jobs_run_once_by_default_also_on_a_host_with_another_default():
+    spec = ServiceSpec.parse('ident = "core/web"', thing="it")
+    assert spec.jobs == spec.to_table()["jobs"] == "once"
+
+
+def test_a_spec_that_an_older_host_has_stored_keeps_its_jobs_on_each_host():
+    stored = SPEC.render().replace('jobs = "once"\n', "")
+    assert ServiceSpec.parse(stored, thing="it") == replace(SPEC, jobs=JobMode.EACH_HOST)
 
 
 @given(SPECS)
