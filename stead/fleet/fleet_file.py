@@ -209,6 +209,11 @@ class FleetFile(Struct, frozen=True, kw_only=True):
         roles |= {key.group: key.roles for key in self.secret_keys}
         return dict(sorted(roles.items()))
 
+    def name_table(self, table: str) -> str:
+        """Return the table in which this environment sets the keys of a top-level table."""
+        is_top_level = self.environment == PRODUCTION
+        return table if is_top_level else f"environments.{self.environment}.{table}"
+
     def read_saved_record(self, service: str) -> ServiceRecord:
         """Return the builds and choices that a service's newest backup has recorded."""
         record = self.saved[service].group.record

@@ -26,6 +26,12 @@ def get_state_dir() -> Path:
     return Path(os.environ.get("XDG_STATE_HOME") or Path.home() / ".local/state") / "stead"
 
 
+def get_last_hosts_path(directory: Path, service: str) -> Path:
+    """Return the path of the file that lists the hosts last deployed to from `directory`."""
+    directory_hash = hashlib.sha256(os.fsencode(directory)).hexdigest()[:12]
+    return get_state_dir() / "hosts" / f"{service}-{directory_hash}"
+
+
 def build_environment(build_dir: str, token: str = "") -> dict[str, str]:
     """Return the environment variables for a build. An empty value unsets a variable."""
     return {

@@ -2,21 +2,11 @@
 
 from __future__ import annotations
 
-import hashlib
-import os
 from pathlib import Path
 
-from stead.hosts.local_state import (
-    get_state_dir,
-)
+from stead.hosts.local_state import get_last_hosts_path
 from stead.project.backups.lineage import LastDeployment
 from steadlib.files import make_dirs, write_atomic
-
-
-def get_last_hosts_path(directory: Path, service: str) -> Path:
-    """Return the path of the file that lists the hosts last deployed to from `directory`."""
-    directory_hash = hashlib.sha256(os.fsencode(directory)).hexdigest()[:12]
-    return get_state_dir() / "hosts" / f"{service}-{directory_hash}"
 
 
 def read_last_deployment(directory: Path, service: str) -> LastDeployment:

@@ -28,7 +28,7 @@ from stead.fleet.destination import Destination, select_fleet
 from stead.fleet.fleet_file import FleetFile, parse_fleet_file
 from stead.fleet.packages.releases import BuildOptions
 from stead.fleet.selector import Selector, selector_option
-from stead.fleet.ssh import teardown
+from stead.fleet.ssh import earlier_hosts, teardown
 from stead.fleet.ssh.connections import Connections
 from stead.fleet.steps import FLEET_WAIT_S, has_terminal
 from stead.hosts.confirmation import confirm_plan
@@ -110,6 +110,8 @@ def stop_ssh_hosts(fleet: FleetFile, *, purge: bool, yes: bool) -> list[str]:
         teardown.stop_hosts(connections, list(surveys), purge=purge)
         if connections.failures:
             raise joined(list(connections.failures.values()))
+        if purge:
+            earlier_hosts.forget_hosts(fleet)
         for name in others:
             warn(f"{name} still runs Stead; to remove it, run stead sup uninstall --purge there")
         return list(surveys)

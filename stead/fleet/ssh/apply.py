@@ -20,6 +20,7 @@ from stead.fleet.placement import HostSetup
 from stead.fleet.plan_text import show_steps
 from stead.fleet.ring import Ring, RingState
 from stead.fleet.ssh.connections import Connections
+from stead.fleet.ssh.earlier_hosts import record_hosts
 from stead.fleet.ssh.network import SshNetwork
 from stead.fleet.ssh.packages import SshDepot, SshHosts
 from stead.fleet.ssh.settled import find_settled_members
@@ -82,6 +83,8 @@ def apply_over_ssh(fleet: FleetFile, options: ApplyOptions) -> int:
                 show_steps(steps)
             members = setup.list_members() if options.dry_run else connections.usable
             member_ids = {entry: connections.open_member(entry).member_id for entry in members}
+        if not options.dry_run:
+            record_hosts(fleet)
         has_chosen_depot = setup.depot_host and not fleet.list_hosts([DEPOT_ROLE])
         result = HostSetup(
             member_ids=member_ids,
@@ -116,6 +119,7 @@ def set_up_hosts(setup: Setup, options: ApplyOptions) -> list[Step]:
     # An invalid file is rejected before the setup changes any host.
     if setup.is_new_ring:
         plan_new_ring(fleet)
+        steps[:0] = setup.plan_replacement()
     elif state is not None and state.fleet.revision:
         check_references(fleet, state)
         validate(placement.build_declaration(fleet, state, HostSetup()))

@@ -61,6 +61,9 @@ class HostSurvey(Struct, frozen=True, kw_only=True):
             has_nft=bool(facts.get("nft")),
         )
 
+    def is_in_ring(self, ring: str) -> bool:
+        return any(key.rpartition("-")[0] == ring for key in self.ring_keys)
+
 
 def check_membership(ring: str, surveys: Mapping[str, HostSurvey]) -> None:
     """Raise ConflictError unless every host is unused or belongs to the same ring of this name."""

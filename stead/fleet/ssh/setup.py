@@ -13,12 +13,13 @@ import time
 from collections.abc import Sequence
 from contextlib import suppress
 
-from stead.fleet.ssh import rules
+from stead.fleet.ssh import earlier_hosts, rules
 from stead.fleet.ssh.connections import Connections
 from stead.fleet.ssh.depot_host import choose_depot_host, is_depot_alive
 from stead.fleet.ssh.operations import DepotAddress, StartDepot
 from stead.fleet.ssh.programs import HostPrograms
 from stead.fleet.ssh.rules import HostSurvey
+from stead.fleet.steps import Step
 from stead.hosts import install, operations, ring
 from stead.hosts.bundles import upload
 from stead.hosts.bundles.sources import Sources
@@ -64,6 +65,18 @@ class Setup:
         rules.check_membership(self.fleet.name, self.surveys)
         if not self._list_key_holders():
             self._refuse_second_ring(list(self.fleet.hosts))
+
+    def plan_replacement(self) -> list[Step]:
+        """Return the step that confirms a new ring, if the fleet has had another one."""
+        earlier, surveys = earlier_hosts.list_earlier_hosts(self.fleet), {}
+        unlisted = [entry for entry in earlier if entry not in self.fleet.hosts]
+        with Connections(self.fleet, former_entries=unlisted) as connections:
+
+            def survey_host(entry: str) -> None:
+                surveys[entry] = connections.survey(entry)
+
+            connections.try_each(survey_host, unlisted, is_quiet=True)
+        return earlier_hosts.plan_replacement(self.fleet, earlier, surveys)
 
     def place_depot(self, fleet_state: FleetState | None) -> None:
         """Choose the depot's host. Until the depot is started, it has its declared address."""
