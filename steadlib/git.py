@@ -48,17 +48,33 @@ def require_complete_checkout(directory: Path, *, exempt: Collection[Path] = ())
     require_fetched_submodules(directory, exempt=exempt)
 
 
-def find_unfetched_submodules(directory: Path) -> Iterator[Path]:
-    """Yield the empty submodules at or below a directory, including nested ones."""
+def walk_submodules(directory: Path) -> Iterator[tuple[Path, str]]:
+    """Yield each submodule at or below a directory, with the commit that git's index has for it."""
     for entry in run_git_command(directory, "ls-files", "-z", "--stage").output.split(b"\0"):
         if not entry.startswith(GITLINK):
             continue
         # An entry has the form "MODE OBJECT STAGE\tPATH".
-        path = directory / os.fsdecode(entry.partition(b"\t")[2])
-        if is_empty_directory(path):
+        fields, _, name = entry.partition(b"\t")
+        path = directory / os.fsdecode(name)
+        yield path, fields.split()[1].decode()
+        if path != directory and (path / ".git").exists():
+            yield from walk_submodules(path)
+
+
+def find_unfetched_submodules(directory: Path) -> Iterator[Path]:
+    """Yield the empty submodules at or below a directory, including nested ones."""
+    return (path for path, _ in walk_submodules(directory) if is_empty_directory(path))
+
+
+def find_outdated_submodules(directory: Path) -> Iterator[Path]:
+    """Yield the fetched submodules that lack their recorded commit, as after a plain `git pull`."""
+    for path, commit in walk_submodules(directory):
+        is_fetched = (path / ".git").exists()
+        if (
+            is_fetched
+            and not run_git_command(path, "merge-base", "--is-ancestor", commit, "HEAD").ok
+        ):
             yield path
-        elif path != directory and (path / ".git").exists():
-            yield from find_unfetched_submodules(path)
 
 
 def require_fetched_submodules(directory: Path, *, exempt: Collection[Path] = ()) -> None:

@@ -32,7 +32,7 @@ from stead.fleet.backups.plan import describe_transfers, refuse_unprotected_data
 from stead.fleet.backups.restoration import run_restorations
 from stead.fleet.certificates import fetch_certificates, run_certificate_steps
 from stead.fleet.checks import build_removed_drafts, check_references
-from stead.fleet.commits import Clone, plan_undo
+from stead.fleet.commits import Clone
 from stead.fleet.configuration import build_drafts
 from stead.fleet.confirmation import confirm_fleet
 from stead.fleet.data_keys import BackupEntry
@@ -67,7 +67,6 @@ from supervisor.cli.host.host_plan import DesiredHost
 from supervisor.features.fleet.core.declaration import DeclaredBackups
 from supervisor.features.fleet.core.document import FORMAT
 from supervisor.features.fleet.core.outcome import Kind, judge
-from supervisor.features.fleet.core.state import FleetRevision
 from supervisor.features.fleet.core.validation import validate
 from supervisor.features.fleet.messages import AwaitFleet, GetFleet, GetFleetStatus, PublishFleet
 
@@ -120,7 +119,7 @@ def apply_to_ring(
     if site.network is not None:
         plan.steps.extend(site.network.plan(plan.declaration, plan.state))
     # If this checkout lacks the last applied commit, the first step asks to confirm undoing it.
-    plan.steps[:0] = plan_undo(find_undone_revision(plan, options))
+    plan.steps[:0] = plan_undo(plan, options)
     setup = replace(setup, steps=(*setup.steps, *releases.steps))
     show_plan(plan, releases, options)
     revision, addresses = plan.state.fleet.revision, list[str]()
@@ -240,17 +239,17 @@ def find_releases(
     ).run()
 
 
-def find_undone_revision(plan: FleetPlan, options: ApplyOptions) -> FleetRevision | None:
-    """Return the revision that this apply would undo, because the checkout lacks its commit."""
+def plan_undo(plan: FleetPlan, options: ApplyOptions) -> list[Step]:
+    """Return the steps that confirm what this apply would undo, because the clone is outdated."""
     if not plan.needs_revision or options.clone is None or options.may_undo:
-        return None
+        return []
     fleet = plan.state.fleet
     keeps_releases = all(
         name not in plan.declaration.services
         or str(plan.declaration.services[name].parse().ident) == release
         for name, release in fleet.declaration.list_built_releases().items()
     )
-    return options.clone.find_missing_revision(fleet.history, keeps_releases=keeps_releases)
+    return options.clone.plan_undo(fleet.history, keeps_releases=keeps_releases)
 
 
 def show_heading(name: str, clone: Clone | None) -> None:

@@ -9,6 +9,8 @@
   of the revision's commit or later. After a squash or a rebase, pulling would never fetch the
   recorded commit. The text says nothing about the sources of plans, so this holds only if no
   release changes.
+- A clone is also outdated if a release changes, and a submodule in its sources lacks the commit
+  that the clone records for it.
 - An outdated clone adds a step to the plan, which needs confirmation like a removal.
 """
 
@@ -24,6 +26,7 @@ from msgspec.structs import replace
 from stead import clones
 from stead.fleet.steps import Step
 from steadlib.files import translate_os_errors
+from steadlib.git import FETCH_COMMAND, find_outdated_submodules
 from steadlib.limits import FACT_NAME_MAX
 from supervisor.features.fleet.core.state import Checkout, FleetRevision
 
@@ -33,17 +36,38 @@ class Clone(Struct, frozen=True):
 
     path: Path
     checkout: Checkout
+    outdated_submodules: tuple[str, ...] = ()  # Their paths in the repository.
 
     def with_sources(self, paths: Sequence[Path]) -> Clone:
-        """Return the clone, marked as dirty if the sources have uncommitted changes."""
-        if self.checkout.dirty or not paths:
+        """Return the clone with the uncommitted changes and outdated submodules of the sources."""
+        if not paths:
             return self
         pathspecs = [f":(literal){path}" for path in paths]
         arguments = ("--no-optional-locks", "status", "--porcelain", "--", *pathspecs)
         status = clones.run_git(self.path.parent, *arguments)
         # Git fails for sources outside the repository, which no commit has either.
-        is_dirty = not status.ok or bool(status.output)
-        return Clone(self.path, replace(self.checkout, dirty=is_dirty))
+        submodules = self._list_outdated_submodules(paths)
+        is_dirty = self.checkout.dirty or not status.ok or bool(status.output or submodules)
+        return Clone(self.path, replace(self.checkout, dirty=is_dirty), submodules)
+
+    def _list_outdated_submodules(self, paths: Sequence[Path]) -> tuple[str, ...]:
+        way_up = clones.run_git(self.path.parent, "rev-parse", "--show-cdup").text.strip()
+        top = (self.path.parent / way_up).resolve()
+        return tuple(
+            str(submodule.relative_to(top))
+            for submodule in find_outdated_submodules(top)
+            if any(
+                submodule.is_relative_to(path) or path.is_relative_to(submodule) for path in paths
+            )
+        )
+
+    def plan_undo(
+        self, history: Sequence[FleetRevision], *, keeps_releases: bool = True
+    ) -> list[Step]:
+        """Return the steps that confirm what applying this clone would undo."""
+        missing = self.find_missing_revision(history, keeps_releases=keeps_releases)
+        submodules = () if keeps_releases else self.outdated_submodules
+        return [*_plan_missing_revision(missing), *map(_plan_outdated_submodule, submodules)]
 
     def find_missing_revision(
         self, history: Sequence[FleetRevision], *, keeps_releases: bool = True
@@ -95,7 +119,7 @@ def hash_text(text: str) -> str:
     return sha256("\n".join(text.splitlines()).encode(errors="replace")).hexdigest()
 
 
-def plan_undo(missing: FleetRevision | None) -> list[Step]:
+def _plan_missing_revision(missing: FleetRevision | None) -> list[Step]:
     """Return the step that confirms undoing a revision which the clone lacks, if there is one."""
     if missing is None or missing.checkout is None:
         return []
@@ -105,3 +129,11 @@ def plan_undo(missing: FleetRevision | None) -> list[Step]:
     )
     advice = "run git pull, and apply the file again"
     return [Step("undo", f"revision {missing.revision}", reason, is_removal=True, advice=advice)]
+
+
+def _plan_outdated_submodule(path: str) -> Step:
+    reason = "your checkout of it does not include the commit that the repository records"
+    advice = f"run {FETCH_COMMAND}, and apply the file again"
+    return Step(
+        "undo", f"the update of the submodule {path}", reason, is_removal=True, advice=advice
+    )

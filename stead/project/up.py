@@ -65,6 +65,7 @@ from stead.project.steps.postgresql_releases import warn_about_mismatch
 from stead.project_location import PROJECT_FILE
 from steadlib.cli.console import say, warn
 from steadlib.errors import ConflictError, NotFoundError, ServiceError, UnavailableError
+from steadlib.git import FETCH_COMMAND, find_outdated_submodules
 from steadlib.spelling import did_you_mean
 from supervisor.base import clock
 from supervisor.features.projects.record import Deployment, Member, Record
@@ -578,6 +579,13 @@ def check_can_deploy(hosts: Hosts, deployment: Deployment, request: Request) -> 
                 f"service {project.service}",
                 f"is running {release}, but this project builds {family}",
                 next=next_step,
+            )
+    if request.should_build and not request.force and list_releases(hosts):
+        for path in find_outdated_submodules(hosts.project_dir):
+            raise ConflictError(
+                f"submodule {path}",
+                "does not include the commit that the repository records",
+                next=f"run {FETCH_COMMAND}; or pass --force to deploy it as it is",
             )
     is_undo = request.restore_options is not None and request.restore_options.before_release
     if (

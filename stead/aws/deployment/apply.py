@@ -37,7 +37,6 @@ from stead.fleet.backups.plan import (
     refuse_unprotected_data,
 )
 from stead.fleet.checks import check_references
-from stead.fleet.commits import plan_undo
 from stead.fleet.fleet_file import FleetFile
 from stead.fleet.packages.site import Site
 from stead.fleet.placement import HostSetup, OwnStack
@@ -225,7 +224,7 @@ class StackApply:
         planned += [steps.describe_replacement(self._settings, *item) for item in outdated.items()]
         if planned and state is not None and options.clone is not None and not options.may_undo:
             # An outdated clone must not take away the instances that a later commit has added.
-            planned[:0] = plan_undo(options.clone.find_missing_revision(state.fleet.history))
+            planned[:0] = options.clone.plan_undo(state.fleet.history)
         is_shown_later = options.dry_run and state is None
         if planned and not options.as_json and not is_shown_later:
             say(f"plan for {self._account}")

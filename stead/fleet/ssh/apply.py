@@ -13,7 +13,6 @@ from collections.abc import Iterable
 from stead.fleet import placement
 from stead.fleet.apply import ApplyOptions, apply_to_ring, plan_new_ring, show_plan_without_ring
 from stead.fleet.checks import check_references
-from stead.fleet.commits import plan_undo
 from stead.fleet.fleet_file import FleetFile
 from stead.fleet.packages.site import Site
 from stead.fleet.placement import HostSetup
@@ -130,7 +129,7 @@ def set_up_hosts(setup: Setup, options: ApplyOptions) -> list[Step]:
     undo_steps = []
     if steps and state is not None and options.clone is not None and not options.may_undo:
         # An outdated clone must not give the ring key to a host that has been retired since.
-        undo_steps = plan_undo(options.clone.find_missing_revision(state.fleet.history))
+        undo_steps = options.clone.plan_undo(state.fleet.history)
     if steps and not options.as_json:
         say(f"setting up the hosts of the fleet {fleet.name}")
         show_steps([*undo_steps, *steps])

@@ -65,6 +65,29 @@ def ann(tmp_path):
     return repository
 
 
+def test_a_submodule_is_outdated_until_it_has_the_recorded_commit(ann, tmp_path):
+    theme = Repository(tmp_path / "theme")
+    theme.commit("old", at=0)
+    theme.commit("new", at=1)
+    ann.git("-c", "protocol.file.allow=always", "submodule", "add", "../theme", "app/theme")
+    ann.commit("old", at=2)
+    history = [ann.record()]
+
+    def count_undo_steps(source, *, keeps_releases=False):
+        clone = find_clone(str(ann.file)).with_sources([ann.directory.resolve() / source])
+        steps = clone.plan_undo(history, keeps_releases=keeps_releases)
+        return sum(step.is_removal for step in steps)
+
+    assert count_undo_steps("app") == 0
+    ann.git("-C", "app/theme", "checkout", "HEAD~1")
+    assert count_undo_steps("app") == count_undo_steps("app/theme/styles") == 1
+    assert count_undo_steps("other") == count_undo_steps("app", keeps_releases=True) == 0
+    ann.git("add", "app/theme")  # The user chooses the older commit.
+    assert count_undo_steps("app") == 0
+    ann.git("-C", "app/theme", "checkout", "main")  # A later commit is an ordinary edit.
+    assert count_undo_steps("app") == 0
+
+
 def test_a_clone_is_outdated_until_it_has_pulled(ann):
     bob = ann.clone("bob")
     ann.commit("new", at=1)
