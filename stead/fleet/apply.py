@@ -281,7 +281,7 @@ def read_plan(
     # The file as written is first completed with what its packages need, such as database logins.
     written = placement.build_declaration(fleet, state, setup, releases.records)
     needs = fetch_needs(ring, fleet, written, state)
-    fleet, implied_notes = complete_file(fleet, written, state, needs)
+    fleet, implied_notes = complete_file(fleet, written, state, needs, is_rollback=options.may_undo)
     if setup.stack is not None:  # Only now is it known which packages store data.
         refuse_unprotected_data(fleet, state)
     declaration = placement.build_declaration(fleet, state, setup, releases.records)

@@ -206,7 +206,7 @@ def export_settings(declaration: Declaration, state: RingState) -> dict[str, obj
     }
     exported: dict[str, object] = {key: value for key, value in settings.items() if value}
     protection = declaration.protection
-    if protection != Protection():
+    if protection != Protection() or any("@" in host for host in declaration.hosts):
         exported |= {"isolate": protection.isolate, "private-network": protection.private_network}
     for group in declaration.config_scopes:
         if (proxies := read_implied(declaration, state, group, "trusted-proxies")) is not None:

@@ -46,6 +46,7 @@ from stead.fleet.data_keys import (
     parse_data,
 )
 from stead.fleet.environments import select_environment
+from stead.fleet.inherited_addresses import KeyPath, list_inherited_addresses
 from stead.fleet.plan_source import PlanSource, parse_plan
 from stead.fleet.reboot_keys import REBOOT_KEYS, parse_reboots
 from stead.fleet.sites import (
@@ -175,6 +176,7 @@ class FleetFile(Struct, frozen=True, kw_only=True):
     services: dict[str, ServiceEntry]
     secrets: dict[str, SecretEntry]  # These include the webhook for alerts.
     desired: DesiredHost  # The specs, [config] and [keep], as a host file would have them.
+    inherited_addresses: tuple[KeyPath, ...] = ()  # The keys that have production's address.
     # implied/complete.py fills these in. The values are by group and key path.
     implied_values: dict[str, dict[tuple[str, ...], object]] = {}
     implied_secrets: tuple[str, ...] = ()
@@ -313,8 +315,13 @@ def parse_fleet_file(
     """Parse an environment and read its key files, or raise an InputError that names the place."""
     source, path = name_source(file), Path(file).absolute()
     require_known_keys(Fields(document, source), (*TABLES, "environments"))
-    document = select_environment(Fields(document, source), environment)
+    whole_file, inherited_addresses = Fields(document, source), tuple[KeyPath, ...]()
+    document = select_environment(whole_file, environment)
     if environment != PRODUCTION:
+        overrides = whole_file.subtable("environments").subtable(environment)
+        inherited_addresses = list_inherited_addresses(
+            whole_file.subtable("config").table, overrides.subtable("config").table
+        )
         source = f"{source}:{validate_name(environment, source)}"
     top = Fields(document, source)
     require_known_keys(top, TABLES)
@@ -365,6 +372,7 @@ def parse_fleet_file(
         services=services,
         secrets=secrets,
         desired=desired,
+        inherited_addresses=inherited_addresses,
     )
     if fleet.depot_url and not DEPOT_URL.fullmatch(fleet.depot_url):
         raise settings.build_type_error("depot", "a URL such as https://depot.example.org")

@@ -2,13 +2,16 @@
 
 - `isolate` in `[fleet]` is the default of the services' own `isolate`, and also closes the depot.
 - `private-network` sends the traffic between hosts through a tunnel. It follows `isolate`.
-- Without `isolate`, a fleet keeps the default with which it began. That is `true` if it began on
-  SSH hosts that ran no service. Deleting the key therefore undoes adding it.
+- Without `isolate`, a fleet is isolated if it has SSH hosts and no AWS roles, or has begun so.
+- Isolation can cut clients off, so such a fleet needs the key if it already runs without it.
 """
 
 from __future__ import annotations
 
+from collections.abc import Iterator
+
 from stead.fleet.fleet_file import FleetFile
+from stead.fleet.missing_lines import MissingLine
 from stead.fleet.ring import RingState
 from steadlib.errors import FormatError
 from supervisor.features.fleet.core.declaration import Protection
@@ -23,7 +26,9 @@ def choose_protection(fleet: FleetFile, state: RingState | None) -> Protection:
         is_default = state.fleet.declaration.protection.is_default
     else:
         is_default = has_only_ssh_hosts and not _runs_services(state)
-    isolate = is_default if fleet.isolate is None else fleet.isolate
+    isolate = fleet.isolate
+    if isolate is None:
+        isolate = (is_default or _is_on_ssh_hosts(fleet)) and not _runs_without_isolation(state)
     private_network = fleet.private_network
     if private_network is None:
         has_network = state is not None and state.fleet.declaration.protection.private_network
@@ -38,6 +43,29 @@ def choose_protection(fleet: FleetFile, state: RingState | None) -> Protection:
             "network",
         )
     return Protection(is_default=is_default, isolate=isolate, private_network=private_network)
+
+
+def find_isolation_lines(fleet: FleetFile, state: RingState) -> Iterator[MissingLine]:
+    """Yield a line if the default would close the ports of running services."""
+    has_safe_default = state.fleet.declaration.protection.is_default or _is_on_ssh_hosts(fleet)
+    if fleet.isolate is None and has_safe_default and _runs_without_isolation(state):
+        yield MissingLine(
+            table=fleet.name_table("fleet"),
+            line="isolate = true",
+            reason="the services are not isolated, so they can read each other's secrets, but "
+            "isolation closes the ports of those without domains, binds or publish",
+            alternative="isolate = false to keep them as they are",
+        )
+
+
+def _is_on_ssh_hosts(fleet: FleetFile) -> bool:
+    return bool(fleet.ssh_hosts) and not fleet.aws_roles
+
+
+def _runs_without_isolation(state: RingState | None) -> bool:
+    if state is None or not state.fleet.revision:
+        return _runs_services(state)
+    return not state.fleet.declaration.protection.isolate
 
 
 def _runs_services(state: RingState | None) -> bool:

@@ -25,7 +25,7 @@ from stead.fleet import placement
 from stead.fleet.fleet_file import FleetFile
 from stead.fleet.implied.data_lines import find_data_lines
 from stead.fleet.implied.databases import imply_databases
-from stead.fleet.implied.jobs import find_job_lines, keep_unknown_jobs
+from stead.fleet.implied.jobs import find_job_lines, keep_repeated_jobs
 from stead.fleet.implied.logins import (
     Client,
     list_clients,
@@ -41,7 +41,9 @@ from stead.fleet.implied.standbys import (
     refuse_early_standbys,
     refuse_missing_standbys,
 )
-from stead.fleet.missing_lines import refuse_missing_lines
+from stead.fleet.inherited_addresses import describe_address
+from stead.fleet.missing_lines import MissingLine, refuse_missing_lines
+from stead.fleet.protection import find_isolation_lines
 from stead.fleet.ring import RingState
 from supervisor.features.fleet.core.declaration import Declaration, ServiceChoices
 from supervisor.features.fleet.core.needs import PackageNeeds
@@ -54,9 +56,17 @@ class Completion(NamedTuple):
 
 
 def complete_file(
-    fleet: FleetFile, declaration: Declaration, state: RingState, needs: Mapping[str, PackageNeeds]
+    fleet: FleetFile,
+    declaration: Declaration,
+    state: RingState,
+    needs: Mapping[str, PackageNeeds],
+    *,
+    is_rollback: bool = False,
 ) -> Completion:
-    """Return the complete file. `declaration` is that of the file as it is written."""
+    """Return the complete file. `declaration` is that of the file as it is written.
+
+    The file of a rollback comes from Git and cannot be edited, so it keeps the present choices.
+    """
     # A service without its own `isolate` gets that of the fleet.
     fleet = fleet.with_specs(
         {
@@ -65,11 +75,12 @@ def complete_file(
             if not service.states_isolation
         }
     )
-    fleet = keep_unknown_jobs(fleet, state)
+    fleet = keep_repeated_jobs(fleet, state)
     fleet, proxy_settings = split_proxy_settings(fleet)
     hosts = placement.place_services(declaration, state)
     inputs = Inputs(fleet=fleet, state=state, needs=needs, hosts=hosts)
-    refuse_missing_lines(fleet.source, [*find_data_lines(inputs), *find_job_lines(fleet, state)])
+    choices = () if is_rollback else _find_open_choices(inputs)
+    refuse_missing_lines(fleet.source, [*find_data_lines(inputs), *choices])
     refuse_early_standbys(inputs)
     refuse_missing_standbys(inputs)
     clients = list(list_clients(inputs))
@@ -100,6 +111,21 @@ def complete_file(
         *_warn_about_closed_ports(inputs),
     )
     return Completion(completed, notes)
+
+
+def _find_open_choices(inputs: Inputs) -> Iterator[MissingLine]:
+    fleet = inputs.fleet
+    yield from find_isolation_lines(fleet, inputs.state)
+    yield from find_job_lines(fleet, inputs.state)
+    # An environment need not run every service. Hosts on AWS may have yet to be launched.
+    idle_groups = {
+        inputs.get_group(name)
+        for name, service in fleet.services.items()
+        if not inputs.hosts[name] and fleet.aws_roles.keys().isdisjoint(service.roles)
+    }
+    for path in fleet.inherited_addresses:
+        if path[0] not in idle_groups:
+            yield describe_address(fleet.environment, path)
 
 
 def _record_choices(

@@ -20,20 +20,20 @@ def find_job_lines(fleet: FleetFile, state: RingState) -> Iterator[MissingLine]:
     for name, group in _list_changing_services(fleet, state):
         if state.get_group(group).has_job_on_several_hosts:
             yield MissingLine(
-                table=f"service.{name}",
+                table=fleet.name_table(f"service.{name}"),
                 line=f'jobs = "{JobMode.ONCE}"',
                 reason=f"the scheduled jobs of {name} run on each of its hosts",
                 alternative=f'jobs = "{JobMode.EACH_HOST}" to keep that',
             )
 
 
-def keep_unknown_jobs(fleet: FleetFile, state: RingState) -> FleetFile:
-    """Return the file with `jobs` unchanged where the responding host cannot report the jobs."""
+def keep_repeated_jobs(fleet: FleetFile, state: RingState) -> FleetFile:
+    """Return the file with `jobs` unchanged for each service that may have such a job."""
     return fleet.with_specs(
         {
             name: dataclasses.replace(fleet.services[name].spec, jobs=JobMode.EACH_HOST)
             for name, group in _list_changing_services(fleet, state)
-            if state.get_group(group).has_job_on_several_hosts is None
+            if state.get_group(group).has_job_on_several_hosts is not False
         }
     )
 

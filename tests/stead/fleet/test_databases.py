@@ -252,7 +252,7 @@ def test_an_older_server_package_serves_one_client(fleet):
 def test_a_stopped_service_of_an_older_file_gets_no_other_database(fleet):
     publish_client(fleet, "shop")
     text = build_file(declare("shop"))
-    with patch("stead.fleet.apply.complete_file", lambda fleet, *_: (fleet, ())):
+    with patch("stead.fleet.apply.complete_file", lambda fleet, *_, **__: (fleet, ())):
         apply(fleet, text, "--yes")
     for host in fleet.hosts:
         run(host, "svc", "stop", "shop")
