@@ -42,8 +42,13 @@ from stead.fleet.verdicts import fetch_verdicts
 from steadlib.cli.console import warn
 from steadlib.errors import ConflictError
 from steadlib.fields import Fields
-from supervisor.cli.host.host_plan import get_non_default_fields, get_path, strip_secrets
-from supervisor.features.fleet.core.comparison import without_keys
+from supervisor.cli.host.host_plan import (
+    get_non_default_fields,
+    get_path,
+    list_possible_secrets,
+    strip_secrets,
+)
+from supervisor.features.fleet.core.comparison import Standing, without_keys
 from supervisor.features.fleet.core.declaration import (
     ConfigScope,
     Declaration,
@@ -360,8 +365,10 @@ def export_group(
         return
     # A secret setting is named in [keep] instead of [config], so an apply leaves its value alone.
     hidden, declared = frozenset(verdict.secret_keys), frozenset(verdict.declared_keys)
-    if config and not hidden and not declared:
-        warn(f"{group}: the package declares no secrets, so all its values are included")
+    if not hidden and not declared:  # Only the values that came from a file can go back to Git.
+        is_from_file = facts.standing not in (None, Standing.DRIFTED)
+        file_keys = [tuple(path) for path in facts.file_keys] if is_from_file else []
+        hidden = list_possible_secrets(config, file_keys)
     document["config"][group], kept_paths = strip_secrets(config, hidden, declared)
     if kept_paths:
         document["keep"][group] = [dotted(path) for path in kept_paths]

@@ -139,7 +139,7 @@ def test_new_rollout_replaces_a_permanently_lost_history(fleet, monkeypatch, wor
 @pytest.mark.long
 def test_commands_use_the_retained_configuration_or_report_the_outdated_history(fleet, monkeypatch):
     new, state = boot_last_host(fleet, monkeypatch)
-    assert '"two"' in run(new, "export")
+    assert '"two"' in run(new, "export", "--with-secrets")
     for command in ("rollback", "retry", "history"):
         assert "stored rollout" in run(new, "rollout", command, GROUP, code=5)
     run(new, "config", "apply", GROUP, "extra=1")

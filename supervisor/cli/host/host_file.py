@@ -375,13 +375,6 @@ def export_host(root: str | None, output: str | None, *, with_secrets: bool, as_
     groups, entries = transfer.collect_backup(root, include_values=is_backup)
     state = replace(fetch_host_state(root), entries=entries, groups_to_back_up=groups)
     text, omitted = render_host_file(state, secrets=is_backup)
-    local_groups = {spec.service_group for spec in state.services.values()}
-    for group in sorted(local_groups & state.config.keys()):
-        if state.config[group].table and not state.config[group].has_schema:
-            warn(
-                f"{group}: the package declares no secrets, so the export includes all "
-                "configuration values"
-            )
     if output is not None:
         write_atomic(Path(output), text.encode(), mode=0o600)
         say(f"wrote {output} (readable only by you)")

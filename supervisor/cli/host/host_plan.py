@@ -19,7 +19,7 @@ This module performs no I/O.
 from __future__ import annotations
 
 import dataclasses
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Collection, Iterator, Mapping, Sequence
 from enum import StrEnum
 from typing import Any, Final
 
@@ -38,6 +38,8 @@ from supervisor.base.text import to_serializable
 from supervisor.cli.backup import entries
 from supervisor.cli.backup.entries import EntryId, EntryKind, HostEntries, Restoration, Value
 from supervisor.model.groups.config_diff import diff_configs, values_equal
+from supervisor.model.groups.config_form import flatten_leaves
+from supervisor.model.groups.web_table import WEB_KEY, has_domains
 from supervisor.model.lifecycle.order import (
     describe_cycle,
     find_dependency_cycle,
@@ -305,7 +307,8 @@ def render_host_file(host_state: CurrentHost, *, secrets: bool) -> tuple[str, li
             continue
         group, table = str(service_group), dict(applied.table)
         if not secrets:
-            table, secret_paths = strip_secrets(table, applied.secret_keys, applied.declared_keys)
+            hidden = applied.secret_keys if applied.has_schema else list_possible_secrets(table)
+            table, secret_paths = strip_secrets(table, hidden, applied.declared_keys)
             if secret_paths:
                 document["keep"][group] = [dotted(path) for path in secret_paths]
                 omitted += [f"{group}: {dotted(path)}" for path in secret_paths]
@@ -322,6 +325,16 @@ def get_non_default_fields(spec: ServiceSpec) -> dict[str, object]:
         for key, value in table.items()
         if key == "ident" or (key != "name" and value != defaults.get(key))
     }
+
+
+def list_possible_secrets(
+    table: Mapping[str, object], harmless: Collection[tuple[str, ...]] = ()
+) -> frozenset[str]:
+    """Return the keys that may be secret if no schema says which are. Routes are public."""
+    paths = (path for path in flatten_leaves(table) if path not in harmless)
+    return frozenset(
+        dotted(path) for path in paths if not (path[0] == WEB_KEY and has_domains(table))
+    )
 
 
 def strip_secrets(

@@ -1,6 +1,7 @@
 """Test `stead apply` and `stead export --fleet` on a simulated fleet."""
 
 import json
+import tomllib
 from itertools import count
 from random import Random
 
@@ -285,6 +286,20 @@ def test_an_exported_ring_is_adopted_without_a_restart(fleet, environ):
     apply(fleet, text, "--yes")
     apply(fleet, text, "--dry-run")
     assert len(fleet.processes) == starts
+
+
+def test_an_export_omits_what_was_set_by_hand_for_a_package_without_a_schema(fleet):
+    host = fleet.hosts[0]
+    text = '[hosts]\nh1 = ["web"]\n[service.web]\nident = "t/web"\nroles = ["web"]\n'
+    apply(fleet, f'{text}[config."web.default"]\nword = "good"\n[keep]\n"web.default" = ["pin"]')
+    run(host, "config", "apply", "web.default", "pin=hunter2")
+    fleet.wait(60)
+
+    exported = run(host, "export", "--fleet")
+
+    assert "hunter2" not in exported + run(host, "export")
+    assert tomllib.loads(exported)["config"] == {"web.default": {"word": "good"}}
+    apply(fleet, exported, "--dry-run")
 
 
 def interrupt(fleet, monkeypatch, text, position):

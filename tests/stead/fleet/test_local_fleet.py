@@ -187,6 +187,20 @@ def test_each_commit_runs_on_this_machine_and_a_purge_leaves_nothing(fleet):
     assert [path for path in fleet.home.rglob("*") if path.is_file()] == []
 
 
+def test_down_lets_a_running_job_finish(fleet):
+    fleet.commit_word("first")
+    started, finished = (fleet.base / name for name in ("started", "finished"))
+    script = f"test -e {finished} || {{ touch {started}; sleep 8; touch {finished}; }}"
+    with (fleet.directory / "api/plan.toml").open("a") as plan:
+        plan.write(f'[process.report]\nrun = "{script}"\nevery = "1h"\n')
+    fleet.apply()
+    with ThreadPoolExecutor() as pool:
+        pool.submit(fleet.run, "svc", "run-once", "api", "--process", "report", code=None)
+        until("the job starts", started.exists)
+        fleet.run("down", "--yes")
+    assert finished.exists()
+
+
 def test_a_plan_that_is_edited_during_its_build_is_built_again(fleet):
     fleet.commit_word("first")
     plan, release = fleet.directory / "api/plan.toml", fleet.directory / "api/.continue"
