@@ -1,6 +1,6 @@
 """The reply types of the operations in operations.py. Fields that old agents omit have defaults."""
 
-from msgspec import Struct
+from msgspec import Struct, field
 
 
 class IncludedPackage(Struct, kw_only=True, omit_defaults=True):
@@ -14,7 +14,8 @@ class IncludedPackage(Struct, kw_only=True, omit_defaults=True):
     conda_files: list[str] = []  # The conda-forge files in the package and its dependencies.
     conda_role: str = ""  # "deps" or "build_deps", if the application's conda.lock pins it.
     target: str = ""
-    lacks_logins: bool = False  # Whether it is a server that cannot create a declared login.
+    # Whether it is a server that lacks settings of today's plan, such as those of a declared login.
+    has_older_plan: bool = field(default=False, name="lacks_logins")
 
 
 class PackageUpdate(Struct, kw_only=True):

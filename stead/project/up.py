@@ -380,6 +380,8 @@ def run_deployment(context: RunContext, deployment: Deployment) -> Deployment:
             reject_split_data(project, preview_package(hosts.project_dir))
     if not request.force:
         states.reject_outdated_settings(hosts, deployment, request.command_name)
+    if context.builder is not None and request.restore_options is None:
+        refresh.require_durable_redis(hosts, context.updates)
     start_generation_if_outdated(context)
     confirm_and_save_changes(context)
     abandoned_hosts.reset_listed(hosts)

@@ -23,6 +23,7 @@ FETCHING_COMMANDS = (
     "benchmarks/isolation/image.py",
     "benchmarks/large/image_update.py",
     "benchmarks/lease_under_load.py",
+    "benchmarks/redis_durability.py",
     "benchmarks/up.py",
 )
 # These commands only import their modules and parse their options.

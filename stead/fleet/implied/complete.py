@@ -25,6 +25,7 @@ from stead.fleet import placement
 from stead.fleet.fleet_file import FleetFile
 from stead.fleet.implied.data_lines import find_data_lines
 from stead.fleet.implied.databases import imply_databases
+from stead.fleet.implied.durability import find_durability_lines, imply_durability
 from stead.fleet.implied.jobs import find_job_lines, keep_repeated_jobs
 from stead.fleet.implied.logins import (
     Client,
@@ -90,6 +91,7 @@ def complete_file(
         [
             *imply_routes(inputs),
             *imply_databases(inputs, clients),
+            *imply_durability(inputs),
             *imply_synchronous_commits(inputs),
             *imply_own_secrets(inputs, secret_names),
             *(inputs.offer(name, {PORT: port}) for name, port in ports.items()),
@@ -117,6 +119,7 @@ def _find_open_choices(inputs: Inputs) -> Iterator[MissingLine]:
     fleet = inputs.fleet
     yield from find_isolation_lines(fleet, inputs.state)
     yield from find_job_lines(fleet, inputs.state)
+    yield from find_durability_lines(inputs)
     # An environment need not run every service. Hosts on AWS may have yet to be launched.
     idle_groups = {
         inputs.get_group(name)

@@ -8,6 +8,7 @@ it, keeps them, so only a new release has to be read.
 from __future__ import annotations
 
 from hart.runtime.backing_services import BACKING_SERVICES
+from hart.runtime.redis_durability import REDIS
 from stead.fleet.fleet_file import FleetFile
 from stead.fleet.ring import Ring, RingState
 from supervisor.features.fleet.core.declaration import Declaration
@@ -49,6 +50,7 @@ def _may_imply_settings(fleet: FleetFile, declaration: Declaration) -> bool:
         declaration.protection.isolate
         or fleet.trusted_proxies is not None
         or any(service.site.domains for service in services)
+        or any(service.spec.ident.name == REDIS for service in services)
         or not binds.isdisjoint(BACKING_SERVICES)
     )
 

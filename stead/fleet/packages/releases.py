@@ -28,6 +28,7 @@ from msgspec.structs import replace
 from hart.ident import Ident
 from hart.target import host_target
 from stead.fleet.fleet_file import FleetFile, make_unbuilt_ident
+from stead.fleet.implied.durability import needs_durable_release
 from stead.fleet.packages.site import HostAccess, Site
 from stead.fleet.records import (
     DeployerKey,
@@ -268,6 +269,9 @@ class ReleaseFinder:
             return self._build(name, "it has no release yet" if is_new else "its sources differ")
         if not self._is_available(name, recorded):
             return self._build(name, f"neither the depot nor a host has {recorded.release}")
+        has_other_plan = self._sources[name].local_hash != recorded.local_hash
+        if has_other_plan and needs_durable_release(self._fleet, self._state, name):
+            return self._build(name, "its release cannot keep every write")
         if doubt := self._describe_doubt(name, recorded):
             advice = f"to build it again: stead apply fleet.toml --rebuild {name}"
             self._notes.append(f"{name} keeps {recorded.release}, although {doubt}; {advice}")

@@ -345,19 +345,18 @@ def _write_settings(path: Path, settings: BackupSettings, report: Report) -> Non
 def dump_server(data: DataSet, kind: str, target: Path, guard: DiskGuard, report: Report) -> None:
     """Dump a database server into the `target` directory.
 
-    If Redis does not respond, copy its last snapshot instead. The other servers have no such file
-    to fall back on.
+    If Redis does not respond, read its files instead. The other servers have no such fallback.
     """
     name = data.servers[kind]
     runner = databases.create_program_runner(
         name, databases.find_package(name), data.locate(name).path, guard
     )
     target.mkdir(parents=True)
-    if kind == "redis" and not send(GetStatus(name=name))[0].ready:
-        redis.copy_last_snapshot(runner, target)
-        return
     try:
-        report.warnings.extend(databases.SERVERS[kind].dump(runner, target))
+        if kind == "redis" and not send(GetStatus(name=name))[0].ready:
+            redis.dump_offline(runner, target)
+        else:
+            report.warnings.extend(databases.SERVERS[kind].dump(runner, target))
     except ServiceError as error:
         if kind != "redis":
             raise

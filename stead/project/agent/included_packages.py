@@ -80,7 +80,7 @@ def describe(
         manifest=package.metadata.manifest,
         libraries=sorted(path.name for path in package.path.glob("host-libraries/*")),
         conda_files=list_conda_files(tree, package),
-        lacks_logins=bool(server and server.password_key) and not has_logins,
+        has_older_plan=bool(server and server.password_key) and not has_logins,
     )
 
 

@@ -14,6 +14,7 @@ from typing import Final
 
 from hart.ident import Ident
 from hart.runtime.backing_services import BACKING_SERVICES
+from hart.runtime.redis_durability import DURABLE_KEY, REDIS, accepts_lost_writes
 from hart.version import ident_key
 from stead.hosts import install, running_jobs
 from stead.hosts.build import Builder
@@ -21,13 +22,17 @@ from stead.hosts.local_state import get_state_dir
 from stead.hosts.plan_files import find_conda_lock
 from stead.hosts.replies import IncludedPackage, PackageUpdate
 from stead.project import job_scopes
-from stead.project.agent_protocol.operations import GetInventory, ListIncludedPackages
+from stead.project.agent_protocol.operations import (
+    DescribePackage,
+    GetInventory,
+    ListIncludedPackages,
+)
 from stead.project.hosts import Hosts
-from stead.project.steps import connect, packages
+from stead.project.steps import connect, packages, settings
 from stead.project.steps.backing_services import READY_TIMEOUT_S, switch_release
 from stead.project.steps.build import open_builder
 from steadlib.cli.console import say, warn
-from steadlib.errors import ErrorCode, SteadError
+from steadlib.errors import ConflictError, ErrorCode, SteadError
 from steadlib.files import make_dirs, write_atomic
 from supervisor.base import clock
 from supervisor.model.messages.service import LoadOptions, LoadService
@@ -56,7 +61,10 @@ def rebuild_outdated(hosts: Hosts, builder: Builder) -> list[PackageUpdate]:
     for host in hosts.configured:
         with suppress(SteadError):  # A new host has no supervisor yet.
             host.refresh_services()
-    updates = builder.check_packages(list_included_packages(hosts), should_rebuild=True)
+    included, lossy_release = list_included_packages(hosts), find_lossy_redis(hosts)
+    for package in included:
+        package.has_older_plan |= package.ident == lossy_release
+    updates = builder.check_packages(included, should_rebuild=True)
     get_last_check_path(hosts).unlink(missing_ok=True)
     for update in updates:
         if update.error:
@@ -64,6 +72,32 @@ def rebuild_outdated(hosts: Hosts, builder: Builder) -> list[PackageUpdate]:
     if not updates:
         say("the runtimes and databases are up to date")
     return [update for update in updates if update.replacement]
+
+
+def find_lossy_redis(hosts: Hosts) -> str:
+    """Return the release of a Redis that loses writes without the user's consent, or ""."""
+    host, name = hosts.data_host, f"{hosts.project.service}-{REDIS}"
+    row = host.services.get(name)
+    if (
+        not row
+        or not row.release
+        or DURABLE_KEY in host.call(DescribePackage(row.release)).defaults
+    ):
+        return ""
+    config = settings.read_applied_config(host, f"{name}.default")
+    return "" if accepts_lost_writes(config) else row.release
+
+
+def require_durable_redis(hosts: Hosts, updates: Sequence[PackageUpdate]) -> None:
+    """Refuse to deploy beside such a Redis, unless one of the updates replaces it."""
+    release, name = find_lossy_redis(hosts), f"{hosts.project.service}-{REDIS}"
+    if release and all(update.ident != release for update in updates):
+        raise ConflictError(
+            name,
+            "loses its latest writes in a crash, and the fix restarts it once",
+            next=f"{hosts.project.format_command('up')} --refresh; or, to keep it as it is, run on "
+            f"{hosts.data_host.label}: sudo stead config apply {name} {DURABLE_KEY}=false",
+        )
 
 
 def list_server_releases(hosts: Hosts, updates: Sequence[PackageUpdate]) -> dict[str, str]:

@@ -24,6 +24,7 @@ from hart.runtime.local_files import (
     select_used_paths,
 )
 from hart.runtime.postgresql_variant import Variant, read_declared_variant
+from hart.runtime.redis_durability import DURABLE_KEY, REDIS
 from hart.runtime.server_login import TABLE, read_declared_login
 from hart.toml import loads
 from steadlib.fields import Fields
@@ -60,6 +61,7 @@ def read_needs(release: ReleaseSettings) -> PackageNeeds:
         has_exports=bool(metadata.exports),
         has_login_table=is_server and TABLE in defaults,
         separates_accounts=is_server and bool(release.schema) and _accepts(release, own_database),
+        can_be_durable=metadata.ident.name == REDIS and DURABLE_KEY in defaults,
     )
 
 

@@ -5,10 +5,11 @@ from types import SimpleNamespace
 import pytest
 from msgspec.structs import astuple
 
+from stead.hosts.replies import PackageUpdate
 from stead.project.agent_protocol.replies import Package
 from stead.project.configuration.variables import list_sensitive_values
 from stead.project.protection import UnenforceableError
-from stead.project.steps import server_logins, settings
+from stead.project.steps import refresh, server_logins, settings
 from stead.project.steps.build import preview_package
 from steadlib.errors import ConflictError
 
@@ -95,3 +96,17 @@ def test_a_backup_of_another_database_is_refused():
     server_logins.check_backup(declare(), backup)
     with pytest.raises(ConflictError):
         server_logins.check_backup(declare(database="shop"), backup)
+
+
+def test_a_redis_that_loses_writes_needs_a_refresh_or_consent(hosts) -> None:
+    hosts.data_host.label = "web1"
+    hosts.data_host.services["shop-redis"] = SimpleNamespace(release="old")
+    hosts.packages |= {"old": Package(defaults={}), "new": Package(defaults={"durable": True})}
+    with pytest.raises(ConflictError):
+        refresh.require_durable_redis(hosts, [])
+    refresh.require_durable_redis(hosts, [PackageUpdate(ident="old", replacement="new")])
+    hosts.configs["shop-redis.default"] = {"durable": False}
+    refresh.require_durable_redis(hosts, [])
+    hosts.configs.clear()
+    hosts.data_host.services["shop-redis"].release = "new"
+    refresh.require_durable_redis(hosts, [])

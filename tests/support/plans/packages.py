@@ -27,6 +27,8 @@ from tests.support.paths import PROJECT
 from tests.support.release_builds import BUILDER_SOURCES, COMPILER_CACHE, SOURCES, describe_inputs
 from tests.support.released.releases import GIT
 
+EARLIER_RELEASE = "20250101000000"
+
 
 def share_downloads(root: Root) -> None:
     """Let the builds in a new root directory reuse the downloads of earlier test runs."""
@@ -91,9 +93,10 @@ def build_released_plan(name: str, release: str) -> list[Path]:
 
     def build(workshop: Workshop) -> Ident:
         subprocess.run(["tar", "-xC", workshop.base], input=archive.stdout, check=True)
-        return workshop.build(workshop.base / "plans" / name).ident
+        # The release number precedes that of today's plan, so that both can be installed.
+        return workshop.build(workshop.base / "plans" / name, release=EARLIER_RELEASE).ident
 
-    return build_archives(f"{name}-{release}", build)
+    return build_archives(f"{name}-{release}", build, recipe=EARLIER_RELEASE)
 
 
 def install_archives(archives: Sequence[Path], root: Root, keys: KeyCache) -> InstalledPackage:

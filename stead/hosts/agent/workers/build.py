@@ -78,7 +78,7 @@ def check_packages(request: CheckPackages) -> list[PackageUpdate]:
             manifest=package.manifest,
             libraries=package.libraries,
             conda_files=package.conda_files,
-            has_older_plan=package.lacks_logins and request.should_rebuild,
+            has_older_plan=package.has_older_plan and request.should_rebuild,
         )
         try:
             update = outdated.find_update(current, options)

@@ -15,13 +15,18 @@ from pathlib import Path
 from typing import Final
 
 from stead.hosts.agent.root import ROOT
-from stead.hosts.backups.programs import ProgramRunner
+from stead.hosts.backups.programs import SERVER_WAIT_S, ProgramRunner
 from steadlib.errors import ServiceError
 from steadlib.limits import KIB, MIB
 
 SNAPSHOT_FILE: Final = "dump.rdb"
 CLIENT_COMMAND: Final = ("timeout", "60", "redis-cli")
+PID_FILE: Final = "redis.pid"  # It exists while the append-only file may be ahead of the snapshot.
 POLL_S: Final = 0.2
+# Redis refuses a snapshot while it writes another one or compacts its append-only file, and it may
+# begin either of them at any time.
+SNAPSHOT_ATTEMPTS: Final = 10
+BUSY_FIELDS: Final = ("rdb_bgsave_in_progress", "aof_rewrite_in_progress")
 
 
 def connect(runner: ProgramRunner) -> tuple[ProgramRunner, list[str]]:
@@ -40,12 +45,9 @@ def dump(runner: ProgramRunner, target: Path, skip: Collection[str] = ()) -> lis
     """Have the running server write a snapshot, and copy it to `target`. `skip` is ignored."""
     client_runner, address = connect(runner)
     client = [*CLIENT_COMMAND, *address]
-    wait_until_idle(
-        client_runner, client
-    )  # Redis refuses to start a snapshot while another is in progress.
-    client_runner.run(*client, "BGSAVE")
+    has_started = start_snapshot(client_runner, client)
     info_before_copy = wait_until_idle(client_runner, client)
-    if info_before_copy.get("rdb_last_bgsave_status") != "ok":
+    if not has_started or info_before_copy.get("rdb_last_bgsave_status") != "ok":
         raise ServiceError(
             runner.service, "cannot write its snapshot", next=f"stead svc logs {runner.service}"
         )
@@ -61,6 +63,35 @@ def dump(runner: ProgramRunner, target: Path, skip: Collection[str] = ()) -> lis
     }
     (target / "facts.json").write_text(json.dumps(facts))
     return []
+
+
+def start_snapshot(runner: ProgramRunner, client: Sequence[str]) -> bool:
+    """Start a snapshot, and return whether the server has accepted the command."""
+    for _ in range(SNAPSHOT_ATTEMPTS):
+        wait_until_idle(runner, client)
+        if not runner.run(*client, "BGSAVE").startswith("ERR"):
+            return True
+    return False
+
+
+def dump_offline(runner: ProgramRunner, target: Path) -> None:
+    """Write all acknowledged writes to `target`, without the help of the server.
+
+    The last snapshot has them, unless a durable server still runs or has lost its power.
+    """
+    if (
+        not (runner.directory / PID_FILE).exists()
+        or not (runner.directory / SNAPSHOT_FILE).is_symlink()
+    ):
+        copy_last_snapshot(runner, target)
+        return
+    service_dir = ROOT.service(runner.service)
+    work_dir = f"{service_dir}/var/backup"
+    try:
+        runner.run("sh", f"{service_dir}/config/replay.sh", work_dir, timeout_s=SERVER_WAIT_S)
+        runner.run("cat", f"{work_dir}/{SNAPSHOT_FILE}", target=target / SNAPSHOT_FILE)
+    finally:
+        runner.try_run("rm", "-rf", work_dir)
 
 
 def copy_last_snapshot(runner: ProgramRunner, target: Path) -> None:
@@ -80,9 +111,11 @@ def read_info(runner: ProgramRunner, client: Sequence[str]) -> dict[str, str]:
 
 
 def wait_until_idle(runner: ProgramRunner, client: Sequence[str]) -> dict[str, str]:
-    while (info := read_info(runner, client)).get("rdb_bgsave_in_progress") == "1":
+    while True:
+        info = read_info(runner, client)
+        if all(info.get(field) != "1" for field in BUSY_FIELDS):
+            return info
         time.sleep(POLL_S)
-    return info
 
 
 def count_permanent_keys(info: Mapping[str, str]) -> dict[str, int]:
