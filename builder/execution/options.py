@@ -53,8 +53,8 @@ class Options:
     # Whether to clean up in the background because the caller is waiting for the result.
     hurry: bool = False
     sandbox: bool = True
-    # Whether a plan without a `network` setting is built again without the sandbox if it needs the
-    # host's files.
+    # Whether the steps run without the sandbox if it is unavailable, or if a plan without a
+    # `network` setting needs the host's files. Otherwise, a missing bubblewrap is downloaded.
     may_leave_sandbox: bool = True
     # Variables from `environ` to pass to the steps in addition to those that the plan lists.
     pass_env: tuple[str, ...] = ()

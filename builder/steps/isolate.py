@@ -6,8 +6,9 @@ with the network enabled, and later builds of the same plan enable it from the s
 
 In two cases, the steps run as the caller without a sandbox and a warning is printed:
 - Bubblewrap is not available.
-- The plan omits `network` and needs files or sockets that exist on the host, unless the options
-  forbid that.
+- The plan omits `network` and needs files or sockets that exist on the host.
+
+The options of a deployment's build forbid both, and such a build fails instead.
 """
 
 from __future__ import annotations
@@ -29,6 +30,7 @@ from builder.execution.sandbox.passed_variables import (
 )
 from builder.execution.sandbox.refusals import FILE_TEST, find_tested_hidden_path
 from builder.plan.tool_caches import paths as get_cached_paths
+from builder.steps.pinned_bubblewrap import require_bubblewrap
 from builder.steps.step_cache import StepCache, lock_step_cache
 from steadlib.errors import SteadError
 from steadlib.files import make_dirs, translate_os_errors
@@ -74,7 +76,8 @@ def run_in_sandbox(session: Session, run: Callable[[Session], T], *, interactive
     """Call `run` in the sandbox, or without one if it is unavailable or too restrictive."""
     if not session.options.sandbox:
         return run(create_unsandboxed_session(session, "--no-sandbox"))
-    bubblewrap = find_bubblewrap(session.root, session.options.environ)
+    find = find_bubblewrap if session.options.may_leave_sandbox else require_bubblewrap
+    bubblewrap = find(session.root, session.options.environ)
     if not bubblewrap.program:
         session.reporter.warning(
             "building without a sandbox, so the steps can read your files and use the network: "

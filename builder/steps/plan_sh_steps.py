@@ -69,6 +69,7 @@ from builder.runtimes.shared_libraries.conda_paths import needs_library_step, ru
 from builder.source.fetch import fetch_source
 from builder.source.unpack import merge_directories, unpack
 from builder.steps.assemble import BuiltArtifact, assemble, write_files, write_templates
+from builder.steps.pinned_bubblewrap import require_bubblewrap
 from builder.steps.plan_sh_pipes import ShellPipes
 from builder.steps.plan_steps import (
     build_limit_error,
@@ -126,7 +127,8 @@ def evaluate(
     sourced offline, and again with the network or without the sandbox if it turns out to need that.
     Raise PlanError if the plan cannot be sourced.
     """
-    bubblewrap = find_bubblewrap(root, environ) if sandbox else Bubblewrap(program="")
+    find = find_bubblewrap if may_leave_sandbox else require_bubblewrap
+    bubblewrap = find(root, environ) if sandbox else Bubblewrap(program="")
     key_cache = keys or KeyCache.choose(root, environ)
     with tempfile.TemporaryDirectory(prefix="stead-plan-") as scratch:
         directory = BuildDirectory(Path(scratch))

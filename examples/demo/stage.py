@@ -11,8 +11,12 @@ import sys
 import textwrap
 import time
 from collections.abc import Callable
+from functools import cache
 from pathlib import Path
 from typing import Any
+
+from builder.execution.sandbox.host import find_bubblewrap
+from hart.root import Root
 
 PROJECT = Path(__file__).resolve().parents[2]
 HOME = Path(os.environ.get("STEAD_DEMO_DIR", PROJECT / ".demo")).resolve()
@@ -67,6 +71,11 @@ def wait_until(what: str, condition: Callable[[], object]) -> None:
     raise ClaimError(f"timed out while waiting until {what}; last error: {last_error}")
 
 
+@cache
+def has_sandbox() -> bool:
+    return bool(find_bubblewrap(Root(BUILD), os.environ).program)
+
+
 def make_environment(root: Path, **more: str) -> dict[str, str]:
     """Return the variables with which a command uses `root`, and only the demo's files."""
     inherited = {
@@ -77,6 +86,8 @@ def make_environment(root: Path, **more: str) -> dict[str, str]:
     own = {
         "STEAD_ROOT": str(root),
         "XDG_STATE_HOME": str(BUILD),  # The builder keeps its key and its cache here.
+        # The demo builds only its own code, so it also runs on a machine without a sandbox.
+        "STEAD_NO_SANDBOX": "0" if has_sandbox() else "1",
         "COLUMNS": str(WIDTH),  # Tables then have headings, even in a pipe.
         "GIT_CONFIG_GLOBAL": os.devnull,
     }

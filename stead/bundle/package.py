@@ -16,6 +16,7 @@ from builder.build import build
 from builder.execution.environment import release_to_epoch
 from builder.execution.options import Options
 from builder.execution.reporter import Reporter
+from builder.steps.pinned_bubblewrap import provide_bubblewrap
 from hart.archive.package_format import PackageFormat
 from hart.keys.cache import KeyCache
 from hart.root import Root
@@ -42,6 +43,8 @@ def main(plan: str, release: str, target: str) -> int:
         formats=(PackageFormat.STEAD,),
     )
     try:
+        if options.sandbox:
+            provide_bubblewrap(options.root, options.environ)
         build(Path(plan), options, Reporter())
     except SteadError as error:
         show_error(error)

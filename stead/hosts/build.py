@@ -14,7 +14,7 @@ import sys
 from collections.abc import Iterator, Mapping
 from contextlib import contextmanager
 from functools import cached_property
-from typing import TYPE_CHECKING, NamedTuple
+from typing import TYPE_CHECKING, NamedTuple, TypeVar
 
 from stead.hosts.build_source import BuildSource
 from stead.hosts.connection import Agent
@@ -45,22 +45,27 @@ from stead.hosts.plan_files import (
     update_plan_files,
 )
 from stead.hosts.preflight import check_glibc
+from stead.hosts.protocol import Operation
 from stead.hosts.replies import IncludedPackage, PackageUpdate
 from steadlib.cli.console import say, say_wrapped
 from steadlib.cli.live_line import show_still_running
+from steadlib.errors import ErrorCode, SteadError
 from steadlib.files import read_text, write_atomic
 from steadlib.limits import LOCK_FILE_MAX
 
 if TYPE_CHECKING:
     from stead.hosts.local_image import LocalImage
 
+Reply = TypeVar("Reply")
+
 
 class PlanChoice(NamedTuple):
-    """The options --image, --native and --accept."""
+    """The options --image, --native, --accept and --no-sandbox."""
 
     image: str = ""
     native: bool = False
     accepted: tuple[str, ...] = ()
+    sandbox: bool = True
 
     @property
     def changes_plan(self) -> bool:
@@ -81,6 +86,8 @@ class Builder:
         self.agent = agent
         self._source = source
         self._choice = choice or PlanChoice()
+        is_waived = os.environ.get("STEAD_NO_SANDBOX", "") not in ("", "0")
+        self._needs_sandbox = source.sandbox and self._choice.sandbox and not is_waived
         self._is_locked = False
         self._received_image: tuple[str, str] | None = None
         self._generated_files: set[str] = set()
@@ -223,10 +230,23 @@ class Builder:
             has_depot=bool(self._source.depot_url),
             image_values=read_image_values(self._source.directory) if needs_values else None,
             received_image=received_image,
-            sandbox=self._source.sandbox,
-            may_leave_sandbox=self._source.may_leave_sandbox,
+            sandbox=self._needs_sandbox,
             is_brief=self._source.is_brief,
         )
+        return self._call_build(request)
+
+    def _call_build(self, request: Operation[Reply]) -> Reply:
+        """Run a build. A remote builder that cannot download bubblewrap gets it from here."""
+        try:
+            return self.agent.call(request, told=show_indented)
+        except SteadError as error:
+            target = error.error_code == ErrorCode.NO_SANDBOX and error.data.get("missing_for")
+            if not (target and self.agent.is_remote):
+                raise
+            from stead.hosts.sandbox_program import send_bubblewrap  # This loads the HTTP client.
+
+            if not send_bubblewrap(self.agent, self._build_dir, str(target)):
+                raise
         return self.agent.call(request, told=show_indented)
 
     def check_packages(
@@ -247,8 +267,9 @@ class Builder:
             should_rebuild,
             has_depot=bool(self._source.depot_url),
             conda_lock=text,
+            sandbox=self._needs_sandbox,
         )
-        updates = self.agent.call(request, told=show_indented)
+        updates = self._call_build(request)
         for update in updates:
             if should_rebuild and lock and update.conda_lock:
                 write_atomic(lock, update.conda_lock.encode(), mode=0o644)

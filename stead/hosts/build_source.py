@@ -19,8 +19,7 @@ class BuildSource(Struct, frozen=True, kw_only=True):
         glibc_by_host: The versions of glibc on which the package must run.
         glibc_advice: What to do if the package needs a newer one. `{login}` stands for that host.
         check_plan: Raises an error if the plan, once it exists, must not be built.
-        may_leave_sandbox: Whether a plan that needs the machine's files may be built again without
-            the sandbox.
+        sandbox: Whether the steps must run in a sandbox. STEAD_NO_SANDBOX also turns it off.
         is_brief: Whether to omit the progress of a build that goes well.
     """
 
@@ -34,5 +33,4 @@ class BuildSource(Struct, frozen=True, kw_only=True):
     glibc_advice: str = ""
     check_plan: Callable[[], None] = lambda: None
     sandbox: bool = True
-    may_leave_sandbox: bool = True
     is_brief: bool = False

@@ -17,6 +17,7 @@ from builder.conda.lock import read_lock
 from builder.conda.update import add_to_lock, choose_environments
 from builder.plan.image_table import needs_debian_pasta, select_conda_deps
 from builder.plan.model import Plan
+from builder.source.pinned_deb import fetch_deb
 from builder.source.scheme import FetchContext
 from builder.steps import pasta
 from stead.hosts.connection import Agent
@@ -50,7 +51,7 @@ def send_runtime(
         for package in environment.packages
     }
     if needs_debian_pasta(plan, context.target):
-        downloads[pasta.SHA256] = partial(pasta.fetch_package, context)
+        downloads[pasta.PACKAGE.sha256] = partial(fetch_deb, pasta.PACKAGE, context.cache)
     missing = agent.call(ListMissingSources(build_dir, list(downloads)))
     if missing:
         context.report(f"sending the container runtime to {agent.label}")

@@ -141,7 +141,6 @@ class BuildPackage(Operation[str], tag="build_package"):
     image_values: dict[str, bytes] | None = None  # The variables and files that [image] names.
     received_image: tuple[str, str] | None = None  # The `cache` and `inputs` of HasImage.
     sandbox: bool = True
-    may_leave_sandbox: bool = True
     is_brief: bool = False
 
 
@@ -190,6 +189,7 @@ class CheckPackages(Operation[list[PackageUpdate]], tag="check_packages"):
     should_rebuild: bool
     has_depot: bool = False
     conda_lock: str = ""  # The text of the application's conda.lock.
+    sandbox: bool = True
 
 
 class UploadPackages(Operation[None], tag="upload_packages"):

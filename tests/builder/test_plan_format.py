@@ -39,5 +39,7 @@ def test_a_new_plan_builds_one_format_and_an_existing_plan_both(tmp_path, line, 
 @pytest.mark.parametrize("choice", ["both", "habitat", "stead"])
 def test_a_deployment_builds_only_the_stead_format(tmp_path, monkeypatch, choice):
     monkeypatch.setenv("STEAD_ROOT", str(tmp_path))
-    options = prepare_options(SimpleNamespace(origin="t", home=tmp_path, has_depot=False))
+    options = prepare_options(
+        SimpleNamespace(origin="t", home=tmp_path, has_depot=False, sandbox=True)
+    )
     assert set(apply_plan_format(options, choice).formats) == STEAD

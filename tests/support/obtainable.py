@@ -20,8 +20,9 @@ from builder.plan.image_table import select_conda_deps
 from builder.plan.plan_toml import read_plan
 from builder.plan.runtime_series import DEFAULT_SERIES
 from builder.source.cache import SourceCache
+from builder.source.pinned_deb import download_deb
 from builder.source.scheme import FetchContext
-from builder.steps import pasta
+from builder.steps import pasta, pinned_bubblewrap
 from stead.bundle import tools
 from steadlib.errors import SteadError
 
@@ -45,7 +46,9 @@ def iter_checks(cache: Path) -> Iterator[tuple[str, Callable[[], object]]]:
             request = Request(target, "deps", requires)
             yield f"conda-forge: {request} for {target}", partial(solve, request, context)
     # Only the snapshot archive must have the file. Mirrors drop it sooner or later.
-    yield "Debian: pasta", partial(pasta.download_package, pasta.SNAPSHOT_URL, SourceCache(cache))
+    for deb in (pasta.PACKAGE, *pinned_bubblewrap.PACKAGES.values()):
+        download = partial(download_deb, deb, deb.snapshot_url, SourceCache(cache))
+        yield f"Debian: {deb.file_name}", download
 
 
 def main(word: str = "") -> int:

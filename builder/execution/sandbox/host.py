@@ -41,6 +41,7 @@ PROJECT_FILES: Final = (
     "Makefile",
 )
 PROBE_TIMEOUT_S: Final = 20.0
+PINNED_VERSION: Final = "0.12.0-1~deb12u1"  # The bubblewrap that Stead downloads if there is none.
 INSTALL_COMMANDS: Final = {
     "apt-get": "apt-get install bubblewrap",
     "dnf": "dnf install bubblewrap",
@@ -69,21 +70,28 @@ class Bubblewrap(Struct, frozen=True):
     program: str
     reason: str = ""
     advice: str = ""
+    is_missing: bool = False
+
+
+def get_pinned_program(root: Root) -> Path:
+    return root.sources / "programs" / f"bubblewrap-{PINNED_VERSION}" / "bwrap"
+
+
+def suggest_installation() -> str:
+    manager = next((name for name in INSTALL_COMMANDS if shutil.which(name, path=HOST_PATH)), None)
+    return INSTALL_COMMANDS[manager] if manager else "install bubblewrap"
 
 
 def find_bubblewrap(root: Root, environ: Mapping[str, str]) -> Bubblewrap:
     """Locate bubblewrap and check that it works. A success is cached until the next boot."""
     path = environ.get("PATH") or HOST_PATH
     program = shutil.which("bwrap", path=path) or shutil.which("bwrap", path=HOST_PATH)
+    is_pinned = program is None
     if program is None:
-        manager = next(
-            (name for name in INSTALL_COMMANDS if shutil.which(name, path=HOST_PATH)), None
-        )
-        return Bubblewrap(
-            program="",
-            reason="bubblewrap is not installed",
-            advice=INSTALL_COMMANDS[manager] if manager else "install bubblewrap",
-        )
+        if not is_visible_file(get_pinned_program(root)):
+            reason = "bubblewrap is not installed"
+            return Bubblewrap("", reason, suggest_installation(), is_missing=True)
+        program = str(get_pinned_program(root))
     marker = root.path / "cache" / "build" / ".bubblewrap"
     probe_id = f"{program} {read_boot_id()}"
     try:
@@ -105,10 +113,11 @@ def find_bubblewrap(root: Root, environ: Mapping[str, str]) -> Bubblewrap:
     result = run_program(probe_argv, timeout_s=PROBE_TIMEOUT_S, environ={"PATH": path})
     reason = "" if result.ok else result.reason
     if reason:
+        advice = suggest_namespace_fix(read_sysctl)
+        if is_pinned:  # It may lack a library, and no AppArmor profile applies to its path.
+            advice = f"{suggest_installation()}, and if that is not enough, {advice}"
         return Bubblewrap(
-            program="",
-            reason=f"cannot create a sandbox on this system ({reason})",
-            advice=suggest_namespace_fix(read_sysctl),
+            program="", reason=f"cannot create a sandbox on this system ({reason})", advice=advice
         )
     # `stead plan check` must work without write access to the root.
     with contextlib.suppress(SteadError):

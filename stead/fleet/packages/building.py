@@ -65,7 +65,6 @@ class BuildJob(Struct, frozen=True):
             },
             glibc_advice=SSH_ADVICE if fleet.hosts or not fleet.aws_roles else AWS_ADVICE,
             sandbox=sandbox,
-            may_leave_sandbox=False,
             is_brief=True,
             check_plan=partial(
                 require_answers,

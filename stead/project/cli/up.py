@@ -71,6 +71,11 @@ from steadlib.errors import UsageError
     metavar="ID,...|all",
     help="Deploy although the generated plan has these omissions.",
 )
+@click.option(
+    "--no-sandbox",
+    is_flag=True,
+    help="Build without the sandbox, so that build steps can access your files and the network.",
+)
 @env_option
 @click.option(
     "--refresh",
@@ -95,6 +100,7 @@ def up(
     image: str,
     native: bool,
     accept: tuple[str, ...],
+    no_sandbox: bool,
     refresh: bool,
     force: bool,
     leave_data: bool,
@@ -128,7 +134,7 @@ def up(
     if image.startswith(("/", "./", "../")):  # The builder works in the project's directory.
         image = f"./{os.path.relpath(image, checkout.path)}"
     request = Request(
-        plan_choice=PlanChoice(image, native, tuple(",".join(accept).split(","))),
+        plan_choice=PlanChoice(image, native, tuple(",".join(accept).split(",")), not no_sandbox),
         should_refresh=refresh,
         assume_yes=yes,
         force=force,

@@ -4,11 +4,12 @@ import hashlib
 from pathlib import Path
 
 import pytest
+from msgspec.structs import replace
 
 from builder.cli.plan_pin import plan_pin
 from builder.conda.lock import read_lock
 from builder.runtimes.packaged_python.c_library import find_required_glibc
-from builder.source.scheme import FetchContext
+from builder.source import pinned_deb
 from builder.steps import pasta
 from hart.installed.tree import InstalledTree
 from hart.target import Target
@@ -57,13 +58,12 @@ def test_one_lock_serves_both_architectures(mirror, tmp_path, monkeypatch) -> No
 
 
 def test_a_file_that_left_the_pool_comes_from_the_snapshot(mirror, tmp_path, monkeypatch) -> None:
-    url = f"{mirror.environ['CONDA_CHANNEL_ALIAS']}/conda-forge/"
-    monkeypatch.setattr(pasta, "list_debian_mirrors", lambda: [url])
-    monkeypatch.setattr(pasta, "SNAPSHOT_URL", f"{url}snapshot")
-    monkeypatch.setattr(pasta, "SHA256", hashlib.sha256(b"pinned").hexdigest())
-    context = FetchContext(plan_dir=tmp_path, cache=tmp_path, environ={})
-    mirror.files["snapshot"] = b"another file"
+    url = f"{mirror.environ['CONDA_CHANNEL_ALIAS']}/conda-forge"
+    monkeypatch.setattr(pinned_deb, "list_debian_mirrors", lambda _: [f"{url}/"])
+    monkeypatch.setattr(pinned_deb, "SNAPSHOT_ARCHIVE", url)
+    deb = replace(pasta.PACKAGE, sha256=hashlib.sha256(b"pinned").hexdigest())
+    mirror.files[deb.sha1] = b"another file"
     with pytest.raises(UnavailableError):
-        pasta.fetch_package(context)
-    mirror.files["snapshot"] = b"pinned"
-    assert pasta.fetch_package(context).read_bytes() == b"pinned"
+        pinned_deb.fetch_deb(deb, tmp_path)
+    mirror.files[deb.sha1] = b"pinned"
+    assert pinned_deb.fetch_deb(deb, tmp_path).read_bytes() == b"pinned"

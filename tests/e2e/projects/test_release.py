@@ -141,7 +141,6 @@ def test_tutorial_works_on_debian_with_system_python(
     warnings = [line for line in (home / "shown").read_text().splitlines() if "warning" in line]
     expected = (
         "the backup has no application data",  # The tutorial explains this warning.
-        "install bubblewrap",  # The laptop has no sandbox.
         "no direct route",  # The laptop is outside the lab's network.
         "no cgroup controller is delegated to Stead",  # This depends on the kernel.
     )

@@ -267,6 +267,8 @@ def test_concurrent_deployments_queue_and_outdated_commit_is_refused(ann: Laptop
     # Build on the host, as a macOS user would.
     bob.commit("stead.toml", new=f'builder = "{host}"\nmemory = "200MiB"\n')
     assert "building on web1.test" in bob.stead("up")
+    # The host has no bubblewrap and no route to Debian, so the laptop has sent the program.
+    lab.run_checked(host, "find /home/deploy -name .bubblewrap | grep .")
     assert lab.get(host, DOMAIN) == "three fine"
     # Ann's checkout lacks the new setting, which `host add` would revert.
     assert "memory" in ann.stead("host", "add", host, code=Exit.CONFLICT)

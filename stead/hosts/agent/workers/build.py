@@ -31,6 +31,8 @@ def prepare_options(request: BuildPackage | CheckPackages) -> Options:
         formats=(PackageFormat.STEAD,),
         has_release_per_key=request.has_depot,  # Each deployer has a separate key.
         is_for_other_root=True,
+        sandbox=request.sandbox,
+        may_leave_sandbox=False,
     )
     keys = options.keys
     has_signing_key = any(
@@ -47,8 +49,6 @@ def build_package(request: BuildPackage) -> str:
         if_changed=request.if_changed,
         image_values=request.image_values,
         received_image=request.received_image,
-        sandbox=request.sandbox,
-        may_leave_sandbox=request.may_leave_sandbox,
     )
     with lock_releases(options.root):
         return str(build(Path(request.plan), options, Reporter(is_brief=request.is_brief)).ident)

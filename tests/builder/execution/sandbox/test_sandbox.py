@@ -22,7 +22,7 @@ import pytest
 from builder.execution.reporter import Reporter
 from builder.execution.sandbox import devices
 from builder.studio import clear, run
-from steadlib.errors import BuildError, PlanError, SteadError
+from steadlib.errors import BuildError, ErrorCode, PlanError, SteadError
 from tests.support.builder.workshop import Workshop
 
 HAS_SANDBOX = shutil.which("bwrap") is not None and (
@@ -412,6 +412,40 @@ def test_without_bubblewrap_a_build_warns_and_works(
     stderr = capsys.readouterr().err
     assert stderr.count("bubblewrap is not installed") == 1
     assert "install bubblewrap" in stderr
+
+
+@pytest.mark.network
+def test_a_deployment_obtains_bubblewrap(
+    workshop: Workshop, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    which = shutil.which
+    monkeypatch.setattr(
+        "builder.execution.sandbox.host.shutil.which",
+        lambda name, **kwargs: None if name == "bwrap" else which(name, **kwargs),
+    )
+    plan_dir = write_build_plan(workshop, 'test "$PWD" = /build/src', "network = false")
+    workshop.build(plan_dir, may_leave_sandbox=False)
+
+
+@pytest.mark.parametrize("file", ["plan.toml", "plan.sh"])
+def test_a_deployment_runs_no_code_without_user_namespaces(workshop: Workshop, file: str) -> None:
+    (programs := workshop.base / "programs").mkdir()
+    (programs / "bwrap").write_text("#!/bin/sh\necho 'no permission' >&2; exit 1\n")
+    (programs / "bwrap").chmod(0o755)
+    environ = {**workshop.options.environ, "PATH": f"{programs}:{os.defpath}"}
+    trace = workshop.base / "trace"
+    texts = {
+        "plan.toml": f"[package]\nname = 'a'\nversion = '1'\n[steps]\nbuild = 'touch {trace}'\n",
+        "plan.sh": f"pkg_name=a\npkg_version=1\ntouch {trace}\ndo_build() {{ :; }}\n"
+        "do_install() { :; }\n",
+    }
+    plan_dir = workshop.plan(texts[file], file=file)
+    with pytest.raises(SteadError) as refusal:
+        workshop.build(plan_dir, environ=environ, may_leave_sandbox=False)
+    assert refusal.value.error_code == ErrorCode.NO_SANDBOX
+    assert not trace.exists()
+    workshop.build(plan_dir, environ=environ, may_leave_sandbox=False, sandbox=False)
+    assert trace.exists()
 
 
 def test_a_studio_keeps_its_files_until_it_is_removed(workshop: Workshop) -> None:
