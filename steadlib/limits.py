@@ -155,8 +155,9 @@ HEALTH_SUCCESSES: Final = 1
 STALL_POLL_S: Final = 1.0
 # The minimum time left before a deadline after a stall, which is enough for one probe.
 STALL_GRACE_S: Final = HEALTH_TIMEOUT_S
-# The delay between the shutdown signal and SIGKILL. Habitat uses the same value.
-SHUTDOWN_TIMEOUT_S: Final = 8.0
+# The delay between the shutdown signal and SIGKILL. It fits ordinary requests and background tasks,
+# and servers such as Gunicorn, Puma and Sidekiq give up their work within it.
+SHUTDOWN_TIMEOUT_S: Final = 30.0
 # The default limit on the time between leaving the census and the shutdown signal. It matches the
 # timeout of the pre-stop hook.
 DRAIN_TIMEOUT_S: Final = 60.0

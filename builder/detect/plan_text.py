@@ -70,6 +70,7 @@ from builder.detect.servers import configure_server_port, enable_socket_activati
 from builder.detect.writes import DATABASE_SUFFIXES, DataPath
 from builder.plan.accepted_version import describe_requirement
 from builder.plan.questions import Question
+from hart.runtime.local_files import SQL_SERVERS
 
 ENV_FILE_HINT = re.compile(r"\.env\b|\benv-|dotenv")
 # The findings for these keys also become comments in the plan's [service] table.
@@ -161,7 +162,7 @@ def render_plan(
     if detected.workspace:
         findings.append(workspace.explain_workspace(detected.workspace, detected.lock_file))
     plan_findings = explain_plan(
-        detected, name, start, port, check, data_path_entries, settings, trial
+        detected, name, start, port, check, data_path_entries, settings, requirements, trial
     )
     findings += plan_findings
     findings += [
@@ -205,7 +206,7 @@ def render_plan(
         files["default.toml"] = render_default_toml(settings, variables, requirements)
         files["config.schema.json"] = render_schema(settings, variables, requirements)
         if detected.pre_start_command is not None:
-            hook = choose_release_hook(detected.pre_start_command, data_path_entries)
+            hook = choose_release_hook(detected.pre_start_command, data_path_entries, requirements)
             advice = render_backup_comment(requirements) if hook == "hooks/release" else ""
             script = render_script(detected.pre_start_command, settings, name)
             files[hook] = f"{GENERATED_HOOK_HEADER}{advice}{script}\n"
@@ -350,13 +351,20 @@ def build_configuration(
     return settings, variables
 
 
-def choose_release_hook(pre_start: StartCommand, data_path_entries: Sequence[DataPath]) -> str:
+def choose_release_hook(
+    pre_start: StartCommand,
+    data_path_entries: Sequence[DataPath],
+    requirements: Sequence[ServiceRequirement],
+) -> str:
     """Return the path of the hook that should run the release command.
 
-    The release hook runs once per release, which suits a shared database. The init hook runs on
-    every host before each start. A database file is local to each host, including hosts that are
-    added later, so a command that may prepare such a file belongs in the init hook.
+    The release hook runs once per release while the old one serves, which suits a shared database.
+    The init hook runs on every host before each start. A database file is local to each host,
+    including hosts that are added later, so a command that may prepare such a file belongs in the
+    init hook.
     """
+    if any(requirement.service.name in SQL_SERVERS for requirement in requirements):
+        return "hooks/release"
     if any(entry.path.endswith(DATABASE_SUFFIXES) or entry.variable for entry in data_path_entries):
         return "hooks/init"
     is_inferred = not pre_start.file
@@ -470,6 +478,7 @@ def explain_plan(
     check: HealthCheck | None,
     data_path_entries: Sequence[DataPath],
     settings: list[Setting],
+    requirements: Sequence[ServiceRequirement],
     trial: TrialResult | None,
 ) -> list[Finding]:
     """Return the findings that explain the contents of the plan."""
@@ -504,7 +513,8 @@ def explain_plan(
         message = conflict_reason or "two instances can run concurrently on the same data"
         findings.append(Finding(what=message, key="[service] overlap", seen=True))
     if detected.pre_start_command is not None:
-        findings.append(report_release_hook(detected.pre_start_command, name, data_path_entries))
+        hook = choose_release_hook(detected.pre_start_command, data_path_entries, requirements)
+        findings.append(report_release_hook(detected.pre_start_command, name, hook))
     findings += report_data_paths(detected, data_path_entries, trial)
     if unset := [setting for setting in settings if setting.variable and setting.key != "port"]:
         keys = ", ".join(setting.key for setting in unset)
@@ -513,11 +523,8 @@ def explain_plan(
     return findings + report_network_use(detected)
 
 
-def report_release_hook(
-    command: StartCommand, name: str, data_path_entries: Sequence[DataPath]
-) -> Finding:
+def report_release_hook(command: StartCommand, name: str, hook: str) -> Finding:
     """Return the finding that says when the release command runs."""
-    hook = choose_release_hook(command, data_path_entries)
     when = "before each start" if hook == "hooks/init" else "once per release"
     return Finding(
         what=f"runs {format_command(command.command, name)} {when}",

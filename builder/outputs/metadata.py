@@ -234,6 +234,8 @@ def render_service_toml(service: Service, image: ImageSettings | None = None) ->
         for name in ("new_privileges", "private_tmp", "overlap", "routes")
         if getattr(service, name)
     }
+    if service.overlap is False:
+        tables["overlap"] = False
     tables |= {
         key: list(setting)
         for key, setting in (

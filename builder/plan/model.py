@@ -101,7 +101,8 @@ class Service:
     writable_paths: tuple[str, ...] = ()
     # Templates for the addresses whose listening sockets are passed to the program.
     listen: tuple[str, ...] = ()
-    overlap: bool = False  # Whether two instances can run concurrently.
+    # Whether two instances can run concurrently. With None, only the release hook overlaps.
+    overlap: bool | None = None
     # Whether templates receive the domains and members of all services, as a reverse proxy
     # requires.
     routes: bool = False

@@ -45,6 +45,8 @@ def read_service(reader: TableReader) -> Service:
         "stop_timeout": "stop_timeout_s",
     }
     user = reader.take_text("user", pattern=ACCOUNT, what="a user name")
+    states_overlap = reader.has("overlap")
+    overlap = reader.take("overlap", bool, default=False)
     service = Service(
         run=reader.take_text("run", lines=True),
         setup=reader.take_text("setup", lines=True) or "",
@@ -57,7 +59,7 @@ def read_service(reader: TableReader) -> Service:
         readable_paths=reader.take_texts("readable_paths") or (),
         writable_paths=reader.take_texts("writable_paths") or (),
         listen=read_listen(reader),
-        overlap=reader.take("overlap", bool, default=False),
+        overlap=overlap if states_overlap else None,
         routes=reader.take("routes", bool, default=False),
         assets=read_assets(reader),
         static=read_assets(reader, "static"),

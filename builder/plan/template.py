@@ -47,7 +47,7 @@ STEPS = """\
 
 SERVICE = """\
 # user = "hab"                    # user that the service runs as
-stop_timeout_s = 5
+# stop_timeout_s = 30             # time between the stop signal and SIGKILL
 
 # [service.ready]                 # readiness probe: http, tcp or exec
 # tcp = "127.0.0.1:{{cfg.port}}"

@@ -16,6 +16,7 @@ from steadlib.listing import summarize_names
 
 # For example, `app.db` or `db.sqlite3-wal`.
 SQLITE_FILE: Final = re.compile(r"\.(?:db|sqlite3?)(?:-wal|-shm|-journal)?$")
+SQL_SERVERS: Final = frozenset({"postgresql", "mariadb"})  # They take the place of such a file.
 # Captures `uploads` in `{{pkg.svc_data_path}}/uploads`.
 DATA_PATH: Final = re.compile(r"pkg\.svc_data_path\s*\}\}[\"']?/([\w.@+-][\w./@+-]*)")
 # Captures `DATA_DIR` in `DATA_DIR={{sh pkg.svc_data_path}}`, unless the line is a comment.
@@ -70,7 +71,7 @@ def select_used_paths(paths: Iterable[str], servers: Collection[str]) -> list[st
 
     It has probably stopped using those.
     """
-    has_server = not {"postgresql", "mariadb"}.isdisjoint(servers)
+    has_server = not SQL_SERVERS.isdisjoint(servers)
     names = dict.fromkeys(path.removeprefix("app/") for path in paths)
     return [name for name in names if not (has_server and SQLITE_FILE.search(name))]
 

@@ -66,7 +66,7 @@ from supervisor.holder.upgrade import HandoverState, read_handover
 # The time from the first SIGTERM or SIGINT until a forced shutdown. It allows for several typical
 # stop timeouts in a row.
 HOLDER_STOP_S: Final = 120.0
-# The time between the holder's SIGTERM and SIGKILL: Habitat's 8 seconds plus a margin.
+# The time between the holder's SIGTERM and SIGKILL in a forced shutdown.
 HOLDER_GRACE_S: Final = 10.0
 # How long to wait for the lock. A child that a crashed holder had just forked keeps the lock until
 # it notices that the pipe from its parent has closed.
@@ -248,7 +248,7 @@ class Holder:
         """
         if self._exit_code is None:
             self._exit_code = exit_code
-            self._processes.signal_all(signal.SIGTERM)
+            self._processes.stop_all()
             self._kill_at = now + HOLDER_GRACE_S
         self._supervisor.schedule_kill(now + supervisor_grace_s)
 
@@ -356,6 +356,8 @@ class Holder:
         signum = message["signal"]
         if type(signum) is not int or not 0 <= signum < signal.NSIG:
             raise RefusedError("no such signal")
+        if message.get("stop") is True:
+            return self._processes.stop(service, start_id, signum)
         return self._processes.signal(service, start_id, signum, group=message["group"] is True)
 
     def _set_deadline(self, service: str, until: object) -> None:

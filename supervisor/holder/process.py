@@ -14,7 +14,8 @@ processes that have its start ID in their environment and, for the holder's own 
 members of its process group and session. A process that leaves both and clears its environment
 escapes. No other process is ever signalled.
 
-`process_table.py` decides when to perform these operations.
+During a planned stop, the process counts as running until its leftover processes have exited too
+(see `ordered_stop.py`). `process_table.py` decides when to perform these operations.
 """
 
 from __future__ import annotations
@@ -31,7 +32,9 @@ from typing import Final
 from steadlib.linux import procfs
 from steadlib.linux.system_calls import pidfd_open, pidfd_send_signal
 from supervisor.holder.cgroup import ControlGroup
+from supervisor.holder.ordered_stop import OrderedStop, describe_processes, is_filter
 from supervisor.holder.orphans import SCAN_ATTEMPTS, Orphans
+from supervisor.holder.processtree import iter_instance_pids
 from supervisor.holder.protocol import CauseCode
 from supervisor.holder.registry import ProcessRecord, as_exited
 
@@ -43,6 +46,7 @@ NO_PIDFD = -1  # The value of `pidfd` when no pidfd is open.
 BACKGROUND_JOB_AGE_S = 5.0
 # The same limit for a process with its own session. `pg_ctl start` waits this long for the server.
 DAEMON_AGE_S = 60.0
+KILLED_NAMES_MAX: Final = 20  # This bounds the message about a service with many workers.
 LEASE_MESSAGE = "it still acted as the leader after its lease had expired"
 BACKGROUND_MESSAGE = (
     "the program went to the background; run it in the foreground (nginx: daemon off)"
@@ -64,6 +68,8 @@ class ChildProcess:
     exited_at: float = 0.0  # A monotonic time by which the process had exited.
     was_signalled: bool = False  # Whether the holder has been asked to signal the process.
     has_outlived_lease: bool = False  # Whether the holder has killed it for that reason.
+    planned_stop: OrderedStop | None = None  # The stop that is in progress.
+    kill_report: str = ""  # The processes that had to be killed in that stop.
 
     def __post_init__(self) -> None:
         if self.is_child:
@@ -94,6 +100,8 @@ class ChildProcess:
         if cause and signum != signal.SIGKILL:
             cause = f"the kernel killed one of its processes: {cause}"
         cause_code = CauseCode.OUT_OF_MEMORY if cause else ""
+        if self.kill_report:
+            cause, cause_code = self.kill_report, CauseCode.STOP_TIMED_OUT
         if self.has_outlived_lease:
             cause, cause_code = LEASE_MESSAGE, CauseCode.LEASE_EXPIRED
         self.record = as_exited(
@@ -117,6 +125,37 @@ class ChildProcess:
                     return None, status.si_status
         return None, None
 
+    def stop(self, signum: int) -> bool:
+        """Begin a planned stop unless one is in progress, and return whether the process runs."""
+        if self.running and self.planned_stop is None:
+            self.was_signalled = True
+            self.planned_stop = OrderedStop(signum, self._belongs_to_instance)
+            self.planned_stop.signal_next([self.pid])
+        return self.running
+
+    def continue_stop(self) -> bool:
+        """Pass the signal on after the main process has exited, and return whether any remain."""
+        if self.planned_stop is None:
+            return False
+        leftovers = self._rescan_leftovers()
+        self.planned_stop.signal_next(leftovers)
+        return bool(leftovers)
+
+    def _rescan_leftovers(self) -> list[int]:
+        self.orphan_finder.invalidate_scan()
+        return self.find_leftovers()
+
+    def _give_up_stop(self) -> None:
+        """End a planned stop, and record the processes that are about to be killed."""
+        start_id = self.record.process_info.start_id
+        pids = list(iter_instance_pids(self.pid, start_id)) or self._rescan_leftovers()
+        self.planned_stop = None
+        names = list(describe_processes(pids[:KILLED_NAMES_MAX]))
+        if len(pids) > len(names):
+            names.append(f"{len(pids) - len(names)} more")
+        if names:
+            self.kill_report = f"{', '.join(names)} did not stop in time"
+
     def send(self, signum: int, *, group: bool) -> bool:
         """Send a signal and return whether any process received it.
 
@@ -137,6 +176,8 @@ class ChildProcess:
             return signalled_count > 0
         if not group:
             return _send_to_pidfd(self.pidfd, signum)
+        if signum == signal.SIGKILL and self.planned_stop is not None:
+            self._give_up_stop()
         sent = self._signal_process_group(signum)
         if signum == signal.SIGKILL:
             self.cgroup.kill()  # Also kill the processes that have left the session.
@@ -252,11 +293,7 @@ class ChildProcess:
         age_s = time.clock_gettime(time.CLOCK_BOOTTIME) - started_s
         if process.session != self.pid:
             return age_s < DAEMON_AGE_S
-        with suppress(OSError):
-            # Importing pathlib costs memory.
-            if os.readlink(f"/proc/{pid}/fd/0").startswith("pipe:"):  # noqa: PTH115
-                return False
-        return age_s < BACKGROUND_JOB_AGE_S
+        return age_s < BACKGROUND_JOB_AGE_S and not is_filter(pid)
 
     def _signal_process_group(self, signum: int) -> bool:
         try:

@@ -68,6 +68,8 @@ NOTIFY_PAUSE_S: Final = 0.05
 # The pause between 1 MiB reads of a log pipe that exceeds its rate limit. It limits the cost of a
 # flood to a few percent of one CPU.
 LOG_PAUSE_S: Final = 0.005
+# The pause between checks for the processes that outlive their main process in a planned stop.
+STOP_POLL_S: Final = 0.05
 # The name prefixes of the log pipes and readiness channels that are passed across exec. They are
 # part of the upgrade protocol, so never change them.
 LOG_FD_PREFIX, READINESS_FD_PREFIX = "log ", "ear "
@@ -399,6 +401,10 @@ class ProcessTable:
         process = self._find(service, start_id)
         return process is not None and process.send(signum, group=group)
 
+    def stop(self, service: str, start_id: str, signum: int) -> bool:
+        process = self._find(service, start_id)
+        return process is not None and process.stop(signum)
+
     def forget(self, service: str, start_id: str) -> None:
         """Remove an exited process from the table. Do nothing if the process is unknown.
 
@@ -426,10 +432,9 @@ class ProcessTable:
                 return process
         return None
 
-    def signal_all(self, signum: int) -> None:
+    def stop_all(self) -> None:
         for process in self._processes.values():
-            if process.running:
-                process.send(signum, group=True)
+            process.stop(signal.SIGTERM)
 
     def kill_former_leader(self, service: str) -> None:
         """Kill all processes of a service, including those that have left their sessions."""
@@ -441,7 +446,9 @@ class ProcessTable:
 
     def kill_and_remove_all(self) -> None:
         """Kill all remaining processes and remove them from the table."""
-        self.signal_all(signal.SIGKILL)
+        for process in self._processes.values():
+            if process.running:
+                process.send(signal.SIGKILL, group=True)
         for service, process in self._processes.items():
             if process.running and process.wait_for_exit():
                 self._on_exit(service, time.monotonic())
@@ -528,6 +535,10 @@ class ProcessTable:
 
     def _on_exit(self, service: str, exited_at: float | None = None) -> None:
         process = self._processes[service]
+        if process.continue_stop():
+            # The pidfd stays readable, so this method is called again after the pause.
+            self._loop.pause(process.pidfd, STOP_POLL_S)
+            return
         self._loop.unwatch(process.pidfd)
         self._close_readiness_channel(service, process.record.process_info.start_id)
         process.record_exit(self._loop.polled_at if exited_at is None else exited_at)

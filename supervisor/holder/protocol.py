@@ -26,9 +26,11 @@ The requests and their replies are:
     start {service, start: StartRequest} -> {held: HeldProcess}
         Start a process. The request is refused while the service is running. An exited
         process is cleaned up and replaced.
-    signal {service, start_id, signal, group: bool} -> {sent: bool}
+    signal {service, start_id, signal, group: bool, stop: bool} -> {sent: bool}
         Send a signal, but only if `start_id` matches. After the main process has exited, a
         group signal goes to its leftover processes, and signal 0 tests whether there are any.
+        With `stop`, the processes get the signal one after another (see ordered_stop.py), and
+        the exit is reported once all of them have exited or SIGKILL has been sent.
     list {} -> {held: [HeldProcess, ...]}
         List the running processes and the exited ones that have not been forgotten.
     forget {service, start_id} -> {}
@@ -146,6 +148,7 @@ class CauseCode(StrEnum):
     OUT_OF_MEMORY = "oom"
     BACKGROUND = "background"
     LEASE_EXPIRED = "lease"
+    STOP_TIMED_OUT = "stop-timeout"
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -184,6 +187,7 @@ class RequestFields(TypedDict, total=False):
     start_id: str
     signal: int
     group: bool
+    stop: bool
     addresses: list[str]
     by: str  # The name of the new instance that is promoted.
     former: str  # The name that the old instance gets.

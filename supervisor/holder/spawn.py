@@ -249,7 +249,8 @@ def _reset_signal_handlers() -> None:
 
 def _redirect_stdio(log_pipe: str | None) -> None:
     """Connect stdin to /dev/null, and stdout and stderr to the log pipe if there is one."""
-    _move_fd(0, os.open("/dev/null", os.O_RDONLY))
+    # By the access mode, ordered_stop.py tells a shell's foreground commands from its jobs.
+    _move_fd(0, os.open("/dev/null", os.O_RDWR))
     if log_pipe is not None:
         _move_fd(1, os.open(log_pipe, os.O_RDWR | os.O_NOFOLLOW))
         os.dup2(1, 2)

@@ -26,6 +26,7 @@ from supervisor.base.text import quote_log_lines
 from supervisor.model.lifecycle.events import (
     BACKOFF_STATES,
     SELF_REPORTED_READY,
+    AwaitRequests,
     BecameReady,
     Cancel,
     Deregister,
@@ -54,6 +55,7 @@ from supervisor.model.timeline.core.entry import EntryCode, EntryKind
 from supervisor.service.instance import Service
 from supervisor.service.last_failure import append_failure_cause
 from supervisor.service.run.process import KILL, TERM
+from supervisor.service.run.requests import wait_for_requests
 from supervisor.service.status import list_conflicts
 from supervisor.service.workers.sync import sync_processes
 
@@ -159,14 +161,21 @@ class ServiceDriver:
             and service.may_get_requests
             and not event.old_instance_serves
         ):
-            # Allow time for the other hosts to learn that they must stop sending requests.
             await self._host.ring.wait_for_contact()
-            member = service.published.last_member
-            routes_s = ROUTE_UPDATE_S if member is not None and member.web is not None else 0.0
-            event = replace(event, propagation_s=max(self._host.ring.propagation_s, routes_s))
+            event = self._add_clients(event)
+        if event.event in (Event.PREPARED, Event.INIT_OK) and service.overlap.is_old_in_the_way:
+            event = self._add_clients(service.overlap.take_back_for_stop())
         effects = service.machine.handle(event, self._read_clock())
         service.notify_parts(lambda part: part.after_event(), "post-event processing")
         await self._execute_effects(effects)
+
+    def _add_clients(self, event: ServiceEvent) -> ServiceEvent:
+        """Add to a stop who sends requests, and how long they need to learn that they must not."""
+        member = self._service.published.last_member
+        is_behind_proxy = member is not None and member.web is not None
+        routes_s = ROUTE_UPDATE_S if is_behind_proxy else 0.0
+        propagation_s = max(self._host.ring.propagation_s, routes_s)
+        return replace(event, propagation_s=propagation_s, is_behind_proxy=is_behind_proxy)
 
     async def _plan_restart(self, event: ServiceEvent) -> ServiceEvent | None:
         """Add to a restart event whether the old and the new instance can run side by side.
@@ -183,10 +192,13 @@ class ServiceDriver:
         if memory_shortage and service.spec.wait_for_memory:
             service.overlap.wait_for_memory(event, memory_shortage)
             return None
+        can_start_alongside = service.overlap.can_start_alongside and not memory_shortage
+        only_for_hooks = not can_start_alongside and service.overlap.can_run_hooks_alongside
         return replace(
             event,
             reason="; ".join(filter(None, [event.reason, memory_shortage])),
-            side_by_side=service.overlap.can_start_alongside and not memory_shortage,
+            side_by_side=can_start_alongside or only_for_hooks,
+            only_for_hooks=only_for_hooks,
             old_instance_serves=service.overlap.is_old_available,
         )
 
@@ -215,6 +227,8 @@ class ServiceDriver:
                 service.reconfiguration.run_hook()
             case RunHook(name="post-run"):
                 service.monitor.start_post_run(service.hooks.retry_post_run)
+            case RunHook(name="post-stop") if service.overlap.is_old_available:
+                service.send(Event.POST_STOP_ENDED)  # It would clean up after a running instance.
             case RunHook(name=name):
                 if name == "init":
                     service.start_log.begin(name)
@@ -234,6 +248,8 @@ class ServiceDriver:
                 service.registration.reconcile()
             case Deregister():
                 service.current_operation.begin(service.registration.deregister())
+            case AwaitRequests(timeout_s):
+                service.current_operation.begin(self._await_requests(timeout_s))
             case StartProcess():
                 self._host.tasks.create_task(self._start(), name=f"{service.name} start")
             case SignalProcess():
@@ -251,8 +267,8 @@ class ServiceDriver:
                     service.monitor.check_health_now()
             case StopWatching():
                 service.notify_parts(lambda part: part.before_stop(), "stop preparation")
-            case KeepAsOldInstance():
-                service.overlap.begin()
+            case KeepAsOldInstance(only_for_hooks):
+                service.overlap.begin(only_for_hooks=only_for_hooks)
             case Failed(reason, starting, out_of_memory):
                 await self._on_failure(reason, starting=starting, out_of_memory=out_of_memory)
             case RequestRestart(reason):
@@ -265,6 +281,15 @@ class ServiceDriver:
                 await self._log_state(state, reason)
             case _:
                 assert_never(effect)
+
+    async def _await_requests(self, timeout_s: float) -> None:
+        service = self._service
+        work_number = service.current_operation.number
+        if await wait_for_requests(service.run, timeout_s):
+            reason = "no request is running"
+        else:
+            reason = f"requests are still running after {timeout_s:g} s"
+        service.post_result(work_number, Event.REQUESTS_ENDED, reason)
 
     def _on_ready(self) -> None:
         service = self._service

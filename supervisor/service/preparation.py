@@ -155,8 +155,9 @@ class Preparation(ServicePart):
         if service.overlap.has_old_instance and service.run.rendering is not None:
             if await service.overlap.try_resume_old(prepared, service.run.rendering):
                 return
-            if not prepared.plan.overlap:  # The new release cannot run next to the old instance.
-                await service.overlap.stop_old_instance()
+            if not prepared.plan.overlap:
+                service.overlap.limit_to_hooks()
+            await service.overlap.await_blocking_leftover()
         service.post_result(
             work_number,
             Event.PREPARED,
@@ -308,7 +309,9 @@ class Preparation(ServicePart):
         service = self._service
         plan = partial(plan_start, prepared.service_dir, prepared.package, image)
         start = await asyncio.to_thread(plan)
-        if service.overlap.has_old_instance and not start.may_overlap:
+        if not start.can_share_volumes:
+            service.overlap.limit_to_hooks()
+        if service.overlap.has_old_instance and start.is_disruptive:
             service.host.journal.write(
                 "service", service.name, "stopping the old instance first: the image has data"
             )

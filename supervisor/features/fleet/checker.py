@@ -105,7 +105,9 @@ class Checker(HostPart):
         roles = next(
             (item.roles for item in view.hosts if item.member_id == host.sys.member_id), []
         )
-        checks = HostChecks(host, view.declaration, view.declaration.list_services(roles))
+        applied_at = max((revision.at for revision in view.document.history), default=0.0)
+        assigned = view.declaration.list_services(roles)
+        checks = HostChecks(host, view.declaration, assigned, applied_at)
         return tuple(
             replace(finding, text=shorten_line(finding.text, REASON_MAX))
             for finding in sorted(await checks.run())[:FINDINGS_MAX]

@@ -40,6 +40,7 @@ from supervisor.model.messages.service_status import ServiceRow
 from supervisor.model.private_network import NETWORK_SERVICE
 from supervisor.model.reverse_proxy import MAINTENANCE_KEY, WEB_SERVER
 from supervisor.model.settings import format_listen_address
+from supervisor.model.timeline.core.entry import EntryCode, EntryKind
 from supervisor.model.verdict import is_serving, judge_main_process, label_state
 from supervisor.service import site_probe
 from supervisor.service.instance import Service
@@ -62,15 +63,22 @@ class Site(Struct, frozen=True, kw_only=True):
 
 
 class HostChecks:
-    """One run of the checks. `assigned` names the services of this host's roles."""
+    """One run of the checks.
 
-    def __init__(self, host: Host, declaration: Declaration, assigned: list[str]) -> None:
+    `assigned` names the services of this host's roles, and `applied_at` is the Unix time of the
+    declaration's revision.
+    """
+
+    def __init__(
+        self, host: Host, declaration: Declaration, assigned: list[str], applied_at: float
+    ) -> None:
+        self._applied_at = applied_at
         self._host, self._declaration, self._name = host, declaration, host.sys.hostname
         loaded = (host.services[name] for name in assigned if name in host.services)
         self._services = [service for service in loaded if service.spec.should_run]
 
     async def run(self) -> list[Finding]:
-        findings = [*self._check_firewall(), *self._check_tunnel()]
+        findings = [*self._check_firewall(), *self._check_tunnel(), *self._list_kills()]
         for service in self._services:
             findings += self._check_service(service)
         findings += self._check_listeners(await asyncio.to_thread(read_listeners))
@@ -104,6 +112,15 @@ class HostChecks:
         for problem in filter(None, problems):
             text = f"{name}: {redact_reason(service, problem)}"
             yield self._report(Kind.NOTICE, text, self._suggest_why(name), name)
+
+    def _list_kills(self) -> Iterator[Finding]:
+        """Yield the stops since the last apply that had to kill a process."""
+        for entry in self._host.local_timeline.entries:
+            is_kill = (entry.kind, entry.code) == (EntryKind.STOP, EntryCode.PROBLEM)
+            if is_kill and entry.at >= self._applied_at:
+                advice = "raise stop_timeout_s in its plan, or let it exit on the stop signal"
+                service = entry.group.partition(".")[0]
+                yield self._report(Kind.NOTICE, f"{entry.text}; {advice}", advice, service)
 
     def _check_listeners(self, listeners: Mapping[int, Sequence[str]]) -> Iterator[Finding]:
         """Yield the services that pass their own probes on an address that their clients lack."""

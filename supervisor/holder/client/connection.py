@@ -235,6 +235,12 @@ class HolderClient:
         )
         return reply.get("sent") is True
 
+    async def stop(self, service: str, start_id: str, signum: int) -> None:
+        """Begin a planned stop, in which a process gets the signal before its children do."""
+        await self._request(
+            "signal", service=service, start_id=start_id, signal=int(signum), group=True, stop=True
+        )
+
     async def list(self) -> list[HeldProcess]:
         """Return the running processes, and the exited ones not yet removed with `forget()`."""
         reply = await self._request("list")

@@ -4,9 +4,9 @@ A drain starts when the service leaves the census, the list of members from whic
 their addresses.
 
 The supervisor deregisters the service from its load balancer, runs the `pre-stop` hook, waits until
-the other hosts have learned of the stop, and then repeats the `drained` hook until it exits with 0.
-Steps that do not apply are skipped. The `drained` hook comes last because new clients may still
-connect before then.
+the other hosts have learned of the stop, waits for the requests that a reverse proxy has sent, and
+then repeats the `drained` hook until it exits with 0. Steps that do not apply are skipped. The last
+two steps come last because new clients may still connect before then.
 
 - Only a service that was ready has clients to drain. Any other service, and any job, runs only
   `pre-stop`.
@@ -14,6 +14,7 @@ connect before then.
   a slow `pre-stop` hook.
 - `timeout_s` limits the whole drain, and is extended by the time that the operator allows for a
   load balancer. When it expires, the signal is sent and the unfinished steps are reported.
+- The requests get at most half of `timeout_s`, because new ones may be waiting for this host.
 - The reason shown for the state lists the remaining steps.
 
 The settings come from `[drain]` in service.toml. See state.py for the transitions,
@@ -44,6 +45,7 @@ class DrainStep(StrEnum):
     DEREGISTER = "load balancer"
     PRE_STOP = "pre-stop hook"
     PROPAGATE = "until other hosts know"
+    REQUESTS = "running requests"
     DRAINED = "drained hook"
 
 
@@ -108,6 +110,7 @@ def plan_drain(
     propagation_s: float,
     now: float,
     is_fencing: bool = False,
+    is_behind_proxy: bool = False,
 ) -> Drain | None:
     """Start a drain, or return None if no step applies.
 
@@ -121,6 +124,7 @@ def plan_drain(
         DrainStep.DEREGISTER: was_ready and plan.balancer,
         DrainStep.PRE_STOP: plan.pre_stop,
         DrainStep.PROPAGATE: was_ready and wait_s > 0,
+        DrainStep.REQUESTS: was_ready and is_behind_proxy,
         DrainStep.DRAINED: was_ready and plan.drained,
     }
     steps = tuple(step for step, is_needed in applies.items() if is_needed)

@@ -57,6 +57,8 @@ class Event(StrEnum):
     BLOCKED = "blocked"  # The package, a bind or the configuration is missing.
     INIT_OK = "init ok"
     INIT_FAILED = "init failed"
+    # The old instance has served while the hooks ran, and cannot run beside the new one.
+    OLD_INSTANCE_MUST_STOP = "old instance must stop"
     STARTED = "started"
     START_REFUSED = "start refused"
     ATTACHED = "attached"  # A process started by a previous supervisor is still running.
@@ -66,6 +68,7 @@ class Event(StrEnum):
     UNRESPONSIVE = "unresponsive"  # Enough consecutive checks have failed to trigger a restart.
     DEREGISTERED = "deregistered"  # The load balancer has responded, successfully or not.
     PRE_STOP_ENDED = "pre-stop ended"
+    REQUESTS_ENDED = "requests ended"  # The running requests have finished, or their time is up.
     DRAINED = "drained"  # The `drained` hook reports that no clients remain.
     NOT_DRAINED = "not drained"
     POST_STOP_ENDED = "post-stop ended"
@@ -119,6 +122,8 @@ class ServicePlan(Struct, frozen=True, kw_only=True):
     trial_s: float = TRIAL_S
     # Whether a new instance can start while the old one is serving (see overlap.py).
     overlap: bool = False
+    # Whether the hooks of a new release can run while the old instance is serving.
+    hooks_overlap: bool = False
     job: bool = False  # Whether the process runs to completion and is not restarted.
     run_timeout_s: float | None = None  # The time limit for a job.
 
@@ -142,11 +147,14 @@ class ServiceEvent(Struct, frozen=True, kw_only=True):
     # For WANTED_DOWN and RESTART, the time until other hosts learn that the service has stopped
     # serving.
     propagation_s: float = 0.0
+    # For WANTED_DOWN and RESTART, whether a reverse proxy has been sending requests to the service.
+    is_behind_proxy: bool = False
     # For STARTED, how long the new instance must be ready before it takes over requests from the
     # old one.
     warm_up_s: float = 0.0
-    # For RESTART, whether the new instance starts while this one serves.
+    # For RESTART, whether this instance keeps serving while the new one starts.
     side_by_side: bool = False
+    only_for_hooks: bool = False  # For RESTART, whether it does so only until the hooks have run.
     # For RESTART, whether an old instance is handling the requests.
     old_instance_serves: bool = False
     hands_over: bool = False  # For RESTART, whether a leader first gives its lease to a successor.
@@ -201,16 +209,22 @@ class Deregister(Struct, frozen=True):
     """Remove the service from the load balancer, then emit DEREGISTERED."""
 
 
+class AwaitRequests(Struct, frozen=True):
+    """Wait at most `timeout_s` for the running requests, then emit REQUESTS_ENDED."""
+
+    timeout_s: float
+
+
 class StartProcess(Struct, frozen=True):
     """Ask the holder to start the process, then emit STARTED or START_REFUSED."""
 
 
 class SignalProcess(Struct, frozen=True):
-    """Send the shutdown signal to the process group."""
+    """Send the shutdown signal, which reaches the main process before its children."""
 
 
 class KillProcess(Struct, frozen=True):
-    """Send SIGKILL to the process group."""
+    """Send SIGKILL to all processes."""
 
 
 class WatchReady(Struct, frozen=True):
@@ -232,6 +246,8 @@ class StopWatching(Struct, frozen=True):
 
 class KeepAsOldInstance(Struct, frozen=True):
     """Keep the process serving as the old instance while the new one starts."""
+
+    only_for_hooks: bool = False
 
 
 class Failed(Struct, frozen=True):
@@ -279,6 +295,7 @@ Effect = (
     | Cancel
     | Register
     | Deregister
+    | AwaitRequests
     | StartProcess
     | SignalProcess
     | KillProcess

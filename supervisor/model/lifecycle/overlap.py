@@ -8,10 +8,9 @@ through these states:
       ▴                         │
       └─────── new fails ───────┘
 
-    SERVING or STANDBY ── new cannot start beside old ──▸ LEAVING ──▸ STOPPING
+    SERVING or STANDBY ── new cannot start beside old ──▸ LEAVING ──▸ FINISHING ──▸ STOPPING
 
-An extra instance that a previous supervisor left behind starts in LEAVING. Unless it blocks a new
-instance, it passes through FINISHING before it stops.
+An extra instance that a previous supervisor left behind starts in LEAVING.
 
 - There are at most two instances. An update during an update stops the new instance first.
 - If the new instance fails during its trial, subsequent requests go back to the old instance and
@@ -125,7 +124,9 @@ class OldInstance(Struct):
             self._clear_expired_deadline(now)
             if self.deadline is not None:
                 return HandoverStep.WAIT
-            return self.stop(now) if new.needs_old_stopped else self.begin_finishing(now)
+            if new.needs_old_stopped:  # New requests are waiting, as in an ordinary drain.
+                self.drain_timeout_s /= 2
+            return self.begin_finishing(now)
         if new.needs_old_stopped:
             self.state = OldInstanceState.LEAVING
             self.deadline = now + max(new.propagation_s, ACCEPT_GRACE_S)

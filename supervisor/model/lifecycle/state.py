@@ -22,6 +22,9 @@ To stop, a service leaves the census and binds, drains (see drain.py) and is sen
 signal, followed by SIGKILL after a timeout. The post-stop hook runs after the process has exited.
 If the process exits while draining, the rest of the drain is skipped.
 
+A restart with a new release may keep the old instance serving while the release's hooks run. If two
+instances cannot run side by side, the old one then stops as described above, and the start repeats.
+
 A failed service is restarted after a backoff (see restart_backoff.py), or immediately if it
 had been up for a while before its first failure. A service that missed its readiness deadline gets
 twice as long on its next start. After several consecutive failures, the service enters the crash
@@ -53,6 +56,7 @@ from steadlib.cli.duration import describe_duration
 from steadlib.limits import CRASH_LOOP_FAILURES, KILL_RETRY_S
 from supervisor.model.lifecycle.drain import Drain, DrainStep, plan_drain
 from supervisor.model.lifecycle.events import (
+    AwaitRequests,
     BecameReady,
     Cancel,
     Check,
@@ -635,11 +639,18 @@ class StateMachine:
 
     def start_side_by_side(self, event: ServiceEvent) -> None:
         self.emit(StopWatching())
-        self.emit(KeepAsOldInstance())
+        self.emit(KeepAsOldInstance(event.only_for_hooks))
         self.restarts += 1
         self.up_since = None
         self.checks = NO_CHECKS
         self.begin_waiting(event.reason)
+
+    def stop_old_instance(self, event: ServiceEvent) -> None:
+        """Drain the old instance, which the driver has made the current process again."""
+        assert event.plan is not None
+        self.plan = event.plan
+        self.restarts -= 1  # The end of the stop counts this restart again.
+        self.begin_drain(event)
 
     def on_stop_requested(self, event: ServiceEvent) -> None:
         self.should_run = False
@@ -650,9 +661,10 @@ class StateMachine:
         self.emit(StopWatching())
         self.drain = plan_drain(
             self.plan,
-            was_ready=self.state is ServiceState.READY,
+            was_ready=self.state is ServiceState.READY or event.was_ready,
             propagation_s=event.propagation_s,
             is_fencing=event.is_fencing,
+            is_behind_proxy=event.is_behind_proxy,
             now=self.now,
         )
         if self.drain is None:
@@ -691,6 +703,8 @@ class StateMachine:
                 self.emit(Deregister())
             case DrainStep.PRE_STOP:
                 self.emit(RunHook("pre-stop"))
+            case DrainStep.REQUESTS:
+                self.emit(AwaitRequests(self.plan.drain_timeout_s / 2))
             case DrainStep.DRAINED:
                 self.emit(RunHook("drained"))
             case DrainStep.PROPAGATE:
@@ -879,6 +893,7 @@ DRAIN_STEP_BY_EVENT: Mapping[Event, DrainStep] = MappingProxyType(
     {
         Event.DEREGISTERED: DrainStep.DEREGISTER,
         Event.PRE_STOP_ENDED: DrainStep.PRE_STOP,
+        Event.REQUESTS_ENDED: DrainStep.REQUESTS,
         Event.DRAINED: DrainStep.DRAINED,
     }
 )
@@ -892,8 +907,20 @@ def ignore_events(*events: Event) -> dict[Event, Transition]:
 
 # These events can arrive after the state that expected them. They are listed explicitly so that a
 # test can detect a new event that has no transition.
-_LATE_PREPARATION = (Event.PREPARED, Event.BLOCKED, Event.INIT_OK, Event.INIT_FAILED)
-_LATE_DRAIN = (Event.DEREGISTERED, Event.PRE_STOP_ENDED, Event.DRAINED, Event.NOT_DRAINED)
+_LATE_PREPARATION = (
+    Event.PREPARED,
+    Event.BLOCKED,
+    Event.INIT_OK,
+    Event.INIT_FAILED,
+    Event.OLD_INSTANCE_MUST_STOP,
+)
+_LATE_DRAIN = (
+    Event.DEREGISTERED,
+    Event.PRE_STOP_ENDED,
+    Event.REQUESTS_ENDED,
+    Event.DRAINED,
+    Event.NOT_DRAINED,
+)
 _LATE_HOOKS = (*_LATE_DRAIN, Event.POST_STOP_ENDED)
 _LATE_PROCESS = (Event.STARTED, Event.START_REFUSED, Event.EXITED)
 _LATE_MONITORING = (Event.READY_OK, Event.HEALTH, Event.UNRESPONSIVE, Event.RECONFIGURE)
@@ -935,6 +962,7 @@ TRANSITIONS: Mapping[ServiceState, Mapping[Event, Transition]] = MappingProxyTyp
         ServiceState.WAITING: {
             Event.WANTED_DOWN: StateMachine.cancel_start,
             Event.PREPARED: StateMachine.begin_init,
+            Event.OLD_INSTANCE_MUST_STOP: StateMachine.stop_old_instance,
             Event.BLOCKED: StateMachine.on_blocked,
             Event.ATTACHED: StateMachine.attach,
             Event.RESTART: StateMachine.restart_waiting,
@@ -953,6 +981,7 @@ TRANSITIONS: Mapping[ServiceState, Mapping[Event, Transition]] = MappingProxyTyp
             Event.WANTED_DOWN: StateMachine.stop_init,
             Event.INIT_OK: StateMachine.end_init,
             Event.INIT_FAILED: StateMachine.fail_init,
+            Event.OLD_INSTANCE_MUST_STOP: StateMachine.stop_old_instance,
             Event.DEADLINE: StateMachine.on_init_deadline,
             Event.RESTART: StateMachine.restart_init,
         }
@@ -1027,6 +1056,7 @@ TRANSITIONS: Mapping[ServiceState, Mapping[Event, Transition]] = MappingProxyTyp
             Event.EXITED: StateMachine.end_stop,
             Event.DEREGISTERED: StateMachine.end_drain_step,
             Event.PRE_STOP_ENDED: StateMachine.end_drain_step,
+            Event.REQUESTS_ENDED: StateMachine.end_drain_step,
             Event.DRAINED: StateMachine.end_drain_step,
             Event.NOT_DRAINED: StateMachine.on_not_drained,
             Event.DEADLINE: StateMachine.on_drain_deadline,

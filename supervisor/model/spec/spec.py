@@ -300,7 +300,7 @@ class ServiceSpec:
     ).with_help("Whether the service should run. `stead svc start` and `stead svc stop` set it")
     shutdown_timeout_s: float | None = Setting(
         "shutdown_timeout", SECONDS, None, LIVE, Section.START
-    ).with_help("Time between the stop signal and SIGKILL", default="from the plan, or 8")
+    ).with_help("Time between the stop signal and SIGKILL", default="from the plan, or 30")
     drain_s: float | None = Setting("drain", SECONDS, None, LIVE, Section.START).with_help(
         "Time to drain connections before the stop signal is sent",
         default="from the plan, or until the other hosts are notified",

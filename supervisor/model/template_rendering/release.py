@@ -298,6 +298,7 @@ def prepare_release(
             timeouts,
             overlap=Fields(settings, source_name).flag("overlap", False)
             and (image is None or image.may_overlap),
+            hooks_overlap=Fields(settings, source_name).flag("overlap", True),
         ),
         schema=schema,
         default_config=default_config,
@@ -505,6 +506,7 @@ def build_service_plan(
     hook_timeouts: Mapping[str, float],
     *,
     overlap: bool = False,
+    hooks_overlap: bool = False,
 ) -> ServicePlan:
     """Build the plan for the service's state machine.
 
@@ -517,6 +519,8 @@ def build_service_plan(
     pre_stop_s = 0.0
     if "pre-stop" in merged_timeouts:
         pre_stop_s = merged_timeouts["pre-stop"] or DRAIN_MAX_S  # A timeout of 0 means no limit.
+    # Only one instance may be the leader, and it must learn at once that it no longer is.
+    may_keep_old_instance = not spec.is_job and spec.topology is not Topology.LEADER
     return ServicePlan(
         init="init" in hooks or "release" in hooks,
         post_run="post-run" in hooks,
@@ -534,8 +538,8 @@ def build_service_plan(
         drain_s=spec.drain_s if spec.drain_s is not None else drain.wait_s,
         drain_timeout_s=max(drain.timeout_s, pre_stop_s),
         stop_timeout_s=next(timeout for timeout in stop_timeouts if timeout is not None),
-        # Only one instance may be the leader.
-        overlap=overlap and not spec.is_job and spec.topology is not Topology.LEADER,
+        overlap=overlap and may_keep_old_instance,
+        hooks_overlap=hooks_overlap and may_keep_old_instance and "release" in hooks,
         job=spec.is_job,
         run_timeout_s=spec.run_timeout_s,
     )

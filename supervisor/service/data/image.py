@@ -33,7 +33,8 @@ class ImageStart(Struct, frozen=True, kw_only=True):
 
     setup: VolumeSetup | None
     rescued: UnsavedData | None
-    may_overlap: bool
+    is_disruptive: bool  # Whether the old instance must stop even before the hooks run.
+    can_share_volumes: bool
     discarded: list[str]  # The other files that the previous image has written, except caches.
 
 
@@ -126,9 +127,8 @@ def plan_start(service_dir: Path, package: InstalledPackage, image: ImageSetting
             setup=setup if is_needed else None,
             rescued=rescued,
             discarded=_list_discarded_files(layers, image, volumes),
-            may_overlap=can_share
-            and not is_needed
-            and not summarize_data(layers, image.disposable),
+            is_disruptive=is_needed or bool(summarize_data(layers, image.disposable)),
+            can_share_volumes=can_share,
         )
 
 

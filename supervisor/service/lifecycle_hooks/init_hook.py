@@ -43,6 +43,8 @@ from supervisor.service.run.process import (
     age_s,
     build_start_request,
     remove_from_holder,
+    report_kill,
+    send_stop_signal,
 )
 
 if TYPE_CHECKING:
@@ -143,7 +145,7 @@ class InitHook:
         self._pending_signal = None
 
     async def signal(self, signal_number: int) -> None:
-        """Send a signal to the hook and all its child processes.
+        """Send a stop signal or SIGKILL to the hook.
 
         If the hook is still being started, the signal is delivered afterwards.
         """
@@ -153,7 +155,8 @@ class InitHook:
         self._was_signalled = True
         # Either the hook has exited, or the holder has and this supervisor is about to exit too.
         with suppress(SteadError):
-            await self._service.host.holder.signal(process.service, process.start_id, signal_number)
+            holder = self._service.host.holder
+            await send_stop_signal(holder, process.service, process.start_id, signal_number)
 
     async def _wait_and_record(
         self, prepared: PreparedRelease, process: HeldProcess
@@ -178,6 +181,7 @@ class InitHook:
             event = event or await self._terminate(process)
         finally:
             self._running = self._pending_signal = None
+        report_kill(service.host, service.name, event)
         seconds = age_s(process)
         reason = f"timed out after {timeout_s:g} s" if timed_out else describe_run_exit(event)
         last_line = self._read_last_line(prepared, process)

@@ -4,6 +4,8 @@ A typical use is migrating a database that the members of a group share.
 
 - The hook runs after the init hook, before the first start of a release on this host. If the hook
   fails, the start fails.
+- The instance of the previous release serves until the hook has succeeded, and simply continues if
+  it fails (see zero_downtime/overlap.py).
 - In a group that uses rollouts, it runs on one host while the others wait (see
   groups/release_hooks.py). They then skip it only with the rolling strategy. During a rollout,
   the others begin once the release's process has started on the first member (see
@@ -29,6 +31,7 @@ from supervisor.model.groups.release_hooks import (
     hash_release,
 )
 from supervisor.model.spec.spec import Strategy
+from supervisor.model.template_rendering.release import PreparedRelease
 from supervisor.ring import permits
 from supervisor.service.lifecycle_hooks.init_hook import InitHook
 from supervisor.service.run.hook_runner import HookOutcome
@@ -143,6 +146,10 @@ class ReleaseHook(InitHook):
         if outcome is None or outcome.ok:
             self._record_done()
         return outcome
+
+    def is_due_beside_old_instance(self, prepared: PreparedRelease) -> bool:
+        """Return whether a release's hook has yet to run, and may while the old release serves."""
+        return prepared.plan.hooks_overlap and not self._is_done(prepared.package.ident)
 
     def _is_done(self, release: Ident) -> bool:
         service, host = self._service, self._service.host

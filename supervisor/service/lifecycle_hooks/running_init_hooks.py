@@ -18,7 +18,7 @@ from supervisor.base.condition import ChangeCondition
 from supervisor.holder.client.connection import Exited, HolderClient
 from supervisor.holder.protocol import HeldProcess
 from supervisor.model.storage.spec_store import SpecDir
-from supervisor.service.run.process import KILL, TERM
+from supervisor.service.run.process import KILL, TERM, send_stop_signal
 from supervisor.service.run.timeout import limit_running_time
 
 # The separator between a service name, which cannot contain "@", and the hash of its init or
@@ -100,7 +100,7 @@ class InitHookRegistry:
         with suppress(SteadError):
             if process.running:
                 for signal_number in (TERM, KILL):
-                    await holder.signal(process.service, process.start_id, signal_number)
+                    await send_stop_signal(holder, process.service, process.start_id, signal_number)
                     if await self.wait_for_exit(process.start_id, SHUTDOWN_TIMEOUT_S) is not None:
                         break
             await holder.forget(process.service, process.start_id)

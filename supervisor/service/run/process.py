@@ -28,10 +28,11 @@ from steadlib.files import write_atomic
 from steadlib.proxy_trust import PROXY_TRUST
 from supervisor.base import clock
 from supervisor.holder.client.connection import Exited, HolderClient
-from supervisor.holder.protocol import HeldProcess, StartRequest
+from supervisor.holder.protocol import CauseCode, HeldProcess, StartRequest
 from supervisor.model.memory_reserve import compute_shared_memory, read_total_memory
 from supervisor.model.template_rendering.release import PreparedRelease
 from supervisor.model.template_rendering.templates import LEADER_TERM
+from supervisor.model.timeline.core.entry import EntryCode, EntryKind
 from supervisor.service.run.reuseport_filter import PLAIN_TCP
 
 if TYPE_CHECKING:
@@ -48,6 +49,14 @@ def age_s(held_process: HeldProcess) -> float:
     return max(0.0, clock.now() - held_process.start_time / TICKS_PER_SECOND)
 
 
+async def send_stop_signal(holder: HolderClient, name: str, start_id: str, number: int) -> None:
+    """Send SIGKILL to all processes of a start at once, and any other signal in their order."""
+    if number == KILL:
+        await holder.signal(name, start_id, KILL)
+    else:
+        await holder.stop(name, start_id, number)
+
+
 async def remove_from_holder(
     holder: HolderClient, name: str, start_id: str, *, keep_leftovers: bool
 ) -> None:
@@ -59,6 +68,19 @@ async def remove_from_holder(
     # Signal 0 only checks whether any children are left.
     if not keep_leftovers or not await holder.signal(name, start_id, 0):
         await holder.forget(name, start_id)
+
+
+def report_kill(host: HostPort, name: str, event: Exited) -> None:
+    """Tell the operator which processes a stop has killed, because their work may be lost."""
+    if not event.was_caused_by(CauseCode.STOP_TIMED_OUT):
+        return
+    text = f"{name} was killed: {event.cause}"
+    host.journal.write("service", name, text, level="warning")
+    service = host.services.get(name.partition(".")[0])
+    group = str(service.spec.service_group) if service is not None else ""
+    host.local_timeline.record(
+        clock.wall(), EntryKind.STOP, text, group=group, code=EntryCode.PROBLEM
+    )
 
 
 def build_start_request(
@@ -245,7 +267,9 @@ class ServiceProcess:
 
     async def signal(self, signal_number: int) -> None:
         try:
-            await self._host.holder.signal(self.holder_name, self.start_id, signal_number)
+            await send_stop_signal(
+                self._host.holder, self.holder_name, self.start_id, signal_number
+            )
         except SteadError as error:
             self._host.journal.write(
                 "service", self.name, f"cannot send signal {signal_number}: {error.cause}"
@@ -262,6 +286,7 @@ class ServiceProcess:
         if event.start_id in self._exited_ids:
             return False
         self._exited_ids = (*self._exited_ids, event.start_id)[-EXITS_KEPT:]
+        report_kill(self._host, self.name, event)
         removal = self._host.tasks.create_task(
             self._remove_from_holder(event.start_id, keep_leftovers=keep_leftovers),
             name=f"{self.name} forget",

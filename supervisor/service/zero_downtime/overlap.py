@@ -11,6 +11,8 @@ lifecycle/overlap.py.
 - If a previous supervisor left two instances, the one with a suffix is stopped.
 - The pre-stop hook and load balancer deregistration are skipped as long as another instance
   receives the requests.
+- If the instances cannot run side by side, the old one still serves while the new release's hooks
+  run. It then becomes the current process again, and gets an ordinary stop with all of its hooks.
 - The old instance has its own state machine (`OldInstance`). It starts as SERVING. After the new
   instance takes over, it waits in STANDBY, so that traffic can be routed back after a failure. Once
   the new instance has served for its trial period, the old one is FINISHING its last requests.
@@ -45,8 +47,10 @@ from supervisor.model.storage.record import RunRecord
 from supervisor.model.template_rendering.release import PreparedRelease, Rendering
 from supervisor.service.part import ServicePart
 from supervisor.service.port_conflict import PORT_IN_USE
-from supervisor.service.run import connections, reuseport_filter, sockets
+from supervisor.service.run import reuseport_filter, sockets
+from supervisor.service.run.connections import Wait
 from supervisor.service.run.process import KILL, TERM
+from supervisor.service.run.requests import has_requests
 from supervisor.service.run.reuseport_filter import NEW_INSTANCE, OLD_INSTANCE
 from supervisor.service.run.run import ServiceRun
 from supervisor.service.zero_downtime import memory
@@ -85,6 +89,8 @@ class Overlap(ServicePart):
         self._failure_reason = ""  # The reason why the last new instance failed.
         # Whether the old instance must stop before the new one can start.
         self._must_stop_first = False
+        # Whether it may serve only while the new release's hooks run.
+        self._is_only_for_hooks = False
         self._postponed_restart: ServiceEvent | None = None
         self._restart_awaiting_memory: ServiceEvent | None = None
         # False once a new instance has failed because the old one occupied its port.
@@ -185,22 +191,42 @@ class Overlap(ServicePart):
 
     @property
     def can_start_alongside(self) -> bool:
-        """Whether a new instance can start alongside the current one.
-
-        This is false if the current instance could not be given the service's name in the holder.
-        It is also false if the instance has exited, since its exit event may already be queued.
-        """
-        service = self._service
-        can_rename_in_holder = (
-            service.host.holder.supports_promotion
-            and service.run.process.holder_name == service.name
-        )
+        """Whether a new instance can start alongside the current one."""
         return (
-            self._may_overlap
-            and self._old_run is None
-            and can_rename_in_holder
+            self._can_keep_current
+            and self._may_overlap
+            and self._service.host.holder.supports_promotion
             and self._can_share_port
-            and service.run.process.is_alive
+        )
+
+    @property
+    def can_run_hooks_alongside(self) -> bool:
+        """Whether the next start has a release hook during which the current instance can serve."""
+        service = self._service
+        is_main_process = service.name == service.spec.name
+        if not is_main_process or not self._can_keep_current:
+            return False
+        try:
+            package = service.preparation.find_package()
+            if package is None or not (package.path / "hooks/release").is_file():
+                return False
+            return service.release_hook.is_due_beside_old_instance(service.prepare_package(package))
+        except (SteadError, OSError):
+            return True  # The start will fail, and the current instance can then continue.
+
+    @property
+    def _can_keep_current(self) -> bool:
+        """Whether the current instance can become the old one.
+
+        This is false if it could not be given the service's name in the holder. It is also false
+        if the instance has exited, since its exit event may already be queued.
+        """
+        process = self._service.run.process
+        return (
+            self._is_current_working
+            and self._old_run is None
+            and process.holder_name == self._service.name
+            and process.is_alive
         )
 
     @property
@@ -246,16 +272,14 @@ class Overlap(ServicePart):
 
     @property
     def _may_overlap(self) -> bool:
-        """Whether the plan and the state of the current instance allow an overlap.
+        """Whether the plan and the state of the current instance allow an overlap."""
+        return self._service.machine.plan.overlap and self._is_current_working
 
-        An unhealthy instance does not qualify, because the old instance is assumed to be healthy.
-        """
+    @property
+    def _is_current_working(self) -> bool:
+        """Whether the current instance is healthy, as an old instance is assumed to be."""
         machine = self._service.machine
-        return (
-            machine.plan.overlap
-            and machine.state is ServiceState.READY
-            and machine.health is not ServiceHealth.UNHEALTHY
-        )
+        return machine.state is ServiceState.READY and machine.health is not ServiceHealth.UNHEALTHY
 
     def try_postpone(self, restart_event: ServiceEvent) -> bool:
         """Postpone a restart until the old instance exits, and return whether it was postponed.
@@ -349,7 +373,7 @@ class Overlap(ServicePart):
             self._old_machine.switch_back(withdraw_new_instance=True)
             self._new_has_traffic = True  # It must finish the requests of a traffic split.
 
-    def begin(self) -> None:
+    def begin(self, *, only_for_hooks: bool) -> None:
         """Begin an update by making the current process the old instance."""
         service, plan = self._service, self._service.machine.plan
         self._track_old_instance(
@@ -358,6 +382,42 @@ class Overlap(ServicePart):
         )
         service.records.set_serving_run(self._old_record)
         service.use_run(service.run.create_successor())
+        self._is_only_for_hooks = only_for_hooks
+
+    def limit_to_hooks(self) -> None:
+        """Note that the new instance cannot start until the old one has stopped."""
+        self._is_only_for_hooks = True
+
+    @property
+    def is_old_in_the_way(self) -> bool:
+        """Whether the start has done all that it can do while the old instance serves."""
+        service, prepared = self._service, self._service.run.prepared
+        return (
+            self._is_only_for_hooks
+            and self.is_old_available
+            and not service.machine.stop_reason
+            and prepared is not None
+            and not service.release_hook.is_due_beside_old_instance(prepared)
+        )
+
+    def take_back_for_stop(self) -> ServiceEvent:
+        """Make the old instance the current one, and return the event that stops it."""
+        service, release = self._service, self._service.release
+        run, prepared = self._make_old_current()
+        if run.rendering is not None:  # Its stop hooks and their files are those of its release.
+            with service.error_boundary.guard("restoring the files of the old instance"):
+                service.configuration.write_files(prepared, run.rendering)
+        return ServiceEvent(
+            event=Event.OLD_INSTANCE_MUST_STOP,
+            reason=f"{release} is ready to start once the old instance has stopped",
+            plan=prepared.plan,
+            was_ready=True,
+        )
+
+    async def await_blocking_leftover(self) -> None:
+        """Wait for an old instance that no longer serves, if the new one cannot run beside it."""
+        if self._is_only_for_hooks and self.has_old_instance and not self.is_old_available:
+            await self.stop_old_instance()
 
     async def stop_leftover_instance(self, held: HeldProcess) -> None:
         """Stop the extra instance that a previous supervisor left under a suffixed name."""
@@ -383,7 +443,7 @@ class Overlap(ServicePart):
         self._old_machine = machine
         self._old_record = self._service.records.current.run
         self._last_attempt = None
-        self._must_stop_first = False
+        self._must_stop_first = self._is_only_for_hooks = False
         self._new_has_traffic = self._new_can_take_over = False
         self._failure_reason = ""
         self._service.host.tasks.create_task(
@@ -744,16 +804,10 @@ class Overlap(ServicePart):
         return True
 
     async def _has_active_requests(self, run: ServiceRun) -> bool:
-        """Return whether an instance has requests in progress.
-
-        Return False if the kernel does not provide this information.
-        """
-        pid, start_id = run.process.pid, run.process.start_id
-        with suppress(OSError):
-            return pid is not None and await asyncio.to_thread(
-                connections.has_active_requests, pid, start_id, self._has_domains
-            )
-        return False
+        """Return whether an instance has requests for which its stop must wait."""
+        if self._must_stop_first:
+            return self._has_domains and await has_requests(run, Wait.BEFORE_RESTART)
+        return await has_requests(run, Wait.FOR_ALL if self._has_domains else Wait.FOR_BUSY)
 
     async def _execute_step(self, step: HandoverStep, run: ServiceRun) -> None:
         service = self._service
@@ -785,11 +839,25 @@ class Overlap(ServicePart):
 
     def _resume(self, reason: str) -> None:
         """Abandon the new instance and make the old one the service's current run again."""
+        service = self._service
+        _, prepared = self._make_old_current()
+        self.rollback_reason = reason
+        up_s = max(0.0, clock.wall() - self._old_record.ready_at)
+        attached = ServiceEvent(
+            event=Event.ATTACHED,
+            reason=f"the old instance keeps serving instead of the new instance: {reason}",
+            plan=prepared.plan,
+            was_ready=True,
+        )
+        service.post(replace(attached, was_healthy=True, uptime_s=up_s, time_in_state_s=up_s))
+        service.queue_rerender()
+        self._post_postponed_restart()
+
+    def _make_old_current(self) -> tuple[ServiceRun, PreparedRelease]:
         service, run = self._service, self._old_run
         assert run is not None
         assert run.prepared is not None
         self._old_run = None
-        self.rollback_reason = reason
         abandoned_run = service.run
         service.use_run(run)
         run.process.write_pid_file()
@@ -797,16 +865,7 @@ class Overlap(ServicePart):
         service.host.tasks.create_task(
             self._close_abandoned_sockets(abandoned_run), name=f"{service.name} sockets"
         )
-        up_s = max(0.0, clock.wall() - self._old_record.ready_at)
-        attached = ServiceEvent(
-            event=Event.ATTACHED,
-            reason=f"the old instance keeps serving instead of the new instance: {reason}",
-            plan=run.prepared.plan,
-            was_ready=True,
-        )
-        service.post(replace(attached, was_healthy=True, uptime_s=up_s, time_in_state_s=up_s))
-        service.queue_rerender()
-        self._post_postponed_restart()
+        return run, run.prepared
 
     async def _route_connections(self, socket_index: int) -> None:
         """Route new connections to OLD_INSTANCE or NEW_INSTANCE."""

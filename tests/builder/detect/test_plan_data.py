@@ -285,3 +285,17 @@ def test_overlap_requires_both_instances_to_share_their_data(
         loads(generated.files["plan.toml"], thing="plan.toml")["service"].get("overlap", False)
         is shares
     )
+
+
+def test_migrations_of_a_database_server_do_not_stop_an_application_with_files() -> None:
+    """The init hook would run them after the old instance has stopped."""
+    uploads = 'path = os.path.join(app.instance_path, "uploads")\nos.environ["DATABASE_URL"]\n'
+    files = {
+        "requirements.txt": "flask\nFlask-Migrate\npsycopg2-binary\n",
+        "migrations/env.py": "",
+        ".env.example": "DATABASE_URL=postgresql://shop:shop@localhost/shop\n",
+        "app.py": FLASK + uploads,
+    }
+    generated = generate_plan_for(files).files
+    assert "hooks/init" not in generated
+    assert generated["hooks/release"].endswith("\nexec flask --app app:app db upgrade\n")

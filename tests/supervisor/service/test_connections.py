@@ -8,7 +8,7 @@ from contextlib import closing
 
 import pytest
 
-from supervisor.service.run.connections import iter_connections
+from supervisor.service.run.connections import Wait, iter_connections
 
 
 def get_busy_flags(*sockets: socket.socket) -> list[bool]:
@@ -47,3 +47,22 @@ def test_outgoing_connection_is_not_busy() -> None:
         accepted.sendall(b"welcome")
         client.recv(100)
         assert [*iter_connections([os.fstat(client.fileno()).st_ino])] == []
+
+
+@pytest.mark.parametrize(("segment_size", "is_awaited"), [(0, True), (1187, False)])
+def test_restart_waits_for_the_proxys_connections_except_for_its_streams(
+    segment_size: int, is_awaited: bool
+) -> None:
+    """A response that pauses is still running, but a WebSocket need not ever end."""
+    with socket.create_server(("127.0.0.1", 0)) as listener, socket.socket() as proxy:
+        proxy.setsockopt(socket.IPPROTO_TCP, socket.TCP_MAXSEG, segment_size)
+        proxy.connect(listener.getsockname())
+        with closing(listener.accept()[0]) as accepted:
+            proxy.sendall(b"GET / HTTP/1.1\r\n\r\n")
+            accepted.recv(1000)
+            accepted.sendall(b"HTTP/1.1 200 OK\r\n\r\n")
+            proxy.recv(1000)
+            inodes = [os.fstat(sock.fileno()).st_ino for sock in (listener, accepted)]
+            (connection,) = (item for item in iter_connections(inodes) if not item.is_listening)
+            assert connection.delays_stop(Wait.BEFORE_RESTART) is is_awaited
+            assert connection.delays_stop(Wait.FOR_ALL)

@@ -127,8 +127,8 @@ def test_rolled_back_instance_finishes_its_requests(
         measure_switchover(host, WEB_2)
         new_pid, check_times = host.service_status("web")["pid"], list[float]()
 
-        def has_active_requests(pid: int, _: str, behind_web_server: bool) -> bool:
-            assert (pid, behind_web_server) == (new_pid, True)
+        def has_active_requests(pid: int, _: str, wait: connections.Wait) -> bool:
+            assert (pid, wait) == (new_pid, connections.Wait.FOR_ALL)
             check_times.append(clock.now())
             # The requests take 25 s, so the instance still runs after 20 s and is gone after 30 s.
             return clock.now() < check_times[0] + 25

@@ -22,7 +22,7 @@ from supervisor.holder.client.connection import (
     HolderInfo,
 )
 from supervisor.holder.log_writer import format_timestamp, prefix_lines
-from supervisor.holder.protocol import HeldProcess, StartRequest
+from supervisor.holder.protocol import CauseCode, HeldProcess, StartRequest
 from supervisor.service.health_checks.probe import SHELL
 from supervisor.service.lifecycle_hooks.running_init_hooks import RELEASE_PREFIX, SEPARATOR
 from supervisor.service.run.hook_runner import HookOutcome, build_outcome, describe_exit
@@ -57,6 +57,7 @@ class SimulatedHolder:
         self._held: dict[str, HeldProcess] = {}
         self._programs: dict[str, Program] = {}  # by start id
         self._events = asyncio.Queue[HolderEvent]()
+        self._stopping: set[str] = set()  # by start id
         self.deadlines: dict[str, float | None] = {}
 
     def connect(self) -> None:
@@ -103,6 +104,11 @@ class SimulatedHolder:
         if number:
             asyncio.get_running_loop().call_soon(self._deliver_signal, held, number)
         return True
+
+    async def stop(self, name: str, start_id: str, number: int) -> None:
+        if start_id not in self._stopping:
+            self._stopping.add(start_id)
+            await self.signal(name, start_id, number)
 
     async def list(self) -> list[HeldProcess]:
         return list(self._held.values())
@@ -231,6 +237,7 @@ class SimulatedHolder:
         if current is None or not current.running:
             return
         self._held[current.service] = replace(current, running=False, code=code, signal=number)
+        has_timed_out = number == signal.SIGKILL and held.start_id in self._stopping
         self._events.put_nowait(
             Exited(
                 service=current.service,
@@ -238,6 +245,8 @@ class SimulatedHolder:
                 code=code,
                 signal=number,
                 is_status_unknown=False,
+                cause=f"pid {held.pid} did not stop in time" if has_timed_out else "",
+                cause_code=CauseCode.STOP_TIMED_OUT if has_timed_out else "",
             )
         )
 

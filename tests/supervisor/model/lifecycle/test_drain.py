@@ -28,7 +28,10 @@ def start_drain(plan: ServicePlan, *, was_ready: bool = True, propagation_s: flo
 
 
 def test_drain_includes_only_applicable_steps() -> None:
-    assert start_drain(FULL_PLAN).remaining_steps == tuple(DrainStep)
+    routed = plan_drain(FULL_PLAN, was_ready=True, propagation_s=0, now=10, is_behind_proxy=True)
+    assert routed is not None
+    assert routed.remaining_steps == tuple(DrainStep)
+    assert set(start_drain(FULL_PLAN).remaining_steps) == set(DrainStep) - {DrainStep.REQUESTS}
     assert plan_drain(ServicePlan(), was_ready=True, propagation_s=0.0, now=10.0) is None
     assert start_drain(FULL_PLAN, was_ready=False).remaining_steps == (DrainStep.PRE_STOP,)
     assert start_drain(ServicePlan(), propagation_s=1.0).remaining_steps == (DrainStep.PROPAGATE,)

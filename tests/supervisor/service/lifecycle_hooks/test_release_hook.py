@@ -50,9 +50,10 @@ def test_hook_runs_once_per_new_release(root: Root) -> None:
         host.until_state("web", "ready")
         install_package(root, V2, files=HOOKS)
         host.load("t/web", force=True)
-        assert count_hook_runs(host) == (4, 2)
-        host.load(V1, force=True)
+        # The init hook runs before the release hook, and again once the old instance has stopped.
         assert count_hook_runs(host) == (5, 2)
+        host.load(V1, force=True)
+        assert count_hook_runs(host) == (6, 2)
 
 
 def test_completion_is_still_published_after_downgrade(root: Root) -> None:
@@ -130,8 +131,10 @@ def test_nothing_starts_while_hook_from_previous_supervisor_is_running(root: Roo
         # Each hook has started once per release, and only V1's process has ever started.
         assert (count_hook_runs(host), len(host.start_times("web"))) == ((2, 2), 1)
         assert "the release hook has been running" in host.service_status("web")["because"]
+        # The init hook runs once more after the old instance has stopped.
+        host.stub_hook("web", "init", Program(after_s=1))
         host.until_state("web", "ready")
-        assert (count_hook_runs(host), host.service_status("web")["release"]) == ((2, 2), V2)
+        assert (count_hook_runs(host), host.service_status("web")["release"]) == ((3, 2), V2)
 
 
 @pytest.mark.slow

@@ -30,6 +30,11 @@ const connectionAge = time.Second
 // serving on the same port. It must match CANDIDATE_TTL in the supervisor's reuseport_filter.py.
 const candidateTTL = 83
 
+// streamSegmentSize marks the connections of WebSockets and event streams, for which a restart does
+// not wait. The service's host can read it from the socket, and no network arrives at this size by
+// itself. It must match STREAM_SEGMENT_SIZES in the supervisor's connections.py.
+const streamSegmentSize = 1187
+
 // A request counts as an error if its client gives up after abandonDuration, or if the service
 // breaks off the response within hangDuration. During a split with a control, it also counts if it
 // is still waiting after hangDuration. Without a control, clients of long polls may give up.
@@ -43,6 +48,7 @@ type Connections struct {
 	reverseproxy.HTTPTransport
 
 	current atomic.Pointer[pool]
+	streams *http.Transport
 }
 
 type pool struct {
@@ -63,36 +69,51 @@ func (c *Connections) Provision(ctx caddy.Context) error {
 	}
 	c.Transport.IdleConnTimeout = connectionAge
 	c.current.Store(c.newPool())
+	c.streams = c.Transport.Clone()
+	c.streams.DisableKeepAlives = true
+	c.streams.DialContext = c.dialWith(syscall.IPPROTO_TCP, syscall.TCP_MAXSEG, streamSegmentSize)
 	return nil
 }
 
 func (c *Connections) newPool() *pool {
 	created := &pool{c.Transport.Clone(), c.Transport.Clone(), time.Now()}
-	created.candidate.DialContext = c.dialCandidate
+	created.candidate.DialContext = c.dialWith(syscall.IPPROTO_IP, syscall.IP_TTL, candidateTTL)
 	return created
 }
 
-func (c *Connections) dialCandidate(ctx context.Context, network, address string) (net.Conn, error) {
-	dialer := net.Dialer{Timeout: time.Duration(c.DialTimeout), Control: markForCandidate}
-	connection, err := dialer.DialContext(ctx, network, address)
-	if err == nil {
-		return connection, nil
+type dialFunc = func(ctx context.Context, network, address string) (net.Conn, error)
+
+// dialWith returns a function that opens connections which a socket option marks.
+func (c *Connections) dialWith(level, option, value int) dialFunc {
+	mark := func(_, _ string, connection syscall.RawConn) error {
+		var optionErr error
+		err := connection.Control(func(fd uintptr) {
+			optionErr = syscall.SetsockoptInt(int(fd), level, option, value)
+		})
+		return errors.Join(err, optionErr)
 	}
-	// Only Caddy's own dialer returns the kind of error that Caddy retries for every method.
-	unmarked, caddyErr := c.Transport.DialContext(ctx, network, address)
-	if caddyErr != nil {
-		return nil, caddyErr
+	dialer := net.Dialer{Timeout: time.Duration(c.DialTimeout), Control: mark}
+	return func(ctx context.Context, network, address string) (net.Conn, error) {
+		connection, err := dialer.DialContext(ctx, network, address)
+		if err == nil {
+			return connection, nil
+		}
+		// Only Caddy's own dialer returns the kind of error that Caddy retries for every method.
+		unmarked, caddyErr := c.Transport.DialContext(ctx, network, address)
+		if caddyErr != nil {
+			return nil, caddyErr
+		}
+		if option == syscall.TCP_MAXSEG {
+			return unmarked, nil // the service has just begun to listen
+		}
+		unmarked.Close() // it has reached the old instance
+		return nil, err
 	}
-	unmarked.Close() // it has reached the old instance
-	return nil, err
 }
 
-func markForCandidate(_, _ string, connection syscall.RawConn) error {
-	var optionErr error
-	err := connection.Control(func(fd uintptr) {
-		optionErr = syscall.SetsockoptInt(int(fd), syscall.IPPROTO_IP, syscall.IP_TTL, candidateTTL)
-	})
-	return errors.Join(err, optionErr)
+// isStream reports whether a request opens a WebSocket or an event stream.
+func isStream(r *http.Request) bool {
+	return r.Header.Get("Upgrade") != "" || r.Header.Get("Accept") == "text/event-stream"
 }
 
 // RoundTrip sends a request and rotates the pool. In-flight requests keep their connections.
@@ -107,7 +128,11 @@ func (c *Connections) RoundTrip(r *http.Request) (*http.Response, error) {
 	if ok && chosen.followsSplit() {
 		return c.roundTripSplit(r, chosen)
 	}
-	response, err := c.current.Load().usual.RoundTrip(r)
+	transport := c.current.Load().usual
+	if isStream(r) {
+		transport = c.streams
+	}
+	response, err := transport.RoundTrip(r)
 	if ok && err == nil && !chosen.isProbe {
 		watchBody(r, response, &requestCounts.forGroup(chosen.group).total)
 	}
