@@ -64,6 +64,7 @@ from supervisor.model.cloud import Clouds, InstanceLifecycle
 from supervisor.model.groups.census import Sys
 from supervisor.model.groups.config import GroupConfigs
 from supervisor.model.groups.files import RingFiles
+from supervisor.model.groups.replacements import Replacements
 from supervisor.model.secrets import sealed
 from supervisor.model.secrets.reader import Secrets
 from supervisor.model.secrets.sources import Sources
@@ -218,6 +219,7 @@ class OfflineContext(Struct, frozen=True, kw_only=True):
     can_switch_user: bool  # Whether services can run as other users.
     environ: Mapping[str, str]
     journal: Journal
+    replacements: Replacements = Replacements()
 
 
 def load_offline_context(

@@ -357,7 +357,7 @@ def publish(ring: Ring, plan: FleetPlan, options: ApplyOptions) -> int:
             checkout=options.clone.checkout if options.clone else None,
             groups=plan.groups.requests,
             retry=options.retry,
-            replaced_services=plan.replaced_services,
+            successors=plan.successors,
         )
     )
     if revision != plan.state.fleet.revision:
@@ -433,7 +433,7 @@ def plan_new_ring(fleet: FleetFile) -> list[Step]:
             advice = "correct the path in the fleet file"
             raise NotFoundError(f"plan {plan.text}", "is not a directory", next=advice)
     builds = [Step("build", name, f"plan: {plan.text}") for name, plan in fleet.plans.items()]
-    return [*builds, *map(hide_placeholders, placement.plan_services(declaration, state))]
+    return [*builds, *map(hide_placeholders, placement.plan_services(declaration, state, {}))]
 
 
 def show_plan_without_ring(

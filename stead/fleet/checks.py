@@ -185,14 +185,17 @@ def build_removed_drafts(declaration: Declaration, state: RingState) -> dict[str
     }
 
 
-def list_replaced_services(
+def find_successors(
     declaration: Declaration, state: RingState, verdicts: Mapping[str, GroupVerdict]
-) -> tuple[str, ...]:
-    """Return the services that leave a host on which another one needs their ports."""
+) -> dict[str, tuple[str, ...]]:
+    """Return the services that take the data of each one, or its ports on a host that it leaves."""
     old = state.fleet.declaration
     old_hosts, new_hosts = place_services(old, state), place_services(declaration, state)
     groups = {name: str(item.parse().service_group) for name, item in declaration.services.items()}
-    replaced = set()
+    successors: dict[str, set[str]] = {}
+    for name, data in declaration.data.items():
+        if data.source and data.source not in declaration.services:
+            successors.setdefault(data.source, set()).add(name)
     for name in old.services:
         leaving = old_hosts[name] - new_hosts.get(name, set())
         verdict = verdicts.get(groups.get(name, state.get_declared_group(name)))
@@ -202,8 +205,8 @@ def list_replaced_services(
                 and leaving & new_hosts[other]
                 and find_port_conflicts(verdict, verdicts[group])
             ):
-                replaced.add(name)
-    return tuple(sorted(replaced))
+                successors.setdefault(name, set()).add(other)
+    return {name: tuple(sorted(others)) for name, others in sorted(successors.items())}
 
 
 def find_port_conflicts(first: GroupVerdict, second: GroupVerdict) -> set[int]:

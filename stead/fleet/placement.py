@@ -14,7 +14,7 @@ them itself with `--role` or an EC2 tag.
 
 from __future__ import annotations
 
-from collections.abc import Collection, Iterator, Mapping
+from collections.abc import Collection, Iterator, Mapping, Sequence
 
 from msgspec import Struct
 from msgspec.structs import replace
@@ -39,6 +39,7 @@ from supervisor.features.fleet.core.declaration import (
     DeclaredReboots,
     DeclaredService,
     DeclaredSite,
+    is_same_package,
 )
 from supervisor.features.fleet.core.depot_access import DEPOT_ROLE
 from supervisor.features.fleet.core.outcome import Finding, list_findings, suggest_member
@@ -354,7 +355,9 @@ def find_last_authors(state: RingState) -> dict[str, str]:
     return {name: entry.author for entry in history for name in entry.services}
 
 
-def plan_services(new: Declaration, state: RingState) -> Iterator[Step]:
+def plan_services(
+    new: Declaration, state: RingState, successors: Mapping[str, Sequence[str]]
+) -> Iterator[Step]:
     """Yield the steps that load and unload services. groups.py plans their other changes."""
     old = state.fleet.declaration
     old_hosts, new_hosts = place_services(old, state), place_services(new, state)
@@ -369,6 +372,9 @@ def plan_services(new: Declaration, state: RingState) -> Iterator[Step]:
             successor = find_successor(name, old, new)
             if successor and new.data.get(successor, DeclaredData()).source != name:
                 reason += f", but are not copied to {successor}"
+            if name in successors:
+                names = summarize_names(successors[name])
+                reason += f"; on each host, it serves until {names} is about to start"
             hosts = state.name_members(leaving)
             undoes = "" if new.services.get(name) == old.services[name] else author
             yield Step("stop", name, reason, hosts, undoes=undoes, is_removal=True)
@@ -404,9 +410,9 @@ def plan_checks(name: str, old: Declaration, new: Declaration) -> Iterator[Step]
 
 def find_successor(name: str, old: Declaration, new: Declaration) -> str:
     """Return the new service with the package of a removed one, which looks like a renaming."""
-    package = old.services[name].parse().ident.family
+    spec = old.services[name].spec
     added = () if name in new.services else sorted(new.services.keys() - old.services.keys())
-    return next((item for item in added if new.services[item].parse().ident.family == package), "")
+    return next((item for item in added if is_same_package(spec, new.services[item].spec)), "")
 
 
 def list_host_findings(declaration: Declaration, state: RingState) -> list[Finding]:

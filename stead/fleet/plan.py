@@ -26,7 +26,7 @@ from stead.fleet.backups.plan import (
 )
 from stead.fleet.backups.restoration import Restoration, plan_restorations
 from stead.fleet.certificates import CertificatePlan, plan_certificates
-from stead.fleet.checks import check_hosts, list_replaced_services, warn_about_loopback_binds
+from stead.fleet.checks import check_hosts, find_successors, warn_about_loopback_binds
 from stead.fleet.electors import plan_electors
 from stead.fleet.fleet_file import UNBUILT_VERSION, FleetFile
 from stead.fleet.groups import GroupPlan, plan_groups
@@ -67,7 +67,7 @@ class FleetPlan(Struct, frozen=True, kw_only=True):
     """The steps that apply a file.
 
     Attributes:
-        replaced_services: The removed services that stop first, because others need their ports.
+        successors: For each service that hosts lose, those that need its ports or its data.
         has_unchecked_groups: Whether the package of a group could not be read.
         drift: The differences that no step resolves.
     """
@@ -78,7 +78,7 @@ class FleetPlan(Struct, frozen=True, kw_only=True):
     secrets: SecretPlan
     certificates: CertificatePlan
     restorations: tuple[Restoration, ...]
-    replaced_services: tuple[str, ...]
+    successors: dict[str, tuple[str, ...]]
     has_unchecked_groups: bool
     steps: list[Step]
     drift: list[str]
@@ -103,6 +103,7 @@ def build_plan(inputs: PlanInputs) -> FleetPlan:
     groups = plan_groups(fleet, new, state, verdicts, retry=inputs.retry)
     electors = plan_electors(fleet, new, state)
     check_hosts(fleet, new, state, verdicts)
+    successors = find_successors(new, state, verdicts)
     steps = [
         *placement.plan_settings(old, new),
         *placement.plan_hosts(fleet, new, state, inputs.setup),
@@ -111,7 +112,7 @@ def build_plan(inputs: PlanInputs) -> FleetPlan:
         *(item.step for item in restorations),
         *groups.steps,
         *electors.steps,
-        *placement.plan_services(new, state),
+        *placement.plan_services(new, state, successors),
         *plan_data(fleet, new, state),
         *plan_upgrades(fleet, new, state),
         *secrets.last_steps,
@@ -128,7 +129,6 @@ def build_plan(inputs: PlanInputs) -> FleetPlan:
             needs=old.needs,
             choices=old.choices,
         )
-    replaced_services = list_replaced_services(new, state, verdicts)
     unchecked = _warn_about_unchecked_groups(inputs)
     findings = sorted([*placement.list_host_findings(new, state), *groups.findings])
     return FleetPlan(
@@ -138,7 +138,7 @@ def build_plan(inputs: PlanInputs) -> FleetPlan:
         secrets=secrets,
         certificates=certificates,
         restorations=restorations,
-        replaced_services=replaced_services,
+        successors=successors,
         has_unchecked_groups=bool(unchecked),
         steps=list(map(hide_placeholders, steps)),
         drift=[*describe(findings), *secrets.drift],
@@ -149,7 +149,6 @@ def build_plan(inputs: PlanInputs) -> FleetPlan:
             *electors.notes,
             *unchecked,
             *groups.notes,
-            *map(_warn_about_replacement, replaced_services),
             *warn_about_loopback_binds(fleet, new, state, verdicts),
             *warn_about_outages(secrets.inputs, verdicts),
             *warn_about_missing_backups(fleet, state),
@@ -182,10 +181,3 @@ def _warn_about_unchecked_groups(inputs: PlanInputs) -> list[str]:
         elif reason := inputs.verdicts[group].unchecked_reason:
             notes.append(f"{group} is not validated yet: {reason}")
     return notes
-
-
-def _warn_about_replacement(name: str) -> str:
-    return (
-        f"{name} stops first, because another service needs its port, and does not return if the "
-        "change fails; its clients fail until they have switched, which another port would avoid"
-    )

@@ -58,6 +58,7 @@ from supervisor.service.run.process import KILL, TERM
 from supervisor.service.run.requests import wait_for_requests
 from supervisor.service.status import list_conflicts
 from supervisor.service.workers.sync import sync_processes
+from supervisor.service.zero_downtime.making_way import wait_for_way
 
 # The time that the reverse proxy on this host needs to learn that a service is about to stop.
 ROUTE_UPDATE_S: Final = 0.25
@@ -370,6 +371,9 @@ class ServiceDriver:
 
     async def _start_process(self) -> None:
         service = self._service
+        if not await wait_for_way(service):
+            service.send(Event.START_REFUSED, "the start was cancelled")
+            return
         service.run.process.set_holder_name(await service.overlap.reserve_holder_name())
         prepared, rendering = service.record_start()
         # Without a record, the next supervisor would not know what is running.

@@ -19,6 +19,7 @@ from supervisor.model.cloud import Clouds
 from supervisor.model.groups.census import Sys
 from supervisor.model.groups.config import GroupConfigs
 from supervisor.model.groups.files import RingFiles
+from supervisor.model.groups.replacements import Replacements
 from supervisor.model.lifecycle.traffic import Traffic
 from supervisor.model.settings import Settings
 from supervisor.model.storage.spec_store import SpecDir
@@ -35,6 +36,7 @@ class HostState(Struct):
     sys: Sys  # This host's name, address and version, which templates see as `sys`.
     traffic: Traffic = Traffic.ALL  # The requests that this host's services should receive.
     shutdown_reason: str = ""  # The reason why all services are being stopped, or "".
+    replacements: Replacements = Replacements()  # The services that take the place of others.
 
 
 @dataclass(kw_only=True)
@@ -78,6 +80,10 @@ class HostResources:
     @property
     def sys(self) -> Sys:
         return self.state.sys
+
+    @property
+    def replacements(self) -> Replacements:
+        return self.state.replacements
 
     @property
     def traffic(self) -> Traffic:

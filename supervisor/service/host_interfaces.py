@@ -24,6 +24,7 @@ if TYPE_CHECKING:
     from supervisor.model.groups.census import Census, Sys
     from supervisor.model.groups.config import GroupConfigs
     from supervisor.model.groups.files import RingFiles
+    from supervisor.model.groups.replacements import Replacements
     from supervisor.model.groups.turns import RolloutRole
     from supervisor.model.lifecycle.traffic import Traffic
     from supervisor.model.secrets.reader import Secrets
@@ -157,6 +158,8 @@ class HostPort(Protocol):
     def sys(self) -> Sys: ...
     @property
     def traffic(self) -> Traffic: ...
+    @property
+    def replacements(self) -> Replacements: ...
     @property
     def shutdown_reason(self) -> str: ...
     @property

@@ -114,6 +114,7 @@ class Service:
         )
         # Whether the spec file was removed. If so, the service is unloaded once it is down.
         self.is_unloading = False
+        self.is_awaiting_way = False  # Whether its start waits for a service that it replaces.
         self.queue: asyncio.Queue[QueuedEvent] = asyncio.Queue()
         self.is_handling_event = False  # Whether the driver is handling an event.
 

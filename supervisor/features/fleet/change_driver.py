@@ -250,7 +250,7 @@ class ChangeDriver(HostPart):
             case Move.WATCH:
                 await rollouts.skip_lost(self._memory.current.retired_hosts)
             case Move.CONFIRM:
-                await self._confirm(view, progress, rollouts)
+                await self._confirm(view, change, progress, rollouts)
             case Move.CANCEL:
                 await rollouts.cancel(change.describe_failure())
             case Move.RETURN:
@@ -259,18 +259,23 @@ class ChangeDriver(HostPart):
                 assert_never(move)
 
     async def _confirm(
-        self, view: FleetView, progress: StepProgress, rollouts: StepRollouts
+        self,
+        view: FleetView,
+        change: ChangeProgress,
+        progress: StepProgress,
+        rollouts: StepRollouts,
     ) -> None:
         """Record that a group has started, or that it has kept failing to."""
-        step = progress.step
-        verdict = judge_start(view.list_start_statuses(step.group))
+        step, is_successor = progress.step, change.adds_successor(progress)
+        verdict = judge_start(view.list_start_statuses(step.group), needs_all=is_successor)
+        patience_s = 0.0 if is_successor else PATIENCE_S  # The former service is down meanwhile.
         if verdict.start is Start.SUCCEEDED:
             await rollouts.record(StepState.DONE)
             return
         now = clock.now()
         if verdict.start is not Start.FAILING or verdict.may_recover:
             self._failing_since.pop(step.id, None)
-        elif now - self._failing_since.setdefault(step.id, now) >= PATIENCE_S:
+        elif now - self._failing_since.setdefault(step.id, now) >= patience_s:
             await rollouts.record(StepState.FAILED, verdict.reason)
             return
         # Hosts that are still starting, or forming a cluster, have until the group's deadline.

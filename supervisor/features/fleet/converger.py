@@ -180,7 +180,15 @@ class Converger(HostPart):
             (service.spec, service.is_unloading, service.records.current.pin, service.release)
             for service in host.services.values()
         ]
-        inputs = (record, specs, host.spec_errors, host.ring.lock.trust, self._claimed_roles)
+        awaiting = [name for name, service in host.services.items() if service.is_awaiting_way]
+        inputs = (
+            record,
+            specs,
+            awaiting,
+            host.spec_errors,
+            host.ring.lock.trust,
+            self._claimed_roles,
+        )
         previous, self._inputs = self._inputs, inputs
         keys = self._record_changes.read_changed_keys(host.records.changes)
         if keys is None or inputs != previous:  # None means that any record may have changed.
@@ -223,7 +231,7 @@ class Converger(HostPart):
         await self._setup.update(FleetView(host, document), has_role=bool(roles))
         permits.collect(host, content)
         view = FleetView(host, document)
-        assigned = self._list_assigned(view, roles)
+        assigned = view.list_own_services(replace(self.memory.current, claimed_roles=claimed_roles))
         if content.ancestry != self.memory.current.ancestry:
             host.sync.notify_services_soon()  # The revision's changes may begin now.
         self.memory.save(
@@ -241,18 +249,6 @@ class Converger(HostPart):
             claimed_roles=claimed_roles,
             services=self._drive_services(view, assigned),
         )
-
-    def _list_assigned(self, view: FleetView, roles: Sequence[str]) -> set[str]:
-        """Return the services of this host's roles, and the retained ones of its claimed roles.
-
-        An instance that launches during a change thus also runs what a rollback would need.
-        """
-        assigned = set(view.declaration.list_services(roles))
-        for progress in view.changes:
-            for name, service in progress.change.retained_services.items():
-                if not progress.is_complete and set(service.roles) & set(self._claimed_roles):
-                    assigned.add(name)
-        return assigned
 
     def _list_rejections(self, view: FleetView, assigned: set[str]) -> dict[str, str]:
         """Repeat the rejections of format 1, so that they outlive the host that has failed."""

@@ -104,7 +104,9 @@ def _list_stuck_services(view: FleetView) -> set[str]:
         progress.step.group.partition(".")[0]
         for change in view.changes
         for progress in change.steps
-        if progress.step.is_addition and progress.state is StepState.FAILED
+        if progress.step.is_addition
+        and progress.state is StepState.FAILED
+        and not change.is_withdrawn(progress)
     }
 
 
@@ -173,6 +175,9 @@ def _examine_change(view: FleetView, change: ChangeProgress) -> Iterator[Finding
             obstacle = _find_obstacle(view, progress.step) if group in moves else None
             text = _describe_return(view, progress)
             yield obstacle or Finding(Kind.UNDOING, text, group, _hint(group))
+        elif change.is_withdrawn(progress):
+            if not view.is_stopped(ServiceGroup.parse(group)):
+                yield Finding(Kind.UNDOING, "is being withdrawn", group, _hint(group))
         elif progress.is_passed:  # It is done, or has no hosts to wait for.
             continue
         elif group in moves:
@@ -217,7 +222,7 @@ def _examine_move(
         yield obstacle
         return
     statuses = view.list_start_statuses(group)
-    verdict = judge_start(statuses)
+    verdict = judge_start(statuses, needs_all=change.adds_successor(progress))
     # A failed start causes a rollback only if there is something to undo or to hold back.
     has_other_parts = len(change.steps) > 1 or bool(change.change.retained_services)
     may_undo = (has_other_parts or progress.step.may_return) and not change.has_failed

@@ -28,7 +28,13 @@ from supervisor.base.control.client import ProgressCallback, ignore
 from supervisor.base.control.progress import warning
 from supervisor.cluster.rollout.core.fleet_mark import StepState
 from supervisor.features.fleet.core import reports
-from supervisor.features.fleet.core.change import Change, ChangeProgress, GroupStep, StepProgress
+from supervisor.features.fleet.core.change import (
+    Change,
+    ChangeProgress,
+    GroupStep,
+    Replacement,
+    StepProgress,
+)
 from supervisor.features.fleet.core.comparison import (
     Comparison,
     GroupRecord,
@@ -37,6 +43,7 @@ from supervisor.features.fleet.core.comparison import (
 )
 from supervisor.features.fleet.core.declaration import ConfigScope, parse_spec
 from supervisor.features.fleet.core.document import Document, read_document
+from supervisor.features.fleet.core.ownership import Memory
 from supervisor.features.fleet.core.selection import OpenChange
 from supervisor.features.fleet.core.serving import Expectation, require_serving
 from supervisor.features.fleet.core.state import FleetHost, FleetRevision, FleetService
@@ -246,6 +253,36 @@ class FleetView:
         incomplete = (progress.change for progress in self.changes if not progress.is_complete)
         return {name for change in incomplete for name in change.retained_services}
 
+    @cached_property
+    def replacements(self) -> list[Replacement]:
+        """The retained services whose places others take. replacements.py has the rules."""
+        retained = (
+            item for change in self.content.changes for item in change.retained_services.values()
+        )
+        if not any(service.successors for service in retained):
+            return []  # This spares each start of a service the states of all steps.
+        return [item for progress in self.changes for item in progress.list_replacements()]
+
+    def list_withdrawn(self) -> set[str]:
+        return {item.successor for item in self.replacements if item.is_withdrawn}
+
+    def list_own_services(self, memory: Memory) -> set[str]:
+        """Return the services of this host's roles, and the retained ones that it must run.
+
+        An instance that launches during a change also runs what a rollback would need. A service
+        with a successor is needed only once the change has failed.
+        """
+        roles = self.declaration.list_roles(self.host.sys.member_id, memory.claimed_roles)
+        names = set(self.declaration.list_services(roles))
+        for progress in (progress for progress in self.changes if not progress.is_complete):
+            for name, service in progress.change.retained_services.items():
+                is_needed = not set(service.roles).isdisjoint(memory.claimed_roles)
+                if service.successors:
+                    is_needed = progress.has_failed and (is_needed or name in memory.services)
+                if is_needed:
+                    names.add(name)
+        return names
+
     def is_holding(self, progress: ChangeProgress) -> bool:
         """Return whether a failed change keeps the fleet from matching the file."""
         change = progress.change
@@ -326,6 +363,7 @@ class FleetView:
         unfinished_states = (StepState.WAITING, StepState.RUNNING)
         is_unfinished = progress is not None and progress.state in unfinished_states
         is_addition = progress is not None and progress.step.is_addition
+        is_addition = is_addition and group.service not in self.list_withdrawn()
         statuses = self.list_statuses(group.service) if service is not None else []
         return GroupRecord(
             scope=declaration.config_scopes.get(name, ConfigScope()),

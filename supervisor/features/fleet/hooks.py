@@ -30,6 +30,7 @@ from supervisor.features.fleet.data.keeper import DataKeeper
 from supervisor.features.fleet.electors import FleetElectors
 from supervisor.features.fleet.publisher import Publisher
 from supervisor.features.fleet.rebooter import Rebooter
+from supervisor.features.fleet.replacements import DeclaredReplacements
 from supervisor.features.fleet.secrets.follower import ReaderFollower
 from supervisor.features.fleet.symptoms import FleetSymptoms
 
@@ -39,6 +40,7 @@ class Hooks(FeatureHooks):
         converger = Converger(host)
         host.lifecycle.use_roles(converger)
         host.rollouts.use_declared(converger.declared)
+        host.use_replacements(DeclaredReplacements(host, converger.memory))
         host.firewall.reserve_for_members(partial(read_member_ports, host))
         keeper = DataKeeper(host)
         host.use_data_guard(keeper)

@@ -83,7 +83,8 @@ class PublishFleet(Request[int], tag="fleet publish"):
     checkout: Checkout | None = None  # It is recorded in the history.
     groups: dict[str, GroupRequest] | None = None  # None if the client is older than format 2.
     retry: bool = False  # Whether to try the changes again that were rolled back.
-    replaced_services: tuple[str, ...] = ()  # The removed services whose ports others need.
+    # For each service that hosts lose, the services that need its ports or its data there.
+    successors: dict[str, tuple[str, ...]] = {}
 
 
 class AwaitFleet(Request[None], tag="fleet outcome"):

@@ -131,7 +131,6 @@ class Publication:
                 for name, wanted in self._groups.items()
                 if wanted.spec is not None
             },
-            replaced_services=self._request.replaced_services,
         )
 
     def _find_kept_config(self, name: str) -> ConfigId:
@@ -174,7 +173,7 @@ class Publication:
         removals = Removals()
         if request.groups is not None:  # An older client does not say which services stop first.
             removals = find_removals(
-                view.declaration, content.declaration, unfinished, at_once=request.replaced_services
+                view.declaration, content.declaration, unfinished, request.successors
             )
         return build_changes(
             change_id=content.id.hex(),

@@ -19,16 +19,18 @@ from typing import Final, assert_never
 from msgspec.structs import replace
 
 from steadlib.errors import SteadError
+from steadlib.limits import JOB_WAIT_S
 from supervisor.api.commands.services.svc import load_admitted
 from supervisor.api.commands.services.svc_wait import StartWatch
 from supervisor.api.host import Host
+from supervisor.base import clock
 from supervisor.base.control.client import ignore
 from supervisor.cluster.departure.driver import Departure, Obstacle
 from supervisor.cluster.departure.rules import Absence
 from supervisor.cluster.rollout.core.decision import RolloutAction
 from supervisor.cluster.rollout.core.steps import ACTIVE_STEPS
 from supervisor.cluster.rollout.core.target import RolloutTarget
-from supervisor.features.fleet import service_observer
+from supervisor.features.fleet import replacements, service_observer
 from supervisor.features.fleet.core.declaration import parse_spec
 from supervisor.features.fleet.core.ownership import Managed
 from supervisor.features.fleet.core.reports import NO_PERMIT
@@ -48,6 +50,7 @@ from supervisor.features.fleet.memory import MemoryFile
 from supervisor.features.fleet.withdrawal import Withdrawal
 from supervisor.features.symptoms.waits import redact_reason
 from supervisor.model.groups.change_outcome import ChangeState
+from supervisor.model.lifecycle.events import ServiceState
 from supervisor.ring.permits import lacks_permit
 from supervisor.service.instance import Service
 from supervisor.service.manager import reconcile_all
@@ -64,6 +67,7 @@ class ServiceDriver:
         self._withdrawal: Withdrawal | None = None
         self._departure: Departure | None = None
         self._was_awaiting_step = False
+        self._awaits_jobs_since: float | None = None
 
     @property
     def _managed(self) -> Managed | None:
@@ -105,16 +109,23 @@ class ServiceDriver:
         if self._departure is not None and except_for is not Action.UNLOAD:
             self._departure.cancel()
             self._departure = None
+        if except_for not in (Action.UNLOAD, Action.GIVE_WAY):
+            self._awaits_jobs_since = None
 
     def _update_memory(self, view: FleetView, *, is_assigned: bool) -> None:
-        """Forget a service that is gone, or note that the present revision assigns it."""
+        """Forget a service that is gone for good, or note that the present revision assigns it."""
         managed = self._managed
         if managed is None:
             return
-        if self._host.specs.get(self._name) is None:
+        if self._host.specs.get(self._name) is None and not self._may_return(view):
             self._memory.save_service(self._name, None)
         elif is_assigned and managed.assigned_in not in view.content.ancestry:
             self._memory.save_service(self._name, replace(managed, assigned_in=view.content.id))
+
+    def _may_return(self, view: FleetView) -> bool:
+        """Return whether the service has a successor that may still fail."""
+        has_successor = any(item.former == self._name for item in view.replacements)
+        return has_successor and self._name in view.list_retained()
 
     def _describe(self, state: State, view: FleetView) -> FleetService:
         rule = RULES[state]
@@ -159,6 +170,8 @@ class ServiceDriver:
                 return self._watch_rollout()
             case Action.UNLOAD:
                 return self._unload(view)
+            case Action.GIVE_WAY:
+                return self._remove_spec()
             case _:
                 assert_never(action)
 
@@ -180,16 +193,23 @@ class ServiceDriver:
         for name in (*spec.after, *spec.requires_ready):
             if name in assigned and name not in self._host.services:
                 return build_pending(f"waiting for {name} to be loaded")
-        # These removed services must stop first, because a new one needs their ports.
-        for name in view.content.replaced_services:
-            replaced = self._host.services.get(name)
-            is_leaving = name in self._memory.current.services and name not in assigned
-            if replaced is not None and (is_leaving or replaced.is_unloading):
-                return build_pending(f"waiting for {name} to be unloaded")
+        if host_ahead := replacements.find_host_ahead(view, spec, assigned):
+            return build_pending(f"waiting for {host_ahead} to switch first")
+        released = self._list_finished_releases(view)
         self._memory.save_service(self._name, Managed(good.spec, view.content.id, is_starting=True))
         self._log(f"follows revision {view.document.revision} of the fleet's declaration")
         load_admitted(self._host, spec, package, ignore)
+        if released and (service := self._host.services.get(self._name)) is not None:
+            service.records.save(released=released)
         return None
+
+    def _list_finished_releases(self, view: FleetView) -> tuple[str, ...]:
+        """Return the releases whose hook has run before a return, or for the data that it gets."""
+        if self._managed is not None:
+            return self._managed.released
+        data = view.declaration.data.get(self._name)
+        source = self._host.services.get(data.source) if data is not None else None
+        return source.records.current.released if source is not None else ()
 
     def _rewrite(self, view: FleetView) -> None:
         """Give a service that has never started its group's good spec and configuration."""
@@ -251,19 +271,37 @@ class ServiceDriver:
         return build_status(Convergence.FAILED, redact_reason(service, member.decision.reason))
 
     def _unload(self, view: FleetView) -> FleetService | None:
-        """Unload the service in its turn and without clients, or at once if its port is needed."""
-        service = self._host.services.get(self._name)
-        if service is not None and self._name not in view.content.replaced_services:
+        """Unload the service in its turn, and once its clients have left."""
+        if (service := self._host.services.get(self._name)) is not None:
             is_moving = service_observer.has_other_hosts(view, self._name)
             if is_moving and (obstacle := self._advance_departure(view, service)):
                 return build_pending(f"waiting for {obstacle.concern.value}: {obstacle.reason}")
             self._withdrawal = self._withdrawal or Withdrawal(service)
             if not self._withdrawal.is_complete(view.declaration.services, is_moving=is_moving):
                 return None
+        return self._remove_spec()
+
+    def _remove_spec(self) -> FleetService:
+        """Unload the service as soon as its running jobs have finished."""
+        service, managed = self._host.services.get(self._name), self._managed
+        if service is not None and (job := self._find_awaited_job(service)):
+            return build_pending(f"waiting for the job {job} to finish")
+        if service is not None and managed is not None:
+            released = service.records.current.released
+            self._memory.save_service(self._name, replace(managed, released=released))
         self._log("is no longer declared for this host; its data and logs are kept")
         self._host.specs.remove(self._name)
         reconcile_all(self._host)
         return build_pending("unloading")
+
+    def _find_awaited_job(self, service: Service) -> str:
+        """Return the name of a job that is running, unless it has had its time."""
+        if self._awaits_jobs_since is None:
+            self._awaits_jobs_since = clock.now()
+        if clock.now() >= self._awaits_jobs_since + JOB_WAIT_S:
+            return ""
+        jobs = (item for item in (service, *service.processes.values()) if item.job is not None)
+        return next((job.name for job in jobs if job.machine.state is ServiceState.RUNNING), "")
 
     def _advance_departure(self, view: FleetView, service: Service) -> Obstacle | None:
         if lacks_permit(self._host.ring, str(service.spec.service_group)):

@@ -4,6 +4,7 @@ core/service_states.py turns the flags into an action. The first row that applie
 
     The service is        Flags                                 The host
     still unloading       is_unloading                          waits
+    withdrawn             is_still_needed                       keeps it, and otherwise unloads it
     assigned, not loaded  is_due                                loads it, and otherwise waits
     assigned and loaded   not was_managed or not is_untouched   adopts it if has_expected_spec
                           is_outdated_before_start              gives it the group's good state
@@ -14,6 +15,7 @@ core/service_states.py turns the flags into an action. The first row that applie
                           is_starting                           watches its start
     loaded, not assigned  not was_managed                       ignores it
                           not is_removed or not is_untouched    keeps it, and tells the operator
+                          must_give_way                         unloads it at once
                           is_retained or lacks_successor        keeps it for now
                           otherwise                             unloads it
 
@@ -23,7 +25,8 @@ core/service_states.py turns the flags into an action. The first row that applie
   service to one. The group's *good* state is the release and version that a new member gets.
 - An edit of the fleet file reaches each group through a *step*, a rollout that has its *turn* once
   the groups that must change first have done so. A removed service is *retained* until all steps
-  have succeeded.
+  have succeeded, unless it must *give way* to a successor, which a failure *withdraws* again (see
+  replacements.py).
 
 `view.content` is the published revision, and `view.states` looks up the groups' states and specs.
 `service.records.current` has a service's `pin` and its `choice` of a release on this host.
@@ -35,6 +38,7 @@ from collections.abc import Collection
 
 from supervisor.cluster.rollout.core.fleet_mark import StepState
 from supervisor.cluster.rollout.core.target import RolloutTarget
+from supervisor.features.fleet import replacements
 from supervisor.features.fleet.core import ownership
 from supervisor.features.fleet.core.change import Move
 from supervisor.features.fleet.core.comparison import is_same_spec
@@ -56,14 +60,27 @@ def observe_service(
     `managed` is what this host remembers about the service, or None if it does not manage it.
     """
     host, is_assigned = view.host, name in assigned
-    spec = host.specs.get(name)
+    spec, is_withdrawn = host.specs.get(name), is_assigned and name in view.list_withdrawn()
     if spec is None:  # The service is not loaded.
         return Observation(
             is_assigned=is_assigned,
             is_unloading=name in host.services,
             is_due=is_assigned and is_due(view, name),
+            is_withdrawn=is_withdrawn,
+            was_managed=managed is not None,
+            is_retained=managed is not None and name in view.list_retained(),
         )
     is_untouched = managed is not None and ownership.is_untouched(managed, spec)
+    if is_withdrawn and is_untouched:
+        return Observation(
+            is_assigned=True,
+            is_loaded=True,
+            was_managed=True,
+            is_untouched=True,
+            is_withdrawn=True,
+            is_still_needed=replacements.is_still_needed(view, name, assigned),
+            must_give_way=replacements.must_give_way(view, name, assigned),
+        )
     if not is_assigned:
         # Only a revision that builds on one that assigned the service here removes it on purpose.
         # An older or concurrent revision merely does not know about it.
@@ -74,6 +91,7 @@ def observe_service(
             is_untouched=is_untouched,
             is_retained=name in view.list_retained(),
             is_removed=is_removed,
+            must_give_way=replacements.must_give_way(view, name, assigned),
             lacks_successor=managed is not None and _lacks_successor(view, spec),
         )
     return _observe_assigned(view, spec, managed, is_untouched=is_untouched)

@@ -191,6 +191,8 @@ class StepPreparation:
             return False
         if earlier is not None and earlier.step.is_addition and earlier.state is not StepState.DONE:
             return True  # The group has yet to start successfully.
+        if self._group.service in self._view.list_withdrawn():
+            return True
         if current is None:
             return is_new_service(self._view, wanted)
         return parse_spec(wanted.spec).should_run and not current.should_run and not self.is_move

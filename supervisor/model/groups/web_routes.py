@@ -9,7 +9,8 @@ The routes come from the census, which lists the members of each service group. 
   that requests wait for them, for example during a restart. A member that is being stopped is
   omitted even then, because it may accept connections that it will never answer.
 - An exact domain takes precedence over a wildcard, and then the longest path wins. If two groups
-  claim the same domain and path, every host routes to the group whose name sorts first.
+  claim the same domain and path, every host routes to the group whose name sorts first. During a
+  rename, it routes to the other name instead if only that one serves.
 - Each member publishes its own domains (see web_table.py), because a new configuration reaches a
   group in batches.
 - A group without members keeps the domains in its configuration, so that requests for a stopped
@@ -37,6 +38,7 @@ from supervisor.base.domain_names import can_be_certified
 from supervisor.gossip.messages import MemberHealth
 from supervisor.model.groups.census import Census, GroupMember, get_member_id
 from supervisor.model.groups.config import GroupConfigs
+from supervisor.model.groups.replacements import Rename
 from supervisor.model.groups.web_table import (
     WEB_KEY,
     TrafficSplit,
@@ -128,6 +130,7 @@ class GroupRoutes:
         self._tables_by_claim: dict[Claim, tuple[DomainsAndPaths, ...]] = {}
         # The results of `_build_route`, keyed by its arguments.
         self._routes: dict[tuple[tuple[DomainsAndPaths, ...], str], WebRoute] = {}
+        self.serving_claims: set[Claim] = set()
         self.reachable_claims: set[Claim] = set()  # The claims of reachable members.
         self.all_claims: set[Claim] = set()  # The claims of reachable and unreachable members.
         self._index_claims()
@@ -151,6 +154,8 @@ class GroupRoutes:
                 claim: (*self._tables_by_claim.get(claim, ()), table) for claim in claims
             }
             best = get_best_rank(ranks)
+            if best is MemberRank.SERVING:
+                self.serving_claims.update(claims)
             if best <= MemberRank.STOPPING:
                 self.reachable_claims.update(claims)
             if best <= MemberRank.KNOWN:
@@ -253,7 +258,10 @@ def routes_by_group(census: Census) -> dict[str, GroupRoutes]:
 
 
 def web_routes(
-    census: Census, member_id: str, memberless_tables: Mapping[str, WebTable] = MappingProxyType({})
+    census: Census,
+    member_id: str,
+    memberless_tables: Mapping[str, WebTable] = MappingProxyType({}),
+    renames: tuple[Rename, ...] = (),
 ) -> list[WebRoute]:
     """Return the routes for the proxy on host `member_id`, in matching order.
 
@@ -261,7 +269,10 @@ def web_routes(
     """
     return [
         *_ordered_routes(
-            tuple(routes_by_group(census).items()), member_id, tuple(memberless_tables.items())
+            tuple(routes_by_group(census).items()),
+            member_id,
+            tuple(memberless_tables.items()),
+            renames,
         )
     ]
 
@@ -272,6 +283,7 @@ def _ordered_routes(
     by_group: tuple[tuple[str, GroupRoutes], ...],
     member_id: str,
     memberless_tables: tuple[tuple[str, WebTable], ...],
+    renames: tuple[Rename, ...],
 ) -> list[WebRoute]:
     groups = dict(by_group)
     winner_by_claim: dict[Claim, str] = {}  # The group that wins each claim.
@@ -283,6 +295,9 @@ def _ordered_routes(
     ):
         for claim in claimed:
             winner_by_claim.setdefault(claim, group)
+    for rename in renames:
+        _prefer_serving(winner_by_claim, groups, str(rename.former), str(rename.new))
+        _prefer_serving(winner_by_claim, groups, str(rename.new), str(rename.former))
     # Domains that differ in nothing else are merged into one route.
     domains_by_route: dict[tuple[WebRoute, int], list[str]] = {}
     for claim, group in winner_by_claim.items():
@@ -294,6 +309,16 @@ def _ordered_routes(
         for (route, rank), domains in domains_by_route.items()
     ]
     return [route for _, route in sorted(routes, key=_get_matching_order)]
+
+
+def _prefer_serving(
+    winner_by_claim: dict[Claim, str], groups: Mapping[str, GroupRoutes], group: str, other: str
+) -> None:
+    """Give `other` the claims that `group` has won, but only `other` serves."""
+    if group in groups and other in groups:
+        for claim in groups[other].serving_claims - groups[group].serving_claims:
+            if winner_by_claim[claim] == group:
+                winner_by_claim[claim] = other
 
 
 def _get_matching_order(entry: tuple[int, WebRoute]) -> tuple[int, int, str, tuple[str, ...]]:

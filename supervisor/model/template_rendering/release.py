@@ -55,6 +55,7 @@ from supervisor.base.journal.writer import Journal
 from supervisor.model.aws_role import build_role_environment
 from supervisor.model.groups.census import GroupMember, Sys
 from supervisor.model.groups.config import NO_REVISION, ConfigDocument, GroupConfigs
+from supervisor.model.groups.replacements import Replacements
 from supervisor.model.groups.web_table import (
     WEB_KEY,
     WebTable,
@@ -112,6 +113,8 @@ class RenderHost(Protocol):
     def journal(self) -> Journal: ...
     @property
     def group_configs(self) -> GroupConfigs: ...
+    @property
+    def replacements(self) -> Replacements: ...
 
 
 class PreparedRelease(Struct, frozen=True, kw_only=True):

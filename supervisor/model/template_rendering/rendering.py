@@ -176,7 +176,8 @@ def refresh_context(
 
 def get_proxy_routes(host: RenderHost, census: Census) -> list[WebRoute]:
     """Return the routes for the reverse proxy on this host."""
-    return web_routes(census, host.sys.member_id, get_memberless_tables(census, host.group_configs))
+    tables = get_memberless_tables(census, host.group_configs)
+    return web_routes(census, host.sys.member_id, tables, host.replacements.list_renames())
 
 
 def build_own_member(

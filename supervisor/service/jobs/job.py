@@ -85,8 +85,10 @@ class Job:
             self._service.send(Event.WANTED_UP, requested_run.because or default_reason)
         if spec.schedule is not None:
             # Skip the runs that became due while the job was stopped.
-            if not self.history.anchor or self._was_stopped:
+            if self._was_stopped:
                 self._save(replace(self.history, anchor=clock.wall()))
+            elif not self.history.anchor:
+                self._save(replace(self.history, anchor=self._scheduler.choose_first_anchor()))
             self._scheduler.start()
         self._was_stopped = False
         self.close_unstarted_runs()

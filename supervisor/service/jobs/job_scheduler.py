@@ -5,6 +5,9 @@ the job's run history before it is executed. If only one member runs the job, a 
 in the ring before it starts, so that the next member neither repeats nor misses a run (see
 lifecycle/job_claim.py). That member is the group's leader or, without one, the first reachable
 host that has the job. The latter needs no majority, so each side of a partition has one.
+
+While a service is renamed, each name respects the other's claims, and the new one runs a job only
+once no host has it under the former name.
 """
 
 from __future__ import annotations
@@ -26,7 +29,7 @@ from supervisor.model.lifecycle.events import Event, ServiceEvent
 from supervisor.model.lifecycle.job_claim import JobClaim
 from supervisor.model.lifecycle.job_outcome import JobOutcome
 from supervisor.model.lifecycle.job_runs import JobAction, JobLeadership, JobVerdict, Run
-from supervisor.model.spec.spec import JobMode, Topology
+from supervisor.model.spec.spec import JobMode, ServiceGroup, Topology
 from supervisor.ring import permits
 
 if TYPE_CHECKING:
@@ -35,6 +38,8 @@ if TYPE_CHECKING:
 
 # The maximum interval between schedule checks, since the system clock may be adjusted.
 SCHEDULE_POLL_S: Final = 30.0
+# A renamed job makes up for a run that became due this recently, while neither name had the job.
+RENAME_GAP_S: Final = 600.0
 
 
 class Scheduler:
@@ -211,24 +216,54 @@ class Scheduler:
             no_leader_reason = "this host has not received the state of the other hosts yet"
         else:
             return None
+        if former := self._find_former_owner():
+            leader, is_leader, no_leader_reason = "", False, f"{former} still has the job"
         if leader != self._leader:
             self._leader = leader
             self._leader_since = clock.now()
-        claim = job_claim.read(host.records.get(self._claim_key))
-        claimed_elsewhere_due = claim.due_at if claim.member_id != own_id else 0.0
+        claim = self._read_latest_other_claim()
         other_leader_name = ""
         if leader and leader != own_id:
             other_leader_name = host.leases.get_member_name(bytes.fromhex(leader))
         leader_s = clock.now() - self._leader_since
         return JobLeadership(
             is_leader=is_leader,
-            claimed_due_at=claimed_elsewhere_due,
+            claimed_due_at=claim.due_at,
             claimed_by=claim.host_name,
             leader=other_leader_name,
             leader_tenure_s=leader_s,
             no_leader_reason=no_leader_reason,
             running_on=self._find_other_running_host() if is_leader else "",
         )
+
+    def _find_former_owner(self) -> ServiceGroup | None:
+        """Return the group from which this one is being renamed, while it still has the job."""
+        renames = self._host.replacements.list_renames()
+        formers = (item.former for item in renames if item.new == self._service.spec.service_group)
+        return next((group for group in formers if self._read_reachable_jobs(group)), None)
+
+    def _read_claims_under_other_names(self) -> list[JobClaim]:
+        group, process = self._service.spec.service_group, get_process_name(self._service.name)
+        renames = self._host.replacements.list_renames()
+        others = [item.former for item in renames if item.new == group]
+        others += [item.new for item in renames if item.former == group]
+        keys = (job_claim.claim_key(other, process) for other in others)
+        return [job_claim.read(self._host.records.get(key)) for key in keys]
+
+    def _read_latest_other_claim(self) -> JobClaim:
+        """Return the latest claim, apart from those that this job's history already records."""
+        claims = self._read_claims_under_other_names()
+        claim = job_claim.read(self._host.records.get(self._claim_key))
+        if claim.member_id != self._host.sys.member_id:
+            claims.append(claim)
+        return max(claims, key=lambda item: item.due_at, default=JobClaim())
+
+    def choose_first_anchor(self) -> float:
+        """Return the time after which a new job's runs are due. A rename loses none of them."""
+        now, claims = clock.wall(), self._read_claims_under_other_names()
+        if last_due_at := max((claim.due_at for claim in claims), default=0.0):
+            return min(now, max(last_due_at, now - RENAME_GAP_S))
+        return now
 
     @property
     def has_one_runner(self) -> bool:
@@ -237,15 +272,14 @@ class Scheduler:
 
     def _find_other_running_host(self) -> str:
         """Return the name of a former runner whose run has not finished, or ""."""
-        for member_id, job in self._read_reachable_jobs().items():
+        for member_id, job in self._read_reachable_jobs(self._service.spec.service_group).items():
             if job.is_running and member_id != self._host.sys.member_id:
                 return self._host.leases.get_member_name(bytes.fromhex(member_id))
         return ""
 
-    def _read_reachable_jobs(self) -> dict[str, JobReport]:
-        """Return what the reachable hosts have published about this job, by member ID."""
-        host, group = self._host, self._service.spec.service_group
-        process = get_process_name(self._service.name)
+    def _read_reachable_jobs(self, group: ServiceGroup) -> dict[str, JobReport]:
+        """Return what the reachable hosts have published about a group's job, by member ID."""
+        host, process = self._host, get_process_name(self._service.name)
         return {
             member.id.hex(): job
             for member, job in all_jobs(host.records, host.ring.members)
@@ -262,7 +296,7 @@ class Scheduler:
     def _choose_runner(self) -> str:
         """Return the member ID of the host that runs the job for a group without a leader."""
         host, group = self._host, self._service.spec.service_group
-        candidates = {host.sys.member_id, *self._read_reachable_jobs()}
+        candidates = {host.sys.member_id, *self._read_reachable_jobs(group)}
         serving = {member.sys.member_id for member in host.census.serving_members(group)}
         return min(candidates & serving or candidates)
 

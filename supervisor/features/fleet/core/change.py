@@ -10,7 +10,7 @@ state in the group's rollout document, so a change needs no controller.
   have changed then return to their bases, in the reverse order. A service that has changed its
   group returns at once.
 - An addition, which starts a group that did not run, is made even if the change fails. It never
-  returns.
+  returns, but it is *withdrawn* if it takes the place of a retained service (see replacements.py).
 - The step of a group that was not working is not cancelled, and never returns either.
 - Whatever the edit removes is retained until all steps are done.
 
@@ -65,11 +65,12 @@ class GroupStep(Struct, frozen=True, kw_only=True, omit_defaults=True):
     approval: Approval | None = None
 
 
-class RetainedService(Struct, frozen=True):
+class RetainedService(Struct, frozen=True, omit_defaults=True):
     """A service that some hosts lose, with the spec and the roles that it had."""
 
     spec: str
     roles: tuple[str, ...]
+    successors: tuple[str, ...] = ()  # The services that need its ports or its data.
 
 
 class Change(Struct, frozen=True, kw_only=True, omit_defaults=True):
@@ -82,6 +83,31 @@ class Change(Struct, frozen=True, kw_only=True, omit_defaults=True):
     def list_removals(self) -> list[str]:
         """Return the names under which the retained services and keys are reported."""
         return [*self.retained_services, *(["origin_keys"] if self.retained_keys else [])]
+
+    def adds_successor(self, name: str) -> bool:
+        """Return whether the change starts a new service in the place of a retained one."""
+        is_successor = any(name in item.successors for item in self.retained_services.values())
+        return is_successor and any(
+            step.is_addition and step.group.partition(".")[0] == name for step in self.steps
+        )
+
+
+class Replacement(Struct, frozen=True, kw_only=True):
+    """A retained service and one of its successors, which exchange their parts after a failure."""
+
+    former: str
+    retained: RetainedService
+    successor: str
+    has_failed: bool
+    is_withdrawn: bool  # Whether the successor is new, and is therefore unloaded again.
+
+    @property
+    def incoming(self) -> str:
+        return self.former if self.has_failed else self.successor
+
+    @property
+    def outgoing(self) -> str:
+        return self.successor if self.has_failed else self.former
 
 
 class Move(Enum):
@@ -160,6 +186,25 @@ class ChangeProgress(Struct, frozen=True):
         """Whether the change has failed, and a group has yet to return to its base."""
         return self.has_failed and any(progress.is_unsettled for progress in self.steps)
 
+    def adds_successor(self, progress: StepProgress) -> bool:
+        return self.change.adds_successor(progress.step.group.partition(".")[0])
+
+    def is_withdrawn(self, progress: StepProgress) -> bool:
+        return self.has_failed and self.adds_successor(progress)
+
+    def list_replacements(self) -> list[Replacement]:
+        return [
+            Replacement(
+                former=name,
+                retained=retained,
+                successor=successor,
+                has_failed=self.has_failed,
+                is_withdrawn=self.has_failed and self.change.adds_successor(successor),
+            )
+            for name, retained in self.change.retained_services.items()
+            for successor in retained.successors
+        ]
+
     def describe_failure(self) -> str:
         """Return the cause of the failure, preferring a step that failed by itself."""
         failed = [
@@ -197,6 +242,6 @@ class ChangeProgress(Struct, frozen=True):
         if progress.must_return:
             later = (other for other in self.steps if other.step.stage > progress.step.stage)
             return None if any(other.is_unsettled for other in later) else Move.RETURN
-        if progress.step.is_addition and not self.is_returning:
+        if progress.step.is_addition and not (self.is_returning or self.is_withdrawn(progress)):
             return FORWARD_MOVES.get(progress.state)
         return None

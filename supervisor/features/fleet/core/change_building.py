@@ -42,14 +42,17 @@ class Removals(Struct, frozen=True):
 
 
 def find_removals(
-    old: Declaration, new: Declaration, taken_over: Sequence[Change], *, at_once: Collection[str]
+    old: Declaration,
+    new: Declaration,
+    taken_over: Sequence[Change],
+    successors: Mapping[str, Sequence[str]],
 ) -> Removals:
     """Return what an edit removes, and what the changes that it takes over have yet to remove.
 
-    The services in `at_once` are left out, because they must stop before anything else changes.
+    `successors` has the services that need the ports or the data of each one that hosts lose.
     """
     services = {
-        name: RetainedService(service.spec, service.roles)
+        name: RetainedService(service.spec, service.roles, tuple(successors.get(name, ())))
         for name, service in old.services.items()
         if _loses_hosts(name, old, new)
     }
@@ -59,15 +62,30 @@ def find_removals(
         for name, retained in change.retained_services.items():
             is_restored = name not in old.services and _has_roles(new, name, retained.roles)
             if not is_restored:
-                services[name] = _unite(services.get(name, retained), retained)
+                inherited = _follow_successors(name, retained, new, successors)
+                services[name] = _unite(services.get(name, inherited), inherited)
     return Removals(
-        {name: services[name] for name in sorted(services) if name not in at_once},
+        {name: services[name] for name in sorted(services)},
         tuple(key for key in dict.fromkeys(keys) if key not in new.origin_keys),
     )
 
 
+def _follow_successors(
+    name: str, retained: RetainedService, new: Declaration, successors: Mapping[str, Sequence[str]]
+) -> RetainedService:
+    """Return a retained service whose successors may have been replaced in their turn."""
+    names = {*retained.successors, *successors.get(name, ())}
+    for successor in retained.successors:
+        names.update(successors.get(successor, ()))
+    return replace(retained, successors=tuple(sorted(names.intersection(new.services) - {name})))
+
+
 def _unite(service: RetainedService, other: RetainedService) -> RetainedService:
-    return replace(service, roles=tuple(sorted({*service.roles, *other.roles})))
+    return replace(
+        service,
+        roles=tuple(sorted({*service.roles, *other.roles})),
+        successors=tuple(sorted({*service.successors, *other.successors})),
+    )
 
 
 def _has_roles(declaration: Declaration, name: str, roles: Collection[str]) -> bool:
@@ -125,9 +143,11 @@ def _add_bound_removals(
 ) -> Change:
     """Make an earlier change retain the removed services that its groups still bind."""
     bound = {group for step in change.steps for group in binds.get(step.group, ())}
+    # Only the new change decides whether a successor stays.
+    kept = {name: replace(service, successors=()) for name, service in removals.services.items()}
     needed = {
         name: _unite(service, change.retained_services.get(name, service))
-        for name, service in removals.services.items()
+        for name, service in kept.items()
         if str(parse_spec(service.spec).service_group) in bound
     }
     return replace(change, retained_services=change.retained_services | needed)

@@ -29,6 +29,10 @@ def parse_spec(text: str) -> ServiceSpec:
     return ServiceSpec.parse(text, thing="a declared service")
 
 
+def is_same_package(spec: str, other_spec: str) -> bool:
+    return parse_spec(spec).ident.family == parse_spec(other_spec).ident.family
+
+
 class DeclaredService(Struct, frozen=True, omit_defaults=True):
     spec: str  # The text of a spec file.
     roles: tuple[str, ...]

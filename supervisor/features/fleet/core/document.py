@@ -74,7 +74,6 @@ class Content(Struct, frozen=True, kw_only=True, omit_defaults=True):
         moves: The groups into which a service has been moved.
         spec_hashes: The earlier specs that each group may still be given in a locked ring.
         edited_services: The services that this revision has edited.
-        replaced_services: The removed services that stop first, because others need their ports.
         earlier: The author, time and summary of the preceding revisions, oldest first.
         permits: In a locked ring, the operator's signed lists of who may run each group.
     """
@@ -86,7 +85,6 @@ class Content(Struct, frozen=True, kw_only=True, omit_defaults=True):
     moves: dict[str, GroupMove] = {}
     spec_hashes: dict[str, tuple[str, ...]] = {}
     edited_services: tuple[str, ...] = ()
-    replaced_services: tuple[str, ...] = ()
     earlier: tuple[FleetRevision, ...] = ()
     permits: tuple[Approval, ...] = ()
 

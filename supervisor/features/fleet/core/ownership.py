@@ -44,6 +44,7 @@ class Managed(Struct, frozen=True, omit_defaults=True):
     is_starting: bool = False  # Whether a start that no rollout watches has yet to succeed.
     switch: Switch | None = None
     former_spec_hash: str = ""  # The spec before the last switch, to which a rollback may return.
+    released: tuple[str, ...] = ()  # Once it has given way, the releases whose hook has run.
 
 
 class Memory(Struct, frozen=True, kw_only=True, omit_defaults=True):

@@ -27,6 +27,9 @@ class Observation(Struct, frozen=True, kw_only=True):
     is_due: bool = True  # The group's state is known, and no other group has to change first.
     is_removed: bool = False  # A revision whose author knew that it ran here has removed it.
     lacks_successor: bool = False  # It is moving to other hosts, and none of them runs it yet.
+    must_give_way: bool = False  # Another service is about to start in its place.
+    is_withdrawn: bool = False  # It has taken another one's place in a change that has failed.
+    is_still_needed: bool = False  # It serves, and that other service has yet to return.
     # What the host has:
     is_loaded: bool = False
     is_unloading: bool = False
@@ -60,6 +63,10 @@ class State(Enum):
     ORPHANED = auto()
     AWAITING_SUCCESSOR = auto()
     REMOVED = auto()
+    GIVING_WAY = auto()
+    REPLACED = auto()
+    AWAITING_RETURN = auto()
+    WITHDRAWN = auto()
 
 
 class Action(Enum):
@@ -72,6 +79,7 @@ class Action(Enum):
     WATCH_START = auto()
     WATCH_ROLLOUT = auto()
     UNLOAD = auto()  # Wait for its clients to leave, and remove its spec.
+    GIVE_WAY = auto()  # Remove its spec, although its clients have nowhere to go yet.
 
 
 class Rule(Struct, frozen=True):
@@ -112,12 +120,25 @@ RULES: Final = {
         Action.NONE, PENDING, "stays loaded until one of its declared hosts runs it"
     ),
     State.REMOVED: Rule(Action.UNLOAD, PENDING, "waiting for its clients to switch"),
+    State.GIVING_WAY: Rule(Action.GIVE_WAY, PENDING, "giving way to another service"),
+    State.REPLACED: Rule(Action.NONE, Convergence.CONVERGED),
+    State.AWAITING_RETURN: Rule(
+        Action.NONE, PENDING, "keeps serving until the service that it has replaced is back"
+    ),
+    State.WITHDRAWN: Rule(
+        Action.NONE, Convergence.STOPPED, "was withdrawn, because its change has failed"
+    ),
 }
 
 
 def classify(seen: Observation) -> State:
     if seen.is_unloading:
         return State.UNLOADING
+    if seen.is_withdrawn and not seen.is_loaded:
+        return State.WITHDRAWN
+    if seen.is_withdrawn and seen.is_untouched:
+        may_stay = seen.is_still_needed and not seen.must_give_way
+        return State.AWAITING_RETURN if may_stay else State.GIVING_WAY
     return _classify_assigned(seen) if seen.is_assigned else _classify_unassigned(seen)
 
 
@@ -142,11 +163,15 @@ def _classify_assigned(seen: Observation) -> State:
 
 
 def _classify_unassigned(seen: Observation) -> State:
-    if not seen.is_loaded or not seen.was_managed:
+    if not seen.was_managed:
         return State.UNDECLARED
+    if not seen.is_loaded:
+        return State.REPLACED if seen.is_retained else State.UNDECLARED
     # A host unloads nothing that an operator has changed, or that the file's author did not know.
     if not seen.is_removed or not seen.is_untouched:
         return State.ORPHANED
+    if seen.must_give_way and not seen.lacks_successor:
+        return State.GIVING_WAY
     if seen.is_retained:
         return State.RETAINED
     return State.AWAITING_SUCCESSOR if seen.lacks_successor else State.REMOVED

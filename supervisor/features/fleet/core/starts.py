@@ -5,6 +5,9 @@ host that fails while others serve does not fail the change, because the fault m
 
 The start is failing if a host has failed and none works. A *blocked* host, which keeps retrying
 something that probably needs an operator, does not count as still starting.
+
+A service that takes the place of another one *needs all* of its hosts, because each of them gives
+up a working service for it.
 """
 
 from __future__ import annotations
@@ -29,7 +32,7 @@ class StartVerdict(Struct, frozen=True):
     may_recover: bool = False  # Whether other hosts than the failed ones are still starting.
 
 
-def judge_start(statuses: Mapping[str, FleetService]) -> StartVerdict:
+def judge_start(statuses: Mapping[str, FleetService], *, needs_all: bool = False) -> StartVerdict:
     """Judge a start by the service's status on each reachable host, by the hosts' names."""
     failures = {
         name: status.reason
@@ -43,11 +46,11 @@ def judge_start(statuses: Mapping[str, FleetService]) -> StartVerdict:
     if not failures:
         working_states |= {Convergence.STOPPED, Convergence.MANUAL}
     working_count = sum(status.state in working_states for status in statuses.values())
-    is_starting = not all(status.is_blocked for status in pending)
-    if working_count and not is_starting:
-        return StartVerdict(Start.SUCCEEDED)
-    if failures and not working_count:
+    is_starting = any(needs_all or not status.is_blocked for status in pending)
+    if failures and (needs_all or not working_count):
         name = min(failures)
         reason = f"failed on {name}: {failures[name]}"
-        return StartVerdict(Start.FAILING, reason, may_recover=is_starting)
+        return StartVerdict(Start.FAILING, reason, may_recover=is_starting and not needs_all)
+    if working_count and not is_starting:
+        return StartVerdict(Start.SUCCEEDED)
     return StartVerdict(Start.PENDING)

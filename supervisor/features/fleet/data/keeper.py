@@ -25,6 +25,8 @@ from supervisor.features.fleet.core.document import pack, read_document
 from supervisor.features.fleet.data.records import DataRecords
 from supervisor.features.fleet.data.ring_view import RingView
 from supervisor.features.fleet.data.service_data import ServiceData
+from supervisor.features.fleet.fleet_view import FleetView
+from supervisor.features.fleet.replacements import undo_data_renames
 from supervisor.model.spec.spec import Topology
 from supervisor.model.template_rendering.release import PreparedRelease
 from supervisor.service.data.guard import DataGuard, DataObstacle
@@ -50,7 +52,8 @@ class DataKeeper(HostPart, DataGuard):
 
     def read_declaration(self) -> Declaration:
         with suppress(InputError):  # The converger reports an unreadable one.
-            self._declaration = read_document(self._host.records).content.declaration
+            view = FleetView(self._host, read_document(self._host.records))
+            self._declaration = undo_data_renames(view)
         return self._declaration
 
     def read_view(self, name: str) -> RingView:

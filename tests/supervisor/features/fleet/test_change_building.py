@@ -61,11 +61,14 @@ def build(*drafts, removals=None, continuing=()):
 )
 def test_a_service_is_retained_if_any_host_loses_it(new, is_retained):
     expected = retain("cache") if is_retained else {}
-    assert find_removals(declare(), new, [], at_once=()) == Removals(expected)
+    assert find_removals(declare(), new, [], {}) == Removals(expected)
 
 
-def test_a_service_whose_port_is_needed_is_not_retained():
-    assert find_removals(declare(), declare(roles=""), [], at_once=["cache"]) == Removals()
+def test_a_retained_service_gets_the_successor_of_its_successor():
+    mail = replace(retain("mail")["mail"], successors=("post",))
+    earlier = Change(id="earlier", revision=1, retained_services={"mail": mail})
+    removals = find_removals(declare(roles=""), declare(), [earlier], {"post": ("cache",)})
+    assert removals.services["mail"].successors == ("cache",)
 
 
 def test_the_removals_of_a_change_are_taken_over_with_it():
@@ -77,7 +80,7 @@ def test_the_removals_of_a_change_are_taken_over_with_it():
     )
     old = declare(origin_keys=("kept", "removed"))
     new = declare(roles="", origin_keys=("kept", "restored"))
-    removals = find_removals(old, new, [earlier], at_once=())
+    removals = find_removals(old, new, [earlier], {})
     assert removals.services == retain("cache", "abc") | retain("mail")
     assert sorted(removals.keys) == ["pending", "removed"]
 

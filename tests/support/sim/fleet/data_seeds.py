@@ -56,7 +56,8 @@ class DataScenario:
         self._write()
         self.fleet.wait(30)
         episodes = [self.move, self.move, self.move_and_revert, self.move_in_vain]
-        episodes += [self.rename, self.lose_owner, *([self.restore] if self.has_backups else [])]
+        episodes += [self.rename, self.rename_in_vain]
+        episodes += [self.lose_owner, *([self.restore] if self.has_backups else [])]
         for episode in self.rng.choices(episodes, k=EPISODES):
             self.fleet.note("scenario", episode.__name__)
             episode()
@@ -169,6 +170,14 @@ class DataScenario:
         self.owner = self.rng.choice(self.fleet.hosts)
         assert self.apply("--wait=0") == 0
         self.disturb()
+
+    def rename_in_vain(self):
+        former = self.owner, self.name
+        self._former_name, self.name = self.name, NAMES[self.name == NAMES[0]]
+        self.owner, self.crashes = self.rng.choice(self.fleet.hosts), True
+        assert self.apply() == 11
+        assert self._list_processes() == [former]
+        self.crashes = False
 
     def lose_owner(self):
         self.fleet.lose_host(self.owner)

@@ -14,8 +14,8 @@ from supervisor.features.certificates import replacement
 from supervisor.features.certificates.core.order_messages import OrderEvent
 from supervisor.features.certificates.keeper import CertificateKeeper
 from supervisor.features.certificates.pem import new_key
-from supervisor.model.groups.web_routes import web_routes
 from supervisor.model.reverse_proxy import PROXY_PACKAGE, WEB_SERVER, SiteResponse
+from supervisor.model.template_rendering.rendering import get_proxy_routes
 from supervisor.service import site_probe
 from tests.support.certificates.self_signed import certificate_for
 from tests.support.sim.fleet.patches import get_loop
@@ -66,7 +66,7 @@ class Sites:
     def request_page(self, domain, _, *, path, **options):
         host = get_loop().machine
         self.requests.append((host.name, domain + path))
-        for route in web_routes(host.internals.census, host.internals.sys.member_id):
+        for route in get_proxy_routes(host.internals, host.internals.census):
             if domain in route.domains and path.startswith(route.path):
                 status = self.statuses.get(route.group, 200) if route.addresses else 503
                 return SiteResponse(status=status, group=route.group)

@@ -1,0 +1,161 @@
+"""Put a service in the place of one that a host loses, and put that one back after a failure.
+
+A *successor* needs the port or the data of a *former* service, as after a rename. The two cannot
+run side by side, so the former one cannot simply be retained until the change has succeeded.
+
+1. The hosts load a new successor one after another. The next one begins once it has converged.
+2. The successor is installed and prepared, and runs its hooks, while the former service serves.
+3. Just before its process starts, the former service *gives way*: it drains and is unloaded.
+4. If the change fails, the two exchange their parts. The hosts load the former service again in the
+   same way, and a new successor is *withdrawn*. Data that has moved returns as in a revert.
+
+A host on which the outgoing service does not serve has nothing to lose, and takes no turn. Nor do
+the hosts of a group with a leader, whose members cannot start without each other.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Collection, Iterator
+
+from msgspec.structs import replace
+
+from steadlib.errors import InputError
+from supervisor.api.host import Host
+from supervisor.features.fleet.core.change import Replacement
+from supervisor.features.fleet.core.declaration import (
+    Declaration,
+    DeclaredService,
+    is_same_package,
+    parse_spec,
+)
+from supervisor.features.fleet.core.document import NO_DOCUMENT, Document, read_document
+from supervisor.features.fleet.core.state import Convergence, FleetHost
+from supervisor.features.fleet.fleet_view import FleetView
+from supervisor.features.fleet.memory import MemoryFile
+from supervisor.model.groups.replacements import Rename, Replacements
+from supervisor.model.spec.spec import ServiceGroup, ServiceSpec, Topology
+
+
+def list_outgoing(view: FleetView, name: str, assigned: Collection[str]) -> list[str]:
+    """Return the services of this host that must give way to a service."""
+    withdrawn = view.list_withdrawn()
+    return [
+        item.outgoing
+        for item in view.replacements
+        if item.incoming == name
+        and item.outgoing in view.host.services
+        and (item.outgoing in withdrawn or item.outgoing not in assigned)
+    ]
+
+
+def must_give_way(view: FleetView, name: str, assigned: Collection[str]) -> bool:
+    """Return whether another service is about to start in the place of this one."""
+    waiting = (service for service in view.host.services.values() if service.is_awaiting_way)
+    return any(name in list_outgoing(view, service.name, assigned) for service in waiting)
+
+
+def is_still_needed(view: FleetView, name: str, assigned: Collection[str]) -> bool:
+    """Return whether a withdrawn service serves requests that the former one cannot take yet."""
+    service = view.host.services.get(name)
+    if service is None or not service.serving:
+        return False
+    return any(
+        item.former in assigned or not _list_serving_hosts(view, item.former)
+        for item in view.replacements
+        if item.outgoing == name
+    )
+
+
+def find_host_ahead(view: FleetView, spec: ServiceSpec, assigned: Collection[str]) -> str:
+    """Return the name of a host that must start a service before this one loads it, or ""."""
+    if not spec.should_run or spec.is_job or spec.topology is Topology.LEADER:
+        return ""
+    own_id = view.host.sys.member_id
+    outgoing = list_outgoing(view, spec.name, assigned)
+    serving_new = _list_serving_hosts(view, spec.name)
+    for item in view.replacements:
+        if item.outgoing not in outgoing or not view.host.services[item.outgoing].serving:
+            continue
+        serving_old = _list_serving_hosts(view, item.outgoing)
+        for member in view.list_assigned(item.successor):
+            # Until a host follows the revision, its report still has the former service.
+            takes_part = item.former in member.services and member.member_id != own_id
+            is_ahead = member.member_id < own_id or member.member_id not in serving_old
+            if takes_part and is_ahead and not _has_started(member, spec.name, serving_new):
+                return member.label
+    return ""
+
+
+def _list_serving_hosts(view: FleetView, name: str) -> set[str]:
+    good = view.states.find_good_service(name)
+    members = view.host.census.serving_members(good.group) if good is not None else ()
+    return {member.sys.member_id for member in members}
+
+
+def _has_started(member: FleetHost, name: str, serving_hosts: Collection[str]) -> bool:
+    state = member.services[name].state
+    if state is Convergence.CONVERGED:
+        return member.member_id in serving_hosts
+    return state in (Convergence.STOPPED, Convergence.MANUAL)  # An operator has decided.
+
+
+def undo_data_renames(view: FleetView) -> Declaration:
+    """Return the declaration, in which the data of a withdrawn service has its former name."""
+    declaration = view.declaration
+    for item in view.replacements:
+        data = declaration.data.get(item.successor)
+        if item.is_withdrawn and data is not None and data.source == item.former:
+            services = dict(declaration.services)
+            successor = services.pop(item.successor)
+            services[item.former] = _restore(declaration, item, successor)
+            settings = declaration.data | {item.former: replace(data, source=item.successor)}
+            del settings[item.successor]
+            declaration = replace(declaration, services=services, data=settings)
+    return declaration
+
+
+def _restore(
+    declaration: Declaration, item: Replacement, successor: DeclaredService
+) -> DeclaredService:
+    """Return the former service. If its role was renamed with it, it has the successor's."""
+    roles = item.retained.roles
+    has_hosts = any(set(roles).intersection(host.roles) for host in declaration.hosts.values())
+    return DeclaredService(item.retained.spec, roles if has_hosts else successor.roles)
+
+
+def _iter_renames(document: Document) -> Iterator[Rename]:
+    """Yield each removed service with the new ones that succeed it or have its package."""
+    declaration = document.content.declaration
+    for change in document.content.changes:
+        added = [ServiceGroup.parse(step.group) for step in change.steps if step.is_addition]
+        for name, retained in change.retained_services.items():
+            for group in added if name not in declaration.services else ():
+                new = declaration.services.get(group.service)
+                has_its_package = new is not None and is_same_package(retained.spec, new.spec)
+                if has_its_package or group.service in retained.successors:
+                    yield Rename(parse_spec(retained.spec).service_group, group)
+
+
+class DeclaredReplacements(Replacements):
+    def __init__(self, host: Host, memory: MemoryFile) -> None:
+        self._host, self._memory = host, memory
+
+    def _read_document(self) -> Document:
+        try:
+            return read_document(self._host.records)
+        except InputError:
+            return NO_DOCUMENT  # The converger reports it, and unloads nothing.
+
+    def list_renames(self) -> tuple[Rename, ...]:
+        return tuple(_iter_renames(self._read_document()))
+
+    def list_in_the_way(self, name: str) -> list[str]:
+        view, memory = FleetView(self._host, self._read_document()), self._memory.current
+        if not view.replacements:
+            return []
+        return [
+            other
+            for other in list_outgoing(view, name, view.list_own_services(memory))
+            # The fleet never stops a service that was loaded by hand.
+            if other in memory.services or self._host.services[other].is_unloading
+        ]
