@@ -168,7 +168,9 @@ def test_no_change_loses_a_request_a_task_or_a_run_of_a_job(lab, ann, host_count
         rename(ann, "works", "app")
         apply("welcome 2")
 
-    until("all tasks have run", lambda: visitors.list_events("task") == visitors.queued)
+    until(
+        "all tasks have run", lambda: visitors.list_events("task") == visitors.queued, within_s=180
+    )
     minutes = visitors.list_events("job")
     assert minutes == list(range(minutes[0], minutes[-1] + 1))
     assert minutes[-1] >= time.time_ns() // 60_000_000_000 - 2

@@ -340,7 +340,8 @@ def test_the_wait_ends_soon_if_a_new_service_with_a_leader_keeps_crashing(fleet)
 
 def test_a_jobs_release_comes_with_its_setting_and_leaves_with_it(fleet):
     def run_with(config):
-        apply(fleet, build_file(declare("web", config, settings='every = "10s"')))
+        settings = 'every = "10s"\njobs = "each-host"'
+        apply(fleet, build_file(declare("web", config, settings=settings)))
         fleet.wait(25)
         return {host.internals.services["web"].release.version for host in fleet.hosts}
 

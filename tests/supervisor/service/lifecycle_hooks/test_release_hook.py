@@ -133,6 +133,7 @@ def test_nothing_starts_while_hook_from_previous_supervisor_is_running(root: Roo
         assert "the release hook has been running" in host.service_status("web")["because"]
         # The init hook runs once more after the old instance has stopped.
         host.stub_hook("web", "init", Program(after_s=1))
+        host.until("the new release starts", lambda: len(host.start_times("web")) == 2)
         host.until_state("web", "ready")
         assert (count_hook_runs(host), host.service_status("web")["release"]) == ((3, 2), V2)
 
