@@ -129,13 +129,13 @@ class ServiceDriver:
 
     def _describe(self, state: State, view: FleetView) -> FleetService:
         rule = RULES[state]
-        hint = ""
+        hint = rule.next_step
         if rule.remedy:
             command = f"stead --on {self._host.sys.hostname} svc {rule.remedy} {self._name}"
             hint = f"to follow the file: {command}"
         status = build_status(rule.convergence, rule.reason, hint)
         if state is State.OUTDATED:
-            return replace(status, is_outdated=True, next_step="apply the file again")
+            return replace(status, is_outdated=True)
         if state is State.AWAITING_SUCCESSOR and not view.list_assigned(self._name):
             return replace(status, is_blocked=True, next_step="stead fleet status")
         return status

@@ -89,6 +89,7 @@ class Rule(Struct, frozen=True):
     convergence: Convergence
     reason: str = ""
     remedy: str = ""  # The `stead svc` command with which an operator ends this state.
+    next_step: str = ""  # What the operator does if no such command helps.
 
 
 PENDING: Final = Convergence.PENDING
@@ -109,7 +110,12 @@ RULES: Final = {
     State.OUTDATED_BEFORE_START: Rule(Action.REWRITE, PENDING, "catching up with its group"),
     State.STRAY: Rule(Action.UNLOAD, PENDING, "leaving a group that the file does not have"),
     State.BEHIND: Rule(Action.WATCH_ROLLOUT, PENDING, "catching up with its group"),
-    State.OUTDATED: Rule(Action.NONE, Convergence.FAILED, "has an earlier spec than its group"),
+    State.OUTDATED: Rule(
+        Action.NONE,
+        Convergence.FAILED,
+        "has an earlier spec than its group",
+        next_step="apply the file again",
+    ),
     State.STARTING: Rule(Action.WATCH_START, PENDING, "starting"),
     State.CURRENT: Rule(Action.NONE, Convergence.CONVERGED),
     State.RETAINED: Rule(Action.NONE, Convergence.CONVERGED),
@@ -126,7 +132,10 @@ RULES: Final = {
         Action.NONE, PENDING, "keeps serving until the service that it has replaced is back"
     ),
     State.WITHDRAWN: Rule(
-        Action.NONE, Convergence.STOPPED, "was withdrawn, because its change has failed"
+        Action.NONE,
+        Convergence.STOPPED,
+        "was withdrawn, because its change has failed",
+        next_step="correct the file and apply it",
     ),
 }
 

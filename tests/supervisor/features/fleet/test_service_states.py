@@ -35,7 +35,11 @@ def test_every_observation_has_a_state_and_every_state_has_a_rule(observations_b
 def test_every_state_that_has_not_converged_is_explained():
     for rule in RULES.values():
         assert rule.reason or rule.convergence is Convergence.CONVERGED
-        assert rule.remedy or rule.convergence not in (Convergence.MANUAL, Convergence.STOPPED)
+        assert (
+            rule.remedy
+            or rule.next_step
+            or rule.convergence not in (Convergence.MANUAL, Convergence.STOPPED)
+        )
 
 
 @pytest.mark.parametrize(
