@@ -95,6 +95,11 @@ PEM_FILE: Final = click.Path(path_type=Path)
     ),
 )
 @click.option(
+    "--private",
+    is_flag=True,
+    help="Refuse all requests without a token, except for health checks.",
+)
+@click.option(
     "--prefix", default=DEFAULT_PREFIX, show_default=True, help="Prefix of all URL paths."
 )
 @click.option(
@@ -167,6 +172,7 @@ def serve(
     openid_domain: str,
     as_json: bool,
     openid_groups: str = "groups",
+    private: bool = False,
 ) -> int:
     """Serve packages over HTTP.
 
@@ -194,6 +200,7 @@ def serve(
             upstream=upstream,
             openid=openid,
             direct_downloads=direct_downloads,
+            is_private=private,
             as_json=as_json,
         )
     )
@@ -211,6 +218,7 @@ async def _serve(
     openid: tuple[str, str, str, str] | None,
     *,
     direct_downloads: bool,
+    is_private: bool,
     as_json: bool,
 ) -> int:
     """Run the server until SIGTERM or SIGINT, and return the exit code."""
@@ -247,6 +255,7 @@ async def _serve(
             upstream=upstream_depot,
             openid=openid_provider,
             direct_downloads=direct_downloads,
+            is_private=is_private,
         )
         async with (
             upstream_depot or nullcontext(),

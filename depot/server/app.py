@@ -311,10 +311,23 @@ async def _authenticate(
     request: web.Request, handler: Callable[[web.Request], Awaitable[web.StreamResponse]]
 ) -> web.StreamResponse:
     """Authenticate before dispatching, so an invalid token gets 401 even on unknown paths."""
-    token = await _authenticate_request(request.app[DEPOT], request)
+    depot = request.app[DEPOT]
+    token = await _authenticate_request(depot, request)
     if token is not None:
         request[TOKEN] = token
+    elif depot.is_private and not _is_health_check(depot, request):
+        raise DeniedError(
+            "access denied",
+            "this depot is private, and the request has no token",
+            next="set STEAD_TOKEN; for the depot of a fleet, run the command beside its fleet file",
+            status=401,
+        )
     return await handler(request)
+
+
+def _is_health_check(depot: DepotServer, request: web.Request) -> bool:
+    readiness_path = f"{pages.get_page_prefix(depot.prefix)}/ready"
+    return request.path in (depot.prefix + routes.STATUS.pattern, readiness_path)
 
 
 async def _authenticate_request(depot: DepotServer, request: web.Request) -> StoredToken | None:

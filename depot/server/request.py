@@ -92,6 +92,7 @@ class DepotServer(Struct, frozen=True, kw_only=True):
     upstream: UpstreamPort | None = None  # Another depot from which packages are fetched on demand.
     # Whether the object store or nginx sends packages (see delivery/direct_downloads.py).
     direct_downloads: bool = False
+    is_private: bool = False  # Whether it refuses anonymous requests, except for its health.
 
 
 class RequestContext(Struct, frozen=True):

@@ -30,6 +30,7 @@ from supervisor.gossip.membership.members import Members, RingMember
 from supervisor.gossip.messages import Address, Announcement, MemberHealth, MemberId, Record
 from supervisor.gossip.record_types import classify_key
 from supervisor.gossip.records.records import Records, content_hash
+from supervisor.model.groups.fact_view import DEPOT_TOKEN_FACT
 from supervisor.model.messages.ring import (
     DiscoveryStatus,
     DroppedPackets,
@@ -424,6 +425,8 @@ def record_rows(
             row.body = value if remaining_bytes >= 0 else None
             if key in SECRET_RECORD_COMMANDS:
                 row.body = f"secret; see {SECRET_RECORD_COMMANDS[key]}"
+            elif key.endswith(f"/{DEPOT_TOKEN_FACT}"):
+                row.body = "secret"
         rows.append(row)
     return rows, len(keys) - len(rows)
 

@@ -33,6 +33,7 @@ from stead.fleet.ssh.rules import (
     DEPOT_DATA_DIR,
     DEPOT_SETTINGS_DIR,
     DEPOT_UNIT,
+    PRIVATE_OPTION,
     UNIT_MARK,
 )
 from stead.hosts.agent.channel import Channel
@@ -46,6 +47,7 @@ from supervisor.base import clock
 from supervisor.cli.systemd.host_setup import SYSTEM, add_user, run_system_command, write_if_changed
 from supervisor.cli.systemd.systemd_unit import adapt_to_selinux, render_unit
 from supervisor.features.fleet.core.depot_access import DEPOT_PORT
+from supervisor.features.fleet.depot_token import store_token
 from supervisor.features.pipeline.release_reporter import read_report_token, write_report_token
 
 ROOT: Final = Root(DEFAULT_ROOT)
@@ -63,19 +65,25 @@ def start_depot(request: StartDepot, channel: Channel) -> DepotAddress:
     TLS_FILE.parent.chmod(0o2750)  # New files inherit the group.
     ensure_certificate(TLS_FILE, request.address, clock.wall())  # The depot reloads the file.
     is_ipv6 = ":" in request.address
-    unit = render_depot_unit("[::]" if is_ipv6 else "0.0.0.0")  # noqa: S104  Hosts must reach it.
+    host = f"[{request.address}]" if is_ipv6 else request.address
+    url = f"https://{host}:{DEPOT_PORT}"
+    interface = "[::]" if is_ipv6 else "0.0.0.0"  # noqa: S104  Hosts must reach it.
+    last_stamp = STARTED_FILE.read_text() if STARTED_FILE.exists() else ""
+    is_private = request.is_private or PRIVATE_OPTION in last_stamp
+    unit = render_depot_unit(interface, is_private=is_private)
     stamp = f"{about.build()}\n{unit}"
-    if not (is_listening() and STARTED_FILE.exists() and STARTED_FILE.read_text() == stamp):
+    if not (is_listening() and last_stamp == stamp):
         channel.say("starting the depot")
         restart_unit(unit)
         write_if_changed(STARTED_FILE, stamp)
+    # With this token, the hosts download packages, and this one reports the running releases.
+    token = read_report_token(ROOT, url)
+    if not asyncio.run(is_accepted(token)):
+        token = create_token("read", "10y")
+        write_report_token(ROOT, url, token)
+    store_token(ROOT, url, token)
     if request.origin_keys:
         asyncio.run(own_depot.add_keys(open_own_client(), request.origin_keys))
-    host = f"[{request.address}]" if is_ipv6 else request.address
-    url = f"https://{host}:{DEPOT_PORT}"
-    # The supervisor needs this token to report the running releases to the depot.
-    if not asyncio.run(is_accepted(read_report_token(ROOT, url))):
-        write_report_token(ROOT, url, create_token("read", "10y"))
     return DepotAddress(url, read_authority(TLS_FILE))
 
 
@@ -126,8 +134,10 @@ async def is_accepted(token: str) -> bool:
     return False
 
 
-def render_depot_unit(interface: str) -> str:
+def render_depot_unit(interface: str, *, is_private: bool) -> str:
     options = f"{interface}:{DEPOT_PORT} --tls-cert {TLS_FILE} --tls-key {TLS_FILE}"
+    if is_private:
+        options += f" {PRIVATE_OPTION}"
     text = render_unit(depot=True, program=PROGRAM, root="", url="")
     text = f"{UNIT_MARK}\n{text.replace(f'{LOOPBACK}:{DEPOT_PORT}', options)}"
     return adapt_to_selinux(text) if SYSTEM.has_selinux else text

@@ -6,7 +6,7 @@ declaration records that as `depot_host`. The *usable* hosts are those that may 
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Collection, Sequence
 
 from stead.fleet.fleet_file import FleetFile, find_depot_host
 from supervisor.features.fleet.core.declaration import Declaration
@@ -22,6 +22,19 @@ def is_depot_alive(state: FleetState | None) -> bool:
     declared = state.declaration.hosts.get(find_declared_depot_host(state.declaration))
     reachable = {host.member_id for host in state.hosts if host.is_reachable}
     return declared is not None and declared.member_id in reachable
+
+
+def can_close_depot(state: FleetState, upgraded_ids: Collection[str] = ()) -> bool:
+    """Return whether every host that needs packages can download them from a private depot.
+
+    The hosts in `upgraded_ids` can, although they may not have reported that yet.
+    """
+    listed_ids = {host.member_id for host in state.declaration.hosts.values()}
+    return all(
+        host.system.uses_depot_token or host.member_id in upgraded_ids
+        for host in state.hosts
+        if host.member_id and host.roles and (host.is_reachable or host.member_id in listed_ids)
+    )
 
 
 def choose_depot_host(

@@ -27,6 +27,7 @@ class DepotAccess(Struct, frozen=True):
 class StartDepot(Operation[DepotAddress], tag="start_depot"):
     address: str  # The IP address at which the other hosts reach this one.
     origin_keys: tuple[str, ...]
+    is_private: bool = False  # A depot that is private already stays so.
 
 
 class GrantDepotAccess(Operation[DepotAccess], tag="depot_access"):

@@ -16,6 +16,7 @@ DEPOT_DATA_DIR: Final = "/var/lib/stead-depot"
 DEPOT_SETTINGS_DIR: Final = "/etc/stead-depot"
 RENEWAL_DAYS: Final = 1800  # This is just under half of the lifetime of the depot's certificate.
 PROBED_RELEASE: Final = "stead/probe/0/20000101000000"  # No depot has it.
+PRIVATE_OPTION: Final = "--private"
 UNIT_MARK: Final = "# Managed by stead apply."
 # This shell script runs on each host. `tell NAME VALUE` prints one fact for `HostSurvey.parse`.
 # `depot_unit` is the first line of the depot's unit, which is UNIT_MARK if Stead has written it.
@@ -26,6 +27,7 @@ tell supervisor "$(systemctl is-active stead 2>/dev/null)"
 tell depot "$(systemctl is-active {DEPOT_UNIT} 2>/dev/null)"
 tell depot_unit "$(systemctl cat {DEPOT_UNIT} 2>/dev/null | sed -n 2p | sed 's/^$/-/')"
 tell depot_build "$(head -n 1 {DEPOT_SETTINGS_DIR}/started 2>/dev/null)"
+tell depot_private "$(grep -l -e {PRIVATE_OPTION} {DEPOT_SETTINGS_DIR}/started 2>/dev/null)"
 tell nft "$({preflight.FIND_NFT_SCRIPT})"
 tell certificate "$(find {DEPOT_SETTINGS_DIR}/tls.pem -mtime -{RENEWAL_DAYS} 2>/dev/null)"
 """
@@ -42,6 +44,7 @@ class HostSurvey(Struct, frozen=True, kw_only=True):
     has_foreign_depot: bool = False  # Whether it has a depot that `stead apply` has not set up.
     has_own_depot: bool = False
     depot_build: str = ""  # The build of Stead with which that depot was last started.
+    has_private_depot: bool = False
     has_fresh_certificate: bool = False
     has_nft: bool = False
 
@@ -57,6 +60,7 @@ class HostSurvey(Struct, frozen=True, kw_only=True):
             has_foreign_depot=facts.get("depot_unit", "") not in ("", UNIT_MARK),
             has_own_depot=facts.get("depot_unit") == UNIT_MARK,
             depot_build=facts.get("depot_build", ""),
+            has_private_depot=bool(facts.get("depot_private")),
             has_fresh_certificate=bool(facts.get("certificate")),
             has_nft=bool(facts.get("nft")),
         )

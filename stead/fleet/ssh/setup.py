@@ -12,13 +12,14 @@ from __future__ import annotations
 import time
 from collections.abc import Sequence
 from contextlib import suppress
+from functools import partial
 
 from stead.fleet.ssh import earlier_hosts, rules
 from stead.fleet.ssh.connections import Connections
-from stead.fleet.ssh.depot_host import choose_depot_host, is_depot_alive
+from stead.fleet.ssh.depot_host import can_close_depot, choose_depot_host, is_depot_alive
 from stead.fleet.ssh.operations import DepotAddress, StartDepot
 from stead.fleet.ssh.programs import HostPrograms
-from stead.fleet.ssh.rules import HostSurvey
+from stead.fleet.ssh.rules import PROBED_RELEASE, HostSurvey
 from stead.fleet.steps import Step
 from stead.hosts import install, operations, ring
 from stead.hosts.bundles import upload
@@ -27,11 +28,12 @@ from stead.hosts.host import HostConnection
 from stead.hosts.preflight import check_host_requirements
 from stead.hosts.ring import wait_for_replication
 from stead.hosts.ring_addresses import AddressSettings, assign_addresses, get_ip
-from steadlib.errors import ErrorCode, SteadError, UnavailableError
+from steadlib.errors import DeniedError, ErrorCode, SteadError, UnavailableError
 from steadlib.polling import poll_until
 from supervisor.features.fleet.core.declaration import Declaration
 from supervisor.features.fleet.core.depot_access import find_declared_depot_host
-from supervisor.features.fleet.messages import FleetState, GetFleet
+from supervisor.features.fleet.messages import FleetState, GetFleet, ShareDepotToken
+from supervisor.features.fleet.planning_messages import CheckDepot
 from supervisor.model.messages.ring import JoinRing
 
 
@@ -236,5 +238,31 @@ class Setup:
         )
 
     def _start_depot(self, entry: str) -> None:
+        """Start the depot, which is private unless an older host could no longer use it."""
+        host, survey = self.connections.open_member(entry), self.surveys[entry]
+        upgraded_ids = {
+            self.connections.open_member(other).member_id
+            for other in self.connections.usable
+            if self.surveys[other].system.stead_release >= survey.system.stead_release
+        }
+        is_private = can_close_depot(host.send(GetFleet()), upgraded_ids)
+        request = StartDepot(get_ip(host), self.fleet.origin_keys, is_private=is_private)
+        self.depot = depot = host.call(request, told=host.say)
+        try:
+            host.send(ShareDepotToken())
+        except SteadError as error:
+            if error.error_code != ErrorCode.UNKNOWN_COMMAND:  # An older depot is not private.
+                raise
+        self.connections.try_each(partial(self._await_depot_token, depot))
+
+    def _await_depot_token(self, depot: DepotAddress, entry: str) -> None:
+        """Wait until the depot admits a host. Any other problem shows when it needs a package."""
         host = self.connections.open_member(entry)
-        self.depot = host.call(StartDepot(get_ip(host), self.fleet.origin_keys), told=host.say)
+        request = CheckDepot(url=depot.url, authority=depot.authority, releases=[PROBED_RELEASE])
+        for _ in poll_until(time.monotonic() + ring.GOSSIP_TIMEOUT_S, 0.2):
+            try:
+                host.send(request)
+            except SteadError as error:
+                if isinstance(error, DeniedError):
+                    continue
+            return

@@ -74,7 +74,10 @@ class Converger(HostPart):
         # A forgotten option or an unreadable tag must not unload anything.
         self._claimed_roles = host.settings.roles or self.memory.current.claimed_roles
         self._system = HostSystem(
-            build=about.build(), target=str(host_target()), glibc=get_host_glibc() or ""
+            build=about.build(),
+            target=str(host_target()),
+            glibc=get_host_glibc() or "",
+            uses_depot_token=True,
         )
         self.report = self._begin_report()
         self._facts = self._encode_facts()

@@ -3,6 +3,7 @@
 The *declaration* is the fleet file as the ring stores it. The supervisor runs each component:
 
     Converger        loads and unloads the services of this host's roles
+    DepotToken       shares the token for the depot that Stead runs
     DataKeeper       guards, moves and backs up their data
     FleetElectors    changes the hosts that elect each group's leader
     ChangeDriver     starts and undoes the rollouts for an edit of the file
@@ -27,6 +28,7 @@ from supervisor.features.fleet.core.backup_rules import is_key_group
 from supervisor.features.fleet.core.depot_access import list_member_ports
 from supervisor.features.fleet.core.document import read_document
 from supervisor.features.fleet.data.keeper import DataKeeper
+from supervisor.features.fleet.depot_token import DepotToken
 from supervisor.features.fleet.electors import FleetElectors
 from supervisor.features.fleet.publisher import Publisher
 from supervisor.features.fleet.rebooter import Rebooter
@@ -44,7 +46,10 @@ class Hooks(FeatureHooks):
         host.firewall.reserve_for_members(partial(read_member_ports, host))
         keeper = DataKeeper(host)
         host.use_data_guard(keeper)
+        depot_token = DepotToken(host)
+        host.depots.use_token_source(depot_token.find)
         yield converger
+        yield depot_token
         yield keeper
         yield FleetElectors(host)
         yield ChangeDriver(host, converger.memory)

@@ -17,6 +17,7 @@ from supervisor.gossip.messages import MemberId, Record
 from supervisor.gossip.record_types import fact_prefix
 from supervisor.gossip.records.records import Records
 
+DEPOT_TOKEN_FACT: Final = "depot-token"  # noqa: S105  This is only its name.
 # Facts that count without a permit, by the first part of their names. The threat model says what a
 # false one can do.
 HOST_FACTS: Final = frozenset(
@@ -37,6 +38,8 @@ HOST_FACTS: Final = frozenset(
         *("events", "findings", "notifications", "release-report", "troubles"),
         # This can only delay the reboots of other hosts.
         "reboot",
+        # This can only make downloads from the fleet's depot fail.
+        DEPOT_TOKEN_FACT,
         # A reader asks AWS before it acts on these.
         *("targets", "unhealthy-targets"),
         # These are read only from the hosts in an electorate or in a project's record. An elector

@@ -9,6 +9,7 @@
 - The proxy is set with the STEAD_PROXY environment variable.
 - The token from the environment is sent only to the supervisor's own depot. A service may name any
   other depot, where read access needs no token.
+- The depot that Stead runs for a fleet gets the token that its host has shared.
 """
 
 from __future__ import annotations
@@ -93,6 +94,11 @@ class Depots:
         self._role_tokens: RoleTokens | None = None
         self._declared_url = self.declared_authority = ""
         self._provide_account: Callable[[InstalledPackage], None] | None = None
+        self._find_shared_token: Callable[[str], str] = lambda url: ""
+
+    def use_token_source(self, find_token: Callable[[str], str]) -> None:
+        """Set the function that returns the token which a fleet's hosts share for a depot."""
+        self._find_shared_token = find_token
 
     def use_declared(self, url: str, authority: str) -> None:
         """Make a fleet's depot the default, and trust a CA certificate for that depot alone."""
@@ -131,7 +137,10 @@ class Depots:
             client_settings = ClientSettings(
                 request_s=timeout_s, read_s=timeout_s, backoff=Backoff(tries=1, connect_tries=1)
             )
-        own_token = with_token or (token if is_own_depot else None)
+        # A fleet file cannot name a CA, so only a depot that Stead runs has one.
+        is_run_by_stead = is_declared and bool(self.declared_authority)
+        shared_token = self._find_shared_token(depot_url) if is_run_by_stead else ""
+        own_token = with_token or shared_token or (token if is_own_depot else None)
         proxy = self._getenv("STEAD_PROXY")
         depot = Depot(
             depot_url,

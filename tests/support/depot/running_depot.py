@@ -185,6 +185,7 @@ async def running_depot(
     upstream: str = "",
     openid: OpenIdProvider | None = None,
     direct_downloads: bool = False,
+    is_private: bool = False,
 ) -> AsyncIterator[RunningDepot]:
     """Serve a depot from a data directory on a free port until the block exits."""
     store = await asyncio.to_thread(open_store, directory)
@@ -198,6 +199,7 @@ async def running_depot(
             upstream=upstream_client,
             openid=openid,
             direct_downloads=direct_downloads,
+            is_private=is_private,
         )
         scheme = "https" if tls else "http"
         async with (

@@ -42,6 +42,7 @@ class HostSystem(Struct, frozen=True, kw_only=True, omit_defaults=True):
     build: str = ""  # The build ID of its Stead.
     target: str = ""
     glibc: str = ""
+    uses_depot_token: bool = False  # Whether it can download from a private depot of the fleet.
 
 
 class FleetHost(Struct, kw_only=True):

@@ -1,8 +1,10 @@
 """Which host runs a fleet's depot."""
 
 from stead.fleet.fleet_file import parse_fleet_file
-from stead.fleet.ssh.depot_host import choose_depot_host
+from stead.fleet.ssh.depot_host import can_close_depot, choose_depot_host
 from supervisor.features.fleet.core.declaration import Declaration, DeclaredHost
+from supervisor.features.fleet.core.state import FleetHost, HostSystem
+from supervisor.features.fleet.messages import FleetState
 
 PLAN, IDENT = {"plan": "./api"}, {"ident": "t/api"}
 SHARED_B = Declaration(depot_host="me@b")
@@ -42,3 +44,20 @@ def test_an_unreachable_depot_moves_only_if_it_holds_no_channel_or_leaves_the_fi
 def test_an_existing_fleet_without_plans_gets_no_depot():
     assert choose(IDENT, Declaration()) == ""
     assert choose(IDENT, Declaration(), is_new=True) == "me@a"
+
+
+def test_the_depot_stays_open_only_for_an_older_host_that_needs_it():
+    def can_close(upgraded_ids=(), *, is_listed=True, **fields):
+        fields = {"is_reachable": True, "roles": ["web"], **fields}
+        host = FleetHost(name="a", member_id="id", is_supported=True, **fields)
+        declaration = Declaration(hosts={"me@a": DeclaredHost(("web",), "id")} if is_listed else {})
+        state = FleetState(ring="", revision=1, declaration=declaration, history=[], hosts=[host])
+        return can_close_depot(state, upgraded_ids)
+
+    assert not can_close()
+    assert not can_close(is_listed=False)
+    assert not can_close(is_reachable=False)
+    assert can_close(is_listed=False, is_reachable=False)
+    assert can_close(roles=[])
+    assert can_close(["id"])
+    assert can_close(system=HostSystem(uses_depot_token=True))
