@@ -8,20 +8,37 @@ from __future__ import annotations
 
 import time
 from collections.abc import Collection, Iterator, Mapping
-from typing import Any, Final, NamedTuple
+from typing import Any, Final, NamedTuple, Protocol
 
-from stead.hosts.host import HostConnection, map_concurrently
+from stead.hosts.host import map_concurrently
 from steadlib.cli.console import say, warn
 from steadlib.cli.duration import describe_duration
+from supervisor.cli.options import seconds_option
 from supervisor.model.lifecycle.job_outcome import JobOutcome
 from supervisor.model.messages.service_status import ProcessRow, ServiceRow
 
 # The hosts are locked during the wait, so a job that hangs must not block them for long.
 WAIT_S: Final = 300.0
 POLL_S: Final = 1.0
-# The services on each host that a stop affects.
-# A mapping's key type is invariant, so this admits a project's subclass of HostConnection.
+# The services on each `JobHost` that a stop affects.
+# A mapping's key type is invariant, so this admits all classes that implement the protocol.
 Scope = Mapping[Any, Collection[str]]
+
+wait_option = seconds_option(
+    "--wait", "wait_s", f"Wait up to SECONDS for running jobs [default: {WAIT_S:g}]."
+)
+
+
+class JobHost(Protocol):
+    """A host whose jobs can be watched. `HostConnection` describes the attributes."""
+
+    services: dict[str, ServiceRow]
+    overdue_runs: frozenset[str]
+
+    @property
+    def label(self) -> str: ...
+    def forget_replies(self) -> None: ...
+    def refresh_services(self) -> None: ...
 
 
 class RunningJob(NamedTuple):
@@ -38,7 +55,7 @@ class RunningJob(NamedTuple):
 
 
 def _iter_jobs(
-    host: HostConnection, names: Collection[str]
+    host: JobHost, names: Collection[str]
 ) -> Iterator[tuple[str, ServiceRow | ProcessRow]]:
     for name, service in host.services.items():
         if name in names:
@@ -51,7 +68,7 @@ def read_running(scope: Scope) -> list[RunningJob]:
     hosts_with_jobs = [host for host, names in scope.items() if any(_iter_jobs(host, names))]
     for host in hosts_with_jobs:
         host.forget_replies()
-    map_concurrently(hosts_with_jobs, HostConnection.refresh_services)
+    map_concurrently(hosts_with_jobs, lambda host: host.refresh_services())
     return [
         RunningJob(host.label, name, row.process if isinstance(row, ProcessRow) else "", run.id)
         for host in hosts_with_jobs

@@ -31,6 +31,7 @@ from stead.fleet.selector import Selector, selector_option
 from stead.fleet.ssh import earlier_hosts, teardown
 from stead.fleet.ssh.connections import Connections
 from stead.fleet.steps import FLEET_WAIT_S, has_terminal
+from stead.hosts import running_jobs
 from stead.hosts.confirmation import confirm_plan
 from stead.hosts.login import Login
 from stead.hosts.options import yes_option
@@ -52,10 +53,13 @@ purge_option = click.option(
 
 @declare.command("fleet down", "Stop the fleet on all its hosts", affects_others=True)
 @purge_option
+@running_jobs.wait_option
 @selector_option
 @yes_option
 @json_option
-def down(selector: str, *, purge: bool, yes: bool, as_json: bool) -> None:
+def down(
+    selector: str, wait_s: float | None = None, *, purge: bool, yes: bool, as_json: bool
+) -> None:
     """Stop all services, the supervisors and the depot, after asking for confirmation.
 
     They stay stopped after a reboot, and the next `stead apply` starts them with their data. With
@@ -69,18 +73,19 @@ def down(selector: str, *, purge: bool, yes: bool, as_json: bool) -> None:
     destination = require_login(fleet, "on each host, run stead sup uninstall")
     say(f"using the fleet {fleet.name} from {fleet.source}")
     kept: list[str] = []
+    wait_s = running_jobs.WAIT_S if wait_s is None else wait_s
     if destination is Destination.THIS_MACHINE:
-        stopped = stop_local_fleet(fleet, purge=purge, yes=yes)
+        stopped = stop_local_fleet(fleet, wait_s, purge=purge, yes=yes)
     elif destination is Destination.AWS:
         stopped, kept = cloud.load("teardown").tear_down(fleet, purge=purge, yes=yes)
     else:
-        stopped = stop_ssh_hosts(fleet, purge=purge, yes=yes)
+        stopped = stop_ssh_hosts(fleet, wait_s, purge=purge, yes=yes)
     outcome = "is deleted" if purge else "is stopped; to start it again: stead apply fleet.toml"
     result = {"fleet": fleet.name, "stopped": stopped, "purged": purge, "kept": kept}
     show_outcome(result, f"the fleet {fleet.name} {outcome}", as_json=as_json)
 
 
-def stop_local_fleet(fleet: FleetFile, *, purge: bool, yes: bool) -> list[str]:
+def stop_local_fleet(fleet: FleetFile, wait_s: float, *, purge: bool, yes: bool) -> list[str]:
     from stead.fleet.local.machine import LocalMachine  # Fleets on SSH hosts do not need this.
 
     machine = LocalMachine(fleet)
@@ -88,8 +93,10 @@ def stop_local_fleet(fleet: FleetFile, *, purge: bool, yes: bool) -> list[str]:
     if not machine.directory.exists():
         return list(fleet.hosts) if machine.stop_orphans() else []
     deletion = [f"delete {machine.directory} with all data"] if purge else []
-    confirm_plan(["stop all services of the fleet on this machine", *deletion], yes=yes)
+    jobs, stop = machine.select_jobs(), "stop all services of the fleet on this machine"
+    confirm_plan([*running_jobs.plan(jobs, wait_s), stop, *deletion], yes=yes)
     machine.create_directory()  # This also locks out other commands.
+    running_jobs.finish(jobs, wait_s)
     with show_still_running("the teardown"):
         machine.stop()
         if purge:
@@ -97,7 +104,7 @@ def stop_local_fleet(fleet: FleetFile, *, purge: bool, yes: bool) -> list[str]:
     return list(fleet.hosts)
 
 
-def stop_ssh_hosts(fleet: FleetFile, *, purge: bool, yes: bool) -> list[str]:
+def stop_ssh_hosts(fleet: FleetFile, wait_s: float, *, purge: bool, yes: bool) -> list[str]:
     with Connections(fleet) as connections:
         surveys = teardown.survey_hosts(connections, fleet.ssh_hosts)
         others = list_other_members(
@@ -106,7 +113,11 @@ def stop_ssh_hosts(fleet: FleetFile, *, purge: bool, yes: bool) -> list[str]:
         notes = [
             f"{name} is in the ring but not in the file, so it keeps running" for name in others
         ]
-        confirm_plan(teardown.describe(connections, surveys, purge=purge), yes=yes, notes=notes)
+        jobs = teardown.select_jobs(connections, surveys)
+        plan = teardown.describe(connections, surveys, purge=purge)
+        confirm_plan([*running_jobs.plan(jobs, wait_s), *plan], yes=yes, notes=notes)
+        connections.lock(surveys, "down")
+        running_jobs.finish(jobs, wait_s)
         teardown.stop_hosts(connections, list(surveys), purge=purge)
         if connections.failures:
             raise joined(list(connections.failures.values()))
@@ -142,7 +153,7 @@ def list_other_members(connections: Connections, running: Sequence[str]) -> list
 def remove_host(
     hosts: tuple[str, ...], selector: str, *, purge: bool, yes: bool, as_json: bool
 ) -> None:
-    """Delete the hosts' lines from the fleet file, apply it, and take them out of the ring.
+    """Delete the hosts' lines from the fleet file, apply it, and expel them from the ring.
 
     The services keep their releases. A host whose line is already gone must be given as USER@HOST.
     Without --purge, its data stays. Beside fleet.toml, you can also run this command as
@@ -165,18 +176,24 @@ def remove_host(
     with Connections(fleet, former_entries=entries) as connections:
         surveys = teardown.survey_hosts(connections, entries)
         member_ids = identify_members(connections, entries, state)
-        plan = [f"remove {entry} from the fleet {fleet.name} and from {file}" for entry in entries]
+        jobs = teardown.select_jobs(connections, surveys)
+        plan = running_jobs.plan(jobs)
+        plan += [f"remove {entry} from the fleet {fleet.name} and from {file}" for entry in entries]
         confirm_plan([*plan, *teardown.describe(connections, surveys, purge=purge)], yes=yes)
         # The services move away first. Then the file is saved, and the hosts stop and leave the
         # ring.
+        running_jobs.finish(jobs)
         apply_without_hosts(fleet, text, state, yes=yes)
         path = present.path.resolve()
         write_atomic(path, text.encode(), mode=path.stat().st_mode & 0o777)
-        teardown.stop_hosts(connections, list(surveys), purge=purge)
+        connections.lock(surveys, "host remove")
+        teardown.stop_hosts(connections, list(surveys), purge=purge, leaves_ring=True)
         connections.choose_contact(fleet.ssh_hosts)
+        contact = connections.open_contact()
         for member_id in member_ids:
-            contact = connections.open_contact()
             contact.send(DepartRing(member=member_id, reason="it was removed from the fleet"))
+        if not fleet.aws_roles:  # New instances would still get the former key from AWS.
+            teardown.expel_members(contact, member_ids)
         if purge and connections.failures:
             raise joined(list(connections.failures.values()))
     outcome = f"removed {', '.join(entries)} from the fleet {fleet.name}"

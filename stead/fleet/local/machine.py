@@ -29,6 +29,7 @@ from stead.fleet.packages import own_depot
 from stead.fleet.packages.site import Archives
 from stead.hosts.agent.lock import take_lock
 from stead.hosts.ring import START_TIMEOUT_S
+from stead.hosts.running_jobs import Scope
 from stead.hosts.transfer import download
 from steadlib import about
 from steadlib.cli.console import say
@@ -39,6 +40,7 @@ from steadlib.linux import procfs
 from steadlib.polling import poll_until
 from supervisor.base import clock
 from supervisor.cli.options import send
+from supervisor.model.messages.service_status import GetStatus, ServiceRow
 from supervisor.model.messages.supervisor import GetSupervisorStatus, Terminate
 
 STEAD: Final = (sys.executable, "-P", "-m", "stead")
@@ -55,6 +57,23 @@ def is_server_in(directory: str, process: procfs.Stat) -> bool:
         arguments = Path(f"/proc/{process.pid}/cmdline").read_bytes().split(b"\0")
         return is_here and not SERVER_MODULES.isdisjoint(arguments)
     return False
+
+
+class LocalJobHost:
+    """The local supervisor as a `JobHost`."""
+
+    label = LOCAL_HOST
+
+    def __init__(self, root: Root) -> None:
+        self._root = root
+        self.services: dict[str, ServiceRow] = {}
+        self.overdue_runs: frozenset[str] = frozenset()
+
+    def forget_replies(self) -> None:
+        """Do nothing, because every query reaches the supervisor."""
+
+    def refresh_services(self) -> None:
+        self.services = {row.service: row for row in send(str(self._root.path), GetStatus())}
 
 
 class LocalMachine:
@@ -158,6 +177,14 @@ class LocalMachine:
             if process.poll() is not None:
                 break
         raise self.build_start_error("supervisor")
+
+    def select_jobs(self) -> Scope:
+        """Return all services, if the supervisor is running."""
+        if self.read_supervisor_build() is None:
+            return {}
+        host = LocalJobHost(self.root)
+        host.refresh_services()
+        return {host: list(host.services)}
 
     def stop(self) -> None:
         """Stop the services and both servers."""

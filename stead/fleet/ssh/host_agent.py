@@ -5,17 +5,19 @@ from __future__ import annotations
 import pwd
 from pathlib import Path
 
+from hart.keys.format import KeyKind
 from hart.root import DEFAULT_ROOT, Root
-from stead.fleet.ssh.operations import PurgeHost, StopHost
+from stead.fleet.ssh.operations import ListPurgedData, PurgeHost, StopHost
 from stead.fleet.ssh.rules import DEPOT_DATA_DIR, DEPOT_SETTINGS_DIR, DEPOT_UNIT, UNIT_MARK
 from stead.hosts.protocol import PROJECTS_DIR
 from stead.project.agent.projects import is_in_fleet
-from stead.project.agent.uninstall import delete, find_installation, remove_stead
+from stead.project.agent.uninstall import delete, find_installation, list_installation, remove_stead
 from steadlib.errors import ConflictError
 from steadlib.linux.program import run_program
 from supervisor.cli.systemd.host_setup import SYSTEM, USER_COMMENT, run_system_command
 
 DEPOT_UNIT_FILE = SYSTEM.unit.with_stem(DEPOT_UNIT)
+DEPOT_PATHS = (Path(DEPOT_DATA_DIR), Path(DEPOT_SETTINGS_DIR))
 
 
 def has_own_depot() -> bool:
@@ -37,6 +39,14 @@ def stop_host(request: StopHost) -> None:
         run_system_command("systemctl", "disable", "--now", SYSTEM.unit.name)
     if has_own_depot():
         run_system_command("systemctl", "disable", "--now", DEPOT_UNIT)
+    if request.deletes_ring_keys:
+        delete(*Root(DEFAULT_ROOT).keys.glob(f"*.{KeyKind.RING.suffix}*"))
+
+
+def list_purged_data(_: ListPurgedData) -> list[str]:
+    installation = list_installation(Root(DEFAULT_ROOT), SYSTEM)
+    depot_paths = DEPOT_PATHS if has_own_depot() else ()
+    return list(map(str, [*installation.data, *installation.backups, *depot_paths]))
 
 
 def purge_host(_: PurgeHost) -> list[str]:
@@ -48,7 +58,7 @@ def purge_host(_: PurgeHost) -> list[str]:
     root, remaining = Root(DEFAULT_ROOT), []
     if has_own_depot():
         # The unit goes last, because it tells a repeated command that the rest is Stead's.
-        remaining = delete(Path(DEPOT_DATA_DIR), Path(DEPOT_SETTINGS_DIR))
+        remaining = delete(*DEPOT_PATHS)
         remaining += delete(DEPOT_UNIT_FILE)
     installation = find_installation(root, SYSTEM)
     remaining += remove_stead(installation, purge=True)
@@ -58,4 +68,4 @@ def purge_host(_: PurgeHost) -> list[str]:
     return [*remaining, *map(str, installation.foreign)]
 
 
-OPERATIONS = (stop_host, purge_host)
+OPERATIONS = (stop_host, list_purged_data, purge_host)

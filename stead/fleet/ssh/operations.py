@@ -50,6 +50,11 @@ class DeleteReleases(Operation[None], tag="delete_releases"):
 
 class StopHost(Operation[None], tag="stop_fleet_host"):
     dry_run: bool = False
+    deletes_ring_keys: bool = False  # Without them, the host can join a ring again as a new one.
+
+
+class ListPurgedData(Operation[list[str]], tag="list_purged_data"):
+    """Return the paths with data that PurgeHost would delete."""
 
 
 class PurgeHost(Operation[list[str]], tag="purge_fleet_host"):

@@ -7,17 +7,21 @@ host is named by its *entry* in [hosts].
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Mapping, Sequence
+from contextlib import suppress
 from typing import Final
 
+from hart.root import DEFAULT_ROOT
 from stead.fleet.ssh import rules
 from stead.fleet.ssh.connections import Connections
-from stead.fleet.ssh.operations import PurgeHost, StopHost
+from stead.fleet.ssh.operations import ListPurgedData, PurgeHost, StopHost
 from stead.fleet.ssh.rules import HostSurvey
-from stead.hosts.host import map_concurrently
+from stead.hosts.host import HostConnection, map_concurrently
+from stead.hosts.running_jobs import Scope
 from steadlib.cli.live_line import show_still_running
-from steadlib.errors import ConflictError, ErrorCode, SteadError, StorageError
+from steadlib.errors import ConflictError, ErrorCode, SteadError, StorageError, UnavailableError
 from steadlib.listing import summarize_names
+from supervisor.features.expulsion.messages import ExpelMember
 
 # This deletes what builds on a host have left in the login user's state directory. Other people
 # share that directory's parent, but Stead is gone from the host by then.
@@ -69,17 +73,57 @@ def describe(connections: Connections, surveys: dict[str, HostSurvey], *, purge:
             lines.append(f"{host}: stop {services}; keep all data")
         if purge and survey.has_own_depot:
             lines.append(f"{host}: delete the depot, with its channels and all uploaded releases")
+        if purge:
+            lines += [f"{host}: delete {path}" for path in _list_purged_data(connections, entry)]
     return lines
 
 
-def stop_hosts(connections: Connections, entries: Sequence[str], *, purge: bool) -> None:
-    """Stop the hosts at the same time. A failure is recorded in `connections`."""
-    connections.lock(entries, "down")
+def _list_purged_data(connections: Connections, entry: str) -> list[str]:
+    try:
+        return connections.open_agent(entry).call(ListPurgedData())
+    except SteadError as error:
+        if error.error_code != ErrorCode.UNKNOWN_COMMAND:
+            raise
+        return [str(DEFAULT_ROOT)]  # An older host cannot list what is in it.
+
+
+def select_jobs(connections: Connections, surveys: Mapping[str, HostSurvey]) -> Scope:
+    """Return all services of the hosts whose supervisors respond."""
+    scope = {}
+
+    def read_services(entry: str) -> None:
+        with suppress(UnavailableError):  # A host with a broken supervisor must still be stopped.
+            host = connections.open_agent(entry)
+            host.refresh_services()
+            scope[host] = list(host.services)
+
+    map_concurrently([entry for entry in surveys if surveys[entry].runs_supervisor], read_services)
+    return scope
+
+
+def expel_members(contact: HostConnection, member_ids: Sequence[str]) -> None:
+    """Replace the ring key, which the removed members know."""
+    for index, member_id in enumerate(member_ids):
+        commands = [f"stead ring expel --keep-tokens {other}" for other in member_ids[index:]]
+        try:
+            reply = contact.send(ExpelMember(member=member_id, keeps_tokens=True))
+            if reply.waiting_for:
+                cause = f"did not confirm the ring key that locks {reply.name} out"
+                raise UnavailableError(summarize_names(reply.waiting_for), cause)
+        except SteadError as error:
+            error.next = "; then ".join(filter(None, [error.next, *commands]))
+            raise
+
+
+def stop_hosts(
+    connections: Connections, entries: Sequence[str], *, purge: bool, leaves_ring: bool = False
+) -> None:
+    """Stop the locked hosts at the same time. A failure is recorded in `connections`."""
 
     def stop(entry: str) -> None:
         host = connections.open_agent(entry)
         if not purge:
-            host.call(StopHost())
+            host.call(StopHost(deletes_ring_keys=leaves_ring))
             host.say("stopped")
         elif remaining := host.call(PurgeHost()):
             raise StorageError(

@@ -82,6 +82,10 @@ def find_installation(root: Root, system: SystemPaths) -> Installation:
     """List Stead's files on this host, or raise an error if they cannot be removed safely."""
     _check_root(root, system)
     _check_not_shared(root, system)
+    return list_installation(root, system)
+
+
+def list_installation(root: Root, system: SystemPaths) -> Installation:
     projects_dir = root.path / "projects"
     has_projects = any((projects_dir / name).exists() for name in (HOST_ID_FILE, ".release"))
     project_entries = sorted(projects_dir.glob("*")) if has_projects else []

@@ -37,7 +37,6 @@ from steadlib.cli.console import show_outcome
 from steadlib.cli.options import json_option
 from steadlib.errors import NotFoundError, UsageError
 from steadlib.spelling import did_you_mean
-from supervisor.cli.options import seconds_option
 from supervisor.features.projects.services import select_project_services
 from supervisor.model.messages.service import StopService
 from supervisor.model.reverse_proxy import WEB_SERVER
@@ -144,7 +143,7 @@ def run(command: tuple[str, ...], host: str | None, environment: str, *, plain: 
     section=declare.Section.DEPLOY,
     affects_others=True,
 )
-@seconds_option("--wait", "wait_s", "Wait up to SECONDS for running jobs [default: 300].")
+@running_jobs.wait_option
 @env_option
 @yes_option
 @json_option
