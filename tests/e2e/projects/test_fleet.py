@@ -213,6 +213,8 @@ def test_ci_releases_and_a_backup_restores_the_fleet_on_new_hosts(lab, ann, tmp_
     assert lab.run(fourth, "test -e /hab").returncode == 1
     ann.commit("fleet.toml", first, third)
     ann.commit("fleet.toml", "repository =", f"{RESTORE_LINE}repository =")
+    ann.run("apply", "--wait=0", code=Exit.CONFLICT)  # A new ring needs confirmation.
+    ann.run("apply", "--wait=0", "--yes")
     follow(ann, UPLOAD)
     assert_has_first_order(ann, fourth)
 
@@ -266,6 +268,7 @@ def test_applying_a_file_upgrades_a_host_without_restarting_its_service(lab, ann
     build, pid = query("sup status")["build"], query("svc status greeter")[0]["pid"]
     ann.folder.mkdir()
     text = f'fleet.name = "{query("ring status")["ring"]}"\nhosts."{host}" = []'
+    text += "\nfleet.isolate = false"  # The host's service runs without isolation.
     (ann.folder / "fleet.toml").write_text(text)
     assert ann.json("apply", "fleet.toml", "--dry-run", code=Exit.PROBLEM_FOUND)["steps"]
     ann.run("apply", "fleet.toml", code=Exit.CONFLICT)

@@ -4,7 +4,7 @@ import json
 
 import pytest
 
-from tests.support.lab.laptop import format_host_options
+from tests.support.lab.laptop import Exit, format_host_options
 from tests.support.lab.old_release import OldLaptop
 from tests.support.lab.port_scan import list_responding_ports
 from tests.support.release_builds import build_released
@@ -72,6 +72,8 @@ def test_an_upgraded_fleet_keeps_its_processes_and_its_open_ports(lab, ann, old_
     assert ports[first] >= {DEPOT_PORT, APPLICATION_PORT}
 
     with lab.send_requests(second, f"{DOMAIN}:{APPLICATION_PORT}", secure=False) as responses:
+        ann.run("apply", "--yes", code=Exit.CONFLICT)  # Isolation would close the open port.
+        ann.commit("fleet.toml", "[fleet]\n", "[fleet]\nisolate = false\n")
         ann.run("apply", "--yes")
         ann.run("apply", "--dry-run")
         ann.run("fleet", "status", "--check")
