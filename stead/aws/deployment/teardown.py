@@ -2,10 +2,10 @@
 
 from __future__ import annotations
 
-from contextlib import closing, suppress
+from contextlib import ExitStack, closing, suppress
 from typing import Any, Final
 
-from stead.aws.deployment import stacks
+from stead.aws.deployment import hosts, stacks
 from stead.aws.deployment.account import Account
 from stead.aws.deployment.core.costs import BUCKET_GIB_MONTH, GIB_MONTH
 from stead.aws.deployment.fleet_stacks import FleetStacks
@@ -15,14 +15,18 @@ from stead.aws.template.launch_report import name_failure_parameter
 from stead.aws.template.own_stacks import VOLUME_TYPE, list_volumes
 from stead.aws.template.settings import name_key_parameter
 from stead.fleet.fleet_file import FleetFile
+from stead.fleet.ssh.teardown import select_jobs
+from stead.hosts import running_jobs
 from stead.hosts.confirmation import confirm_plan
 from steadlib.cli.console import warn
-from steadlib.errors import ConflictError, NotFoundError, StorageError
+from steadlib.errors import ConflictError, NotFoundError, SteadError, StorageError
 
 DELETIONS_MAX: Final = 1000  # S3 deletes at most this many objects in one call.
 
 
-def tear_down(fleet: FleetFile, *, purge: bool, yes: bool) -> tuple[list[str], list[str]]:
+def tear_down(
+    fleet: FleetFile, wait_s: float = running_jobs.WAIT_S, *, purge: bool, yes: bool
+) -> tuple[list[str], list[str]]:
     """Return the instances that were terminated, and a description of what is kept."""
     with closing(Account(fleet)) as account:
         current = FleetStacks(account, fleet.name, may_wait=True)
@@ -49,12 +53,26 @@ def tear_down(fleet: FleetFile, *, purge: bool, yes: bool) -> tuple[list[str], l
             plan += [f"delete {line}" for line in data]
         else:
             kept = data
-        confirm_plan(plan, yes=yes, notes=[f"keep {line}" for line in kept])
+        with ExitStack() as logins:
+            jobs = find_jobs(account, fleet, logins) if instances and wait_s else {}
+            plan[:0] = running_jobs.plan(jobs, wait_s)
+            confirm_plan(plan, yes=yes, notes=[f"keep {line}" for line in kept])
+            running_jobs.finish(jobs, wait_s)
         if current.hosts is not None:
             stacks.delete(account, current.hosts, fleet.name)
         if purge:
             delete_data(account, current, fleet)
         return instances, kept
+
+
+def find_jobs(account: Account, fleet: FleetFile, logins: ExitStack) -> running_jobs.Scope:
+    """Return the services of the instances that respond. A broken fleet must still be deleted."""
+    try:
+        connections = logins.enter_context(hosts.connect(account, fleet))
+        return select_jobs(connections, connections.usable)
+    except SteadError as error:
+        warn(f"the command cannot wait for running jobs: {error}")
+        return {}
 
 
 def describe_data(current: FleetStacks) -> list[str]:

@@ -9,7 +9,7 @@ will happen there. To *purge* is to also delete Stead and all data. `selector` i
 from __future__ import annotations
 
 import sys
-from collections.abc import Sequence
+from collections.abc import Iterable, Sequence
 from contextlib import redirect_stdout, suppress
 
 import click
@@ -39,12 +39,11 @@ from steadlib.cli import declare
 from steadlib.cli.console import say, show_outcome, warn
 from steadlib.cli.live_line import show_still_running
 from steadlib.cli.options import json_option
-from steadlib.errors import NotFoundError, SteadError, UsageError, joined
+from steadlib.errors import NotFoundError, SteadError, UnavailableError, UsageError, joined
 from steadlib.files import read_text, write_atomic
 from steadlib.limits import HOST_FILE_MAX
 from steadlib.spelling import did_you_mean
 from supervisor.features.fleet.messages import FleetState, GetFleet
-from supervisor.model.messages.ring import DepartRing
 
 purge_option = click.option(
     "--purge", is_flag=True, help="Also delete Stead, the depot and all data, logs and secrets."
@@ -62,10 +61,10 @@ def down(
 ) -> None:
     """Stop all services, the supervisors and the depot, after asking for confirmation.
 
-    They stay stopped after a reboot, and the next `stead apply` starts them with their data. With
-    --purge, nothing of the fleet remains on its hosts. On AWS, the command deletes the instances,
-    and keeps the volumes and the bucket unless you pass --purge. Beside fleet.toml, you can also
-    run this command as `stead down`.
+    Running jobs finish first. The services stay stopped after a reboot, and the next `stead apply`
+    starts them with their data. With --purge, nothing of the fleet remains on its hosts. On AWS,
+    the command deletes the instances, and keeps the volumes and the bucket unless you pass --purge.
+    Beside fleet.toml, you can also run this command as `stead down`.
 
     Example:  stead down --env staging --purge
     """
@@ -77,7 +76,7 @@ def down(
     if destination is Destination.THIS_MACHINE:
         stopped = stop_local_fleet(fleet, wait_s, purge=purge, yes=yes)
     elif destination is Destination.AWS:
-        stopped, kept = cloud.load("teardown").tear_down(fleet, purge=purge, yes=yes)
+        stopped, kept = cloud.load("teardown").tear_down(fleet, wait_s, purge=purge, yes=yes)
     else:
         stopped = stop_ssh_hosts(fleet, wait_s, purge=purge, yes=yes)
     outcome = "is deleted" if purge else "is stopped; to start it again: stead apply fleet.toml"
@@ -175,6 +174,7 @@ def remove_host(
     state = fetch_fleet_state(fleet)
     with Connections(fleet, former_entries=entries) as connections:
         surveys = teardown.survey_hosts(connections, entries)
+        refuse_unknown_hosts(connections, set(entries) - present.hosts.keys(), state)
         member_ids = identify_members(connections, entries, state)
         jobs = teardown.select_jobs(connections, surveys)
         plan = running_jobs.plan(jobs)
@@ -188,12 +188,7 @@ def remove_host(
         write_atomic(path, text.encode(), mode=path.stat().st_mode & 0o777)
         connections.lock(surveys, "host remove")
         teardown.stop_hosts(connections, list(surveys), purge=purge, leaves_ring=True)
-        connections.choose_contact(fleet.ssh_hosts)
-        contact = connections.open_contact()
-        for member_id in member_ids:
-            contact.send(DepartRing(member=member_id, reason="it was removed from the fleet"))
-        if not fleet.aws_roles:  # New instances would still get the former key from AWS.
-            teardown.expel_members(contact, member_ids)
+        teardown.remove_members(connections, member_ids)
         if purge and connections.failures:
             raise joined(list(connections.failures.values()))
     outcome = f"removed {', '.join(entries)} from the fleet {fleet.name}"
@@ -223,6 +218,19 @@ def find_named_entry(state: FleetState, name: str) -> str:
     member_ids = {host.member_id for host in state.hosts if host.target == name}
     declared = state.declaration.hosts.items()
     return next((key for key, host in declared if "@" in key and host.member_id in member_ids), "")
+
+
+def refuse_unknown_hosts(
+    connections: Connections, entries: Iterable[str], state: FleetState
+) -> None:
+    """Refuse a former host that cannot be expelled, because its member ID is unknown."""
+    for entry in entries:
+        if entry in connections.failures and entry not in state.declaration.hosts:
+            raise UnavailableError(
+                entry,
+                "cannot be reached, and the ring no longer knows which member had this login",
+                next="find its name with stead ring members, and run stead ring expel NAME",
+            )
 
 
 def identify_members(

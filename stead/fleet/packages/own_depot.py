@@ -35,6 +35,12 @@ def create_token(program: Sequence[str], data_option: str, scope: str, lifetime:
     return str(json.loads(result.text)["token"])
 
 
+def revoke_token(program: Sequence[str], data_option: str, token: str) -> None:
+    result = run_program([*program, "depot", "token", "revoke", data_option, token])
+    if not result.ok:
+        raise ServiceError("the depot", result.reason)
+
+
 async def add_keys(depot: Depot, keys: Sequence[str]) -> None:
     async with depot:
         for text in keys:

@@ -27,6 +27,7 @@ from stead.fleet.ssh.operations import (
     DepotAddress,
     GrantDepotAccess,
     PublishPackages,
+    ReplaceDepotToken,
     StartDepot,
 )
 from stead.fleet.ssh.rules import (
@@ -36,6 +37,7 @@ from stead.fleet.ssh.rules import (
     PRIVATE_OPTION,
     UNIT_MARK,
 )
+from stead.hosts.agent import control
 from stead.hosts.agent.channel import Channel
 from stead.hosts.preflight import PROGRAM
 from steadlib import about
@@ -48,6 +50,7 @@ from supervisor.cli.systemd.host_setup import SYSTEM, add_user, run_system_comma
 from supervisor.cli.systemd.systemd_unit import adapt_to_selinux, render_unit
 from supervisor.features.fleet.core.depot_access import DEPOT_PORT
 from supervisor.features.fleet.depot_token import store_token
+from supervisor.features.fleet.messages import ShareDepotToken
 from supervisor.features.pipeline.release_reporter import read_report_token, write_report_token
 
 ROOT: Final = Root(DEFAULT_ROOT)
@@ -55,6 +58,7 @@ TLS_FILE: Final = Path(DEPOT_SETTINGS_DIR, "tls.pem")
 STARTED_FILE: Final = TLS_FILE.with_name("started")  # The build and the unit of the last start.
 TOKEN_FILE: Final = TLS_FILE.with_name("token")  # The token with which this agent uploads.
 START_TIMEOUT_S: Final = 90.0
+DATA_OPTION: Final = f"--data={DEPOT_DATA_DIR}"
 
 
 def start_depot(request: StartDepot, channel: Channel) -> DepotAddress:
@@ -72,19 +76,38 @@ def start_depot(request: StartDepot, channel: Channel) -> DepotAddress:
     is_private = request.is_private or PRIVATE_OPTION in last_stamp
     unit = render_depot_unit(interface, is_private=is_private)
     stamp = f"{about.build()}\n{unit}"
+    # With this token, the hosts download packages, and this one reports the running releases.
+    if token := read_report_token(ROOT, url):
+        share_token(url, token)  # The hosts of a running fleet need it before the depot closes.
     if not (is_listening() and last_stamp == stamp):
         channel.say("starting the depot")
         restart_unit(unit)
         write_if_changed(STARTED_FILE, stamp)
-    # With this token, the hosts download packages, and this one reports the running releases.
-    token = read_report_token(ROOT, url)
     if not asyncio.run(is_accepted(token)):
-        token = create_token("read", "10y")
-        write_report_token(ROOT, url, token)
-    store_token(ROOT, url, token)
+        write_report_token(ROOT, url, share_new_token(url))
     if request.origin_keys:
         asyncio.run(own_depot.add_keys(open_own_client(), request.origin_keys))
     return DepotAddress(url, read_authority(TLS_FILE))
+
+
+def share_token(url: str, token: str) -> None:
+    store_token(ROOT, url, token)
+    control.send(ShareDepotToken())
+
+
+def share_new_token(url: str) -> str:
+    token = create_token("read", "10y")
+    share_token(url, token)
+    return token
+
+
+def replace_depot_token(request: ReplaceDepotToken) -> None:
+    require_running()
+    former_token = read_report_token(ROOT, request.url)
+    token = share_new_token(request.url)
+    if asyncio.run(is_accepted(former_token)):
+        own_depot.revoke_token([PROGRAM], DATA_OPTION, former_token)
+    write_report_token(ROOT, request.url, token)
 
 
 def create_client(token: str) -> Depot:
@@ -170,10 +193,17 @@ def grant_access(_: GrantDepotAccess) -> DepotAccess:
 
 def create_token(scope: str, lifetime: str) -> str:
     try:
-        return own_depot.create_token([PROGRAM], f"--data={DEPOT_DATA_DIR}", scope, lifetime)
+        return own_depot.create_token([PROGRAM], DATA_OPTION, scope, lifetime)
     except ServiceError as error:
         error.next = f"journalctl -u {DEPOT_UNIT}"
         raise
 
 
-OPERATIONS = (start_depot, grant_access, add_origin_keys, publish_packages, delete_releases)
+OPERATIONS = (
+    start_depot,
+    replace_depot_token,
+    grant_access,
+    add_origin_keys,
+    publish_packages,
+    delete_releases,
+)

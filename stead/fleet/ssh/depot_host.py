@@ -24,17 +24,23 @@ def is_depot_alive(state: FleetState | None) -> bool:
     return declared is not None and declared.member_id in reachable
 
 
-def can_close_depot(state: FleetState, upgraded_ids: Collection[str] = ()) -> bool:
-    """Return whether every host that needs packages can download them from a private depot.
+def list_anonymous_hosts(
+    state: FleetState, upgraded_ids: Collection[str], awaited_keys: Collection[str]
+) -> list[str]:
+    """Return the hosts that need packages, but may be too old for a private depot.
 
-    The hosts in `upgraded_ids` can, although they may not have reported that yet.
+    The hosts in `upgraded_ids` are new enough, although they may not have reported that yet. An
+    absent host counts only if its key in [hosts] is one of `awaited_keys`.
     """
-    listed_ids = {host.member_id for host in state.declaration.hosts.values()}
-    return all(
-        host.system.uses_depot_token or host.member_id in upgraded_ids
-        for host in state.hosts
-        if host.member_id and host.roles and (host.is_reachable or host.member_id in listed_ids)
-    )
+    new_ids = {*upgraded_ids}
+    new_ids |= {host.member_id for host in state.hosts if host.system.uses_depot_token}
+    names = {
+        host.member_id: key
+        for key, host in state.declaration.hosts.items()
+        if host.roles and key in awaited_keys
+    }
+    names |= {host.member_id: host.name for host in state.hosts if host.is_reachable and host.roles}
+    return [name for member_id, name in names.items() if member_id and member_id not in new_ids]
 
 
 def choose_depot_host(

@@ -5,7 +5,6 @@ from __future__ import annotations
 import pwd
 from pathlib import Path
 
-from hart.keys.format import KeyKind
 from hart.root import DEFAULT_ROOT, Root
 from stead.fleet.ssh.operations import ListPurgedData, PurgeHost, StopHost
 from stead.fleet.ssh.rules import DEPOT_DATA_DIR, DEPOT_SETTINGS_DIR, DEPOT_UNIT, UNIT_MARK
@@ -39,8 +38,6 @@ def stop_host(request: StopHost) -> None:
         run_system_command("systemctl", "disable", "--now", SYSTEM.unit.name)
     if has_own_depot():
         run_system_command("systemctl", "disable", "--now", DEPOT_UNIT)
-    if request.deletes_ring_keys:
-        delete(*Root(DEFAULT_ROOT).keys.glob(f"*.{KeyKind.RING.suffix}*"))
 
 
 def list_purged_data(_: ListPurgedData) -> list[str]:

@@ -30,6 +30,12 @@ class StartDepot(Operation[DepotAddress], tag="start_depot"):
     is_private: bool = False  # A depot that is private already stays so.
 
 
+class ReplaceDepotToken(Operation[None], tag="replace_depot_token"):
+    """Give the ring's members a new token for downloads, and revoke the former one."""
+
+    url: str
+
+
 class GrantDepotAccess(Operation[DepotAccess], tag="depot_access"):
     pass
 
@@ -50,7 +56,6 @@ class DeleteReleases(Operation[None], tag="delete_releases"):
 
 class StopHost(Operation[None], tag="stop_fleet_host"):
     dry_run: bool = False
-    deletes_ring_keys: bool = False  # Without them, the host can join a ring again as a new one.
 
 
 class ListPurgedData(Operation[list[str]], tag="list_purged_data"):

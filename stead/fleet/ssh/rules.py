@@ -7,6 +7,7 @@ from typing import Final
 
 from msgspec import Struct
 
+from hart.installed.c_library import parse_version
 from stead.hosts import preflight
 from steadlib.errors import ConflictError, UnavailableError
 from supervisor.features.fleet.core.depot_access import DEPOT_PORT
@@ -17,12 +18,17 @@ DEPOT_SETTINGS_DIR: Final = "/etc/stead-depot"
 RENEWAL_DAYS: Final = 1800  # This is just under half of the lifetime of the depot's certificate.
 PROBED_RELEASE: Final = "stead/probe/0/20000101000000"  # No depot has it.
 PRIVATE_OPTION: Final = "--private"
+FIRST_PRIVATE_VERSION: Final = (0, 6)  # Older versions can neither run nor use a private depot.
+ERASE_ADVICE: Final = (
+    "remove it from [hosts]; or, to erase it, run stead sup uninstall --purge there"
+)
 UNIT_MARK: Final = "# Managed by stead apply."
 # This shell script runs on each host. `tell NAME VALUE` prints one fact for `HostSurvey.parse`.
 # `depot_unit` is the first line of the depot's unit, which is UNIT_MARK if Stead has written it.
 SURVEY_SCRIPT: Final = rf"""{preflight.SURVEY_SCRIPT}
 tell hostname "$(uname -n)"
 tell keys "$(cd /hab/cache/keys 2>/dev/null && ls | sed -n 's/\.sym\.key$//p' | xargs)"
+tell former_keys "$(cd /hab/cache/keys 2>/dev/null && ls | sed -n 's/\.sym\.key\.removed$//p' | xargs)"
 tell supervisor "$(systemctl is-active stead 2>/dev/null)"
 tell depot "$(systemctl is-active {DEPOT_UNIT} 2>/dev/null)"
 tell depot_unit "$(systemctl cat {DEPOT_UNIT} 2>/dev/null | sed -n 2p | sed 's/^$/-/')"
@@ -30,7 +36,7 @@ tell depot_build "$(head -n 1 {DEPOT_SETTINGS_DIR}/started 2>/dev/null)"
 tell depot_private "$(grep -l -e {PRIVATE_OPTION} {DEPOT_SETTINGS_DIR}/started 2>/dev/null)"
 tell nft "$({preflight.FIND_NFT_SCRIPT})"
 tell certificate "$(find {DEPOT_SETTINGS_DIR}/tls.pem -mtime -{RENEWAL_DAYS} 2>/dev/null)"
-"""
+"""  # noqa: E501
 
 
 class HostSurvey(Struct, frozen=True, kw_only=True):
@@ -39,6 +45,7 @@ class HostSurvey(Struct, frozen=True, kw_only=True):
     system: preflight.Survey
     hostname: str = ""  # This is the name that the host has, or will have, in the ring.
     ring_keys: frozenset[str] = frozenset()  # Each name is RING-REVISION.
+    former_ring_keys: frozenset[str] = frozenset()  # These were replaced, or erased by a removal.
     runs_supervisor: bool = False
     runs_depot: bool = False
     has_foreign_depot: bool = False  # Whether it has a depot that `stead apply` has not set up.
@@ -55,6 +62,7 @@ class HostSurvey(Struct, frozen=True, kw_only=True):
             system=preflight.Survey.parse(output),
             hostname=facts.get("hostname", ""),
             ring_keys=frozenset(facts.get("keys", "").split()),
+            former_ring_keys=frozenset(facts.get("former_keys", "").split()),
             runs_supervisor=facts.get("supervisor") == "active",
             runs_depot=facts.get("depot") == "active",
             has_foreign_depot=facts.get("depot_unit", "") not in ("", UNIT_MARK),
@@ -65,6 +73,10 @@ class HostSurvey(Struct, frozen=True, kw_only=True):
             has_nft=bool(facts.get("nft")),
         )
 
+    @property
+    def supports_private_depot(self) -> bool:
+        return parse_version(self.system.stead_version) >= FIRST_PRIVATE_VERSION
+
     def is_in_ring(self, ring: str) -> bool:
         return any(key.rpartition("-")[0] == ring for key in self.ring_keys)
 
@@ -72,20 +84,34 @@ class HostSurvey(Struct, frozen=True, kw_only=True):
 def check_membership(ring: str, surveys: Mapping[str, HostSurvey]) -> None:
     """Raise ConflictError unless every host is unused or belongs to the same ring of this name."""
     members = {host: survey.ring_keys for host, survey in surveys.items() if survey.ring_keys}
-    advice = "remove it from [hosts]; or, to erase it, run stead sup uninstall --purge there"
     for host, survey in surveys.items():
         if others := {key.rpartition("-")[0] for key in survey.ring_keys} - {ring}:
-            raise ConflictError(host, f"belongs to the ring {min(others)}, not {ring}", next=advice)
+            raise ConflictError(
+                host, f"belongs to the ring {min(others)}, not {ring}", next=ERASE_ADVICE
+            )
         if not survey.ring_keys and (survey.runs_supervisor or survey.system.services):
-            raise ConflictError(host, f"has a supervisor outside the ring {ring}", next=advice)
+            raise ConflictError(
+                host, f"has a supervisor outside the ring {ring}", next=ERASE_ADVICE
+            )
     for host, keys in members.items():
-        # Hosts that share no revision of the ring key have never been in one ring.
+        # Hosts that share no revision of the ring key cannot talk to each other.
         if strangers := [other for other in members if keys.isdisjoint(members[other])]:
             raise ConflictError(
                 f"{host} and {strangers[0]}",
-                f"belong to different rings that are both named {ring}",
-                next="remove the host of the other ring from [hosts]",
+                f"belong to different rings that are both named {ring}, or one was expelled",
+                next=f"find the host that stead ring members does not list, and {ERASE_ADVICE}",
             )
+
+
+def check_removed_hosts(ring: str, surveys: Mapping[str, HostSurvey]) -> None:
+    """Raise ConflictError if a host was removed from another ring, whose state it still has."""
+    members = [survey for survey in surveys.values() if survey.ring_keys]
+    known_keys = {key for survey in members for key in survey.ring_keys | survey.former_ring_keys}
+    for host, survey in surveys.items():
+        was_removed = bool(survey.former_ring_keys) and not survey.ring_keys
+        if was_removed and survey.former_ring_keys.isdisjoint(known_keys):
+            cause = f"was removed from a ring that no reachable host of {ring} has been in"
+            raise ConflictError(host, cause, next=ERASE_ADVICE)
 
 
 def check_depot_host(host: str, survey: HostSurvey) -> None:
@@ -122,4 +148,6 @@ def describe_setup(ring: str, survey: HostSurvey, release: str, *, is_depot: boo
         steps.append("start the supervisor")
     if is_depot and not survey.runs_depot:
         steps.append(f"start the depot on port {DEPOT_PORT}")
+    if is_depot and survey.has_own_depot and not survey.has_private_depot:
+        steps.append("make the depot private")
     return steps

@@ -9,7 +9,7 @@ The fleet is settled if all of this holds:
 - The surveyed hosts need no setup.
 - The ring shows that every host has the reverse proxy, the tunnel and `nft`, if it needs them.
 - If Stead runs the depot, it stays on its host, runs that build, has a fresh certificate and
-  responds. It is private if it can be. The file adds no origin key, which the depot would need.
+  responds. It is private. The file adds no origin key, which the depot would need.
 
 An ordinary apply therefore costs the same for three hosts and for three hundred. Any doubt leads to
 the full setup, which reports the problem.
@@ -20,7 +20,7 @@ from __future__ import annotations
 from stead.fleet.fleet_file import FleetFile
 from stead.fleet.ring import RingState
 from stead.fleet.ssh import rules
-from stead.fleet.ssh.depot_host import can_close_depot, choose_depot_host
+from stead.fleet.ssh.depot_host import choose_depot_host
 from stead.fleet.ssh.operations import DepotAddress
 from stead.fleet.ssh.program_rules import are_needs_met
 from stead.fleet.ssh.setup import Setup
@@ -91,7 +91,7 @@ def _is_depot_settled(setup: Setup, state: FleetState, contact: str) -> bool:
     survey = setup.surveys[setup.depot_host]
     if not survey.has_fresh_certificate or survey.depot_build != host.call(GetBuild()):
         return False
-    if not survey.has_private_depot and can_close_depot(state):
+    if not survey.has_private_depot:
         return False
     setup.depot = DepotAddress(declaration.depot_url, declaration.depot_authority)
     # Asking for any release proves that the depot responds at its declared address.

@@ -16,7 +16,7 @@ from functools import partial
 
 from stead.fleet.ssh import earlier_hosts, rules
 from stead.fleet.ssh.connections import Connections
-from stead.fleet.ssh.depot_host import can_close_depot, choose_depot_host, is_depot_alive
+from stead.fleet.ssh.depot_host import choose_depot_host, is_depot_alive, list_anonymous_hosts
 from stead.fleet.ssh.operations import DepotAddress, StartDepot
 from stead.fleet.ssh.programs import HostPrograms
 from stead.fleet.ssh.rules import PROBED_RELEASE, HostSurvey
@@ -28,11 +28,13 @@ from stead.hosts.host import HostConnection
 from stead.hosts.preflight import check_host_requirements
 from stead.hosts.ring import wait_for_replication
 from stead.hosts.ring_addresses import AddressSettings, assign_addresses, get_ip
+from steadlib.cli.console import warn
 from steadlib.errors import DeniedError, ErrorCode, SteadError, UnavailableError
+from steadlib.listing import summarize_names
 from steadlib.polling import poll_until
 from supervisor.features.fleet.core.declaration import Declaration
 from supervisor.features.fleet.core.depot_access import find_declared_depot_host
-from supervisor.features.fleet.messages import FleetState, GetFleet, ShareDepotToken
+from supervisor.features.fleet.messages import FleetState, GetFleet
 from supervisor.features.fleet.planning_messages import CheckDepot
 from supervisor.model.messages.ring import JoinRing
 
@@ -65,6 +67,7 @@ class Setup:
             login = self.connections.logins[entry]
             check_host_requirements(login, survey.system, runs_services=True, web=False)
         rules.check_membership(self.fleet.name, self.surveys)
+        rules.check_removed_hosts(self.fleet.name, self.surveys)
         if not self._list_key_holders():
             self._refuse_second_ring(list(self.fleet.hosts))
 
@@ -239,30 +242,43 @@ class Setup:
 
     def _start_depot(self, entry: str) -> None:
         """Start the depot, which is private unless an older host could no longer use it."""
-        host, survey = self.connections.open_member(entry), self.surveys[entry]
-        upgraded_ids = {
-            self.connections.open_member(other).member_id
-            for other in self.connections.usable
-            if self.surveys[other].system.stead_release >= survey.system.stead_release
-        }
-        is_private = can_close_depot(host.send(GetFleet()), upgraded_ids)
-        request = StartDepot(get_ip(host), self.fleet.origin_keys, is_private=is_private)
+        host, older_hosts = self.connections.open_member(entry), self._list_older_hosts(entry)
+        request = StartDepot(get_ip(host), self.fleet.origin_keys, is_private=not older_hosts)
         self.depot = depot = host.call(request, told=host.say)
-        try:
-            host.send(ShareDepotToken())
-        except SteadError as error:
-            if error.error_code != ErrorCode.UNKNOWN_COMMAND:  # An older depot is not private.
-                raise
+        if older_hosts and not self.surveys[entry].has_private_depot:
+            warn(
+                "the depot still allows downloads without a token, because "
+                f"Stead on {summarize_names(older_hosts)} may be too old to send one; next: "
+                "upgrade it, and apply the file again"
+            )
         self.connections.try_each(partial(self._await_depot_token, depot))
+
+    def _list_older_hosts(self, depot_entry: str) -> list[str]:
+        """Return the names of the hosts whose version of Stead needs an open depot."""
+        connections = self.connections
+        depot_host = connections.open_member(depot_entry)
+        if not self.surveys[depot_entry].supports_private_depot:
+            return [depot_host.shown_name]
+        upgraded_ids = {
+            connections.open_member(entry).member_id
+            for entry in connections.usable
+            if self.surveys[entry].supports_private_depot
+        }
+        # An existing depot stays open for an absent host, but no new one is opened on a guess.
+        awaited_keys = self.fleet.hosts if self.surveys[depot_entry].has_own_depot else ()
+        return list_anonymous_hosts(depot_host.send(GetFleet()), upgraded_ids, awaited_keys)
 
     def _await_depot_token(self, depot: DepotAddress, entry: str) -> None:
         """Wait until the depot admits a host. Any other problem shows when it needs a package."""
+        if not self.surveys[entry].supports_private_depot:
+            return
         host = self.connections.open_member(entry)
         request = CheckDepot(url=depot.url, authority=depot.authority, releases=[PROBED_RELEASE])
         for _ in poll_until(time.monotonic() + ring.GOSSIP_TIMEOUT_S, 0.2):
             try:
                 host.send(request)
-            except SteadError as error:
-                if isinstance(error, DeniedError):
-                    continue
+            except DeniedError:
+                continue
+            except SteadError:
+                pass
             return

@@ -7,21 +7,25 @@ host is named by its *entry* in [hosts].
 
 from __future__ import annotations
 
-from collections.abc import Mapping, Sequence
+from collections.abc import Iterable, Sequence
 from contextlib import suppress
 from typing import Final
 
 from hart.root import DEFAULT_ROOT
 from stead.fleet.ssh import rules
 from stead.fleet.ssh.connections import Connections
-from stead.fleet.ssh.operations import ListPurgedData, PurgeHost, StopHost
+from stead.fleet.ssh.operations import ListPurgedData, PurgeHost, ReplaceDepotToken, StopHost
 from stead.fleet.ssh.rules import HostSurvey
-from stead.hosts.host import HostConnection, map_concurrently
+from stead.hosts.host import map_concurrently
 from stead.hosts.running_jobs import Scope
+from steadlib.cli.console import warn
 from steadlib.cli.live_line import show_still_running
 from steadlib.errors import ConflictError, ErrorCode, SteadError, StorageError, UnavailableError
 from steadlib.listing import summarize_names
 from supervisor.features.expulsion.messages import ExpelMember
+from supervisor.features.fleet.core.depot_access import find_declared_depot_host
+from supervisor.features.fleet.messages import GetFleet
+from supervisor.model.messages.ring import DepartRing
 
 # This deletes what builds on a host have left in the login user's state directory. Other people
 # share that directory's parent, but Stead is gone from the host by then.
@@ -31,6 +35,15 @@ state=${XDG_STATE_HOME:-$HOME/.local/state}
 chmod -R u+w "$state/stead/people"
 rm -rf --one-file-system "$state/stead/people"
 rmdir -p "$state/stead" 2>/dev/null || true
+"""
+# An empty file keeps the name of each key, so that the host can return only to the same ring.
+ERASE_RING_KEYS_SCRIPT: Final = """
+cd /hab/cache/keys
+for file in *.sym.key *.sym.key.removed; do
+    [ -e "$file" ] || continue
+    : >"${file%.removed}.removed"
+    rm -f "${file%.removed}"
+done
 """
 
 
@@ -87,7 +100,7 @@ def _list_purged_data(connections: Connections, entry: str) -> list[str]:
         return [str(DEFAULT_ROOT)]  # An older host cannot list what is in it.
 
 
-def select_jobs(connections: Connections, surveys: Mapping[str, HostSurvey]) -> Scope:
+def select_jobs(connections: Connections, entries: Iterable[str]) -> Scope:
     """Return all services of the hosts whose supervisors respond."""
     scope = {}
 
@@ -97,12 +110,35 @@ def select_jobs(connections: Connections, surveys: Mapping[str, HostSurvey]) -> 
             host.refresh_services()
             scope[host] = list(host.services)
 
-    map_concurrently([entry for entry in surveys if surveys[entry].runs_supervisor], read_services)
+    map_concurrently(entries, read_services)
     return scope
 
 
-def expel_members(contact: HostConnection, member_ids: Sequence[str]) -> None:
-    """Replace the ring key, which the removed members know."""
+def remove_members(connections: Connections, member_ids: Sequence[str]) -> None:
+    """Take members out of the ring, and replace the ring key and the depot's token."""
+    connections.choose_contact(connections.fleet.ssh_hosts)
+    for member_id in member_ids:
+        request = DepartRing(member=member_id, reason="it was removed from the fleet")
+        connections.open_contact().send(request)
+    if connections.fleet.aws_roles:
+        warn(
+            "the ring key is not replaced, because new instances get it from AWS; next: if you no "
+            'longer trust the hosts, follow "Expel a host" in docs/reference/ring.md'
+        )
+    else:
+        _expel_members(connections, member_ids)
+    _replace_depot_token(connections)
+
+
+def _replace_depot_token(connections: Connections) -> None:
+    declaration = connections.open_contact().send(GetFleet()).declaration
+    entry = find_declared_depot_host(declaration)
+    if entry in connections.logins and connections.survey(entry).has_private_depot:
+        connections.open_member(entry).call(ReplaceDepotToken(declaration.depot_url))
+
+
+def _expel_members(connections: Connections, member_ids: Sequence[str]) -> None:
+    contact = connections.open_contact()
     for index, member_id in enumerate(member_ids):
         commands = [f"stead ring expel --keep-tokens {other}" for other in member_ids[index:]]
         try:
@@ -123,7 +159,9 @@ def stop_hosts(
     def stop(entry: str) -> None:
         host = connections.open_agent(entry)
         if not purge:
-            host.call(StopHost(deletes_ring_keys=leaves_ring))
+            host.call(StopHost())
+            if leaves_ring:
+                host.ssh.run(ERASE_RING_KEYS_SCRIPT)
             host.say("stopped")
         elif remaining := host.call(PurgeHost()):
             raise StorageError(

@@ -31,6 +31,7 @@ from steadlib.errors import (
     UnavailableError,
 )
 from supervisor.features.fleet.core.declaration import Declaration, DeclaredService
+from supervisor.model.lifecycle.job_outcome import JobOutcome
 from tests.stead.aws.deployment.files import BALANCER, FILE, WORKER, parse
 from tests.support.aws.account.fixtures import account, aws, aws_proxy
 from tests.support.aws.account.policies import read_policy
@@ -290,6 +291,24 @@ def test_a_plan_is_refused_if_the_stack_has_changed_since(account, monkeypatch):
     with pytest.raises(ConflictError):
         apply(*LARGER, yes=False)
     until("all hosts run", lambda: count_hosts(account, "Web") == 4)
+
+
+def test_the_instances_are_deleted_only_after_a_running_job_has_finished(account, monkeypatch):
+    apply()
+    job, counts = Mock(outcome=JobOutcome.BEGUN), []
+
+    def refresh_services():
+        counts.append(count_hosts(account, "Web"))
+        if len(counts) > 3:
+            job.outcome = JobOutcome.OK
+
+    host = Mock(overdue_runs=frozenset(), refresh_services=refresh_services)
+    host.services = {"api": Mock(processes=(), runs=[job])}
+    connections = Mock(usable=["i-1"], open_agent=lambda _: host)
+    monkeypatch.setattr(hosts, "connect", lambda *_: nullcontext(connections))
+    tear_down(parse(), purge=False, yes=True)
+    assert counts == [2, 2, 2, 2]
+    assert not account.list_instances()
 
 
 def test_a_purge_keeps_the_key_of_backups_elsewhere_whatever_the_file_says(account):

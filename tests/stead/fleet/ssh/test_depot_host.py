@@ -1,7 +1,7 @@
 """Which host runs a fleet's depot."""
 
 from stead.fleet.fleet_file import parse_fleet_file
-from stead.fleet.ssh.depot_host import can_close_depot, choose_depot_host
+from stead.fleet.ssh.depot_host import choose_depot_host, list_anonymous_hosts
 from supervisor.features.fleet.core.declaration import Declaration, DeclaredHost
 from supervisor.features.fleet.core.state import FleetHost, HostSystem
 from supervisor.features.fleet.messages import FleetState
@@ -47,17 +47,20 @@ def test_an_existing_fleet_without_plans_gets_no_depot():
 
 
 def test_the_depot_stays_open_only_for_an_older_host_that_needs_it():
-    def can_close(upgraded_ids=(), *, is_listed=True, **fields):
-        fields = {"is_reachable": True, "roles": ["web"], **fields}
+    def can_close(upgraded_ids=(), *, is_awaited=True, is_in_ring=True, roles=("web",), **fields):
+        fields = {"is_reachable": True, "roles": list(roles), **fields}
         host = FleetHost(name="a", member_id="id", is_supported=True, **fields)
-        declaration = Declaration(hosts={"me@a": DeclaredHost(("web",), "id")} if is_listed else {})
-        state = FleetState(ring="", revision=1, declaration=declaration, history=[], hosts=[host])
-        return can_close_depot(state, upgraded_ids)
+        declaration = Declaration(hosts={"me@a": DeclaredHost(roles, "id")})
+        hosts = [host] if is_in_ring else []
+        state = FleetState(ring="", revision=1, declaration=declaration, history=[], hosts=hosts)
+        return not list_anonymous_hosts(state, upgraded_ids, ["me@a"] if is_awaited else [])
 
     assert not can_close()
-    assert not can_close(is_listed=False)
+    assert not can_close(is_awaited=False)
     assert not can_close(is_reachable=False)
-    assert can_close(is_listed=False, is_reachable=False)
-    assert can_close(roles=[])
+    assert not can_close(is_in_ring=False)
+    assert can_close(is_awaited=False, is_reachable=False)
+    assert can_close(is_awaited=False, is_in_ring=False)
+    assert can_close(roles=())
     assert can_close(["id"])
     assert can_close(system=HostSystem(uses_depot_token=True))

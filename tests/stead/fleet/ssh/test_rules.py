@@ -32,6 +32,20 @@ def test_new_hosts_and_members_in_a_key_rotation_are_accepted():
     rules.check_membership("shop", surveys)
 
 
+@pytest.mark.parametrize(
+    "member", [{"keys": "shop-1"}, {"keys": "shop-2", "former_keys": "shop-1"}]
+)
+def test_a_removed_host_can_return_to_its_ring(member):
+    rules.check_removed_hosts("shop", {"a": survey(**member), "b": survey(former_keys="shop-1")})
+
+
+@pytest.mark.parametrize("other", [{"keys": "shop-2"}, {"former_keys": "shop-1"}, {}])
+def test_a_removed_host_brings_its_state_into_no_other_ring(other):
+    surveys = {"a": survey(**other), "b": survey(former_keys="shop-1")}
+    with pytest.raises(ConflictError):
+        rules.check_removed_hosts("shop", surveys)
+
+
 @pytest.mark.parametrize("facts", [{"depot_unit": "[Unit]"}, {"ports": f"{rules.DEPOT_PORT:X}"}])
 def test_another_depot_is_not_replaced(facts):
     with pytest.raises(ConflictError):
@@ -46,9 +60,11 @@ def test_the_depot_needs_exactly_one_ssh_host(hosts):
 
 
 @pytest.mark.parametrize(
-    "change", [{"release": 1}, {"keys": ""}, {"supervisor": ""}, {"depot": ""}]
+    "change",
+    [{"release": 1}, {"keys": ""}, {"supervisor": ""}, {"depot": ""}, {"depot_private": ""}],
 )
 def test_only_an_incomplete_host_has_a_step(change):
     facts = {"release": 2, "keys": "shop-1", "supervisor": "active", "depot": "active"}
+    facts |= {"depot_unit": rules.UNIT_MARK, "depot_private": "yes"}
     assert not rules.describe_setup("shop", survey(**facts), "2", is_depot=True)
     assert len(rules.describe_setup("shop", survey(**facts | change), "2", is_depot=True)) == 1
