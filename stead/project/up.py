@@ -220,6 +220,8 @@ def build_and_lock(
         application.require_job_mode(hosts)
         claims.reject_foreign_data(hosts)
         claims.reject_archiver_clash(hosts)
+        if request.restore_options is None:  # A restore uses the key of its backup.
+            backups.require_kept_key(hosts)
         all_claims = claims.read_claims(hosts)
         claims.reject_foreign_domains(hosts, all_claims)
         context = RunContext(

@@ -7,15 +7,16 @@ the key by its *fingerprint*, which is the name of the secret that holds a servi
 from __future__ import annotations
 
 import hmac
-import os
-import secrets
-from typing import Final
 
 from stead.fleet.data_keys import PLACE_SUFFIX
-from stead.hosts.backups.local_keys import get_backup_keys_path, read_local_keys, save_local_key
+from stead.hosts.backups.local_keys import (
+    KEY_VARIABLE,
+    get_backup_keys_path,
+    read_local_keys,
+    read_supplied_keys,
+    save_local_key,
+)
 from steadlib.cli.console import say
-
-KEY_VARIABLE: Final = "STEAD_BACKUP_KEY"
 
 
 def _derive(fleet_key: str, purpose: str) -> str:
@@ -32,15 +33,10 @@ def derive_service_key(fleet_key: str, service: str) -> str:
 
 def list_available_keys(fleet: str, stack_key: str = "") -> list[str]:
     """Return the keys in the variable, or else the stored ones, newest first."""
-    supplied = os.environ.get(KEY_VARIABLE, "").replace("\ufeff", "").split()
-    if supplied:
-        return supplied[::-1]
+    if supplied := read_supplied_keys():
+        return supplied
     stored = filter(None, [stack_key, *read_local_keys(fleet + PLACE_SUFFIX)])
     return list(dict.fromkeys(stored))
-
-
-def generate_key() -> str:
-    return secrets.token_hex(32)
 
 
 def save_new_key(fleet: str, key: str) -> None:

@@ -19,9 +19,10 @@ from stead.fleet import placement
 from stead.fleet.backups import keys
 from stead.fleet.backups.access import obtain_access
 from stead.fleet.data_keys import ACCESS_SECRET
-from stead.fleet.fleet_file import FleetFile, SecretEntry, SecretKey, to_variable
+from stead.fleet.fleet_file import LOCAL_HOST, FleetFile, SecretEntry, SecretKey, to_variable
 from stead.fleet.ring import Ring, RingState
 from stead.fleet.secrets.inputs import Inputs
+from stead.hosts.backups import local_keys
 from stead.hosts.backups.backup_location import BackupPlace
 from stead.hosts.backups.location_access import BUCKET_ADVICE
 from steadlib.cli.console import warn
@@ -110,7 +111,7 @@ class BackupPreparation:
     def run(self) -> FleetFile:
         fleet, earlier = self._fleet, self._earlier
         for name in set(map(name_key_secret, fleet.services)).intersection(self._rotated_secrets):
-            advice = f"to change that, set another backup-to, and a new {keys.KEY_VARIABLE}"
+            advice = f"to change that, set another backup-to, and a new {local_keys.KEY_VARIABLE}"
             raise UsageError(f"secret {name}", "follows from the fleet's backup key", next=advice)
         if self._stack is not None and self._is_dry_run:
             return self._plan_without_key()
@@ -140,7 +141,12 @@ class BackupPreparation:
 
     def _begin_location(self, candidates: Sequence[str]) -> FleetFile:
         """Use the first key that fits the location. Without any, a new one must fit."""
-        *preferred, last = candidates or [keys.generate_key()]
+        # A fleet that backs up to this very machine cannot lose the key without the backups.
+        is_on_this_machine = LOCAL_HOST in self._fleet.hosts and self._place.kind == "folder"
+        may_generate = self._is_dry_run or is_on_this_machine or local_keys.can_keep_key()
+        if not candidates and not may_generate:
+            raise local_keys.build_unkept_key_error(self._fleet.name)
+        *preferred, last = candidates or [local_keys.generate_key()]
         for key in preferred:
             try:
                 return self._provide_all(key)

@@ -1,9 +1,44 @@
-"""The backup keys on the user's machine, which must outlive the hosts."""
+"""The backup keys on the user's machine, which must outlive the hosts.
 
+Backups outside the hosts are worthless without their key. Stead therefore generates such a key only
+for a user at a terminal. A CI job, whose home directory is discarded, must supply one.
+"""
+
+import os
+import secrets
+import sys
 from pathlib import Path
+from typing import Final
 
 from stead.hosts.local_state import get_state_dir
+from steadlib.errors import UsageError
 from steadlib.files import make_dirs, write_atomic
+
+KEY_VARIABLE: Final = "STEAD_BACKUP_KEY"
+
+
+def generate_key() -> str:
+    return secrets.token_hex(32)
+
+
+def read_supplied_keys() -> list[str]:
+    """Return the keys in the variable, which may hold a whole key file, newest first."""
+    return os.environ.get(KEY_VARIABLE, "").replace("\ufeff", "").split()[::-1]
+
+
+def can_keep_key() -> bool:
+    """Return whether a user is present who can copy a new key. Some CI jobs have a terminal too."""
+    is_ci_job = os.environ.get("CI", "").lower() not in ("", "0", "false")
+    return not is_ci_job and sys.stderr is not None and sys.stderr.isatty()
+
+
+def build_unkept_key_error(name: str) -> UsageError:
+    return UsageError(
+        f"the backups of {name}",
+        "need a key, and one that is generated in CI or without a terminal would be lost",
+        next="create one with `openssl rand -hex 32`, store it in your password manager, and set "
+        f"{KEY_VARIABLE} to it; or run this command in a terminal on your own machine",
+    )
 
 
 def get_backup_keys_path(service: str) -> Path:

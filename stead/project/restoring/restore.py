@@ -235,7 +235,8 @@ class Search:
 def list_keys(origin: Hosts, options: RestoreOptions) -> list[str]:
     service = origin.project.service
     host_keys = map_concurrently(origin.connected, lambda host: host.call(BackupKey(service)))
-    candidates = [*options.keys, *host_keys, *local_keys.read_local_keys(service)]
+    own_keys = [*local_keys.read_supplied_keys(), *local_keys.read_local_keys(service)]
+    candidates = [*options.keys, *host_keys, *own_keys]
     if not any(candidates):
         raise NotFoundError(
             f"backup key {local_keys.get_backup_keys_path(service)}",

@@ -8,14 +8,13 @@ location `place`, and the schedule `backup_at`.
 from __future__ import annotations
 
 import re
-import secrets
 from contextlib import closing, suppress
 from typing import Final
 
 from stead.hosts import running_jobs
+from stead.hosts.backups import local_keys
 from stead.hosts.backups.backup_location import DEFAULT_LOCATION, BackupPlace
 from stead.hosts.backups.backup_schedule import BACKUPS_DISABLED
-from stead.hosts.backups.local_keys import get_backup_keys_path, save_local_key
 from stead.hosts.backups.location_access import BUCKET_ADVICE, SftpServer, read_bucket_credentials
 from stead.hosts.host import map_concurrently
 from stead.hosts.operations import RunJob
@@ -30,7 +29,7 @@ from stead.project.hosts import Host, Hosts
 from stead.project.steps import archivers
 from stead.project_location import PROJECT_FILE
 from steadlib.cli.console import say, warn
-from steadlib.errors import DeniedError, SteadError
+from steadlib.errors import DeniedError, SteadError, UsageError
 from steadlib.schedules.schedule import CRON_SHORTCUTS, Schedule
 from supervisor.base import clock
 from supervisor.features.projects.services import BACKUP_PACKAGE
@@ -46,6 +45,27 @@ def get_job_name(service: str) -> str:
     return f"{service}-backup"
 
 
+def require_kept_key(hosts: Hosts) -> None:
+    """Refuse a new backup location if only the hosts would keep the key that opens it."""
+    project = hosts.project
+    has_location = bool(project.backup_location) and project.backup_schedule != BACKUPS_DISABLED
+    if not has_location or local_keys.can_keep_key():
+        return
+    if read_backup_state(hosts)[0].place == project.backup_location:
+        return
+    host_key = hosts.data_host.call(BackupKey(project.service))
+    supplied_keys = local_keys.read_supplied_keys()
+    if not host_key and not supplied_keys:
+        raise local_keys.build_unkept_key_error(project.service)
+    if host_key and host_key not in (*supplied_keys, *local_keys.read_local_keys(project.service)):
+        raise UsageError(
+            f"the backup key of {project.service}",
+            "may exist only on the hosts, so the backups could not be read after their loss",
+            next="run this command in a terminal on your own machine, which saves the key; or set "
+            f"{local_keys.KEY_VARIABLE} to that key",
+        )
+
+
 def distribute_backup_key(hosts: Hosts, restored_key: str = "") -> None:
     """Store the backup key on every host and on this machine, so that it outlives the hosts."""
     service = hosts.project.service
@@ -55,18 +75,19 @@ def distribute_backup_key(hosts: Hosts, restored_key: str = "") -> None:
     )  # A host without a key has "".
     state, _ = read_backup_state(hosts)
     has_backups = bool(state.place)
+    offered_keys = [*filter(None, [restored_key]), *local_keys.read_supplied_keys()]
     if restored_key and not has_backups:
         key = restored_key  # The hosts' key has never been used, so the restored key replaces it.
     else:
         # Prefer the data host's key, because it encrypts the existing backups. Generate a key only
         # if there is none anywhere.
-        keys_by_preference = (keys_by_host[hosts.data_host], *stored_keys, restored_key)
-        key = next(filter(None, keys_by_preference), "") or secrets.token_hex(32)
-    save_local_key(service, key)
-    is_generated = not any(keys_by_host.values()) and not restored_key
+        keys_by_preference = (keys_by_host[hosts.data_host], *stored_keys, *offered_keys)
+        key = next(filter(None, keys_by_preference), "") or local_keys.generate_key()
+    local_keys.save_local_key(service, key)
+    is_generated = not any(keys_by_host.values()) and not offered_keys
     if is_generated:
         say(
-            f"saved the backup encryption key to {get_backup_keys_path(service)}; "
+            f"saved the backup encryption key to {local_keys.get_backup_keys_path(service)}; "
             "keep a copy in a safe place"
         )
     map_concurrently(

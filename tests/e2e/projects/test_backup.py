@@ -14,7 +14,7 @@ import pytest
 from supervisor.features.projects.core.verdict import CAUSE_WAIT_S
 from tests.support.lab.databases import UPLOADS_DIR
 from tests.support.lab.deployments import FAST_ROLLOUT
-from tests.support.lab.lab import Lab
+from tests.support.lab.lab import BACKUP_KEY, Lab
 from tests.support.lab.laptop import Exit, Laptop, format_host_options
 from tests.support.waiting import until
 
@@ -83,6 +83,7 @@ def test_files_and_sqlite_are_restored_from_sftp_server(
         b"Staff only.\n",
     )
     address = f"{store}:/home/deploy/backups"
+    ann.env |= BACKUP_KEY
     ann.create("greeter", f'{FAST_ROLLOUT}backup-to = "{address}"\n')
     ann.commit("habitat/plan.toml", "overlap = true", 'data = ["app/uploads/"]')
     ann.stead("up", f"--host={old_host}")

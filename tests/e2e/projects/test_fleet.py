@@ -31,7 +31,7 @@ from tests.support.lab.fleet_tutorial import (
     list_hosts,
     run_sql,
 )
-from tests.support.lab.lab import ACCESS_KEYS
+from tests.support.lab.lab import ACCESS_KEYS, BACKUP_KEY
 from tests.support.lab.laptop import Exit
 from tests.support.lab.old_release import OldLaptop
 from tests.support.lab.tunnels import list_tunnel_addresses
@@ -109,7 +109,7 @@ def test_the_tutorial_leads_to_https_and_a_backup_without_a_warning(lab, ann):
     first, second, _ = hosts = lab.boot(3)
     edit_as_in_the_tutorial(ann, hosts)
     lab.point_dns("shop.example.org", *hosts)
-    ann.env |= ACCESS_KEYS
+    ann.env |= ACCESS_KEYS | BACKUP_KEY
     options = f"--cacert {lab.folder}/root.pem --connect-to ::{lab.address(first)}:"
     order = HTTPS_ORDER.replace("--fail", f"--fail {options}")
 

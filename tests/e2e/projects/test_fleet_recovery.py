@@ -4,7 +4,7 @@ import pytest
 
 from hart.toml import dumps
 from tests.support.lab.fleet_tutorial import list_hosts
-from tests.support.lab.lab import ACCESS_KEYS
+from tests.support.lab.lab import ACCESS_KEYS, BACKUP_KEY
 from tests.support.lab.laptop import Exit
 from tests.support.lab.two_sites import NOTES, SHOP, create_repository, writing
 from tests.support.waiting import until
@@ -31,7 +31,7 @@ def test_the_repository_and_the_backup_key_rebuild_a_fleet_on_new_hosts(lab, ann
     ann.commit(
         "fleet.toml", "\n[hosts]", f'backup-to = "{lab.create_bucket("backups")}"\n\n[hosts]'
     )
-    ann.env |= ACCESS_KEYS
+    ann.env |= ACCESS_KEYS | BACKUP_KEY
     ann.run("apply")
     ann.run("backup", "--test")
     ann.run("backup", "--list")
@@ -54,7 +54,7 @@ def test_the_repository_and_the_backup_key_rebuild_a_fleet_on_new_hosts(lab, ann
     for domain in (SHOP, NOTES):
         lab.point_dns(domain, *new_hosts)
     bob.run("apply", "--yes", code=Exit.DENIED)
-    bob.env["STEAD_BACKUP_KEY"] = (ann.home / "data/stead/backup-keys/shop.fleet").read_text()
+    bob.env |= BACKUP_KEY
 
     steps = bob.json("apply", "--yes")["steps"]
 

@@ -6,7 +6,7 @@ import tomllib
 
 import pytest
 
-from tests.support.lab.lab import ACCESS_KEYS
+from tests.support.lab.lab import ACCESS_KEYS, BACKUP_KEY
 from tests.support.lab.laptop import Exit
 from tests.support.lab.port_scan import list_responding_ports
 from tests.support.lab.two_sites import (
@@ -130,7 +130,7 @@ def test_a_project_becomes_a_fleet_and_gets_two_standbys(lab, ann):
     # These are the edits of docs/guides/project-to-fleet.md.
     location = lab.create_bucket("backups")
     ann.commit("fleet.toml", "[fleet]\n", f'[fleet]\nbackup-to = "{location}"\n')
-    ann.env |= ACCESS_KEYS
+    ann.env |= ACCESS_KEYS | BACKUP_KEY
     ann.run("apply", "--yes")
     table = "[service.shop-postgresql]\n"
     ann.commit("fleet.toml", table, f'{table}topology = "leader"\n')

@@ -14,7 +14,7 @@ import pytest
 
 from tests.support import debian
 from tests.support.lab.deployments import DOMAIN
-from tests.support.lab.lab import PACKAGES, create_lab
+from tests.support.lab.lab import BACKUP_KEY, PACKAGES, create_lab
 from tests.support.lab.laptop import Exit, format_host_options
 from tests.support.lab.status import await_first_problem, break_server, generate_load
 from tests.support.waiting import until
@@ -118,6 +118,7 @@ class MonitoredProject:
 def test_alerts_for_bad_release_and_for_lost_and_returning_database_host(ann, lab):
     """Each `generate_load` block sends one request per second to the second host."""
     (storage,) = lab.boot(1)
+    ann.env |= BACKUP_KEY
     project = MonitoredProject(ann, f'backup-to = "{storage}:/home/deploy/backups"\n')
     first, second = project.hosts
 

@@ -29,7 +29,7 @@ from tests.support.lab.databases import (
     query,
 )
 from tests.support.lab.deployments import DOMAIN
-from tests.support.lab.lab import ACCESS_KEYS, Lab
+from tests.support.lab.lab import ACCESS_KEYS, BACKUP_KEY, Lab
 from tests.support.lab.laptop import Exit, Laptop, format_host_options
 from tests.support.scramble import unscramble
 from tests.support.waiting import until
@@ -184,7 +184,7 @@ def test_host_reverted_to_disk_snapshot_is_recovered_from_second_host(
 
 def test_restore_from_bucket_loses_at_most_one_minute(ann: Laptop, lab: Lab) -> None:
     old_host, new_host = lab.boot(2)
-    ann.env |= ACCESS_KEYS
+    ann.env |= ACCESS_KEYS | BACKUP_KEY
     deploy(ann, lab, [old_host], f'backup-to = "{lab.create_bucket("backups")}/all"\n')
     await_archive(lab, old_host)
     with write_continuously(ann, old_host) as acknowledged:

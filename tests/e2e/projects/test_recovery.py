@@ -25,7 +25,7 @@ from tests.support.lab.databases import (
     write_test_data,
 )
 from tests.support.lab.deployments import DOMAIN
-from tests.support.lab.lab import Lab
+from tests.support.lab.lab import BACKUP_KEY, Lab
 from tests.support.lab.laptop import Exit, Laptop, format_host_options
 from tests.support.lab.notes import read_note, write_note
 from tests.support.waiting import until
@@ -103,6 +103,7 @@ def test_a_stopped_old_host_does_not_restore_its_own_backups_by_default(
 def test_an_outdated_clone_does_not_revive_an_abandoned_host(ann: Laptop, lab: Lab) -> None:
     first, second, storage = lab.boot(3)
     create_stateful_project(ann)
+    ann.env |= BACKUP_KEY
     ann.commit(
         "stead.toml", "domains =", f'backup-to = "{storage}:/home/deploy/backups"\ndomains ='
     )

@@ -14,6 +14,7 @@ from stead.fleet.backups.plan import warn_about_missing_backups
 from stead.fleet.packages.releases import Releases
 from stead.fleet.ring import RingState
 from stead.fleet.steps import Step
+from stead.hosts.backups import local_keys
 from steadlib.errors import ConflictError, DeniedError, FormatError, UnavailableError, UsageError
 from supervisor.features.fleet.core.needs import PackageNeeds
 from supervisor.features.fleet.data.backups import read_location
@@ -86,7 +87,7 @@ def test_a_host_gets_only_the_keys_of_its_own_services(fleet, worker):
 
 def test_only_a_new_service_needs_the_backup_key(fleet, worker, environ):
     start_with_data(fleet)
-    environ["STEAD_BACKUP_KEY"] = keys.generate_key()
+    environ["STEAD_BACKUP_KEY"] = "1" * 64
     hosts = {"h1": ["web"], "h2": ["db"]}
 
     apply(fleet, render(hosts, {"backup-at": "@daily"}), "--yes")
@@ -474,7 +475,16 @@ def test_a_variable_with_the_data_directory_is_a_sign_of_data(line, is_found):
 
 
 def test_a_supplied_key_replaces_that_of_a_stack(environ, monkeypatch):
-    monkeypatch.delenv(keys.KEY_VARIABLE, raising=False)
+    monkeypatch.delenv(local_keys.KEY_VARIABLE, raising=False)
     assert keys.list_available_keys("fleet", "stored") == ["stored"]
-    monkeypatch.setenv(keys.KEY_VARIABLE, "new")
+    monkeypatch.setenv(local_keys.KEY_VARIABLE, "new")
     assert keys.list_available_keys("fleet", "stored") == ["new"]
+
+
+def test_a_job_without_a_terminal_must_supply_the_key_of_a_new_location(fleet, worker, environ):
+    text = render({"h1": ["web"], "h2": ["db"]})
+    environ["XDG_STATE_HOME"] = str(fleet.hosts[0].root.path / "runner")
+    del environ["STEAD_BACKUP_KEY"]
+    refuse(fleet, text, UsageError.exit_code, "--yes")
+    environ |= BACKUP_KEY
+    apply(fleet, text, "--yes")

@@ -30,6 +30,8 @@ from tests.support.waiting import until
 # Add only packages that all common cloud images have. Hosts can install more from apt_mirror.py.
 PACKAGES = ("systemd", "openssh-server", "sudo", "apt", "tzdata")
 ROUTER = "192.0.2.1"
+# Commands run without a terminal, as in CI, so they generate no key for a backup location.
+BACKUP_KEY = {"STEAD_BACKUP_KEY": "5" * 64}
 ACCESS_KEYS = {"STEAD_BACKUP_ACCESS_KEY_ID": "id", "STEAD_BACKUP_SECRET_ACCESS_KEY": "secret"}
 # This script boots a host. The kernel is shared, so its global settings are mounted read-only.
 BOOT = r"""
